@@ -9,6 +9,7 @@ import { type Faults, history, KEYS, World } from './claim.sim.js'
 
 /** Histories of each kind. */
 const SEEDS = Number(process.env.HEARSAY_CLAIM_SEEDS ?? 40)
+const FROM = Number(process.env.HEARSAY_CLAIM_SEED ?? 1)
 
 const HISTORIES: [string, Faults][] = [
   ['members join, leave, crash and start again', { joins: true }],
@@ -22,7 +23,7 @@ for (const [what, faults] of HISTORIES) {
   test(`a key is granted once while ${what}`, async (t) => {
     t.timeout(SEEDS * 2_000 + 60_000)
     let crashed = 0
-    for (let seed = 1; seed <= SEEDS; seed++) {
+    for (let seed = FROM; seed < FROM + SEEDS; seed++) {
       const world = await history(seed, faults)
       t.deepEqual(world.failed, [], `seed ${seed}`)
       t.true(world.longest < 25_000, `seed ${seed}: a claim took ${world.longest} ms`)
