@@ -6,17 +6,10 @@ import {
   type Verdict,
 } from '../ts/coordination/claim.js'
 import { SilentMembers } from '../ts/coordination/silent.js'
+import { seeded } from './seeded.js'
 
-/** Numbers that a seed decides (mulberry32). */
-function random(seed: number): () => number {
-  let state = seed
-  return () => {
-    state = (state + 0x6d2b79f5) | 0
-    let t = Math.imul(state ^ (state >>> 15), 1 | state)
-    t = (t + Math.imul(t ^ (t >>> 7), 61 | t)) ^ t
-    return ((t ^ (t >>> 14)) >>> 0) / 2 ** 32
-  }
-}
+/** Longest time for which a member waits to meet its seeds (C0). */
+const MEET_MAX_MS = 5_250
 
 function hash(text: string): number {
   let sum = 2166136261
@@ -32,7 +25,7 @@ interface Entry {
   until: number
 }
 
-class Member implements ClaimsHost {
+export class Member implements ClaimsHost {
   readonly claims = new Claims(this)
   readonly view = new Set<Member>()
   readonly state = new Map<string, Entry>()
@@ -57,10 +50,16 @@ class Member implements ClaimsHost {
   readonly world: World
   readonly name: string
   readonly order: number
+  /** Members that start on different sides first form different clusters. */
+  readonly side: number
+  readonly #startedAt: number
+  #hasMet = false
 
-  constructor(world: World, name: string) {
+  constructor(world: World, name: string, side: number) {
     this.world = world
     this.name = name
+    this.side = side
+    this.#startedAt = world.time
     this.order = world.members.length
     this.view.add(this)
   }
@@ -142,6 +141,13 @@ class Member implements ClaimsHost {
     return entry === undefined || entry.until <= this.world.time ? undefined : entry.id
   }
 
+  hasMet(): boolean {
+    const { members, seeds, time } = this.world
+    const isKnown = (seed: Member): boolean => this.view.has(seed) || !seed.isRunning
+    this.#hasMet ||= members.slice(0, seeds).every(isKnown) || time >= this.#startedAt + MEET_MAX_MS
+    return this.#hasMet
+  }
+
   merge(key: string, entry: Entry): void {
     if (entry.version <= (this.state.get(key)?.version ?? 0)) return
     this.state.set(key, entry)
@@ -216,6 +222,10 @@ export class World {
   workMs = 0
   /** Members bring others what they have heard, not only what they wrote. */
   passesOn = false
+  /** So many of the first members are the seeds of all. */
+  seeds = 0
+  /** When members of different sides begin to find each other. */
+  meetsAt = 0
   /** Called when a member has got a key. */
   granted: (member: Member, key: string) => void = () => {}
   /** Keys of which somebody crashed while it claimed them: it may have got them. */
@@ -229,7 +239,7 @@ export class World {
   versions = 0
 
   constructor(seed: number) {
-    this.#random = random(seed)
+    this.#random = seeded(seed)
   }
 
   upTo(most: number): number {
@@ -260,17 +270,21 @@ export class World {
     return this.members.filter((member) => member.isRunning)
   }
 
-  start(name = `m${this.members.length}`): void {
+  start(name = `m${this.members.length}`, side = 0): Member {
     const { running } = this
-    const member = new Member(this, name)
+    const member = new Member(this, name, side)
     this.members.push(member)
     // It has the view and state of one member, and hears of the rest later, as they of it.
-    const seeds = running.filter((other) => !other.isPaused)
+    const seeds = running.filter((other) => !other.isPaused && other.side === side)
     const seed = seeds[Math.floor(this.upTo(seeds.length))]
     for (const other of seed?.view ?? []) if (other.isRunning) member.meet(other)
     for (const [key, entry] of seed?.state ?? []) member.merge(key, entry)
     seed?.meet(member)
-    for (const other of running) this.#meet(other, member)
+    for (const other of running) {
+      if (other.side === side) this.#meet(other, member)
+      else this.at(Math.max(0, this.meetsAt - this.time), () => this.#meet(other, member))
+    }
+    return member
   }
 
   /** Two members see each other soon, and what the other one holds. */
@@ -458,5 +472,32 @@ export async function history(
   return world
 }
 
-/** The keys of {@link history}. */
+/**
+ * Members start at about the same time, form two or three clusters, each around a seed, and meet within 4 s. Each claims the keys as soon as it
+ * runs, or while they meet. Some give up before.
+ */
+export async function meeting(seed: number): Promise<World> {
+  const world = new World(seed)
+  const sides = 2 + Math.floor(world.upTo(2))
+  const count = sides + Math.floor(world.upTo(6))
+  world.seeds = world.upTo(2) < 1 ? sides : count
+  world.meetsAt = world.upTo(world.upTo(2) < 1 ? 300 : 3_700)
+  // In half of the histories a round trip is over before any timer.
+  if (world.upTo(2) < 1) world.latencyMs = 0.1
+  let startsAt = 0
+  for (let n = 0; n < count; n++) {
+    startsAt += world.upTo(40)
+    world.at(startsAt, () => {
+      const member = world.start(`m${n}`, n < sides ? n : Math.floor(world.upTo(sides)))
+      for (const [k, key] of KEYS.entries()) {
+        const options = n > 0 && world.upTo(4) < 1 ? { timeoutMs: Math.ceil(world.upTo(1_000)) } : {}
+        world.at(k * world.upTo(world.meetsAt / 4), () => world.claim(member, key, options))
+      }
+    })
+  }
+  await world.run()
+  return world
+}
+
+/** The keys of {@link history} and {@link meeting}. */
 export const KEYS = ['job 0', 'job 1', 'job 2', 'job 3', 'job 4', 'job 5']

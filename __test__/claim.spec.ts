@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { type ClaimOptions, Cluster, type ClusterOptions } from '../ts/index.js'
 import { createTestCluster } from '../ts/testing.js'
-import { type Faults, history, KEYS, World } from './claim.sim.js'
+import { type Faults, history, KEYS, Member, meeting, World } from './claim.sim.js'
 
 /** Histories of each kind. */
 const SEEDS = Number(process.env.HEARSAY_CLAIM_SEEDS ?? 40)
@@ -37,6 +37,23 @@ for (const [what, faults] of HISTORIES) {
     t.true(crashed < SEEDS, `${crashed} keys were lost with a member that crashed`)
   })
 }
+
+test('a key is granted once while members that started apart meet', async (t) => {
+  t.timeout(SEEDS * 2_000 + 60_000)
+  for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+    const world = await meeting(seed)
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    for (const key of KEYS) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
+  }
+})
+
+test.serial('claims must wait until the members have met', async (t) => {
+  const { hasMet } = Member.prototype
+  t.teardown(() => Object.assign(Member.prototype, { hasMet }))
+  Member.prototype.hasMet = () => true
+  const { trues } = await meeting(1)
+  t.true([...trues.values()].some((members) => members.length > 1))
+})
 
 test('a member that leaves in the middle of a decision leaves the key to somebody else', async (t) => {
   // In these histories others hear of its attempts late, when its name belongs to another process.
@@ -201,6 +218,28 @@ test('a cut cluster grants once on each side, and not at all where fewer than mi
   await tc.converged({ timeoutMs: 60_000 })
   t.false(await a.claim('both 0'))
   t.false(await d.claim('most 0'))
+})
+
+test('a member that has found only one of its seeds claims nothing before it has met the other', async (t) => {
+  for (;;) {
+    await using one = await createTestCluster(1, { name: 'far' })
+    await using two = await createTestCluster(1)
+    const [far, near] = [...one.clusters, ...two.clusters] as [Cluster, Cluster]
+    t.true(await far.claim('job'))
+    one.isolate(0)
+    const began = performance.now()
+    const member = await two.add({ seeds: [near.self.address, far.self.address] })
+    const hasty = member.claim('other job', { timeoutMs: 300 }).catch((error) => error.code)
+    const patient = member.claim('job', { timeoutMs: 60_000 })
+    await hasty
+    one.heal()
+    await member.join([far.self.address])
+    const results = [await hasty, await patient]
+    // After 5.25 s a member rightly waits no longer, and a busy machine may take so long.
+    if (performance.now() - began > 5_000) continue
+    t.deepEqual(results, ['ERR_HEARSAY_TIMEOUT', false])
+    return
+  }
 })
 
 test('with storage claims survive a restart of all, and without it those of single members', async (t) => {

@@ -15,6 +15,8 @@ const OWNERS = 3
 /** Pause before a claim is tried again. It doubles up to the second value. */
 const AGAIN_MS = 20
 const AGAIN_MAX_MS = 500
+/** How often a member that has just started looks whether it has met the others. */
+const MEET_MS = 50
 /** Longest wait for the answer to one request. Then a claim is tried again. */
 const ANSWER_MS = 20_000
 /** How long the owner of a key waits until an earlier claim of the key is settled. It looks after 5, 10, 20 ms and so on. */
@@ -74,6 +76,8 @@ export interface ClaimsHost {
   wait(ms: number): Promise<void>
   /** Does something later, unless the member has ended by then or the returned function was called. */
   later(ms: number, act: () => void): () => void
+  /** Whether this member has met the rest of the cluster; default: it has. */
+  hasMet?(): boolean
   /** Members alive and suspect that answer, self included. */
   size(): number
   /** The first `count` members to which a key belongs. */
@@ -181,7 +185,13 @@ export class Claims {
     }
     this.#pending.set(call, pending)
     try {
-      await this.#turn(key, timeoutMs, ending.signal)
+      // Members that start together may form several clusters for a moment, each with owners of its own.
+      while (host.hasMet?.() === false) {
+        if (host.read(key) !== undefined) return false
+        if (host.now() >= until) throw lateError(key)
+        await untilAborted(host.wait(Math.min(MEET_MS, until - host.now())), ending.signal)
+      }
+      await this.#turn(key, Math.max(0, until - host.now()), ending.signal)
       pending.hasBegun = true
       let pause = AGAIN_MS
       for (let attempt = 1; ; attempt++) {

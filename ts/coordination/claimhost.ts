@@ -30,8 +30,6 @@ const WAIT_MS = 30_000
 const VIEW_MS = 250
 /** How long a member that does not answer is asked whether it does, before it is asked anew. For so long the question holds the process. */
 const PROBE_MS = 5_000
-/** How often a member that has just started looks whether it has met the others. */
-const MEET_MS = 50
 
 /** Options of `claim`. */
 export interface ClaimOptions extends WaitOptions {
@@ -96,19 +94,10 @@ export class Claiming {
     try {
       const began = performance.now()
       await this.#parts.ready(timeoutMs, signal)
-      await this.#meet(began + timeoutMs, signal)
       const left = Math.max(1, timeoutMs - (performance.now() - began))
       return await this.#claims.claim(`${space}\0${key}`, { ttlMs, minMembers, timeoutMs: left, signal })
     } finally {
       endWait()
-    }
-  }
-
-  /** Members that start together may form several clusters for a moment, each with owners of its own. Waits until this one has met the rest. */
-  async #meet(until: number, signal: AbortSignal | undefined): Promise<void> {
-    while (!callAddon(this.#parts.native(), (native) => native.hasMet()) && performance.now() < until) {
-      await sleep(MEET_MS)
-      throwIfAborted(signal)
     }
   }
 }
@@ -142,6 +131,7 @@ function hostOf(parts: ClaimParts, batcher: ClaimBatcher): ClaimsHost {
     now: () => performance.now(),
     wait: sleep,
     later,
+    hasMet: () => callAddon(parts.native(), (native) => native.hasMet()),
     size: () => parts.native().living() - silent.size,
     owners(key, count) {
       ring ??= parts.ring()
