@@ -88,6 +88,8 @@ export function lead(
       held = lock
       leading = lock
       onAbort(lock.signal, lose)
+      // A tag may have gone since the last look.
+      check()
       // Work that waits for the signal would never hear of an end that came before it.
       for (const source of [lock.signal, signal]) source.throwIfAborted()
       await work({
