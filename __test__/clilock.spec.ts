@@ -39,6 +39,26 @@ unix('a command that is ended while it waits for a lock leaves the cluster', asy
   t.like(await lock.ended, { code: 143, stdout: '', stderr: '' })
 })
 
+unix('a command that ends well has failed if its lock was lost while hearsay stood still', async (t) => {
+  await using a = await Cluster.start()
+  const timeoutMs = 60_000
+  // So this member grants the locks, and can do so alone.
+  await a.lock('job', () => {}, { timeoutMs })
+  const work = `
+    process.on('SIGTERM', () => process.exit(0))
+    setTimeout(() => process.exit(2), 120_000)
+    console.log(process.pid, 'works')`
+  const lock = start(['lock', '--join', a.self.address, 'job', '--', process.execPath, '-e', work])
+  t.teardown(() => void lock.process.kill('SIGKILL'))
+  const command = Number.parseInt(await lock.printed(/works/), 10)
+  lock.process.kill('SIGSTOP')
+  await using _next = await a.lock('job', { timeoutMs }).finally(() => process.kill(command, 'SIGTERM'))
+  lock.process.kill('SIGCONT')
+  const { code, stderr } = await lock.ended
+  t.is(code, 1)
+  t.regex(stderr, /the lock 'job' was lost before the command had ended/)
+})
+
 test('a lock command without the keys of the cluster gives up in time, and says what it lacks', async (t) => {
   await using a = await Cluster.start({ keys: [new Uint8Array(32).fill(7)], logger: {} })
   const { url } = await a.listen({ port: 0 })
