@@ -47,6 +47,19 @@ impl Agreement {
     }
 }
 
+/// What a voter of a group's first term knows, until a keeper of the group knows who may hold locks (`L23`).
+#[derive(Default)]
+pub struct Probation {
+    /// Members that have sent something under a term of this group.
+    pub joined: BTreeSet<MemberId>,
+    /// Members that had said that they knew no group, as this one began.
+    pub groupless: BTreeSet<MemberId>,
+    /// The newest known term of another group.
+    pub rival: Option<Term>,
+    /// When the keeper next asks those that have not joined.
+    pub next: Time,
+}
+
 #[derive(Default)]
 pub struct Founding {
     pub joined: Joined,
@@ -70,6 +83,7 @@ pub struct Founding {
     /// First term of a group in which this member votes once those that it has just met have said that they know no other group, and when
     /// it last asked them.
     pub offered: Option<(Term, Time)>,
+    pub probation: Option<Probation>,
     /// Of the members that want to found the group, the one with the smallest id, and until when this counts. This member agrees to no
     /// other, so that one of many founders soon has all agreements.
     pub first: Option<(MemberId, Time)>,
@@ -110,7 +124,6 @@ impl Founding {
 
     pub fn end(&mut self) {
         self.agree.clear();
-        self.groupless.clear();
         self.agreed = None;
         self.offered = None;
         self.proposed = 0;

@@ -61,6 +61,8 @@ pub struct Context<'a> {
     /// That term ends the group (`L18`), so nothing may be granted any more.
     pub ends: bool,
     pub leaves: bool,
+    /// The group is on probation, which cannot end now (`L23`).
+    pub is_held_back: bool,
     pub said: Vec<(MemberId, Body)>,
 }
 
@@ -88,6 +90,13 @@ pub struct Collect {
     pub from: Time,
     /// When this keeper founded the group, if only somebody that runs at one of its seeds, and that it did not see then, may hold locks.
     pub founded: Option<Time>,
+}
+
+impl Collect {
+    /// Whether the keeper knows all locks of earlier keepers that are still held.
+    fn is_complete(&self, now: Time) -> bool {
+        self.missing.as_ref().is_some_and(BTreeSet::is_empty) || now >= self.until
+    }
 }
 
 /// What the keeper knows of a voter's support.
@@ -476,7 +485,6 @@ impl Keeper {
             && self.closing.is_none()
             && self.absorbing.is_none()
             && self.next_token < context.term.base + context.config.tokens
-            && !self.is_unborn(context)
     }
 
     fn serve_open(&mut self, context: &mut Context<'_>) {
@@ -586,8 +594,7 @@ impl Keeper {
                     }
                 }
             }
-            let is_known = collect.missing.as_ref().is_some_and(BTreeSet::is_empty);
-            if context.now >= collect.from && (is_known || context.now >= collect.until) {
+            if !context.is_held_back && context.now >= collect.from && collect.is_complete(context.now) {
                 self.collect = None;
             }
         }

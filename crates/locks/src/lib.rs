@@ -1,9 +1,9 @@
-//! Locks that end with their process (`L1` to `L22`, `docs/protocol/locks.md`), as a component without I/O.
+//! Locks that end with their process (`L1` to `L23`, `docs/protocol/locks.md`), as a component without I/O.
 //!
 //! [`Locks`] is the state of one member, and `locks/` what it does with each input:
 //! - `voter.rs`, `campaign.rs`, `succession.rs`: a few voters choose the keeper, term after term; `ballots.rs` has their votes
 //! - `client.rs`: what each member holds and waits for, in `requests.rs`. This is the only lasting record of it
-//! - `founding.rs`: how a group of voters begins, with `founder.rs`; `meeting.rs`: how two groups that meet become one
+//! - `founding.rs`: how a group of voters begins, with `founder.rs`; `probation.rs`: when it may grant its first lock; `meeting.rs`: how two groups that meet become one
 //! - `former.rs`: what voters keep on disk, in `runs.rs`
 //!
 //! `keeper.rs` grants locks, from its memory alone: `keeper/lease.rs` says whether it may, `keeper/change.rs` which term follows,

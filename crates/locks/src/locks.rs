@@ -5,6 +5,7 @@ mod client;
 mod former;
 mod founding;
 mod meeting;
+mod probation;
 mod succession;
 mod voter;
 
@@ -305,9 +306,10 @@ impl Locks {
         self.term.as_ref()
     }
 
-    /// The voters and the keeper, and which voters are missing. `None` if this member knows no group.
+    /// The voters and the keeper, and which voters are missing. `None` if this member knows no group, or one that has too few members for
+    /// its first lock. If that waits for another group, it is the state of that one (`L23`).
     pub fn state(&self) -> Option<LocksState> {
-        let term = self.term.as_ref()?;
+        let term = self.rival().or(self.term.as_ref().filter(|_| !self.lacks_most()))?;
         let voter = |&id: &MemberId| {
             let peer = self.peers.get(&id).filter(|_| id != self.id);
             let unknown = if id == self.id { Presence::Alive } else { Presence::Dead };
@@ -340,6 +342,7 @@ impl Locks {
             self.found_tend();
             self.client_tend();
             self.keeper_tend();
+            self.probation_tend();
             self.vote_tend();
             self.leave_tend();
             if self.inbox.is_empty() {
@@ -356,6 +359,7 @@ impl Locks {
         }
         [
             self.found_deadline(),
+            self.probation_deadline(),
             self.client_deadline(),
             self.keeper.as_ref().map_or(Time::MAX, |keeper| keeper.deadline(self.worked)),
             self.vote_deadline(),
@@ -407,6 +411,7 @@ impl Locks {
 
     fn dispatch(&mut self, from: MemberId, message: LockMessage) {
         let LockMessage { group, term, body } = message;
+        self.probation_hear(from, group);
         match body {
             Body::Known => return self.handle_known(from, group, term),
             Body::Former(vote) => return self.handle_former(vote),
@@ -461,6 +466,7 @@ impl Locks {
 
     /// Calls `work` with the keeper, if this member is one, and sends the messages that come of it.
     fn with_keeper(&mut self, work: impl FnOnce(&mut Keeper, &mut Context<'_>)) {
+        let is_held_back = self.is_held_back();
         let (Some(keeper), Some(term)) = (&mut self.keeper, &self.term) else { return };
         let mut context = Context {
             me: self.id,
@@ -471,6 +477,7 @@ impl Locks {
             proposes: self.proposal.is_some(),
             ends: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
             leaves: self.leaving.is_some(),
+            is_held_back,
             said: Vec::new(),
         };
         work(keeper, &mut context);
@@ -542,10 +549,12 @@ impl Locks {
             self.founding.ended.truncate(GROUPS_MAX.min(self.config.tables));
         }
         let begun = heir.as_deref().unwrap_or(&term).clone();
-        if before.is_some_and(|group| group != begun.group) {
+        let is_other_group = before.is_some_and(|group| group != begun.group);
+        if is_other_group {
             self.client.tells_past = !self.config.lacks(LockRule::NewTokens);
         }
         self.term = Some(begun);
+        self.probation_adopt(is_other_group, start.holders.is_some());
         // Nobody has been told of earlier runs under this term.
         self.former.told = 0;
         if self.votes() {

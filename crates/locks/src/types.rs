@@ -146,16 +146,20 @@ pub enum LockRule {
     SaveFirst,
     /// The answer to a list of requests speaks only of those that were on it (`L10`).
     OnlyTold,
+    /// A member that becomes keeper keeps its locks until the voters have given it a lease (`L7`).
+    KeepOwn,
     /// A keeper that still has locks of its predecessor is on its own list of holders (`L7`).
     ListSelf,
     /// Where two groups have met, locks with smaller tokens than those of the other group are granted anew (`L18`).
     NewTokens,
     /// Before a new group works, its voters ask whom they have just met for another one (`L17`).
     Newcomers,
+    /// A new group grants its first lock only if most members have joined it, and its keeper has heard of no other one (`L23`).
+    Probation,
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 17] = [
+    pub const ALL: [(LockRule, &str); 19] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -170,9 +174,11 @@ impl LockRule {
         (LockRule::LookFirst, "look-first"),
         (LockRule::SaveFirst, "save-first"),
         (LockRule::OnlyTold, "only-told"),
+        (LockRule::KeepOwn, "keep-own"),
         (LockRule::ListSelf, "list-self"),
         (LockRule::NewTokens, "new-tokens"),
         (LockRule::Newcomers, "newcomers"),
+        (LockRule::Probation, "probation"),
     ];
 }
 

@@ -1,4 +1,4 @@
-//! Who founds a group when half of the members are out of sight (`L17`).
+//! Who founds a group when members are out of sight (`L17`), and when it grants its first lock (`L23`).
 
 #![allow(clippy::unwrap_used)]
 
@@ -124,5 +124,71 @@ fn a_founder_grants_nothing_before_another_voter_joins_or_is_dead() {
         }
         founder.handle_timeout(now + 100 * MS);
         assert!(is_granted(&mut founder), "joins: {joins}");
+    }
+}
+
+const SURVIVOR: MemberId = MemberId(9);
+
+/// A founder that has one other voter, while somebody whom it has never met may run at its third seed. So it waits for 5.25 s.
+fn founder_beside_a_stranger(began: Time) -> Locks {
+    let mut founder = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
+    founder.set_wall(1_800_000_000_000);
+    founder.handle_peer(began, OTHER, Presence::Alive);
+    founder.set_joined(Joined { ready: true, at: began - SECOND, ..Joined::default() }, 1);
+    founder.lock(began, 5, 600 * SECOND).unwrap();
+    founder.handle(began + MS, OTHER, told(0, Body::Nothing { agrees: Some(began) }));
+    assert!(founder.term().is_some());
+    founder
+}
+
+/// Lets half a minute pass, and returns whether the member got its lock.
+fn is_granted_soon(member: &mut Locks, now: &mut Time) -> bool {
+    for _ in 0..300 {
+        *now += 100 * MS;
+        member.handle_timeout(*now);
+    }
+    is_granted(member)
+}
+
+/// Another member answers with the term of the founder.
+fn join(founder: &mut Locks, now: Time, id: MemberId) {
+    let term = founder.term().unwrap().clone();
+    founder.handle(now, id, LockMessage { group: term.group, term: term.number, body: Body::Term(term) });
+}
+
+#[test]
+fn a_founder_whose_voter_is_gone_grants_nothing_until_most_members_have_joined() {
+    for gone in [Presence::Ended, Presence::Dead] {
+        let mut now = 60 * SECOND;
+        let mut founder = founder_beside_a_stranger(now);
+        founder.handle_peer(now + 2 * MS, OTHER, gone);
+        assert!(!is_granted_soon(&mut founder, &mut now), "{gone:?}");
+        assert_eq!(founder.state(), None, "the user is told that too few members answer");
+        founder.handle_peer(now, OTHER, Presence::Ended);
+        founder.handle_peer(now, MemberId(4), Presence::Alive);
+        assert!(!is_granted_soon(&mut founder, &mut now), "the newcomer may know another group");
+        join(&mut founder, now, MemberId(4));
+        assert!(is_granted_soon(&mut founder, &mut now), "{gone:?}");
+    }
+}
+
+#[test]
+fn a_founder_that_hears_of_another_group_grants_nothing_while_that_one_may() {
+    // The other group is older, or younger.
+    for group in [5, u64::MAX] {
+        let mut now = 60 * SECOND;
+        let mut founder = founder_beside_a_stranger(now);
+        join(&mut founder, now + 2 * MS, OTHER);
+        founder.handle_peer(now + SECOND, SURVIVOR, Presence::Dead);
+        founder.set_joined(Joined { ready: true, at: now - SECOND, ..Joined::default() }, 0);
+        let rival = Term { group, number: 9, keeper: SURVIVOR, voters: vec![SURVIVOR], base: 1, heir: None };
+        let own = founder.term().unwrap().group;
+        founder.handle(now + SECOND, OTHER, told(own, Body::Term(rival.clone())));
+        assert!(!is_granted_soon(&mut founder, &mut now), "group {group}");
+        assert!(messages(&mut founder).contains(&(OTHER, Body::Term(rival))), "the next keeper must know it");
+        let state = founder.state().unwrap();
+        assert_eq!((state.can_decide, state.dead), (false, vec![SURVIVOR]), "health names whom to give up");
+        founder.handle_peer(now, SURVIVOR, Presence::Ended);
+        assert!(is_granted_soon(&mut founder, &mut now), "group {group}");
     }
 }

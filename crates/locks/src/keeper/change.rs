@@ -76,7 +76,7 @@ impl Keeper {
         if self.next_token >= term.base + context.config.tokens || self.refused {
             return Some(next);
         }
-        let heir = self.heir();
+        let heir = self.heir(context.now);
         if let Some(change) = &self.change {
             // The voters that go know of it, and the new ones are in this group and have answered.
             let ready =
@@ -102,7 +102,8 @@ impl Keeper {
         if context.now < self.change_after {
             return None;
         }
-        let voters = self.wanted_voters(context);
+        // New voters would know of no probation (`L23`).
+        let voters = self.wanted_voters(context).filter(|_| !context.is_held_back);
         if heir.is_none() && voters.is_none() {
             return None;
         }

@@ -29,15 +29,6 @@ impl Keeper {
         self.first_until
     }
 
-    /// Whether no other voter has taken over the first term of a group yet, although one lives. It may know another group by now, so the
-    /// founder grants nothing before (`L17`).
-    pub fn is_unborn(&self, context: &Context<'_>) -> bool {
-        context.term.number == 1
-            && self.supports.values().all(|s| s.sent == 0)
-            && context.term.voters.iter().any(|id| *id != context.me && context.lives(*id))
-            && !context.config.lacks(LockRule::Newcomers)
-    }
-
     pub fn is_valid(&self, context: &Context<'_>) -> bool {
         context.now < self.lease_until(context.me, context.term, context.config)
     }

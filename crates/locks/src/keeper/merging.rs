@@ -11,10 +11,11 @@ const GIVE_WAY: Time = 3 * SECOND;
 
 impl Keeper {
     /// The term of the group that stays, once nobody holds a lock of this one any more.
-    pub fn heir(&self) -> Option<Term> {
+    pub fn heir(&self, now: Time) -> Option<Term> {
         let closing = self.closing.as_ref().filter(|c| c.absorbed)?;
         let held = self.locks.values().any(|l| l.holder.is_some());
-        (!held && self.collect.is_none()).then(|| closing.rival.clone())
+        (!held && self.collect.as_ref().is_none_or(|collect| collect.is_complete(now)))
+            .then(|| closing.rival.clone())
     }
 
     /// Begins to give way to `rival`, a group with a smaller number.

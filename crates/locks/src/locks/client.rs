@@ -79,7 +79,8 @@ impl Locks {
         if self.keeper.is_some() && !self.config.lacks(LockRule::KeeperEndsFirst) {
             // The next keeper does not ask this member which locks it holds, so they end before its lease (`L7`). It does ask for as long as
             // the session with the keeper before lasts.
-            return self.lease_until().saturating_sub(self.config.margin / 2).max(self.client.held_until);
+            let by_session = if self.config.lacks(LockRule::KeepOwn) { 0 } else { self.client.held_until };
+            return self.lease_until().saturating_sub(self.config.margin / 2).max(by_session);
         }
         self.client.held_until
     }
@@ -177,7 +178,9 @@ impl Locks {
     /// Whether the keeper can grant locks, as far as this member knows.
     fn can_grant(&self) -> bool {
         let decides = |term: &Term| term.decides(&BTreeSet::new(), |id| self.lives(id));
-        if self.keeper.is_some() {
+        if self.lacks_most() || self.rival().is_some() {
+            false
+        } else if self.keeper.is_some() {
             self.now < self.lease_until()
         } else {
             self.term.as_ref().is_some_and(decides)

@@ -2,6 +2,7 @@
 //! than half of all known, and none of them knows a group whose voters could still decide (`L17`).
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
@@ -196,6 +197,7 @@ impl Locks {
         let founds = self.lacks_group() && self.client.wants() && self.founding.joined.at > 0;
         let collect = self.keeper.as_ref().and_then(|keeper| keeper.collect.as_ref());
         founds
+            || self.keeper.is_some() && self.founding.probation.is_some()
             || collect.is_some_and(|collect| collect.founded.is_some())
             || self.now < self.founding.jobs_wait_until
     }
@@ -238,7 +240,7 @@ impl Locks {
         if founds {
             self.founding.agree.retain(|_, at| self.now < *at + AGREED);
             let agree = |id: &MemberId| self.founding.agree.contains_key(id);
-            if living.iter().all(agree) && self.is_most(&living) {
+            if living.iter().all(agree) && self.is_most(&living, &self.founding.groupless) {
                 return self.found_group(living);
             }
         }
@@ -258,16 +260,18 @@ impl Locks {
         }
     }
 
-    /// Whether the `living` and this member are more than half of all that may run, strangers at its seeds included, or the half that has the
-    /// smallest id. The half counts only if all others have said that they know no group: one that ran before this member may have had one.
-    fn is_most(&self, living: &[MemberId]) -> bool {
+    /// Whether those `here` and this member are more than half of all that may run, strangers at its seeds included, or the half that has the
+    /// smallest id. The half counts only if all others are dead and `groupless`: one that ran before this member may have had a group.
+    pub(super) fn is_most(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
         let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Ended).map(|(id, _)| *id);
         let strangers = self.founding.strangers;
-        let (all, here) = (known.clone().count() + 1 + strangers, living.len() + 1);
-        let is_groupless = |id| living.contains(&id) || self.founding.groupless.contains(&id);
+        let (all, count) = (known.clone().count() + 1 + strangers, here.len() + 1);
+        if count * 2 != all {
+            return count * 2 > all;
+        }
+        let is_groupless = |id| here.contains(&id) || !self.lives(id) && groupless.contains(&id);
         let may_break_tie = strangers == 0 && known.clone().all(is_groupless);
-        let smallest = may_break_tie && known.min().is_none_or(|id| self.id < id || living.contains(&id));
-        here * 2 > all || here * 2 == all && smallest
+        may_break_tie && known.min().is_none_or(|id| self.id < id || here.contains(&id))
     }
 
     fn found_group(&mut self, mut voters: Vec<MemberId>) {
@@ -288,7 +292,7 @@ impl Locks {
         let group = self.wall_ms << 16 | self.rng.u64() & 0xffff;
         let term = Term { group, number: 1, keeper: self.id, voters, base, heir: None };
         self.events.push_back(LockEvent::Began(term.clone()));
-        // As keeper, this member grants nothing before most of these voters have taken the term over.
+        // As keeper, this member grants nothing before most members have taken the term over (`L23`).
         self.adopt(term, Start { first: 0, holders, until, goes_on: false });
         if let Some(collect) = self.keeper.as_mut().and_then(|keeper| keeper.collect.as_mut()) {
             collect.founded = founded;

@@ -20,6 +20,7 @@ impl Locks {
         if theirs.group == mine.group {
             return self.learn(from, group, theirs, None);
         }
+        self.probation_meet(&theirs);
         if self.is_over(&theirs) {
             return;
         }

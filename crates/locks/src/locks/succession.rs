@@ -80,9 +80,10 @@ impl Locks {
         let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.leaves);
         let foreign = |id: &MemberId| !term.voters.contains(id);
         let (foreign, _, keeper) = others.map(|(id, p)| (foreign(id), p.since, *id)).min()?;
-        // A member that does not vote can only become keeper if no other voter is left.
+        // A member that does not vote can only become keeper if no other voter is left. It would know of no probation (`L23`).
         let is_last = term.voters.iter().all(|id| *id == self.id || self.has_ended(*id));
-        if foreign && !(is_last && term.decides(&BTreeSet::new(), |id| id == self.id)) {
+        let decides = term.decides(&BTreeSet::new(), |id| id == self.id);
+        if foreign && !(is_last && decides && !self.is_held_back()) {
             return None;
         }
         let voters = if foreign { vec![keeper] } else { term.voters.clone() };

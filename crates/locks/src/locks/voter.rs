@@ -92,6 +92,7 @@ impl Locks {
         {
             self.vote.holders = Some((list, holders));
             self.vote.forgot = false;
+            self.founding.probation = None;
         }
         if heard > 0 && sent > self.vote.change_asked {
             self.vote.fresh_until = heard.min(self.now) + self.config.hold;

@@ -80,8 +80,8 @@ impl Gossip {
 
     fn tell_locks_joined(&mut self, at: Time) {
         // A member that is alone may found a group in the very call that asks for its first lock.
-        let may_found = self.locking.locks.lacks_group_at(at) && !self.presumes_dead(at);
-        let strangers = if may_found { self.strangers().len() } else { 0 };
+        let counts = self.locking.locks.counts_strangers_at(at) && !self.presumes_dead(at);
+        let strangers = if counts { self.strangers().len() } else { 0 };
         let joined = self.look_for_unseen(at);
         self.locking.locks.set_joined(joined, strangers);
     }
