@@ -231,6 +231,8 @@ pub enum RepairRule {
     Whole,
     /// Values whose lifetime was ended by a clock that was ahead come back.
     Lifetimes,
+    /// `J1`: a member with entries from its disk is ready only after a comparison as of its start or later.
+    Present,
 }
 
 impl AntiEntropy {

@@ -22,6 +22,8 @@ pub mod phi_paper;
 mod queue;
 pub mod scenario;
 pub mod simulate;
+#[cfg(feature = "experiments")]
+pub mod starts;
 pub mod stats;
 mod svg;
 pub mod swarm;

@@ -9,7 +9,7 @@ use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
 use hearsay_sim::acceptance::{self, Scale, measure};
 use hearsay_sim::histories::{Figures, Summary, play};
-use hearsay_sim::locks::RunOptions;
+use hearsay_sim::locks::{Kind, RunOptions};
 use hearsay_sim::messages::{Broken, Options, spread};
 use hearsay_sim::papers::{self, Effort};
 use hearsay_sim::scenario::{self, Settings};
@@ -28,13 +28,14 @@ const USAGE: &str = "hearsay-sim <command> [options]
                       [--bound S: whole within S seconds after the last fault instead of 120; --members N: only the seeds that draw so
                       many or fewer; --without lists | whole | lifetimes]
   messages            random histories of broadcasts, messages to one member, requests and queries [--members N: so many, which pass
-                      broadcasts on as in large clusters; --without retention | numbers | repair | bound | farewell, and with --members 12
-                      judging]
+                      broadcasts on as in large clusters; --without retention | numbers | repair | bound | farewell | refusals, and with
+                      --members 12 judging]
+  starts              random histories of restarts: whoever is ready has the state [--without present]
   locks               random histories of locks [--without RULE; --only deployments: ordinary deployments, whose locks must go on within
-                      the documented times; --trace 0: prints each step]
+                      the documented times; --only foundings: faults just as a group is founded; --trace 0: prints each step]
   deletes             --histories N random histories of deletes, splits and absences: no value comes back [--without-s7; --rough: more
                       members and faults]
-                      With a rule switched off (--without), these four succeed only if the checks notice it.
+                      With a rule switched off (--without), these five succeed only if the checks notice it.
   topics              who gets broadcasts of a topic with three subscribers, and the bytes: sent to everybody, and only where needed
   acceptance detector | rumors | sync | heal | join | ring | bulk [more parts]    figures beside the required ones [--small; --splits TIMES;
                       --keys N for bulk; --only NAME: idle, killed, crash, preset, blow, loss, split, stall; single, sustained, overload,
@@ -170,8 +171,13 @@ impl Arguments {
 
 fn locks(args: &Arguments) -> Result<bool, String> {
     let without = args.without(&LockRule::ALL.map(|(rule, name)| (name, rule)))?;
-    let deploys = args.text("--only") == Some("deployments");
-    let options = RunOptions { without, trace: args.has("--trace"), deploys };
+    let kind = match args.text("--only") {
+        None => Kind::Random,
+        Some("deployments") => Kind::Deployments,
+        Some("foundings") => Kind::Foundings,
+        Some(other) => return Err(format!("--only takes deployments or foundings, not {other}")),
+    };
+    let options = RunOptions { without, trace: args.has("--trace"), kind };
     let summary = hearsay_sim::locks::run_many(args.seeds(), args.threads(), &options);
     Ok(args.sum_up(&summary, without.is_some()))
 }
@@ -181,6 +187,12 @@ fn messages(args: &Arguments) -> Result<bool, String> {
     let options = Options { broken, trace: args.count("--trace"), members: args.count("--members") };
     let summary = hearsay_sim::messages::run_many(args.seeds(), args.threads(), options);
     Ok(args.sum_up(&summary, broken.is_some()))
+}
+
+fn starts(args: &Arguments) -> Result<bool, String> {
+    let without = args.without(&[("present", RepairRule::Present)])?;
+    let run = |seed| hearsay_sim::starts::run(seed, without);
+    Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
 }
 
 fn swarm(args: &Arguments) -> Result<bool, String> {
@@ -261,6 +273,7 @@ fn run(args: &Arguments) -> Result<bool, String> {
     let (crashes, hours) = (args.count("--crashes").unwrap_or(50), args.number("--hours", 50.0));
     Ok(match words[..] {
         ["swarm"] => swarm(args)?,
+        ["starts"] => starts(args)?,
         ["messages"] => messages(args)?,
         ["locks"] => locks(args)?,
         ["topics"] => {

@@ -59,8 +59,8 @@ impl Checker {
         self.terms.values()
     }
 
-    /// A term was decided. `others_decide`: the voters of another group can still decide too. `anew`: it begins a group beside another one, and its
-    /// voters are more than half of all members and have never heard of anybody else.
+    /// A term was decided. `others_decide`: the voters of another group can still decide too. `anew`: it begins a group beside another one, of
+    /// whose members more than half of all have never heard.
     pub fn began(&mut self, now: Mono, term: &Term, others_decide: bool, anew: bool) {
         // A group is founded, or goes on without voters that have ended, while another one works out of its sight.
         let begins = !self.terms.contains_key(&(term.group, term.number - 1));

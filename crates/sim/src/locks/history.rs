@@ -23,8 +23,19 @@ pub struct RunOptions {
     pub without: Option<LockRule>,
     /// Prints each step.
     pub trace: bool,
-    /// Whether to run ordinary deployments instead of random histories.
-    pub deploys: bool,
+    pub kind: Kind,
+}
+
+/// Which histories to run.
+#[derive(Clone, Copy, Default)]
+pub enum Kind {
+    /// Faults at random times, or none.
+    #[default]
+    Random,
+    /// Ordinary deployments.
+    Deployments,
+    /// Faults just as a group is founded.
+    Foundings,
 }
 
 fn hold_for(rng: &mut Rng) -> Duration {
@@ -62,7 +73,7 @@ fn lock_for(c: &mut Cluster, time: Duration) {
 
 fn split(c: &mut Cluster, chance: f64) {
     let side: Vec<u32> = (0..c.hosts()).map(|_| u32::from(c.rng.chance(chance))).collect();
-    c.world.network.partition(|host| side[host]);
+    c.partition(&side);
 }
 
 fn start_missing(c: &mut Cluster, chance: f64) {
@@ -209,6 +220,25 @@ fn rebel(c: &mut Cluster) {
     c.hold_for = Some(hold_for);
 }
 
+/// A member asks for its first lock just as it is cut off together with the keeper, whose lease still runs. If it got the lock before the
+/// voters have it on their list, the next keeper would not wait for it.
+fn strand(c: &mut Cluster) {
+    let hosts = c.living();
+    c.hold_for = None;
+    c.lock(hosts[0], 70, Duration::from_secs(10));
+    c.run_between(8_000, 12_000);
+    if let Some(keeper) = c.keeper() {
+        let others: Vec<usize> = hosts[1..].iter().copied().filter(|host| *host != keeper).collect();
+        c.world.network.partition(|host| u32::from(host == keeper || host == others[0]));
+        c.run_between(0, 1_500);
+        c.lock(others[0], 71, Duration::from_secs(5));
+        c.lock(others[1], 71, Duration::from_secs(20));
+        c.run_for(Duration::from_secs(12));
+        c.world.network.heal();
+    }
+    c.hold_for = Some(hold_for);
+}
+
 /// The keeper leaves, and the next one is cut off as soon as it has taken over. It has a lock of the keeper before, which the others must not
 /// get while it still believes that it holds it.
 fn bequeath(c: &mut Cluster) {
@@ -250,8 +280,16 @@ pub(super) fn begin_anew(c: &mut Cluster) {
     c.run_between(0, 1_500);
     let sees = 1 + c.rng.below(3);
     c.world.network.partition(|host| if host == sees || sees == 3 { BRIDGE } else { u32::from(host == 0) });
+    if sees < 3 && c.rng.chance(0.5) {
+        // The one that sees both stands still just after the other one has founded its group, so it can tell nobody what it learns later.
+        let delay = c.world.network.delay;
+        let has_group = |c: &Cluster| c.world.gossip(3 - sees).is_some_and(|g| g.locks_term().is_some());
+        c.run_up_to(Duration::from_secs(3), delay, has_group);
+        c.run_for(delay * 3 / 2);
+        c.pause(sees);
+    }
     c.run_for(Duration::from_secs(20));
-    c.world.network.heal();
+    heal(c);
 }
 
 /// Everybody waits for one lock, and the keeper leaves each time just after it has granted it. Many messages are late.
@@ -322,7 +360,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     config.locks.without = options.without;
     let mut c = Cluster::new(rng.u64(), hosts, config, true);
     c.trace = options.trace;
-    c.check.borrow_mut().same_seeds = hosts <= 3;
+    c.check.borrow_mut().same_seeds = true;
     c.world.network.draw_quality(&mut rng, &[0.0, 0.01, 0.03, 0.2]);
     c.world.network.reorder_by = Duration::from_secs([1, 3, 10][rng.below(3)]);
     let disks = rng.chance(0.5);
@@ -351,6 +389,8 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
         rebel(&mut c);
     } else if hosts >= 4 && rng.chance(0.15) {
         bequeath(&mut c);
+    } else if hosts >= 5 && rng.chance(0.1) {
+        strand(&mut c);
     }
     for _ in 0..faults {
         if c.has_failed() {
@@ -377,7 +417,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
 
 /// Ends all faults. Then each living member must soon get a lock for a key of its own, unless too many voters were lost without a proof. Returns
 /// the time until all had one.
-fn finish(c: &mut Cluster) -> Option<Duration> {
+pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
     heal(c);
     c.world.network.loss = Loss::Independent(0.01);
     c.run_for(Duration::from_secs(6));
@@ -412,7 +452,8 @@ fn finish(c: &mut Cluster) -> Option<Duration> {
         alive * 2 > term.voters.len() || alive * 2 == term.voters.len() && ids.contains_key(&term.keeper)
     };
     // Before the first lock, most members must live.
-    let few = known.is_empty() && c.living().len() * 2 <= c.hosts();
+    let is_first = known.is_empty() || c.check.borrow().granted.is_empty();
+    let few = is_first && c.living().len() * 2 <= c.hosts();
     if !few && (known.is_empty() || known.iter().any(can)) {
         let seen = c.states();
         let failure = format!("no lock for {waits:?} within 90 s; terms {known:?}; {seen}");

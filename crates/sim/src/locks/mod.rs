@@ -4,6 +4,7 @@ mod calm;
 mod check;
 mod cluster;
 mod deployment;
+mod founding;
 mod history;
 #[cfg(test)]
 mod tests;
@@ -12,13 +13,15 @@ use std::ops::Range;
 
 pub use check::Checker;
 pub use cluster::Cluster;
-pub use history::{RunOptions, run};
+pub use history::{Kind, RunOptions, run};
 
 use crate::histories::{Summary, play};
 
 /// Runs the histories of these seeds on `threads` threads.
 pub fn run_many(seeds: Range<u64>, threads: usize, options: &RunOptions) -> Summary {
-    play(seeds, threads, options.without.is_some(), |seed| {
-        if options.deploys { deployment::run(seed, options.trace) } else { run(seed, options) }
+    play(seeds, threads, options.without.is_some(), |seed| match options.kind {
+        Kind::Random => run(seed, options),
+        Kind::Deployments => deployment::run(seed, options.trace),
+        Kind::Foundings => founding::run(seed, options),
     })
 }

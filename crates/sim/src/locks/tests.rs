@@ -13,9 +13,20 @@ use super::*;
 
 #[test]
 fn locks_stay_exclusive_in_random_histories() {
-    for seed in 0..24 {
+    // In the last one the only other voter of a new group has not joined it, and leaves.
+    for seed in (0..24).chain([9_312_782]) {
         assert_eq!(run(seed, &RunOptions::default()).1, None, "seed {seed}");
     }
+}
+
+#[test]
+fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
+    let failed = |without| {
+        let options = RunOptions { without, kind: Kind::Foundings, trace: false };
+        run_many(100..300, 1, &options).failures
+    };
+    assert_eq!(failed(None), []);
+    assert!(failed(Some(LockRule::Probation)).iter().any(|(_, text)| text.contains("held twice")));
 }
 
 #[test]
@@ -433,7 +444,7 @@ fn broken_without(rule: LockRule, seeds: impl IntoIterator<Item = u64>) -> Optio
 
 #[test]
 fn histories_without_a_fault_notice_what_went_wrong_there() {
-    for rule in [LockRule::OnlyTold, LockRule::NewTokens] {
+    for rule in [LockRule::OnlyTold, LockRule::KeepOwn, LockRule::NewTokens] {
         let calm = (0..60).map(|n| 4 * n + 3);
         assert!(broken_without(rule, calm).is_some(), "{rule:?}");
     }

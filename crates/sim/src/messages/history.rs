@@ -433,12 +433,7 @@ impl History {
     fn change(&mut self, host: usize, other: usize) {
         let lives = self.world.is_up(host);
         match self.rng.below(3) {
-            0 if lives && !self.stands_still(host) && !self.is_leaving(host) => {
-                let time = ms(50 + self.rng.below(4_000));
-                self.world.set_busy(host, true);
-                self.check.awake_since.insert(host, Mono::FAR);
-                self.ends.insert((self.world.now + time, self.run_of(host), End::Pause));
-            }
+            0 if self.may_work(host) => self.work(host, 4_000),
             _ if !lives => {
                 self.start(host);
                 let leaves = self.rng.chance(0.5).then(|| self.rng.below(20));
@@ -461,7 +456,11 @@ impl History {
                 }
             }
             _ if self.may_leave(host) => {
-                // Its last words.
+                // Its last words, which may be more than a stream to a busy member takes.
+                if other != host && self.may_work(other) && self.rng.chance(0.5) {
+                    self.work(other, 1_500);
+                    (0..self.rng.below(12)).for_each(|_| _ = self.publish(host, "all", 60_000));
+                }
                 (0..self.rng.below(30)).for_each(|_| self.broadcast(host));
                 self.leave(host);
             }
@@ -469,11 +468,33 @@ impl History {
         }
     }
 
+    fn may_work(&self, host: usize) -> bool {
+        self.world.is_up(host) && !self.stands_still(host) && !self.is_leaving(host)
+    }
+
+    /// The program of a host keeps its event loop busy, for up to so many ms.
+    fn work(&mut self, host: usize, most_ms: usize) {
+        let time = ms(50 + self.rng.below(most_ms));
+        self.world.set_busy(host, true);
+        self.check.awake_since.insert(host, Mono::FAR);
+        self.ends.insert((self.world.now + time, self.run_of(host), End::Pause));
+    }
+
     fn may_leave(&self, host: usize) -> bool {
-        self.world.is_up(host)
-            && !self.stands_still(host)
-            && !self.is_leaving(host)
-            && self.living().len() > 2
+        self.may_work(host) && self.living().len() > 2
+    }
+
+    /// The streams between two members are blocked for minutes, so what they held comes long after its copies that went by datagram.
+    fn block_long(&mut self) {
+        let (Some(host), Some(other)) = (self.somebody(), self.somebody()) else { return };
+        if host != other {
+            self.send(host, other, 0, ms(5_000));
+            self.run(ms(500));
+            self.world.block_streams(host, other);
+            self.send(host, other, 0, ms(10_000));
+            let time = ms(30_000 + self.rng.below(120_000));
+            self.talk_for(time, 0.5);
+        }
     }
 
     fn talk_for(&mut self, time: Duration, rate: f64) {
@@ -627,6 +648,9 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
             history.fault();
         }
         history.check.overdue(history.world.now);
+    }
+    if !is_calm && history.rng.chance(0.1) {
+        history.block_long();
     }
     if history.check.failures.is_empty() {
         history.finish();

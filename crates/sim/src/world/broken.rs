@@ -15,16 +15,19 @@ pub enum Broken {
     Mail,
     /// Members leave before the others have their broadcasts.
     Farewell,
+    /// Members leave before they have refused the requests that come meanwhile.
+    Refusals,
 }
 
 impl Broken {
     /// All of them, by the names that the command line has for them.
-    pub const ALL: [(&str, Broken); 6] = [
+    pub const ALL: [(&str, Broken); 7] = [
         ("retention", Broken::Retention),
         ("numbers", Broken::Numbers),
         ("judging", Broken::Judging),
         ("repair", Broken::Repair),
         ("bound", Broken::Mail),
         ("farewell", Broken::Farewell),
+        ("refusals", Broken::Refusals),
     ];
 }

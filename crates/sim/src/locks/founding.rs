@@ -1,0 +1,120 @@
+//! Histories in which faults come just as a group is founded (`L17`). That takes a few round trips, which faults at random times hardly ever
+//! meet. So each history first runs without faults to find that moment, and then once more with them.
+
+use std::time::Duration;
+
+use hearsay_proto::Config;
+use hearsay_proto::rng::Rng;
+use hearsay_proto::time::Mono;
+
+use super::cluster::{Cluster, between};
+use super::history::{RunOptions, finish};
+use crate::histories::Figures;
+use crate::network::BRIDGE;
+
+/// The key that all members want. Who gets it keeps it.
+const KEY: u128 = 1;
+const WAIT: Duration = Duration::from_secs(60);
+
+/// A cluster whose members are about to found a group.
+struct Beginning {
+    c: Cluster,
+    /// The hosts below this number are out of the sight of all others. They are down, or have a group of their own.
+    unseen: usize,
+}
+
+fn begin(seed: u64, options: &RunOptions) -> Beginning {
+    let mut rng = Rng::from_number(seed);
+    let hosts = 2 + rng.below(6);
+    let unseen = if rng.chance(0.3) { 0 } else { rng.below(hosts.div_ceil(2)).max(usize::from(hosts > 2)) };
+    let mut config = Config::lan();
+    config.locks.without = options.without;
+    let mut c = Cluster::new(rng.u64(), hosts, config, true);
+    c.trace = options.trace;
+    c.check.borrow_mut().same_seeds = true;
+    c.world.network.draw_quality(&mut rng, &[0.0, 0.0, 0.03]);
+    if unseen > 0 && rng.chance(0.7) {
+        (0..hosts).for_each(|host| c.start(host));
+        c.run_for(Duration::from_secs(2));
+        c.lock(0, KEY, WAIT);
+        c.run_for(Duration::from_secs(8));
+        for host in unseen..hosts {
+            c.leave(host);
+            c.run_for(Duration::from_secs(6));
+        }
+    }
+    c.world.network.partition(|host| u32::from(host < unseen));
+    (unseen..hosts).for_each(|host| c.start(host));
+    c.run_between(0, 1_500);
+    let first = unseen + rng.below(hosts - unseen);
+    for host in (unseen..hosts).filter(|host| *host == first || rng.chance(0.5)) {
+        c.lock(host, KEY, WAIT);
+    }
+    Beginning { c, unseen }
+}
+
+/// When the members that have just started found their group if nothing fails, and the host of the founder.
+fn moment(seed: u64, options: &RunOptions) -> Option<(Mono, usize)> {
+    let Beginning { mut c, unseen } = begin(seed, &RunOptions { trace: false, ..options.clone() });
+    let founder = |c: &Cluster| {
+        (unseen..c.hosts()).find(|host| c.world.gossip(*host).is_some_and(|g| g.locks_term().is_some()))
+    };
+    let step = c.world.network.delay / 2;
+    c.run_up_to(Duration::from_secs(15), step, |c| founder(c).is_some());
+    Some((c.world.now, founder(&c)?))
+}
+
+/// One of the members that have just started ends or stands still, or is cut off from the founder together with some others.
+fn happen(c: &mut Cluster, sides: &mut [u32], unseen: usize, founder: usize) {
+    let host = unseen + c.rng.below(c.hosts() - unseen);
+    match c.rng.below(6) {
+        0 if c.world.is_up(host) => c.crash(host),
+        0 => c.start(host),
+        1 => c.leave(host),
+        2 => c.pause(host),
+        3 => c.resume(host),
+        _ => {
+            for (other, side) in sides.iter_mut().enumerate().skip(unseen) {
+                if other != founder && (other == host || c.rng.chance(0.3)) {
+                    *side = 1;
+                }
+            }
+            c.partition(sides);
+        }
+    }
+}
+
+pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
+    let moment = moment(seed, options);
+    let Beginning { mut c, unseen } = begin(seed, options);
+    if let Some((at, founder)) = moment {
+        let delay = c.world.network.delay;
+        let early = delay.mul_f64(c.rng.below(40) as f64 / 10.0);
+        c.run_for(at.since(c.world.now).saturating_sub(early));
+        // The cut ends for some, who then see both sides.
+        let mut sides: Vec<u32> = (0..c.hosts()).map(|host| u32::from(host < unseen)).collect();
+        for (host, side) in sides.iter_mut().enumerate().skip(unseen) {
+            if host != founder && c.rng.chance(0.5) {
+                *side = BRIDGE;
+            }
+        }
+        c.partition(&sides);
+        for host in unseen..c.hosts() {
+            if sides[host] == BRIDGE && unseen > 0 && c.rng.chance(0.7) {
+                c.join(host, 0);
+            }
+        }
+        for _ in 0..1 + c.rng.below(4) {
+            let soon = delay.mul_f64(c.rng.below(60) as f64 / 10.0);
+            let wait = if c.rng.chance(0.6) { soon } else { between(&mut c.rng, 0, 20_000) };
+            c.run_for(wait);
+            happen(&mut c, &mut sides, unseen, founder);
+        }
+        for host in c.living() {
+            c.lock(host, KEY, WAIT);
+        }
+        c.run_for(Duration::from_secs(40));
+    }
+    let again = if c.has_failed() { None } else { finish(&mut c) };
+    c.end(again)
+}
