@@ -185,6 +185,21 @@ test('a port of a foreign program or of another cluster is an error', async (t) 
   t.is(beside.size, 2)
 })
 
+test('the checks of the scenes with messages notice each broken promise', async (t) => {
+  const { compareLeave, compareMail, overtaken } = await import(
+    '../scripts/trials/messagerules.mjs' as string
+  )
+  const unsure = { id: 2, code: 'ERR_HEARSAY_UNKNOWN_MEMBER', mayHaveRun: true }
+  t.deepEqual(compareLeave([{ id: 1 }, unsure], [{ id: 1 }]), [
+    'as a member left, request 2 ran 0 times and failed with ERR_HEARSAY_UNKNOWN_MEMBER, mayHaveRun: true',
+  ])
+  t.deepEqual(compareMail([{ id: 1 }, unsure, { id: 3 }, { id: 4 }], [1, 3, 3]), [
+    'send 3 was delivered 2 times',
+    'send 4 was delivered 0 times',
+  ])
+  t.deepEqual(overtaken([0, 2, 4, 3, 1].map((id, at) => ({ id, at }))), { id: 1, by: 3 })
+})
+
 test('what processes say to each other comes once, in order and whole while some are killed, stopped, cut off and replaced', async (t) => {
   const { trial } = (await import('../scripts/trials/messages.mjs' as string)) as {
     trial(of: object): Promise<{ heard: number; request: number; whole: number; violations: string[] }>
