@@ -12,11 +12,18 @@ type Known = Reply & { is: 'known' }
 function greets(
   others: readonly string[],
   answer: (name: string, times: number) => Known | Promise<Known>,
+  isDead: (name: string) => boolean = () => false,
 ): { peers: Peers; steps: string[] } {
   // The timers of a cache hold no process.
   const alive = setInterval(() => {}, 1_000)
   const steps: string[] = []
-  const members = ['me', ...others].map((name) => ({ name, id: `run of ${name}`, liveness: 'alive' }))
+  const members = ['me', ...others].map((name) => ({
+    name,
+    id: `run of ${name}`,
+    get liveness() {
+      return isDead(name) ? 'dead' : 'alive'
+    },
+  }))
   const cluster = Object.assign(new EventEmitter(), {
     self: members[0],
     members: () => members,
@@ -84,4 +91,22 @@ test('a member that stood still while it greeted the others greets them once mor
   await peers.settled
   const first = ['hello a', 'hello hanging']
   t.deepEqual(steps.slice(0, 6), [...first, 'close', ...first, 'open'])
+})
+
+test('a member keeps no values while it takes one for dead that another one knows', async (t) => {
+  let asked = 0
+  const answer = (name: string, times: number): Known => {
+    if (name === 'a') asked = times
+    return known(name, [name === 'a' ? 'back' : 'a'])
+  }
+  const { peers, steps } = greets(['a', 'back'], answer, (name) => name === 'back' && asked < 2)
+  await peers.settled
+  t.deepEqual(steps.slice(0, 4), ['hello a', 'hello a', 'hello back', 'open'])
+})
+
+test('a member goes on without a dead one as soon as the others have lost it too', async (t) => {
+  const answer = (name: string, times: number): Known => known(name, times < 2 ? ['dead'] : [])
+  const { peers, steps } = greets(['a', 'dead'], answer, (name) => name === 'dead')
+  await peers.settled
+  t.deepEqual(steps.slice(0, 3), ['hello a', 'hello a', 'open'])
 })

@@ -138,6 +138,8 @@ export class Host {
   readonly world: World
   /** The members that it holds alive. */
   readonly view = new Map<string, Host>()
+  /** The members that it has lost, as it saw them last. */
+  readonly #lost = new Map<string, Host['member']>()
   readonly events = new EventEmitter()
   isRunning = true
   /** It has started alone, and has not met the others yet. */
@@ -168,7 +170,7 @@ export class Host {
         return 0
       },
       members: () => [...this.view.values()].map(({ member }) => member),
-      member: (name: string) => this.view.get(name)?.member,
+      member: (name: string) => this.view.get(name)?.member ?? this.#lost.get(name),
       ready: () => this.clock.pause(1),
       on: (event: string, act: () => void) => this.events.on(event, act),
       off: (event: string, act: () => void) => this.events.off(event, act),
@@ -251,8 +253,14 @@ export class Host {
     this.now(() => {
       // This member stood still itself, and when it goes on, the other one does so too.
       if (event === 'memberDied' && this.#reaches(other) && other.#still === undefined) return
-      if (this.view.delete(other.name)) this.events.emit(event, other.member)
+      this.#lose(other, event)
     })
+  }
+
+  #lose(other: Host, event: 'memberDied' | 'memberLeft'): void {
+    if (!this.view.delete(other.name)) return
+    this.#lost.set(other.name, { ...other.member, liveness: event === 'memberDied' ? 'dead' : 'left' })
+    this.events.emit(event, other.member)
   }
 
   findsAgain(other: Host): void {
@@ -296,10 +304,21 @@ export class Host {
       if (other === this || !other.view.has(this.name)) continue
       const noticed = world.between(3_000, 3_600)
       if (noticed > ms) continue
-      world.at(noticed, () => other.loses(this, 'memberDied'))
-      world.at(ms + world.between(0, 300), () => other.findsAgain(this))
+      const foundAt = world.time + ms + world.between(0, 300)
+      world.at(noticed, () => other.now(() => other.#hearsOfDeath(this, foundAt)))
+      world.at(foundAt - world.time, () => other.findsAgain(this))
     }
     world.at(ms, () => this.#goOn())
+  }
+
+  /** If this member stood still itself, the news may be old. Then it learns a little later that the other one is back. */
+  #hearsOfDeath(other: Host, foundAt: number): void {
+    const { world } = this
+    if (world.time < foundAt) this.loses(other, 'memberDied')
+    else {
+      this.#lose(other, 'memberDied')
+      world.at(world.between(0, 300), () => this.findsAgain(other))
+    }
   }
 
   #goOn(): void {

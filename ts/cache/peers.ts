@@ -340,6 +340,7 @@ export class Peers {
     await untilReady(this.#cluster)
     const greeted = new Map<string, Greeted | undefined>()
     const apart = new Set<string>()
+    const disputed = new Set<string>()
     this.#mustRepeat = true
     for (let waitedMs = 0, pauseMs = APART_MS; !this.#hasEnded; ) {
       if (this.#mustRepeat) {
@@ -362,11 +363,21 @@ export class Peers {
         for (const name of apart) if (this.runs.has(name)) this.#strangers.add(name)
       }
       apart.clear()
+      for (const name of disputed) this.#strangers.add(name)
+      disputed.clear()
       // Each member names those that it knows, so that two that join at once learn of each other.
       await Promise.all([...this.#strangers].map((name) => this.#greetOne(name, greeted, apart)))
-      for (const reply of greeted.values()) {
-        for (const name of reply?.names ?? [])
-          if (name !== this.me && !greeted.has(name)) this.#strangers.add(name)
+      for (const [witness, reply] of greeted) {
+        for (const name of reply?.names ?? []) {
+          if (name === this.me) continue
+          if (!greeted.has(name)) this.#strangers.add(name)
+          else if (this.runs.has(witness) && this.#isLost(name)) {
+            // The news of its death may be old, and then the witness would read values there that this member has deleted. Both are asked
+            // again, until the one is back or the other has lost it too.
+            disputed.add(name)
+            apart.add(witness)
+          }
+        }
       }
     }
     if (this.#hasEnded) return
@@ -401,6 +412,11 @@ export class Peers {
       this.#ring.remove(otherName)
       apart.add(one.names.size < other.names.size ? name : otherName)
     }
+  }
+
+  /** Whether this member leaves another one out because it takes that one for dead. */
+  #isLost(name: string): boolean {
+    return !this.runs.has(name) && this.#cluster.member(name)?.liveness === 'dead'
   }
 
   /** Greets a member until it has answered; undefined if it has no such cache, is gone or its event loop is blocked. */
