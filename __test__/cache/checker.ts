@@ -21,7 +21,7 @@ export interface Verdict {
 }
 
 /** What may happen besides reads and deletes. */
-export type Trouble = 'join' | 'meet' | 'merge' | 'leave' | 'crash' | 'pause' | 'block' | 'cut'
+export type Trouble = 'join' | 'meet' | 'merge' | 'leave' | 'replace' | 'crash' | 'pause' | 'block' | 'cut'
 
 /**
  * Reads, loads, deletes and sets at random, with this trouble, and checks the promise of the cache: a `get` that begins after a delete has
@@ -164,6 +164,13 @@ export async function check(
         break
       case 'leave':
         if (hosts.length > 3) void one().leave()
+        break
+      case 'replace':
+        // Several leave together, while their successors still greet the others.
+        for (const host of hosts.filter(() => world.pick(2) === 0)) {
+          if (hosts.length < 8) join()
+          world.at(world.between(0, 10), () => void host.leave())
+        }
         break
       case 'crash':
         if (hosts.length > 3) one().crash()

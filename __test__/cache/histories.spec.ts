@@ -12,6 +12,7 @@ const FROM = Number(process.env.CACHE_SEED ?? 1)
 const TROUBLES: Readonly<Record<string, { troubles: readonly Trouble[]; wrongOnce?: readonly number[] }>> = {
   'no trouble': { troubles: [] },
   'members that join, leave and crash': { troubles: ['join', 'leave', 'crash'], wrongOnce: [277] },
+  'members that are replaced together': { troubles: ['replace', 'pause'] },
   'members that stand still': { troubles: ['pause'], wrongOnce: [13, 316, 12000411] },
   'members whose event loops are blocked': {
     troubles: ['block', 'join', 'leave', 'crash'],

@@ -278,7 +278,7 @@ export class Host {
   }
 
   async leave(): Promise<void> {
-    await this.cache.handOver(2_000)
+    await new Promise((resolve) => this.now(() => resolve(this.cache.handOver(2_000))))
     this.isRunning = false
     for (const other of this.world.hosts)
       this.world.at(this.world.between(0, 20), () => other.loses(this, 'memberLeft'))

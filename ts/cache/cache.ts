@@ -16,17 +16,15 @@ import {
 import type { Clock } from './clock.js'
 import { type Batch, Deletes } from './deletes.js'
 import { Finder, textOf } from './finder.js'
+import { HandOver } from './handover.js'
 import { Lists } from './lists.js'
 import { Memory } from './memory.js'
 import { Owner } from './owner.js'
 import { Peers, TOPIC } from './peers.js'
-import { asValue, type Entry } from './store.js'
 import type { Cache, CacheCluster, CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 import {
-  type Drop,
   isTooLong,
   type Put,
-  parts,
   type Question,
   type Reply,
   readQuestion,
@@ -45,14 +43,6 @@ const PAUSE_MS = 2_000
 const SURE_MS = 1_000
 /** How often the values of one member are listed from the beginning if it has forgotten how far the list had come. */
 const LIST_TRIES = 3
-/** Messages with values that are under way at a time when this member leaves and hands its values over. */
-const PARCELS = 8
-/** How many values are looked at without a pause for those that a member that came owns now. */
-const LOOK_MAX = 1_000
-/** How long a member that came has to take a message with such values. */
-const GIVE_MS = 10_000
-
-const NOTHING: Drop = { keys: [], tags: [], all: false }
 
 const tooLarge = (key: string, why: string): HearsayError =>
   new HearsayError('ERR_HEARSAY_VALUE', `the value of ${show(key)} cannot be kept: ${why}`)
@@ -72,6 +62,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
   readonly #finder: Finder
   readonly #deletes: Deletes
   readonly #lists: Lists
+  readonly #handOver: HandOver
   readonly #ends: (() => void)[] = []
   #tickedAt: number
   #isClosed = false
@@ -112,13 +103,14 @@ export class ClusterCache implements Cache<unknown>, Attached {
         this.#memory.open()
         this.#owner.begin(ttlMs)
       },
-      arrived: (name) => void this.#giveTo(name),
+      arrived: (name) => this.#handOver.arrived(name),
     })
     this.#owner = new Owner(clock, this.#memory, this.#peers)
     const times = { ttlMs, staleMs, missingMs, loadMs }
     this.#finder = new Finder(clock, this.#memory, this.#peers, this.#owner, times)
     this.#deletes = new Deletes(clock, this.#memory, this.#peers)
     this.#lists = new Lists(clock, this.#memory.own)
+    this.#handOver = new HandOver(clock, this.#memory, this.#peers, () => this.#awake(clock.now()))
     const tick = (): void => {
       const now = clock.now()
       this.#awake(now)
@@ -281,83 +273,12 @@ export class ClusterCache implements Cache<unknown>, Attached {
     this.#memory.close()
   }
 
-  /** The values that this member owns, those that were read lately first, in messages to their next owners. */
-  #parcels(): { owner: string; puts: readonly Put[] }[] {
-    const entries = [...this.#memory.own.entries()].sort(
-      ([, a], [, b]) => Number(b.wasRead) - Number(a.wasRead),
-    )
-    const byOwner = new Map<string, Put[]>()
-    for (const [key, entry] of entries) {
-      const owner = this.#peers.nextOwner(key)
-      if (owner === undefined) return []
-      const put = this.#putOf(key, entry)
-      if (put === undefined) continue
-      const puts = byOwner.get(owner)
-      if (puts === undefined) byOwner.set(owner, [put])
-      else puts.push(put)
-    }
-    return [...byOwner].flatMap(([owner, all]) =>
-      [...parts(NOTHING, all)].map(({ puts }) => ({ owner, puts })),
-    )
-  }
-
-  /** A value for its next owner; undefined if it is not worth a message. */
-  #putOf(key: string, entry: Entry): Put | undefined {
-    const value = asValue(entry, this.#clock.now())
-    if (value.text === undefined || value.leftMs === 0) return undefined
-    return { key, ...value, after: this.#memory.drops.before(key, value.tags) }
-  }
-
-  /**
-   * Gives a member that came the values of the keys that it owns now. It also asks for them, but only for a while, and nobody may read them
-   * meanwhile.
-   */
-  async #giveTo(name: string): Promise<void> {
-    let looked = 0
-    let puts: Put[] = []
-    try {
-      for (const [key, entry] of this.#memory.own.entries()) {
-        if (this.#peers.ownerOf(key) === name) {
-          const put = this.#putOf(key, entry)
-          if (put !== undefined) puts.push(put)
-        }
-        if (++looked % LOOK_MAX > 0) continue
-        await this.#give(name, puts)
-        puts = []
-        await this.#clock.pause(1)
-      }
-      await this.#give(name, puts)
-    } catch {
-      // It is gone or hangs, or this member has ended: the values stay here, and the new owner may ask for them.
-    }
-  }
-
-  async #give(name: string, all: readonly Put[]): Promise<void> {
-    if (all.length === 0) return
-    for (const { puts } of parts(NOTHING, all)) {
-      await this.#peers.ask(name, { ask: 'take', puts }, GIVE_MS)
-    }
-  }
-
   handOverNow(timeoutMs: number): void {
-    const end = this.#clock.now() + timeoutMs
-    for (const { owner, puts } of this.#parcels()) {
-      if (this.#clock.now() >= end) return
-      void this.#peers.ask(owner, { ask: 'take', puts }, timeoutMs).catch(() => {})
-    }
+    this.#handOver.leaveNow(timeoutMs)
   }
 
-  async handOver(timeoutMs: number): Promise<void> {
-    const end = this.#clock.now() + timeoutMs
-    const parcels = this.#parcels()
-    const send = async (): Promise<void> => {
-      for (let next = parcels.shift(); next !== undefined; next = parcels.shift()) {
-        const left = end - this.#clock.now()
-        if (left < 1) return
-        await this.#peers.ask(next.owner, { ask: 'take', puts: next.puts }, Math.ceil(left)).catch(() => {})
-      }
-    }
-    await Promise.all(Array.from({ length: PARCELS }, send))
+  handOver(timeoutMs: number): Promise<void> {
+    return this.#handOver.leave(timeoutMs)
   }
 
   #answer(from: string, asked: Question): Reply | Promise<Reply> {
@@ -402,7 +323,10 @@ export class ClusterCache implements Cache<unknown>, Attached {
       case 'list':
         return this.#lists.next(asked.token, asked.prefix)
       case 'take':
+        // A member that leaves keeps them too, and passes them on if it still can: earlier releases do not read the answer.
         this.#owner.take(asked.puts)
+        if (this.#handOver.isLeaving) return { is: 'leaving' }
+        if (!this.#memory.isOpen) return { is: 'again' }
         break
       case 'hello':
         return this.#peers.greeted(from, asked)

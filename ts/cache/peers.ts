@@ -170,6 +170,11 @@ export class Peers {
     if (this.isSure) for (const resolve of this.#unsure.splice(0)) resolve()
   }
 
+  /** Whether a greeting of this member is not answered yet. */
+  get isGreeting(): boolean {
+    return this.#strangers.size > 0
+  }
+
   /** The members that this one has not greeted yet. */
   get unmet(): string[] {
     return [...this.#strangers].filter((name) => !this.runs.has(name))
@@ -213,9 +218,21 @@ export class Peers {
     return this.#ring.owners(key, 1 + this.#doubted.size).find((name) => !this.#doubted.has(name))
   }
 
-  /** The owner of a key if this member were not there. */
-  nextOwner(key: string): string | undefined {
-    return this.#ring.owners(key, 2).find((name) => name !== this.me)
+  /** The owner of a key if this member were not there, nor those in `without`. */
+  nextOwner(key: string, ...without: ReadonlySet<string>[]): string | undefined {
+    const count = without.reduce((sum, { size }) => sum + size, 2)
+    const stays = (name: string): boolean => name !== this.me && !without.some((names) => names.has(name))
+    return this.#ring.owners(key, count).find(stays)
+  }
+
+  /** Whether a member owns a share of the keys. */
+  isPlaced(name: string): boolean {
+    return this.#ring.has(name)
+  }
+
+  /** Greets all members of which it is not known that they have this cache. */
+  meetAll(): void {
+    for (const { name } of this.#cluster.members()) this.#meet(name)
   }
 
   /** The member that owned the key before this one came. */

@@ -91,6 +91,8 @@ export type Reply =
   | { is: 'tooLong' }
   /** Done; `gaveMs` ago this member last gave one of the deleted values to another one. */
   | { is: 'done'; gaveMs?: number | undefined }
+  /** This member leaves too: give the values to another one. */
+  | { is: 'leaving' }
   /** This member never took the asking one for dead, so it has told it of all deletes. */
   | { is: 'neverLost' }
   /** The members with this cache that are known here. */
@@ -155,6 +157,7 @@ const REPLIES: Readonly<Record<Reply['is'], readonly string[]>> = {
   failed: ['message'],
   tooLong: [],
   done: [],
+  leaving: [],
   neverLost: [],
   known: ['names', 'run', 'isSettled'],
 }

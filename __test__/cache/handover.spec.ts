@@ -1,0 +1,111 @@
+import test from 'ava'
+import { Clock } from '../../ts/cache/clock.js'
+import { HandOver } from '../../ts/cache/handover.js'
+import { Memory } from '../../ts/cache/memory.js'
+import type { Peers } from '../../ts/cache/peers.js'
+import type { Put } from '../../ts/cache/wire.js'
+import { type Host, World } from './world.js'
+
+const KEYS = Array.from({ length: 100 }, (_, i) => `k${i}`)
+const SEEDS = [1, 2, 3, 4, 5]
+
+const join = (world: World): Host => world.join({ ttlMs: 600_000, near: 0 }, async () => undefined)
+
+/** Members that hold a value for each key. */
+async function filled(world: World, count: number): Promise<Host[]> {
+  const hosts = Array.from({ length: count }, () => join(world))
+  await world.run(500)
+  await Promise.all([...KEYS.map((key) => hosts[0]?.cache.set(key, key)), world.run(1_000)])
+  return hosts
+}
+
+/** How many values the first member that still runs finds. Ends the world. */
+async function kept(world: World): Promise<number> {
+  await world.run(3_000)
+  const { cache } = world.hosts.find(({ isRunning }) => isRunning) as Host
+  const [found] = await Promise.all([Promise.all(KEYS.map((key) => cache.get(key))), world.run(5_000)])
+  for (const host of world.hosts) host.cache.close()
+  return found.filter((value) => value !== undefined).length
+}
+
+for (const count of [2, 3]) {
+  test.serial(`no value is lost when ${count} of 4 members leave together`, async (t) => {
+    for (const seed of SEEDS) {
+      const world = new World(seed)
+      for (const host of (await filled(world, 4)).slice(-count)) void host.leave()
+      t.is(await kept(world), KEYS.length)
+    }
+  })
+}
+
+for (const [old, come] of [
+  [1, 1],
+  [1, 3],
+  [3, 3],
+] as const) {
+  test.serial(`no value is lost when ${old} leave while ${come} new members still greet`, async (t) => {
+    for (const seed of SEEDS) {
+      const world = new World(seed)
+      const hosts = await filled(world, old)
+      for (let i = 0; i < come; i++) {
+        const successor = join(world)
+        for (const host of hosts) host.sees(successor)
+      }
+      for (const host of hosts) void host.leave()
+      t.is(await kept(world), KEYS.length)
+    }
+  })
+}
+
+test.serial('values go to the next member if one has gone without a word', async (t) => {
+  const world = new World(1)
+  const [stays, crashes, leaves] = (await filled(world, 3)) as [Host, Host, Host]
+  const lost = crashes.cache.metrics().entries
+  crashes.crash()
+  void leaves.leave()
+  t.is(await kept(world), KEYS.length - lost)
+  t.true(stays.isRunning)
+})
+
+test.serial('values wait for a member that greets the others anew', async (t) => {
+  const world = new World(1)
+  const [stays, leaves] = (await filled(world, 2)) as [Host, Host]
+  const held = leaves.cache.metrics().entries
+  stays.block(2_500)
+  await world.run(2_400)
+  void leaves.leave()
+  t.is(await kept(world), held)
+})
+
+test.serial('members that all leave together do not wait for each other', async (t) => {
+  const world = new World(1)
+  const hosts = await filled(world, 4)
+  for (const host of hosts) void host.leave()
+  await world.run(500)
+  t.false(hosts.some(({ isRunning }) => isRunning))
+  for (const host of hosts) host.cache.close()
+})
+
+test.serial('values that are deleted while their messages wait are not sent', async (t) => {
+  const memory = new Memory(64_000_000, 0)
+  const clock = new Clock()
+  memory.open()
+  // Each value fills a message, so that most wait for their turn.
+  const value = { text: 'x'.repeat(110_000), leftMs: 600_000, staleMs: 0, tags: [] }
+  for (const key of KEYS) memory.own.set(key, value, clock.now())
+  const deleted = KEYS.slice(50)
+  const sent: string[] = []
+  const peers = {
+    isSure: true,
+    runs: new Map(),
+    meetAll: () => {},
+    nextOwner: () => 'next',
+    ask: async (_name: string, { puts }: { puts: Put[] }) => {
+      sent.push(...puts.map(({ key }) => key))
+      memory.drop({ keys: deleted, tags: [], all: false }, [], clock.now())
+      return { is: 'done' }
+    },
+  }
+  await new HandOver(clock, memory, peers as unknown as Peers, () => {}).leave(60_000)
+  t.deepEqual(sent, KEYS.slice(0, 50))
+})
