@@ -118,7 +118,8 @@ function read(folder, run) {
   // A process that is killed may leave half a line.
   const lines = readFileSync(join(folder, run), 'utf8').split('\n').slice(0, -1)
   const notes = lines.map((line) => JSON.parse(line))
-  const of = (kind) => notes.filter(([, what]) => what === kind)
+  const kinds = {}
+  const of = (kind) => (kinds[kind] ??= notes.filter(([, what]) => what === kind))
   const ends = ['ended', 'left'].find((kind) => of(kind).length > 0)
   return { run, of, ends, endedAt: notes.at(-1)?.[0] }
 }
