@@ -20,7 +20,7 @@ import { HandOver } from './handover.js'
 import { Lists } from './lists.js'
 import { Memory } from './memory.js'
 import { Owner } from './owner.js'
-import { Peers, TOPIC } from './peers.js'
+import { AGAIN_MS, Peers, TOPIC } from './peers.js'
 import type { Cache, CacheCluster, CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 import {
   isTooLong,
@@ -318,6 +318,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
       case 'missed':
         this.#peers.noteStamp(from, asked)
         this.#memory.drop(asked.drop, [], now)
+        this.#memory.healsUntil = now + AGAIN_MS
         if (asked.isLast) return this.#peers.returned(from)
         break
       case 'list':

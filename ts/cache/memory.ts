@@ -35,6 +35,8 @@ export class Memory {
   readonly drops: DropLog = new DropLog()
   /** Whether values are kept: not before all others tell this member of deletes. */
   isOpen = false
+  /** Until then a partition heals, and owners may not have heard of deletes that this member knows of. So it keeps no copies of those values. */
+  healsUntil: number = Number.NEGATIVE_INFINITY
   refusedFills = 0
 
   constructor(bytesMax: number, near: number) {
@@ -58,7 +60,9 @@ export class Memory {
   /** Keeps a value that a flight has brought, unless it was deleted meanwhile. */
   keep(store: Store, key: string, value: Value, flight: Flight, now: number): void {
     if (!this.isOpen || value.leftMs + value.staleMs <= 0) return
-    if (flight.keeps(value.tags)) store.set(key, value, now)
+    const mayBeOld =
+      store === this.copies && now < this.healsUntil && this.drops.isRecent(key, value.tags, now)
+    if (flight.keeps(value.tags) && !mayBeOld) store.set(key, value, now)
     else this.refusedFills++
   }
 

@@ -28,7 +28,7 @@ const LATE_MAX = 2
  * After this time every member has noticed that others came back. Then these hear again what was deleted, as they may have copied an old
  * value meanwhile from a member that did not know of the delete yet.
  */
-const AGAIN_MS = 1_500
+export const AGAIN_MS = 1_500
 /**
  * After this time a member that came back takes values of keys that it was told to forget, and gets those that were written on this side and
  * belong to it.
