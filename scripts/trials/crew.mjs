@@ -28,9 +28,10 @@ export async function run(url, { member, trial, rounds }) {
       async start(options) {
         const { cluster, ...own } = await member(options)
         Object.assign(calls, own, {
-          /** Cuts this member off for a while. */
-          async cut(ms) {
-            faults(cluster).cut(options.seeds)
+          /** Cuts this member off for a while from these addresses, or from all members that it has heard of. */
+          async cut(ms, addresses) {
+            const known = cluster.members({ liveness: 'all' }).map(({ address }) => address)
+            faults(cluster).cut(addresses ?? known.filter((address) => address !== cluster.self.address))
             await sleep(ms)
             faults(cluster).heal()
           },
@@ -49,6 +50,9 @@ export async function run(url, { member, trial, rounds }) {
   process.exitCode = found.violations.length === 0 ? 0 : 1
 }
 
+/** Where the others reach a member of a crew. */
+export const addressOf = ({ port }) => `127.0.0.1:${port}`
+
 /** The processes of one cluster, each with a port of its own that a restarted one keeps. */
 export class Crew {
   #file
@@ -56,15 +60,17 @@ export class Crew {
   #longestMs
   #heard
   #size
+  #env
   #ports = new Set()
   #last = 0
   members = new Set()
 
   /**
    * `file` is the script of a member, which calls {@link run}. `longestMs` is how long one stands still or is cut off at most. `heard` gets what
-   * the members send besides answers. `members` is how many there will be, which each learns.
+   * a member sends besides answers, and that member. `members` is how many there will be, which each learns. `env` is added to their environment.
    */
-  constructor({ file, draw, longestMs, heard = () => {}, members }) {
+  constructor({ file, draw, longestMs, heard = () => {}, members, env = {} }) {
+    this.#env = { ...env, [MEMBER]: '1' }
     this.#size = members
     this.#file = file
     this.#draw = draw
@@ -72,29 +78,48 @@ export class Crew {
     this.#heard = heard
   }
 
-  /** Starts a member and resolves when it is in the cluster or has ended. After a crash it has the name and port of the run before. */
-  async start({ name = `m${this.#last++}`, port = 0 } = {}) {
-    const seeds = [...this.#ports].filter((other) => other !== port).map((other) => `127.0.0.1:${other}`)
-    const member = new MemberProcess(name, [process.execPath, this.#file], { [MEMBER]: '1' })
+  /**
+   * Starts a member and resolves when it is in the cluster or has ended. After a crash it has the name and port of the run before. Its seeds are
+   * all others, unless `seeds` names some.
+   */
+  async start({ name = `m${this.#last++}`, port = 0, seeds } = {}) {
+    seeds ??= [...this.#ports].filter((other) => other !== port).map((other) => addressOf({ port: other }))
+    const member = new MemberProcess(name, [process.execPath, this.#file], this.#env)
     member.port = port
-    member.child.on('message', (message) => message.id ?? this.#heard(message))
+    member.child.on('message', (message) => message.id ?? this.#heard(message, member))
     this.members.add(member)
     member.exited.then(() => this.members.delete(member))
-    const begun = member.call('start', { name, port, seeds, members: this.#size })
-    await begun.then(
-      (own) => {
-        member.port = own
-        this.#ports.add(own)
-      },
-      () => member.exited,
-    )
+    try {
+      member.port = await member.call('start', { name, port, seeds, members: this.#size })
+      this.#ports.add(member.port)
+    } catch (error) {
+      const hasEnded = member.child.exitCode !== null || member.child.signalCode !== null
+      await member.kill()
+      if (hasEnded) return member
+      if (port === 0 || !error.message.includes('ERR_HEARSAY_BIND')) throw error
+      // Another program of this machine has taken the port since the crash.
+      this.#ports.delete(port)
+      return this.start({ name })
+    }
     return member
+  }
+
+  /** Some of the members, chosen by chance, and the others. */
+  split(count) {
+    const others = [...this.members]
+    const some = Array.from({ length: count }, () => others.splice(this.#draw(others.length), 1)[0])
+    return [some, others]
+  }
+
+  /** A member leaves for good. */
+  async dismiss(member) {
+    await member.end()
+    this.#ports.delete(member.port)
   }
 
   /** A member leaves, and another one starts. */
   async replace(member) {
-    await member.end()
-    this.#ports.delete(member.port)
+    await this.dismiss(member)
     await this.start()
   }
 
