@@ -1,5 +1,6 @@
 import { linkedTo } from '../common/abort.js'
 import {
+  codeOf,
   deferred,
   fromNative,
   HearsayError,
@@ -58,6 +59,12 @@ export type ClaimRequest =
 
 /** `yes`: granted. `no`: another claim has the key. `later`: members do not agree yet, so ask again. An object: an error. */
 export type Verdict = 'yes' | 'no' | 'later' | { code: string; message: string }
+
+/** No later attempt would fit either. The text is short, as it has to fit an answer under the same limit. */
+const TOO_LONG = {
+  code: 'ERR_HEARSAY_VALUE',
+  message: 'a message about this claim is over limits.valueBytesMax',
+} as const
 
 /** The checked options of a call of `claim`. */
 export interface ClaimCall {
@@ -194,6 +201,8 @@ export class Claims {
       await this.#turn(key, Math.max(0, until - host.now()), ending.signal)
       pending.hasBegun = true
       let pause = AGAIN_MS
+      // How long the others hold the key for an attempt. It must outlast the decision, even if the claim itself is shorter.
+      let holdMs = Math.max(ttlMs, ASK_MS)
       for (let attempt = 1; ; attempt++) {
         const held = host.read(key)
         if ((held !== undefined && splitId(held).call !== call) || host.size() < minMembers) return false
@@ -202,20 +211,22 @@ export class Claims {
         const asked = host.now()
         pending.id = `${call}/${attempt}`
         pending.owner = host.owners(key, 1)[0]
-        const wanted = { ttlMs, members: minMembers, withinMs: Math.min(left, ANSWER_MS) }
+        const wanted = { ttlMs: holdMs, members: minMembers, withinMs: Math.min(left, ANSWER_MS) }
         const verdict = await untilAborted(this.#attempt(pending, wanted, signal), ending.signal)
         throwIfAborted(ending.signal)
         if (typeof verdict === 'object') {
           throw fromNative(Object.assign(new Error(verdict.message), { code: verdict.code }))
         }
         if (verdict === 'no') return false
-        // This process may have hung meanwhile: then the lifetime of the claim may be over, and another call may have the key.
-        if (verdict === 'yes' && host.now() - asked < ttlMs && this.#isFree(key, pending.id)) {
+        // This process may have hung meanwhile: then the others may hold the key no more, and another call may have it.
+        const tookMs = host.now() - asked
+        if (verdict === 'yes' && tookMs < holdMs && this.#isFree(key, pending.id)) {
           host.write(key, pending.id, ttlMs)
           pending.hasKey = true
           await untilAborted(this.#keep(key, pending.id, ttlMs), ending.signal).catch(() => {})
           return true
         }
+        if (verdict === 'yes') holdMs = Math.max(holdMs, Math.min(Math.ceil(2 * tookMs), ANSWER_MS))
         await untilAborted(host.wait(Math.min(pause, left)), ending.signal)
         pause = Math.min(pause * 2, AGAIN_MAX_MS)
       }
@@ -318,8 +329,8 @@ export class Claims {
   async #ask(...question: Parameters<ClaimsHost['ask']>): Promise<Verdict | undefined> {
     try {
       return await this.#host.ask(...question)
-    } catch {
-      return undefined
+    } catch (error) {
+      return codeOf(error) === TOO_LONG.code ? TOO_LONG : undefined
     }
   }
 

@@ -1,3 +1,4 @@
+import { codeOf } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { setImmediate } from '../common/timers.js'
 import type { ClaimRequest, Verdict } from './claim.js'
@@ -41,12 +42,24 @@ export class ClaimBatcher {
   flush(): void {
     for (const { member, timeoutMs, questions } of this.#batches.values()) {
       for (let from = 0; from < questions.length; from += BATCH_MAX) {
-        const sent = questions.slice(from, from + BATCH_MAX)
-        const asked = sent.map((question) => question.asked)
-        const answers = this.#request(member, asked, timeoutMs) as Promise<Verdict[]>
-        for (const [i, { settle }] of sent.entries()) settle(answers.then((all) => all[i] ?? 'later'))
+        this.#send(member, questions.slice(from, from + BATCH_MAX), timeoutMs)
       }
     }
     this.#batches.clear()
+  }
+
+  /** Asks in one request, or in several if `limits.valueBytesMax` is too small for that. */
+  #send(member: string, questions: readonly Question[], timeoutMs: number): void {
+    const asked = questions.map((question) => question.asked)
+    const answers = this.#request(member, asked, timeoutMs) as Promise<Verdict[]>
+    const settleAll = (): void => {
+      for (const [i, { settle }] of questions.entries()) settle(answers.then((all) => all[i] ?? 'later'))
+    }
+    answers.then(settleAll, (error) => {
+      if (codeOf(error) !== 'ERR_HEARSAY_VALUE' || questions.length === 1) return settleAll()
+      const half = questions.length >> 1
+      for (const some of [questions.slice(0, half), questions.slice(half)])
+        this.#send(member, some, timeoutMs)
+    })
   }
 }

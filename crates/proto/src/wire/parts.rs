@@ -99,6 +99,9 @@ pub(super) fn put_record(record: &Record, out: &mut impl Sink) {
     }
 }
 
+/// Longest value of an entry. That of a query has the name of its asker, its topic and its filter beside the payload.
+pub(super) const ENTRY_BYTES_MAX: usize = VALUE_BYTES_CEILING + 4_096;
+
 /// The type of the record, a `Tree`, then the record.
 impl Field<'_> for Record {
     fn put(&self, out: &mut impl Sink) {
@@ -116,7 +119,7 @@ impl Field<'_> for Record {
             Record::Member(member) => member.check(limits),
             Record::Entry(entry) => {
                 // The store refuses values over the limit of this member. The rest of the datagram has to arrive all the same.
-                must(entry.value.len() <= VALUE_BYTES_CEILING, DecodeError::Value)?;
+                must(entry.value.len() <= ENTRY_BYTES_MAX, DecodeError::Value)?;
                 entry.check(limits)
             }
         }

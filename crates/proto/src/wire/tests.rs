@@ -8,7 +8,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::entry::{Entry, VALUE_BYTES_CEILING, Version};
+use crate::entry::{Entry, Version};
 use crate::member::{Accuser, Claim, Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags};
 use crate::record::{Record, RumorId, Tree};
 use crate::time::{Second, Stamp};
@@ -393,8 +393,8 @@ fn limits_hold_exactly() {
     let check = |bytes: usize| {
         Message::entry(0, Arc::new(Entry { value: vec![1; bytes].into(), ..entry() })).check(&LIMITS)
     };
-    assert_eq!(check(VALUE_BYTES_CEILING), Ok(()));
-    assert_eq!(check(VALUE_BYTES_CEILING + 1), Err(DecodeError::Value));
+    assert_eq!(check(parts::ENTRY_BYTES_MAX), Ok(()));
+    assert_eq!(check(parts::ENTRY_BYTES_MAX + 1), Err(DecodeError::Value));
     assert_eq!(of(&[1; 512], 1), Ok(()));
     let full: Tags = [("a".into(), "v".repeat(253)), ("b".into(), "v".repeat(253))].into();
     assert!(tags_are_valid(&full));
