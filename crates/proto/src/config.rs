@@ -231,8 +231,10 @@ pub enum RepairRule {
     Whole,
     /// Values whose lifetime was ended by a clock that was ahead come back.
     Lifetimes,
-    /// `J1`: a member with entries from its disk is ready only after a comparison as of its start or later.
+    /// `J1`: a member that has pulled no entries is ready only after a comparison as of its start or later.
     Present,
+    /// `J1`: only a member that is ready can make another one ready by itself.
+    Vouched,
 }
 
 impl AntiEntropy {

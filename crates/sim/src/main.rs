@@ -30,7 +30,7 @@ const USAGE: &str = "hearsay-sim <command> [options]
   messages            random histories of broadcasts, messages to one member, requests and queries [--members N: so many, which pass
                       broadcasts on as in large clusters; --without retention | numbers | repair | bound | farewell | refusals, and with
                       --members 12 judging]
-  starts              random histories of restarts: whoever is ready has the state [--without present]
+  starts              random histories of restarts: whoever is ready has the state [--without present | vouched]
   locks               random histories of locks [--without RULE; --only deployments: ordinary deployments, whose locks must go on within
                       the documented times; --only foundings: faults just as a group is founded; --trace 0: prints each step]
   deletes             --histories N random histories of deletes, splits and absences: no value comes back [--without-s7; --rough: more
@@ -190,7 +190,7 @@ fn messages(args: &Arguments) -> Result<bool, String> {
 }
 
 fn starts(args: &Arguments) -> Result<bool, String> {
-    let without = args.without(&[("present", RepairRule::Present)])?;
+    let without = args.without(&[("present", RepairRule::Present), ("vouched", RepairRule::Vouched)])?;
     let run = |seed| hearsay_sim::starts::run(seed, without);
     Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
 }

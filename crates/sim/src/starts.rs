@@ -45,7 +45,11 @@ impl History {
     fn start(&mut self, host: usize) {
         let ready = self.ready();
         let oldest = |key| ready.iter().map(|other| self.version(*other, key)).min().flatten();
-        let due = (0..CHANGING).map(oldest).collect();
+        // What a member whose clock is ahead has just written lies in the future of the others, and of those who start with this one.
+        let first = self.starting.values().map(|(since, _)| *since).min().unwrap_or(self.world.now);
+        let slowest = (0..self.world.hosts.len()).map(|other| self.world.clock(other).wall.0).min();
+        let wall = slowest.unwrap_or(0).saturating_sub(self.world.now.since(first).as_millis() as u64);
+        let due = (0..CHANGING).map(|key| oldest(key).filter(|v| v.stamp.wall().0 <= wall)).collect();
         self.starting.insert(host, (self.world.now, due));
         let seeds: Vec<usize> = (0..self.world.hosts.len()).collect();
         self.world.start(host, &seeds);
@@ -114,8 +118,10 @@ impl History {
             self.run(pause_ms)?;
         }
         self.write(300)?;
+        // Sometimes the writes never pause.
+        let is_busy = self.rng.chance(0.2);
         while !self.starting.is_empty() {
-            self.run(1_000)?;
+            if is_busy { self.write(10) } else { self.run(1_000) }?;
         }
         self.run(5_000)
     }

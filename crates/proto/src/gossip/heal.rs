@@ -75,8 +75,8 @@ impl Heal {
         self.missed = Some(Missed { since: now, until: clock.plus(1) });
     }
 
-    /// This member may have been out of sight of `id`, which holds it dead but did not count as dead here.
-    pub(super) fn note_accused(&mut self, now: Mono, clock: Second, id: MemberId) {
+    /// This member may have been out of sight of `id`, which held it dead or did not know it, but did not count as dead here.
+    pub(super) fn note_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
         if !self.revived.contains(now, &id) {
             self.revived.insert(now, id, ());
             self.note_missed(now, clock);

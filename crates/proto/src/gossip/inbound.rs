@@ -17,8 +17,8 @@ use crate::sync::{self, Comparison, Mine};
 use crate::time::{Now, Stamp};
 use crate::transfer::Delivered;
 use crate::wire::{
-    self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HOP_COLD,
-    Message, Page, Roots,
+    self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HEADER_UNREADY,
+    HOP_COLD, Message, Page, Roots,
 };
 
 /// A member contacts a newcomer this long after it has let it in.
@@ -30,6 +30,8 @@ struct Sender<'a> {
     address: SocketAddr,
     /// Whether its datagram belongs to an anti-entropy session, so that `S6` applies to claims in it.
     in_session: bool,
+    /// Whether it has the whole state (`J1`).
+    is_ready: bool,
     /// The CLUSTER message in the same datagram.
     cluster: Option<&'a Cluster>,
     /// The sender's wall clock, which comes with HELLO and WELCOME.
@@ -111,7 +113,9 @@ impl Gossip {
                 _ => {}
             }
         }
-        let from = Sender { id: sender, address: from, in_session, cluster: cluster.as_ref(), wall_ms };
+        let is_ready = decoded.header.flags & HEADER_UNREADY == 0;
+        let from =
+            Sender { id: sender, address: from, in_session, is_ready, cluster: cluster.as_ref(), wall_ms };
         self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
         if self.roster.liveness(sender).is_some() {
             self.relay.handle_header(sender, decoded.header.flags);
@@ -155,7 +159,8 @@ impl Gossip {
             self.transfer.refuse(now, stream, &self.roster);
             return;
         };
-        let from = Sender { id: sender, address, in_session: false, cluster: None, wall_ms: None };
+        let is_ready = decoded.header.flags & HEADER_UNREADY == 0;
+        let from = Sender { id: sender, address, in_session: false, is_ready, cluster: None, wall_ms: None };
         self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
         self.relay.handle_header(sender, decoded.header.flags);
         for message in decoded.messages {
@@ -167,7 +172,7 @@ impl Gossip {
                         self.sync.handle_streamed(sender, record.tree());
                     }
                 }
-                Delivered::Page(page) => self.handle_page(now, sender, &page),
+                Delivered::Page(page) => self.handle_page(now, from, &page),
                 Delivered::Message(message) => self.handle_message(now, from, message),
             }
         }
@@ -226,8 +231,8 @@ impl Gossip {
             Message::Cluster(Cluster { refused: true, .. }) => self.join.handle_refused(now, from.address),
             // Everything else is for members only.
             _ if self.roster.liveness(from.id).is_none() => {}
-            Message::Beat(beat) => self.handle_beat(now, from.id, &beat),
-            Message::Ack { seq, flags, origin } => self.handle_ack(now, from.id, seq, &flags, origin),
+            Message::Beat(beat) => self.handle_beat(now, from, &beat),
+            Message::Ack { seq, flags, origin } => self.handle_ack(now, from, seq, &flags, origin),
             Message::Ping { seq, origin } => {
                 self.detector.handle_ping(now, from.id, seq, origin, &self.roster);
             }
@@ -251,7 +256,7 @@ impl Gossip {
             Message::IHave { repair, large, ids } => self.handle_ihave(now, from.id, repair, large, &ids),
             Message::Want { repair, ids, .. } => self.handle_want(now, from.id, repair, &ids),
             Message::Pull { tree, cursor } => self.handle_pull(now, from.id, tree, cursor),
-            Message::Page(page) => self.handle_page(now, from.id, &page),
+            Message::Page(page) => self.handle_page(now, from, &page),
             Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. }
                 if !self.may_exchange_old(now, from.id) =>
             {
@@ -330,7 +335,8 @@ impl Gossip {
     }
 
     /// BEAT: notes it for the failure detector, compares its roots, and answers by ACK at once (`D2`, `D3`, `S1`).
-    fn handle_beat(&mut self, now: Now, from: MemberId, beat: &Beat) {
+    fn handle_beat(&mut self, now: Now, sender: Sender<'_>, beat: &Beat) {
+        let from = sender.id;
         if !self.store.clock.observe(now.wall, beat.clock) {
             self.traffic.dropped_records_refused += 1;
         }
@@ -349,8 +355,9 @@ impl Gossip {
         if entries == Compared::Differ && self.store.is_full() {
             entries = Compared::Not;
         }
+        self.note_ready(from, sender.is_ready);
         if entries == Compared::Equal {
-            self.note_match(now, from, settled);
+            self.note_match(now, from, settled, false);
         }
         if (members, entries) == (Compared::Equal, Compared::Equal) {
             self.note_equal(now, from);
@@ -363,7 +370,15 @@ impl Gossip {
         }
     }
 
-    fn handle_ack(&mut self, now: Now, from: MemberId, seq: u32, flags: &AckFlags, origin: Option<MemberId>) {
+    fn handle_ack(
+        &mut self,
+        now: Now,
+        sender: Sender<'_>,
+        seq: u32,
+        flags: &AckFlags,
+        origin: Option<MemberId>,
+    ) {
+        let from = sender.id;
         if self.observed_addresses.handle_ack(now.mono, from, seq) || self.sizes.handle_ack(now.mono, seq) {
             return;
         }
@@ -379,9 +394,10 @@ impl Gossip {
         if flags.entries != Compared::Not {
             self.join.note_comparable();
         }
+        self.note_ready(from, sender.is_ready);
         let entries = match flags.entries {
             Compared::Equal => {
-                self.note_match(now, from, settled);
+                self.note_match(now, from, settled, false);
                 Compared::Equal
             }
             // A full store could not take the missing entries.
@@ -390,6 +406,9 @@ impl Gossip {
             }
             other => other,
         };
+        if sender.is_ready && !self.leave.has_begun() {
+            self.join.pull_from_ready(now.mono, from, &self.roster);
+        }
         let comparison = Comparison {
             peer: from,
             sent_at: at,
@@ -428,7 +447,14 @@ impl Gossip {
                     self.send_join_message(now, member.address(), member.address(), welcome);
                 }
             }
-            HelloVerdict::Accept { spread } => self.admit(now, member, spread),
+            HelloVerdict::Accept { spread } => {
+                // A member that was alone is found by a cluster that ran without it, as the only seed is after a restart.
+                let has_cluster = from.is_ready && from.cluster.is_some_and(|told| !told.ids.is_empty());
+                if has_cluster && self.roster.living() == 1 {
+                    self.heal.note_unseen_by(now.mono, self.told_clock(now).second(), member.id());
+                }
+                self.admit(now, member, spread);
+            }
             HelloVerdict::Reply { message } => self.post_to(member.address(), message, Class::Detector),
             HelloVerdict::Drop => {}
         }
@@ -547,7 +573,9 @@ impl Gossip {
         }
     }
 
-    fn handle_page(&mut self, now: Now, from: MemberId, page: &Page) {
+    fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
+        let from = sender.id;
+        self.note_ready(from, sender.is_ready);
         let ahead = page.records.iter().filter_map(|record| match record {
             Record::Entry(entry) if entry.version.stamp.is_ahead(now.wall) => Some(entry.version.stamp),
             _ => None,

@@ -30,6 +30,7 @@ mod messages;
 mod notes;
 mod outbound;
 mod persistence;
+mod ready;
 mod records;
 mod replaced;
 mod signs;
@@ -260,6 +261,7 @@ impl Gossip {
         self.address_deadline() => self.address_timeout(now),
         self.detector.deadline() => self.detector.handle_timeout(now, &self.roster, &mut self.rng),
         self.join.deadline() => self.join.handle_timeout(now, &self.roster, &mut self.rng),
+        self.ready_deadline() => self.ready_timeout(now),
         self.transfer.deadline() => self.transfer.handle_timeout(now, &self.roster),
         self.acks.deadline() => self.acks.handle_timeout(now, &self.roster, &mut self.rng),
         self.rumors.deadline() => self.rumors_timeout(now),

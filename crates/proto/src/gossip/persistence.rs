@@ -46,8 +46,7 @@ impl Gossip {
                 Write::NoMember(_) | Write::NoEntry { .. } => {}
             }
         }
-        self.join.hold_entries(now, self.store.rows() >= ENTRIES_TO_SKIP_PULL);
-        self.config.anti_entropy.settle_secs = self.join.settle_secs();
+        self.join.hold_entries(self.store.rows() >= ENTRIES_TO_SKIP_PULL);
     }
 
     /// Asks for all writes so far to be saved without delay. They are saved once [`Gossip::persisted`] has reached the returned number.

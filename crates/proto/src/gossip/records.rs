@@ -351,7 +351,7 @@ impl Gossip {
     pub(super) fn settle_secs(&self, now: Now, clock: Stamp) -> u8 {
         let ahead = clock.second().0.saturating_sub(now.wall.second().0);
         let ahead = ahead.min(CLOCK_AHEAD_MAX.as_secs() as u32) as u8;
-        self.config.anti_entropy.settle_secs.saturating_add(ahead)
+        self.join.settle_secs(now).saturating_add(ahead)
     }
 
     /// Whether this member has this version of a record or a newer one. `large`: of one that does not fit a datagram.

@@ -79,8 +79,7 @@ impl Join {
         self.metrics.renewals += 1;
         // Old entries were dropped, so those from the disk are no longer complete.
         self.holds_entries = false;
-        self.readiness.incomplete_at = None;
-        self.readiness.reset();
+        self.readiness.reset(now);
         self.begin_pull(now.mono, from, false, &[], roster);
     }
 
@@ -189,16 +188,15 @@ impl Join {
             Tree::Entries => {
                 self.finish_join(now);
                 if whole && !self.readiness.lacks_entries() && !self.lacks_room() {
-                    self.become_ready();
+                    self.handle_pulled(source.id);
                 }
             }
         }
     }
 
-    /// Pulls the entries from a random member, after the join has ended without them.
-    pub(super) fn pull_entries(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        let source = roster.pick(rng, 1, |_| true).first().copied();
-        if let Some(profile) = source.and_then(|id| roster.profile(id)) {
+    /// Pulls the entries from a member, after the join has ended without them.
+    pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, roster: &Roster) {
+        if let Some(profile) = roster.profile(from).filter(|_| self.pull.is_none()) {
             let source = PullSource::new((profile.id, profile.address), true);
             self.pull.insert(Pull::new(Tree::Entries, source)).is_spread = true;
             self.send_pull(now, roster);
@@ -210,7 +208,8 @@ impl Join {
             return;
         }
         self.phase = Phase::Joined;
-        self.readiness.pull_at = now + PULL_AGAIN;
+        (self.readiness.joined_at, self.readiness.pull_at) = (now, now + PULL_AGAIN);
+        self.readiness.pull_ready_at = if self.holds_entries { now + PULL_AGAIN } else { now };
         self.actions.push_back(JoinAction::Joined);
         self.end_join_call(true);
     }

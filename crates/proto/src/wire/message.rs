@@ -39,6 +39,8 @@ pub const HEADER_RELAYS: u8 = 2;
 
 /// Flag of [`Header`]: the sender knows identities of clusters. All members do, and those of the release before this one look at it.
 pub const HEADER_CLUSTER: u8 = 4;
+/// Flag of [`Header`]: the sender is not ready, so it may lack entries (`J1`). Members of the last release never say so.
+pub const HEADER_UNREADY: u8 = 8;
 
 /// Most identities in a CLUSTER.
 pub const CLUSTER_IDS_MAX: usize = 8;
@@ -67,7 +69,7 @@ pub struct Cluster {
 pub struct Header {
     /// Wire version.
     pub version: u8,
-    /// Bit flags: [`HEADER_FEEDBACK`], [`HEADER_RELAYS`], [`HEADER_CLUSTER`]; unknown ones are ignored.
+    /// Bit flags: [`HEADER_FEEDBACK`], [`HEADER_RELAYS`], [`HEADER_CLUSTER`], [`HEADER_UNREADY`]; unknown ones are ignored.
     pub flags: u8,
     /// Hash of the cluster's label. Datagrams with another one are dropped.
     pub label: u16,

@@ -14,13 +14,15 @@ use crate::record::{RumorId, Tree};
 use crate::relay::RelayContext;
 use crate::time::{Mono, Now};
 use crate::wire::{
-    self, CLAIMS_MAX, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_RELAYS, Header, Message,
+    self, CLAIMS_MAX, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_RELAYS, HEADER_UNREADY,
+    Header, Message,
 };
 
 impl Gossip {
     pub(crate) fn header(&self) -> Header {
         let feedback = if self.rumors.wants_feedback() { HEADER_FEEDBACK } else { 0 };
         let flags = feedback | if self.relay.is_on() { HEADER_RELAYS } else { 0 };
+        let flags = flags | if self.join.is_ready() { 0 } else { HEADER_UNREADY };
         Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
     }
 

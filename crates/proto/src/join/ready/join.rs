@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{PULL_AGAIN, Readiness};
+use super::{Others, PULL_AGAIN, Readiness};
 use crate::join::{Join, JoinAction, Phase};
+use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{Mono, Now, Second, Stamp};
@@ -18,6 +19,14 @@ const UNLISTED_WAIT: Duration = Duration::from_secs(25);
 
 /// A founder that is one of its seeds is ready after this time, though the others do not answer or do not resolve.
 const SEEDS_WAIT: Duration = Duration::from_secs(10);
+
+/// For this long after it has joined without the whole state, a member gives no entries, so that newcomers ask another one. Later it does,
+/// because those whose clocks are too far apart for comparisons have no other way to become ready.
+const WITHHOLDS_FOR: Duration = Duration::from_secs(5);
+
+/// For so many seconds after its start a member has the present entries compared. By then it gets all new versions as rumors, so it lacks
+/// none that a session of an earlier second could not bring.
+const PRESENT_SECS: u32 = 2;
 
 impl Join {
     /// Whether this member has joined a cluster or founded one.
@@ -86,16 +95,92 @@ impl Join {
         self.readiness.pull_at = Mono::FAR;
         if self.phase == Phase::Joined && !self.readiness.ready && !self.readiness.comparable {
             self.readiness.pull_at = now + PULL_AGAIN;
-            self.pull_entries(now, roster, rng);
+            roster.pick(rng, 1, |_| true).into_iter().for_each(|id| self.pull_entries(now, id, roster));
         }
     }
 
-    /// Notes that this member's entries as of the second `settled` equal those of another member.
-    pub fn handle_match(&mut self, now: Now, settled: Second) {
-        if self.is_settled() && settled >= self.readiness.match_from(now) {
-            self.readiness.refused_until = Second(0);
+    /// Pulls the entries from a ready member whose entries differ, if this one has joined without any, or if anti-entropy takes long.
+    pub fn pull_from_ready(&mut self, now: Mono, from: MemberId, roster: &Roster) {
+        let is_due = self.pull.is_none() && self.readiness.pull_ready_at <= now;
+        if is_due && self.phase == Phase::Joined && self.compares() {
+            self.readiness.pull_ready_at = now + PULL_AGAIN;
+            self.pull_entries(now, from, roster);
+        }
+    }
+
+    /// Whether this member gives its entries to newcomers.
+    pub fn gives_entries(&self, now: Mono) -> bool {
+        let is_new = self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLDS_FOR;
+        !(self.is_joining() || self.lacks_room() || is_new && !self.readiness.ready)
+    }
+
+    /// Whether this member waits for nothing but equal entries to become ready.
+    fn compares(&self) -> bool {
+        self.is_settled() && !self.readiness.ready && !self.readiness.lacks_entries() && !self.lacks_room()
+    }
+
+    /// How old the states are that this member has others compare. While it waits to be ready, they are not from before its start: at first
+    /// they are the present ones, and then older and older, because no session can begin while the compared entries change.
+    pub fn settle_secs(&self, now: Now) -> u8 {
+        let passed = now.wall.second().0.saturating_sub(self.readiness.present(now).0 + PRESENT_SECS);
+        let is_young = self.compares() && self.needs_present && passed < u32::from(self.settle_secs);
+        if is_young { passed as u8 } else { self.settle_secs }
+    }
+
+    /// Notes whether another member is ready, which it has told in a comparison or with a list.
+    pub fn note_other(&mut self, id: MemberId, is_ready: bool) {
+        if !self.readiness.ready {
+            self.readiness.others.note(id, is_ready);
+        }
+    }
+
+    /// Notes that all entries of this member were pulled.
+    pub(in crate::join) fn handle_pulled(&mut self, from: MemberId) {
+        if self.readiness.others.is_ready(from) {
+            self.become_ready();
+        } else {
+            self.readiness.others.note_equal(from, true);
+        }
+    }
+
+    /// Notes that this member's entries as of the second `settled` equal those of another one, or were made equal `by_session`.
+    pub fn handle_match(&mut self, now: Now, with: MemberId, settled: Second, by_session: bool) {
+        if !self.is_settled() || self.readiness.ready || settled < self.readiness.refused_until {
+            return;
+        }
+        if by_session && !self.readiness.others.note_session(with) {
+            return;
+        }
+        let is_present = settled >= self.readiness.present(now) || !self.needs_present;
+        if is_present {
+            (self.readiness.refused_until, self.readiness.lacks_room) = (Second(0), false);
+        }
+        if !self.readiness.others.is_ready(with) {
+            self.readiness.others.note_equal(with, is_present);
+        } else if is_present {
             self.become_ready();
         }
+    }
+
+    /// When [`Join::take_comparisons`] is due, if this member is among others.
+    pub fn compare_at(&self) -> Mono {
+        if self.compares() { self.readiness.others.look_at } else { Mono::FAR }
+    }
+
+    /// Makes this member ready if nobody is, and it has all that the others have. Else returns those with which to compare the entries.
+    /// `has_met`: no member is left to be found at its seeds.
+    pub fn take_comparisons(
+        &mut self,
+        now: Mono,
+        has_met: bool,
+        roster: &Roster,
+        rng: &mut Rng,
+    ) -> Vec<MemberId> {
+        if self.readiness.others.suffice(now, has_met, roster) {
+            self.become_ready();
+            return Vec::new();
+        }
+        self.readiness.others.take_due(now, roster, rng)
     }
 
     /// Notes that an entry was refused because its stamp is ahead of this member's clock. A newcomer is not ready before it has the entry.
@@ -107,7 +192,7 @@ impl Join {
 
     /// The store had no room for an entry of the list that is pulled. So its end does not make this member ready, but a match does later.
     pub fn handle_no_room(&mut self, now: Now) {
-        self.readiness.incomplete_at = Some(now);
+        self.readiness.incomplete_at = now;
         (self.readiness.ready, self.readiness.told) = (false, false);
         self.readiness.lacks_room = true;
     }
@@ -127,6 +212,7 @@ impl Join {
     pub(in crate::join) fn become_ready(&mut self) {
         self.readiness.ready = true;
         self.readiness.lacks_room = false;
+        self.readiness.others = Others::default();
         if !std::mem::replace(&mut self.readiness.told, true) {
             self.actions.push_back(JoinAction::Ready);
         }

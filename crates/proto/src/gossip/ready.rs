@@ -1,0 +1,26 @@
+//! Lets a member that has joined without the whole state compare its entries with those of others, until it is ready (`J1`).
+
+use super::Gossip;
+use crate::config::RepairRule;
+use crate::member::MemberId;
+use crate::time::{Mono, Now};
+
+impl Gossip {
+    pub(super) fn ready_deadline(&self) -> Mono {
+        if self.roster.living() > 1 && !self.leave.has_begun() { self.join.compare_at() } else { Mono::FAR }
+    }
+
+    pub(super) fn ready_timeout(&mut self, now: Now) {
+        let has_met = self.has_met(now);
+        self.greet_unseen(now);
+        for id in self.join.take_comparisons(now.mono, has_met, &self.roster, &mut self.rng) {
+            self.detector.confirm(now, id);
+        }
+    }
+
+    /// Notes whether a member is ready that has compared its entries, or gives them.
+    pub(super) fn note_ready(&mut self, id: MemberId, is_ready: bool) {
+        let is_believed = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
+        self.join.note_other(id, is_believed);
+    }
+}
