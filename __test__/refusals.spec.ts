@@ -43,6 +43,7 @@ test('errors name keys of a namespace as they were given', async (t) => {
     },
     later: () => () => {},
     size: () => 2,
+    hasMet: () => true,
     owners: () => ['m1'],
     oldest: () => 'm1',
     fate: () => undefined,

@@ -83,8 +83,8 @@ export interface ClaimsHost {
   wait(ms: number): Promise<void>
   /** Does something later, unless the member has ended by then or the returned function was called. */
   later(ms: number, act: () => void): () => void
-  /** Whether this member has met the rest of the cluster; default: it has. */
-  hasMet?(): boolean
+  /** Whether this member has met the rest of the cluster. */
+  hasMet(): boolean
   /** Members alive and suspect that answer, self included. */
   size(): number
   /** The first `count` members to which a key belongs. */
@@ -193,7 +193,7 @@ export class Claims {
     this.#pending.set(call, pending)
     try {
       // Members that start together may form several clusters for a moment, each with owners of its own.
-      while (host.hasMet?.() === false) {
+      while (!host.hasMet()) {
         if (host.read(key) !== undefined) return false
         if (host.now() >= until) throw lateError(key)
         await untilAborted(host.wait(Math.min(MEET_MS, until - host.now())), ending.signal)
