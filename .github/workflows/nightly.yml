@@ -58,6 +58,11 @@ jobs:
       - uses: ./.github/actions/rust
       # Fresh seeds each night; a failure prints its seed, its command and its shrunk schedule.
       - run: cargo run --release --locked -p hearsay-sim -- swarm --seed "${{ github.run_number }}000" --seeds 1000
+      - run: cargo run --release --locked -p hearsay-sim -- starts --seed "${{ github.run_number }}000" --seeds 1000
+      - run: cargo run --release --locked -p hearsay-sim -- messages --seed "${{ github.run_number }}0000" --seeds 10000
+      - run: cargo run --release --locked -p hearsay-sim -- locks --seed "${{ github.run_number }}0000" --seeds 10000
+      - run: cargo run --release --locked -p hearsay-sim -- locks --only deployments --seed "${{ github.run_number }}0000" --seeds 10000
+      - run: cargo run --release --locked -p hearsay-sim -- locks --only foundings --seed "${{ github.run_number }}0000" --seeds 10000
       # Histories of deletes, splits and absences beyond the life of tombstones; and without the rule, where values must come back.
       - run: cargo run --release --locked -p hearsay-sim -- deletes --seed "${{ github.run_number }}0000" --histories 10000
       - run: cargo run --release --locked -p hearsay-sim -- deletes --rough --seed "${{ github.run_number }}0000" --histories 5000
