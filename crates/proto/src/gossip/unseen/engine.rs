@@ -77,8 +77,9 @@ impl Gossip {
             && self.join.knows_seeds()
             && (1..Time::MAX).contains(&vacant_at)
             && vacant_at > self.locking.joined_at;
+        // Nor for a silent seed, as readiness does: the founder waits for that one itself.
         Joined {
-            ready: (self.join.is_ready() || is_alone) && self.may_found_group(at),
+            ready: (self.join.has_compared() || is_alone) && self.may_found_group(at),
             at: self.locking.joined_at,
             sees_all: self.locking.unseen.addresses.is_empty(),
             vacant_at,

@@ -39,6 +39,11 @@ impl Join {
         self.readiness.ready && !self.is_joining() && self.phase != Phase::Stopped
     }
 
+    /// Whether this member is ready, or has the same entries as another one that is not, and only waits for the rest.
+    pub fn has_compared(&self) -> bool {
+        self.is_ready() || self.compares() && self.readiness.others.has_matched
+    }
+
     /// Whether this member has the whole state, or at least all that its clock and its store let it take.
     pub fn has_what_fits(&self) -> bool {
         let lacks = self.readiness.lacks_entries() || self.lacks_room();

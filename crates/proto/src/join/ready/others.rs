@@ -31,7 +31,7 @@ pub(super) struct Others {
     /// Members whose entries have equalled those of this one, or were pulled, while they were not ready.
     equal: BTreeSet<MemberId>,
     /// Whether the entries have equalled those of any such member, as of whatever second.
-    has_matched: bool,
+    pub(super) has_matched: bool,
     /// Since when this member is among others.
     since: Option<Mono>,
     compare_at: Mono,
