@@ -452,7 +452,15 @@ test.serial('a delete waits for a member that has to greet the others once more'
   let settle = (): void => {}
   const greeting = (): Promise<void> => new Promise((resolve) => (settle = resolve))
   const stamp = () => ({ run: 'a', number: 1 })
-  const peers = { me: 'a', runs: new Map(), ownerOf: () => 'a', isSettled: false, settled: greeting(), stamp }
+  const peers = {
+    me: 'a',
+    runs: new Map(),
+    ownerOf: () => 'a',
+    isSettled: false,
+    settled: greeting(),
+    stamp,
+    catchUp: (): Promise<void> => peers.settled,
+  }
   const deletes = new Deletes(new Clock(), new Memory(1_000, 0), peers as unknown as Peers)
   const done = deletes.drop((batch) => batch.keys.add('x'), 60_000)
   await sleep(10)

@@ -3,17 +3,19 @@ import { type Host, World } from './world.js'
 
 const KEYS = Array.from({ length: 20 }, (_, n) => `k${n}`)
 
+/** Makes a call, and lets the time pass that it needs. */
+async function finish<T>(world: World, call: () => Promise<T>): Promise<T> {
+  const result = new Promise<T>((resolve) => world.at(0, () => resolve(call())))
+  await world.run(200)
+  return result
+}
+
 test('no old value is left once both sides see each other, though one member has noticed that before its neighbour', async (t) => {
   const world = new World(1)
   let database = 'old'
   const [away, early, late] = [1, 2, 3].map(() => world.join({}, () => database)) as [Host, Host, Host]
-  /** Makes a call, and lets the time pass that it needs. */
-  const finish = async <T>(call: () => Promise<T>): Promise<T> => {
-    const result = new Promise<T>((resolve) => world.at(0, () => resolve(call())))
-    await world.run(200)
-    return result
-  }
-  const read = (): Promise<unknown[]> => finish(() => Promise.all(KEYS.map((key) => early.cache.get(key))))
+  const read = (): Promise<unknown[]> =>
+    finish(world, () => Promise.all(KEYS.map((key) => early.cache.get(key))))
   await world.run(500)
 
   away.side = 1
@@ -23,7 +25,7 @@ test('no old value is left once both sides see each other, though one member has
   }
   await read()
   database = 'new'
-  await finish(() => away.cache.delete(KEYS))
+  await finish(world, () => away.cache.delete(KEYS))
 
   away.side = 0
   const meet = (other: Host): Promise<void> => {
@@ -36,3 +38,24 @@ test('no old value is left once both sides see each other, though one member has
   await meet(late)
   t.false((await read()).includes('old'))
 })
+
+for (const event of ['memberJoined', 'memberRevived']) {
+  test(`a delete reaches a member that is listed already, though its ${event} has not been emitted yet`, async (t) => {
+    const world = new World(1)
+    let database = 'old'
+    const deleter = world.join({}, () => database)
+    const reader =
+      event === 'memberJoined' ? world.startApart({}, () => database, 60_000) : world.join({}, () => database)
+    await world.run(500)
+    reader.side = 1
+    deleter.loses(reader, 'memberDied')
+    reader.loses(deleter, 'memberDied')
+    t.is(await finish(world, () => reader.cache.get('k')), 'old')
+
+    reader.side = 0
+    deleter.view.set(reader.name, reader)
+    database = 'new'
+    await finish(world, () => deleter.cache.delete('k'))
+    t.is(await finish(world, () => reader.cache.get('k')), 'new')
+  })
+}

@@ -1,6 +1,7 @@
 import test from 'ava'
 import { Flights } from '../../ts/cache/flights.js'
 import { Memory } from '../../ts/cache/memory.js'
+import { Peers } from '../../ts/cache/peers.js'
 import { check, type Trouble } from './checker.js'
 import { Host, World } from './world.js'
 
@@ -75,6 +76,10 @@ test.serial('a delete must mark values that are on their way', async (t) => {
 
 test.serial('members that started alone must greet each other as soon as they meet', async (t) => {
   const { sees } = Host.prototype
+  const { catchUp } = Peers.prototype
+  Peers.prototype.catchUp = function (this: Peers) {
+    return this.settled
+  }
   // The cache hears of the other member two seconds after its own member sees it.
   Host.prototype.sees = function (this: Host, other: Host): void {
     const { events } = this
@@ -90,6 +95,7 @@ test.serial('members that started alone must greet each other as soon as they me
     t.true(await isNoticed(['meet']))
   } finally {
     Host.prototype.sees = sees
+    Peers.prototype.catchUp = catchUp
   }
 })
 

@@ -96,7 +96,7 @@ export class Deletes {
     this.#waiting = batch
     batch.done = Promise.race([this.#before, this.#clock.pause(GATHER_MS)]).then(async () => {
       // Until this member has greeted all others, it does not know whom to tell. If it stood still meanwhile, it greets them anew.
-      for (let greeted: Promise<void> | undefined; greeted !== this.#peers.settled; ) {
+      for (let greeted: Promise<void> | undefined; greeted !== this.#peers.catchUp(); ) {
         greeted = this.#peers.settled
         await greeted
       }

@@ -119,6 +119,8 @@ export class Peers {
   #mustRepeat = false
   /** Members that this one is greeting, or will greet next. */
   readonly #strangers = new Set<string>()
+  /** The living members that this one has taken note of, with or without this cache, by name, with the id of their run. */
+  readonly #noticed: Map<string, string>
   readonly #ends: (() => void)[] = []
   #hasEnded = false
   #number = 0
@@ -132,7 +134,9 @@ export class Peers {
     this.#host = host
     this.me = cluster.self.name
     this.#blocked = new BlockedMembers(space, (name, timeoutMs) => this.ask(name, NOTHING, timeoutMs))
+    this.#noticed = new Map(cluster.members().map(({ name, id }) => [name, id]))
     this.#on('memberDied', ({ name, id }) => {
+      this.#noticed.delete(name)
       this.#blocked.forget(name)
       if (this.runs.get(name) !== id) return
       this.#dead.set(name, { run: id, at: this.#clock.now() })
@@ -140,17 +144,34 @@ export class Peers {
       this.gone(name, id)
     })
     this.#on('memberLeft', ({ name, id }) => {
+      this.#noticed.delete(name)
       this.#blocked.forget(name)
       this.gone(name, id)
     })
-    this.#on('memberJoined', ({ name, id }) => {
-      this.#blocked.forget(name)
-      const before = this.runs.get(name)
-      if (before !== undefined && before !== id) this.gone(name, before)
-      this.#meet(name)
-    })
+    this.#on('memberJoined', ({ name, id }) => this.#joined(name, id))
     this.#on('memberRevived', ({ name, id }) => void this.#back(name, id))
     this.settled = this.#greet()
+  }
+
+  /**
+   * Takes note of members that the cluster lists already, while their events are still on the way. Returns `settled`, which then waits for them
+   * too.
+   */
+  catchUp(): Promise<void> {
+    for (const { name, id } of this.#hasEnded ? [] : this.#cluster.members()) {
+      if (this.#noticed.get(name) === id) continue
+      if (this.#dead.get(name)?.run === id) void this.#back(name, id)
+      else this.#joined(name, id)
+    }
+    return this.settled
+  }
+
+  #joined(name: string, run: string): void {
+    this.#noticed.set(name, run)
+    this.#blocked.forget(name)
+    const before = this.runs.get(name)
+    if (before !== undefined && before !== run) this.gone(name, before)
+    this.#meet(name)
   }
 
   /** Whether all members tell this one of deletes, and those that came back have told what they deleted. */
@@ -484,6 +505,7 @@ export class Peers {
 
   /** A member that was cut off hears what was deleted here, and says what was deleted there. Until then nothing is served from memory. */
   async #back(name: string, run: string): Promise<void> {
+    this.#noticed.set(name, run)
     this.#blocked.forget(name)
     const died = this.#dead.get(name)
     this.#dead.delete(name)
