@@ -15,12 +15,16 @@ test('a value that one member cannot take is named by health, until the members 
   }))
   const [has, lacks] = members.clusters as [Cluster, Cluster]
   has.state.set('k', 'x'.repeat(100))
-  while (!members.clusters.some(differs)) await sleep(100)
-  const [told, other] = differs(has) ? [has, lacks] : [lacks, has]
+  while (!members.clusters.every(differs)) await sleep(100)
   t.false(lacks.state.has('k'))
-  t.like(differs(told), { severity: 'error', evidence: { detail: other.self.name } })
-  t.true(Number(differs(told)?.evidence.lastingMs) >= 60_000)
-  t.false(told.health().healthy)
+  for (const [told, other] of [
+    [has, lacks],
+    [lacks, has],
+  ] as const) {
+    t.like(differs(told), { severity: 'error', evidence: { detail: other.self.name } })
+    t.true(Number(differs(told)?.evidence.lastingMs) >= 60_000)
+    t.false(told.health().healthy)
+  }
 
   has.state.set('k', 'short')
   while (members.clusters.some(differs)) await sleep(100)

@@ -226,7 +226,7 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     own
       ? `this member has had another state than ${detail} for ${seconds(facts.lastingMs)}, and repairs do not end it: it may lack keys for good`
       : `${member} has had another state than this member for ${seconds(facts.lastingMs)}, and repairs do not end it: it may lack keys for good`,
-    `Start ${own ? 'this member' : member} again, so that it gets the whole state; if it has \`storage\`, move that folder away before. Please report it.`,
+    'Find out which member lacks keys, for example by `hearsay kv list`, and whether its `limits` are smaller. Start that one again, so that it gets the whole state; if it has `storage`, move that folder away before. Please report it.',
   ],
   'store-full': ({ facts }) => [
     facts.refused === 0

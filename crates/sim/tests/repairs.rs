@@ -85,3 +85,20 @@ fn one_that_was_away_learns_that_a_later_run_of_a_name_has_left() {
     world.network.heal();
     assert!(world.run_until(SECOND * 30, SECOND / 10, is_whole).is_some());
 }
+
+#[test]
+fn a_difference_that_stays_is_told_on_both_members() {
+    // Only one of the two sends heartbeats, so each of them lacks the value once.
+    for lacks in 0..2 {
+        let mut world = World::new(7, 2, Config::lan());
+        let mut small = Config::lan();
+        small.limits.value_bytes_max = 16;
+        world.configure(lacks, small);
+        world.start_all(SECOND);
+        world.write(1 - lacks, "key", &[7; 100][..]);
+        world.run(SECOND * 75);
+        for (host, gossip) in world.members() {
+            assert_eq!(gossip.unequal(world.clock(host)).len(), 1, "host {host}, if {lacks} lacks it");
+        }
+    }
+}

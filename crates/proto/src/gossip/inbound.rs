@@ -362,6 +362,7 @@ impl Gossip {
         if (members, entries) == (Compared::Equal, Compared::Equal) {
             self.note_equal(now, from);
         }
+        self.sync.handle_beat(now, from, members, entries);
         let flags = AckFlags { to_beat: true, watched, members, entries };
         self.post(from, Message::Ack { seq: beat.seq, flags, origin: None }, Class::Detector);
         if !beat.once {
@@ -406,8 +407,8 @@ impl Gossip {
             }
             other => other,
         };
-        if sender.is_ready && !self.leave.has_begun() {
-            self.join.pull_from_ready(now.mono, from, &self.roster);
+        if !self.leave.has_begun() {
+            self.join.handle_compared(now.mono, from, flags.entries, &self.roster);
         }
         let comparison = Comparison {
             peer: from,

@@ -186,6 +186,8 @@ impl Join {
                 self.send_pull(now, roster);
             }
             Tree::Entries => {
+                let was_served = whole || pull.is_some_and(|p| p.cursor > 0);
+                self.actions.push_back(JoinAction::EntriesEnded { was_served });
                 self.finish_join(now);
                 if whole && !self.readiness.lacks_entries() && !self.lacks_room() {
                     self.handle_pulled(source.id);

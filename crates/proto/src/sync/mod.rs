@@ -176,6 +176,14 @@ impl Sync {
         self.schedule.handle_comparison(now.mono, comparison, running, rng);
     }
 
+    /// The roots in a BEAT of this peer were compared with those here.
+    pub fn handle_beat(&mut self, now: Now, from: MemberId, members: Compared, entries: Compared) {
+        let of_members = self.schedule.handle_beat(now.mono, from, Tree::Members, members);
+        if self.schedule.handle_beat(now.mono, from, Tree::Entries, entries) || of_members {
+            self.actions.push_back(SyncAction::ConfirmBeat { to: from });
+        }
+    }
+
     fn send(&mut self, to: MemberId, messages: Vec<Message>) {
         self.metrics.requests_dropped += u64::from(!self.outgoing.push(to, messages));
     }

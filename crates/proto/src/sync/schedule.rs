@@ -127,6 +127,16 @@ impl Schedule {
         }
     }
 
+    /// The roots in a BEAT of this peer were compared. Returns whether this member is to send it a BEAT as well (`S8`).
+    pub fn handle_beat(&mut self, now: Mono, peer: MemberId, tree: Tree, result: Compared) -> bool {
+        match result {
+            Compared::Differ | Compared::Far => return self.differences.note_heard(now, peer, tree),
+            Compared::Equal if self.differences.note_equal(peer, tree) => self.release(tree),
+            _ => {}
+        }
+        false
+    }
+
     /// Whether a BEAT of this time has confirmed a difference that an earlier one had found. If there was none, another BEAT will follow.
     fn is_confirmed(&mut self, now: Mono, key: (MemberId, Tree), sent_at: Mono) -> bool {
         if self.is_held(now, key.1) {

@@ -16,6 +16,10 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 const FULL_AFTER: Duration = Duration::from_secs(5);
 /// After this many sessions that found something, and left the two members unequal all the same, the next one is full.
 const SESSIONS_MAX: u32 = 5;
+/// A member that only answers the heartbeats of another one compares by itself once their difference is this old, and again after each
+/// [`COMPARE_EVERY`]. It may be the one that lacks something, so its users must be told as well.
+const COMPARE_AFTER: Duration = Duration::from_secs(20);
+const COMPARE_EVERY: Duration = Duration::from_secs(2);
 /// Users are told of a difference that is this old.
 const TELL_AFTER: Duration = Duration::from_secs(60);
 
@@ -35,6 +39,8 @@ struct Difference {
     since: Mono,
     /// When a comparison last found it.
     seen_at: Mono,
+    /// When this member is to compare by itself, unless its heartbeats do so.
+    compare_at: Mono,
     /// Sessions since the last full one, and how many of them moved nothing.
     sessions: u32,
     useless: u32,
@@ -49,11 +55,29 @@ pub(super) struct Differences {
 impl Differences {
     /// A comparison with this peer found a difference.
     pub fn note_unequal(&mut self, now: Mono, peer: MemberId, tree: Tree) {
-        let key = (peer, tree);
+        let known = self.see(now, (peer, tree));
+        known.compare_at = known.compare_at.max(now + COMPARE_EVERY);
+    }
+
+    /// A heartbeat of this peer has shown a difference. Returns whether this member is to send one as well.
+    pub fn note_heard(&mut self, now: Mono, peer: MemberId, tree: Tree) -> bool {
+        let known = self.see(now, (peer, tree));
+        let is_due = known.compare_at <= now;
+        if is_due {
+            known.compare_at = now + COMPARE_EVERY;
+        }
+        is_due
+    }
+
+    fn see(&mut self, now: Mono, key: (MemberId, Tree)) -> &mut Difference {
         self.all.retain(|_, known| known.seen_at + FORGET_AFTER > now);
         make_room(&mut self.all, &key, PEERS_MAX, |known| known.seen_at);
-        let new = Difference { since: now, seen_at: now, sessions: 0, useless: 0, full_sessions: 0 };
-        self.all.entry(key).or_insert(new).seen_at = now;
+        let compare_at = now + COMPARE_AFTER;
+        let new =
+            Difference { since: now, seen_at: now, compare_at, sessions: 0, useless: 0, full_sessions: 0 };
+        let known = self.all.entry(key).or_insert(new);
+        known.seen_at = now;
+        known
     }
 
     /// A comparison with this peer found none. Returns whether there was one that only a full session has removed.

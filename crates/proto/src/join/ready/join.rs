@@ -9,6 +9,7 @@ use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{Mono, Now, Second, Stamp};
+use crate::wire::Compared;
 
 /// A founder is not ready until this long after the last sign of other members that it cannot join.
 const UNJOINABLE_WAIT: Duration = Duration::from_secs(30);
@@ -104,12 +105,20 @@ impl Join {
         }
     }
 
-    /// Pulls the entries from a ready member whose entries differ, if this one has joined without any, or if anti-entropy takes long.
-    pub fn pull_from_ready(&mut self, now: Mono, from: MemberId, roster: &Roster) {
-        let is_due = self.pull.is_none() && self.readiness.pull_ready_at <= now;
-        if is_due && self.phase == Phase::Joined && self.compares() {
+    /// Another member has answered a heartbeat with the result of its comparison. If it is ready, and this one is not so by now, its entries
+    /// are pulled: at once if this member has none, and else if anti-entropy takes long.
+    pub fn handle_compared(&mut self, now: Mono, with: MemberId, entries: Compared, roster: &Roster) {
+        if !self.compares() {
+            return;
+        }
+        if entries == Compared::Differ {
+            self.readiness.others.differed_at = now;
+        }
+        let is_due =
+            self.phase == Phase::Joined && self.pull.is_none() && self.readiness.pull_ready_at <= now;
+        if is_due && self.readiness.others.is_ready(with) {
             self.readiness.pull_ready_at = now + PULL_AGAIN;
-            self.pull_entries(now, from, roster);
+            self.pull_entries(now, with, roster);
         }
     }
 

@@ -19,8 +19,10 @@ const COMPARED_MAX: usize = 16;
 /// Time between two comparisons with the same member: at first, and once this member has waited for [`SOON`].
 const EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 const SOON: Duration = Duration::from_secs(2);
-/// After this time, equality with one member suffices if nobody is ready, because another one may be out of reach for good.
-const ALL_WAIT: Duration = Duration::from_secs(8);
+/// If nobody is ready, equality with one member suffices once no other one has differed for this long. The rest may be out of reach for good.
+const SILENT_WAIT: Duration = Duration::from_secs(8);
+/// It does after this time in any case, because a difference may stay for good as well.
+const ALL_WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Others {
@@ -34,6 +36,8 @@ pub(super) struct Others {
     pub(super) has_matched: bool,
     /// Since when this member is among others.
     since: Option<Mono>,
+    /// When a comparison last found a difference.
+    pub(super) differed_at: Mono,
     compare_at: Mono,
     /// When something may have changed that [`Others::suffice`] looks at.
     pub(super) look_at: Mono,
@@ -77,7 +81,8 @@ impl Others {
         self.sessions.retain(|id, _| roster.is_living(*id));
         self.equal.retain(|id| roster.is_living(*id));
         let has_all = has_met && self.equal.len() >= (roster.living() - 1).min(EQUAL_MAX);
-        self.ready_ones(roster).next().is_none() && (has_all || self.has_matched && since + ALL_WAIT <= now)
+        let has_waited = (since.max(self.differed_at) + SILENT_WAIT).min(since + ALL_WAIT) <= now;
+        self.ready_ones(roster).next().is_none() && (has_all || self.has_matched && has_waited)
     }
 
     /// The members with which to compare the entries now: one that is ready, or else those that were not equal yet.
