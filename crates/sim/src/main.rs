@@ -191,7 +191,7 @@ fn messages(args: &Arguments) -> Result<bool, String> {
 
 fn starts(args: &Arguments) -> Result<bool, String> {
     let without = args.without(&[("present", RepairRule::Present), ("vouched", RepairRule::Vouched)])?;
-    let run = |seed| hearsay_sim::starts::run(seed, without);
+    let run = |seed| hearsay_sim::starts::run(seed, without, args.count("--trace"));
     Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
 }
 

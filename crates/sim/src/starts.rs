@@ -1,5 +1,5 @@
-//! Random histories in which members start again, mostly with their disks, while others write. Nothing fails, and one member is always ready.
-//! Whoever becomes ready must have what all ready members had when it started (`J1`).
+//! Random histories in which members start again, mostly with their disks, while others write. Whoever becomes ready must have what
+//! all ready members had when it started. In the end all start again together, and must have what the last one had (`J1`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,13 +43,22 @@ impl History {
     }
 
     fn start(&mut self, host: usize) {
+        let due = self.due();
+        self.start_with(host, due);
+    }
+
+    /// The version of each key that all ready members have.
+    fn due(&self) -> Vec<Option<Version>> {
         let ready = self.ready();
         let oldest = |key| ready.iter().map(|other| self.version(*other, key)).min().flatten();
         // What a member whose clock is ahead has just written lies in the future of the others, and of those who start with this one.
         let first = self.starting.values().map(|(since, _)| *since).min().unwrap_or(self.world.now);
         let slowest = (0..self.world.hosts.len()).map(|other| self.world.clock(other).wall.0).min();
         let wall = slowest.unwrap_or(0).saturating_sub(self.world.now.since(first).as_millis() as u64);
-        let due = (0..CHANGING).map(|key| oldest(key).filter(|v| v.stamp.wall().0 <= wall)).collect();
+        (0..CHANGING).map(|key| oldest(key).filter(|v| v.stamp.wall().0 <= wall)).collect()
+    }
+
+    fn start_with(&mut self, host: usize, due: Vec<Option<Version>>) {
         self.starting.insert(host, (self.world.now, due));
         let seeds: Vec<usize> = (0..self.world.hosts.len()).collect();
         self.world.start(host, &seeds);
@@ -126,6 +135,24 @@ impl History {
         self.run(5_000)
     }
 
+    /// The members end one after the other while they write, and all start again together.
+    fn restart_all(&mut self) -> Result<(), String> {
+        let hosts = self.rng.distinct(self.world.hosts.len(), self.world.hosts.len());
+        let mut due = Vec::new();
+        for &host in &hosts {
+            self.write(300)?;
+            self.world.command(host, |gossip, _| gossip.flush());
+            due = self.due();
+            self.world.run(DISK_LATENCY * 10);
+            self.world.crash(host);
+        }
+        hosts.into_iter().for_each(|host| self.start_with(host, due.clone()));
+        while !self.starting.is_empty() {
+            self.run(1_000)?;
+        }
+        Ok(())
+    }
+
     fn play(&mut self) -> Result<(), String> {
         self.world.start_all(Duration::from_secs(1));
         self.world.run(Duration::from_secs(12));
@@ -133,17 +160,19 @@ impl History {
         (0..CHANGING + keys).for_each(|key| self.world.write(0, &name(key), &b"first"[..]));
         self.world.run(Duration::from_secs(10));
         (0..RESTARTS).try_for_each(|_| self.restart())?;
+        self.restart_all()?;
         self.world.checker.failures.first().cloned().map_or(Ok(()), Err)
     }
 }
 
-/// Runs one history, in which members do `without` a rule. Returns its figures, and what went wrong.
-pub fn run(seed: u64, without: Option<RepairRule>) -> (Figures, Option<String>) {
+/// Runs one history, in which members do `without` a rule. Prints what the host `traced` does. Returns the figures, and what went wrong.
+pub fn run(seed: u64, without: Option<RepairRule>, traced: Option<usize>) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed ^ 0x7374_6172);
     let mut config = Config::lan();
     config.anti_entropy.without = without;
     let mut world = World::new(seed, 2 + rng.below(5), config);
     world.add_disks(DISK_LATENCY);
+    traced.into_iter().for_each(|host| world.watch(host));
     world.checker.audit_every_steps(10_000);
     world.network.draw_quality(&mut rng, &[0.0, 0.01]);
     let apart_ms = [1, 1, 100, 2_000][rng.below(4)];

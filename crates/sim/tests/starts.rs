@@ -12,38 +12,14 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn whoever_is_ready_has_what_was_written_before_its_start() {
-    assert_eq!(play(0..40, 2, false, |seed| run(seed, None)).failures, []);
+    assert_eq!(play(0..40, 2, false, |seed| run(seed, None, None)).failures, []);
 }
 
 #[test]
 fn a_broken_rule_is_noticed() {
     for rule in [RepairRule::Present, RepairRule::Vouched] {
-        let failures = play(0..40, 2, true, |seed| run(seed, Some(rule))).failures;
+        let failures = play(0..40, 2, true, |seed| run(seed, Some(rule), None)).failures;
         assert!(failures.iter().any(|(_, text)| text.contains("instead of")), "{rule:?}");
-    }
-}
-
-#[test]
-fn after_a_restart_of_all_whoever_is_ready_has_what_the_last_one_wrote() {
-    for seed in 0..20 {
-        let all: Vec<usize> = (0..3 + seed as usize % 3).collect();
-        let mut world = World::new(seed, all.len(), Config::lan());
-        world.add_disks(Duration::from_millis(5));
-        all.iter().for_each(|host| world.start(*host, &all));
-        world.run(SECOND * 5);
-        all[1..].iter().for_each(|host| world.crash(*host));
-        world.write(0, "last", &b"word"[..]);
-        world.command(0, |gossip, _| gossip.flush());
-        world.run(SECOND);
-        world.crash(0);
-        all.iter().for_each(|host| world.start(*host, &all));
-        let is_ready = |world: &World, host: usize| world.gossip(host).is_some_and(|g| g.is_ready());
-        let took = world.run_until(SECOND * 5, SECOND / 1_000, |world| {
-            let lacks = |host: &&usize| is_ready(world, **host) && world.get(**host, "last").is_none();
-            assert_eq!(all.iter().find(lacks), None, "seed {seed}");
-            all.iter().all(|host| is_ready(world, *host))
-        });
-        assert!(took.is_some(), "seed {seed}");
     }
 }
 

@@ -35,7 +35,7 @@ pub struct Checker {
     /// All members have the same seeds, so a key may have two holders only if one of their groups is in `founded_anew`.
     pub same_seeds: bool,
     /// Groups that were founded beside another one by members that nobody can tell from the first ones of a cluster (`L17`).
-    founded_anew: BTreeSet<u64>,
+    pub founded_anew: BTreeSet<u64>,
     /// Whether a wall clock was set. Tokens of a new group then may be smaller than those of one that everybody has forgotten (`L11`).
     pub clocks_set: bool,
     /// When two groups became one. A grant that one of them sent shortly before may arrive later, with a token of that group.

@@ -89,7 +89,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     let Beginning { mut c, unseen } = begin(seed, options);
     if let Some((at, founder)) = moment {
         let delay = c.world.network.delay;
-        let early = delay.mul_f64(c.rng.below(40) as f64 / 10.0);
+        let early = delay.mul_f64(c.rng.below(70) as f64 / 10.0);
         c.run_for(at.since(c.world.now).saturating_sub(early));
         // The cut ends for some, who then see both sides.
         let mut sides: Vec<u32> = (0..c.hosts()).map(|host| u32::from(host < unseen)).collect();
@@ -101,8 +101,15 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
         c.partition(&sides);
         for host in unseen..c.hosts() {
             if sides[host] == BRIDGE && unseen > 0 && c.rng.chance(0.7) {
-                c.join(host, 0);
+                let (from, to) = if c.rng.chance(0.5) { (host, 0) } else { (0, host) };
+                c.join(from, to);
             }
+        }
+        if c.rng.chance(0.3) {
+            // They take the new term over, and stand still before they can tell what else they learn.
+            let joined = early + delay.mul_f64(1.0 + c.rng.unit());
+            c.run_for(joined);
+            (unseen..c.hosts()).filter(|host| sides[*host] == BRIDGE).for_each(|host| c.pause(host));
         }
         for _ in 0..1 + c.rng.below(4) {
             let soon = delay.mul_f64(c.rng.below(60) as f64 / 10.0);

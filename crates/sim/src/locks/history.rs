@@ -275,18 +275,25 @@ pub(super) fn begin_anew(c: &mut Cluster) {
     c.run_for(Duration::from_secs(8));
     c.world.network.partition(|host| u32::from(host == 0));
     (1..3).for_each(|host| c.start(host));
-    c.run_between(0, 1_500);
-    (1..3).for_each(|host| _ = c.lock(host, 1, Duration::from_secs(30)));
-    c.run_between(0, 1_500);
-    let sees = 1 + c.rng.below(3);
-    c.world.network.partition(|host| if host == sees || sees == 3 { BRIDGE } else { u32::from(host == 0) });
-    if sees < 3 && c.rng.chance(0.5) {
-        // The one that sees both stands still just after the other one has founded its group, so it can tell nobody what it learns later.
+    if c.rng.chance(0.5) {
+        c.run_between(0, 1_500);
+        (1..3).for_each(|host| _ = c.lock(host, 1, Duration::from_secs(30)));
+        c.run_between(0, 1_500);
+        let sees = 1 + c.rng.below(3);
+        c.world
+            .network
+            .partition(|host| if host == sees || sees == 3 { BRIDGE } else { u32::from(host == 0) });
+    } else {
+        // One meets the third one while the other founds the group, and stands still before it can tell that one what it learns.
+        c.run_between(2_000, 4_000);
+        c.partition(&[1, 0, BRIDGE]);
+        c.join(0, 2);
         let delay = c.world.network.delay;
-        let has_group = |c: &Cluster| c.world.gossip(3 - sees).is_some_and(|g| g.locks_term().is_some());
-        c.run_up_to(Duration::from_secs(3), delay, has_group);
-        c.run_for(delay * 3 / 2);
-        c.pause(sees);
+        let wait = delay.mul_f64(4.0 * c.rng.unit());
+        c.run_for(wait);
+        c.lock(1, 1, Duration::from_secs(30));
+        c.run_for(delay * 7 / 2);
+        c.pause(2);
     }
     c.run_for(Duration::from_secs(20));
     heal(c);

@@ -51,7 +51,7 @@ fn wrong_clusters(seeds: u64, without: Option<LockRule>) -> usize {
         config.locks.without = without;
         let mut c = Cluster::new(*seed, 3, config, false);
         c.check.borrow_mut().same_seeds = true;
-        c.world.network.draw_quality(&mut c.rng, &[0.0, 0.2]);
+        c.world.network.delay = Duration::from_millis([1, 10, 40][(seed % 3) as usize]);
         (0..3).for_each(|host| c.start(host));
         begin_anew(&mut c);
         c.has_failed()
