@@ -269,22 +269,45 @@ impl Asked {
         while self.repeated < REPEATED_MAX
             && let Some(number) = self.silent.pop_first()
         {
-            // If its time is over, it is about to end.
-            let open = self.open.get_mut(&number).filter(|open| open.until > now && !open.is_over);
-            let Some(open) = open else { continue };
-            let Some(to) = open.to else { continue };
-            let plain = RequestMail { use_of: REQUEST, number, topic: &open.topic, payload: &open.payload };
-            let (payload, timeout) = (Arc::from(plain.encode()), open.until.since(now).min(MAIL));
-            match mail.send(now, common, to, REQUEST_TOPIC, payload, timeout, For::Request(number)) {
-                Ok(mail) => {
-                    self.change(number, |open| (open.mail, open.was_mailed) = (Some(mail), true));
-                    self.repeated += 1;
-                    common.metrics.requests_repeated += 1;
-                }
-                // Too much mail is under way, or the request is too long for mail.
-                Err(_) => self.change(number, |open| open.wait_again(now)),
+            if self.mail(now, common, mail, number) {
+                common.metrics.requests_repeated += 1;
+            } else {
+                self.change(number, |open| open.wait_again(now));
             }
         }
+    }
+
+    /// Sends a request by mail now, because this member leaves. Others close their streams to it, and answer by mail only what came so.
+    /// False as for [`Asked::mail`].
+    pub fn mail_early(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
+        let is_mailed = self.mail(now, common, mail, number);
+        if is_mailed {
+            self.silent.remove(&number);
+            self.change(number, |open| (open.repeat, open.pause) = (Mono::FAR, REPEAT));
+        }
+        is_mailed
+    }
+
+    /// Does so with all requests that no mail has carried yet.
+    pub fn mail_all(&mut self, now: Mono, common: &mut Common, mail: &mut Mail) {
+        let unmailed = self.open.iter().filter(|(_, open)| !open.was_mailed).map(|(number, _)| *number);
+        for number in unmailed.collect::<Vec<u64>>() {
+            common.metrics.requests_repeated += u64::from(self.mail_early(now, common, mail, number));
+        }
+    }
+
+    /// Sends a request by mail. False if it is about to end or is for this member itself, if too much mail is under way, or if it is too
+    /// long for mail.
+    fn mail(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
+        let open = self.open.get(&number).filter(|open| open.until > now && !open.is_over);
+        let Some((open, to)) = open.and_then(|open| Some((open, open.to?))) else { return false };
+        let plain = RequestMail { use_of: REQUEST, number, topic: &open.topic, payload: &open.payload };
+        let (payload, timeout) = (Arc::from(plain.encode()), open.until.since(now).min(MAIL));
+        let sent = mail.send(now, common, to, REQUEST_TOPIC, payload, timeout, For::Request(number));
+        let Ok(mail) = sent else { return false };
+        self.change(number, |open| (open.mail, open.was_mailed) = (Some(mail), true));
+        self.repeated += 1;
+        true
     }
 
     /// The mail that repeated a request has ended.

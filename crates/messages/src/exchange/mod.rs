@@ -346,6 +346,10 @@ impl Exchange {
         if !self.leaving.is_me() {
             self.answers.say_go_on(now, &mut self.common, timeout);
             self.mail.hasten(now);
+            if is_busy {
+                // Responders may wait for the answers.
+                self.asked.mail_all(now, &mut self.common, &mut self.mail);
+            }
         }
         let is_busy = self.leaving.leave(now, timeout, is_busy);
         self.common.act(Action::Engine(ToEngine::Busy(is_busy)));

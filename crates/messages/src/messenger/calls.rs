@@ -132,11 +132,23 @@ impl Messenger {
         let too_many = CallError::TooMany { what: "requests under way", max: ASKED_MAX };
         let number = self.exchange.asked.number().ok_or(too_many)?;
         let to = (to != self.me).then_some(to);
+        let by_mail = to.filter(|to| self.exchange.leaving.is_me() && self.ring.has(*to));
+        let direct =
+            |this: &mut Self, to| this.send_direct(now, to, (REQUEST, number), topic, payload, now + timeout);
         if let Some(to) = to {
             self.check(topic, payload)?;
-            self.send_direct(now, to, (REQUEST, number), topic, payload, now + timeout)?;
+            if by_mail.is_none() {
+                direct(self, to)?;
+            }
         }
-        self.exchange.asked.ask(now, &mut self.exchange.common, to, name, topic, payload, timeout);
+        let Exchange { common, mail, asked, .. } = &mut self.exchange;
+        asked.ask(now, common, to, name, topic, payload, timeout);
+        if let Some(to) = by_mail {
+            if !asked.mail_early(now, common, mail, number) {
+                direct(self, to).inspect_err(|_| self.end_request(number))?;
+            }
+            self.follow_exchange(now);
+        }
         Ok(number)
     }
 
