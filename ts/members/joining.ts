@@ -28,7 +28,7 @@ export interface JoinHost {
    * Begins a join through `seeds`. The addon also goes on asking `kept`, but does not wait for them. Throws once the cluster has stopped.
    */
   begin(seeds: string[], kept: string[]): void
-  /** Throws once the cluster is stopping. */
+  /** Throws once the cluster is leaving or stopping. */
   check(): void
   /** Number of living members, this one included; undefined if this one does not run. */
   size(): number | undefined

@@ -34,6 +34,8 @@ export class Waiters {
   readonly #host: WaitHost
   readonly #waiters = new Set<Deferred<void> & { readonly goal: Goal }>()
   #checks: NodeJS.Timeout | undefined
+  /** What this member had reached when it began to leave, and why it reaches no more. */
+  #last: { size: number; ready: boolean; why: Error } | undefined
 
   constructor(host: WaitHost) {
     this.#host = host
@@ -42,6 +44,7 @@ export class Waiters {
   /** Resolves once the goal is reached. Rejects with `ERR_HEARSAY_TIMEOUT`, an `AbortError`, or what {@link Waiters.end} is given. */
   async until(goal: Goal): Promise<void> {
     if (this.reached(goal)) return
+    if (this.#last !== undefined) throw this.#last.why
     const waiter = { goal, ...deferred<void>() }
     const timer = after(goal.timeoutMs, () => {
       waiter.reject(new HearsayError('ERR_HEARSAY_TIMEOUT', this.#missing(goal)))
@@ -67,10 +70,18 @@ export class Waiters {
     for (const { reject } of this.#waiters) reject(why)
   }
 
+  /** Must come before this member leaves. From now on nothing waits: a goal is reached if it is so now, and otherwise rejects with `why`. */
+  leave(why: Error): void {
+    this.#last = { size: this.#host.size(), ready: this.#host.ready(), why }
+    this.check()
+    this.end(why)
+  }
+
   /** Whether the goal is reached now. */
   reached({ members, ready }: Pick<Goal, 'members' | 'ready'>): boolean {
     if (ready === 'whole') return this.#host.whole()
-    return this.#host.size() >= members && (!ready || this.#host.ready())
+    const last = this.#last
+    return (last?.size ?? this.#host.size()) >= members && (!ready || (last?.ready ?? this.#host.ready()))
   }
 
   #missing({ members, timeoutMs }: Goal): string {
