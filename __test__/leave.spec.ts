@@ -117,6 +117,65 @@ test('spread on a member that leaves says so, not that others are missing', asyn
   t.like(await waits, { code: 'ERR_HEARSAY_STOPPED' })
 })
 
+test('who leaves hands over large values, a backlog, and what a responder writes later', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [asked, left] = [gate(), once(a, 'memberLeft')]
+  const large = 'x'.repeat(300_000)
+  b.respond('work', async () => {
+    asked.open()
+    await left
+    b.state.set('late', large)
+  })
+  const answer = a.request(b.self.name, 'work', null, { timeoutMs: 60_000 })
+  await asked.opened
+  for (let i = 0; i < 8_000; i++) b.state.set(`small/${i}`, i)
+  b.state.set('large', large)
+  await Promise.all([b.leave({ timeoutMs: 120_000 }), answer])
+  t.is(a.state.keys({ prefix: 'small/' }).length, 8_000)
+  t.true(a.state.get('large') === large && a.state.get('late') === large)
+})
+
+test('who leaves before its writes are confirmed says how many they are', async (t) => {
+  const warnings: object[] = []
+  const logger = { warn: (fields: object, message: string) => void warnings.push({ ...fields, message }) }
+  await using a = await Cluster.start({ name: 'a' })
+  const bandwidth = { bytesPerSecondMax: 10_000 }
+  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address], bandwidth, logger })
+  await b.ready({ members: 2, timeoutMs: 60_000 })
+  await a.waitFor({ members: 2, timeoutMs: 60_000 })
+  for (const key of ['one', 'two']) b.state.set(key, 'x'.repeat(900_000))
+  await b.leave({ timeoutMs: 100 })
+  const message = 'left before a member that stays had confirmed all writes'
+  t.like(warnings.at(-1), { message, writes: 2 })
+})
+
+test('no call waits for readiness, members or seeds while its member leaves', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  await b.ready({ timeoutMs: 60_000 })
+  const [asked, left] = [gate(), once(a, 'memberLeft')]
+  const long = { timeoutMs: 600_000 }
+  const outcome = (call: Promise<unknown>) =>
+    call.then(
+      () => 'resolved',
+      (error) => error.code,
+    )
+  b.respond('work', async () => {
+    const before = outcome(b.waitFor({ members: 3, ...long }))
+    asked.open()
+    await left
+    const calls = [b.ready(long), b.waitFor({ members: 2, ...long }), b.ready({ members: 3, ...long })]
+    const refused = [b.claim('job', long), b.lock('key', long), b.join([a.self.address], long)]
+    return Promise.all([...[...calls, ...refused].map(outcome), before])
+  })
+  const answer = a.request(b.self.name, 'work', null, long)
+  await asked.opened
+  const leaving = b.leave({ timeoutMs: 60_000 })
+  t.deepEqual(await answer, ['resolved', 'resolved', ...Array(5).fill('ERR_HEARSAY_STOPPED')])
+  await leaving
+})
+
 test('a leave with the longest time takes no longer than it needs', async (t) => {
   const [a] = [await Cluster.start({ name: 'a', profile: 'local' })]
   await using b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })

@@ -53,6 +53,7 @@ export type PlainEvent =
   | { type: 'ready'; member: Member }
   | { type: 'otherCluster'; address: string; member: string }
   | { type: 'problems' }
+  | { type: 'writesUnconfirmed'; writes: number }
   | { type: 'adopt'; stream: number; fd: number }
   | { type: 'drained' }
   | { type: 'addressChosen'; address: string; why: string }
@@ -116,6 +117,8 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
       return { type: 'otherCluster', address: reader.text(), member: reader.text() }
     case 33:
       return { type: 'problems' }
+    case 34:
+      return { type: 'writesUnconfirmed', writes: reader.number() }
     case 40:
       return { type: 'adopt', stream: reader.number(), fd: reader.number() }
     case 41:

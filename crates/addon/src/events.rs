@@ -97,6 +97,8 @@ kinds! {
     32 OtherCluster(address: text, member: text);
     /// A problem of this member's health began or ended.
     33 Problems() control;
+    /// This member leaves, and no member that stays has confirmed so many writes.
+    34 WritesUnconfirmed(writes: number) control;
     /// JavaScript is to read a stream of messages.
     40 Adopt(stream: number, fd: number) control;
     /// After a backlog, the other members have taken most of what waited for them.
@@ -228,6 +230,9 @@ impl EventQueue {
             }
             Event::AddressChosen { address, why } => {
                 self.pack(Kind::AddressChosen, |w| w.text(&address.to_string()).text(&why))
+            }
+            Event::WritesUnconfirmed { writes } => {
+                self.pack(Kind::WritesUnconfirmed, |w| w.number(writes as f64))
             }
             Event::LeaveEnded => self.pack(Kind::LeaveEnded, |w| w),
             Event::BroadcastReceived { from, topic, payload } => {

@@ -229,6 +229,8 @@ pub enum RepairRule {
     Lists,
     /// `S8`: a difference that stays is exchanged whole.
     Whole,
+    /// `J5`: a member that leaves hands its writes over to one that stays.
+    Handover,
     /// Values whose lifetime was ended by a clock that was ahead come back.
     Lifetimes,
     /// `J1`: a member that has pulled no entries is ready only after a comparison as of its start or later.

@@ -172,6 +172,10 @@ pub enum Event {
         /// The reason for this choice, in words.
         why: String,
     },
+    /// This member leaves, and no member that stays has confirmed so many writes, which may be lost (`J5`).
+    WritesUnconfirmed {
+        writes: u64,
+    },
     /// The leave has spread, and the host may stop this member.
     LeaveEnded,
     /// A broadcast on a topic that this member subscribes to. Those of one sender come in the order in which they were sent.

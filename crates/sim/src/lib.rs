@@ -12,6 +12,8 @@ pub mod fault;
 pub mod histories;
 pub mod lean;
 #[cfg(feature = "experiments")]
+pub mod leaves;
+#[cfg(feature = "experiments")]
 pub mod locks;
 pub mod messages;
 pub mod network;

@@ -33,9 +33,10 @@ const USAGE: &str = "hearsay-sim <command> [options]
   starts              random histories of restarts: whoever is ready has the state [--without present | vouched]
   locks               random histories of locks [--without RULE; --only deployments: ordinary deployments, whose locks must go on within
                       the documented times; --only foundings: faults just as a group is founded; --trace 0: prints each step]
+  leaves              random histories of members that write and leave: no write is lost silently [--without handover]
   deletes             --histories N random histories of deletes, splits and absences: no value comes back [--without-s7; --rough: more
                       members and faults]
-                      With a rule switched off (--without), these five succeed only if the checks notice it.
+                      With a rule switched off (--without), these six succeed only if the checks notice it.
   topics              who gets broadcasts of a topic with three subscribers, and the bytes: sent to everybody, and only where needed
   acceptance detector | rumors | sync | heal | join | ring | bulk [more parts]    figures beside the required ones [--small; --splits TIMES;
                       --keys N for bulk; --only NAME: idle, killed, crash, preset, blow, loss, split, stall; single, sustained, overload,
@@ -182,6 +183,12 @@ fn locks(args: &Arguments) -> Result<bool, String> {
     Ok(args.sum_up(&summary, without.is_some()))
 }
 
+fn leaves(args: &Arguments) -> Result<bool, String> {
+    let without = args.without(&[("handover", RepairRule::Handover)])?;
+    let run = |seed| hearsay_sim::leaves::run(seed, without);
+    Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
+}
+
 fn messages(args: &Arguments) -> Result<bool, String> {
     let broken = args.without(&Broken::ALL)?;
     let options = Options { broken, trace: args.count("--trace"), members: args.count("--members") };
@@ -276,6 +283,7 @@ fn run(args: &Arguments) -> Result<bool, String> {
         ["starts"] => starts(args)?,
         ["messages"] => messages(args)?,
         ["locks"] => locks(args)?,
+        ["leaves"] => leaves(args)?,
         ["topics"] => {
             let cases = [(0, true), (0, false), (5_000, true), (5_000, false)];
             args.show(

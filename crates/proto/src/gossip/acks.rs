@@ -63,6 +63,9 @@ impl Gossip {
 
     pub(super) fn handle_poll(&mut self, now: Now, from: MemberId, ids: Vec<RumorId>) {
         self.roster.index_rumors();
+        if self.refuse_handover(from, &ids) {
+            return;
+        }
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =
             ids.into_iter().partition(|&id| self.knows(id, false));
         self.acks.note_question(now.mono, from, missing.into_iter());
@@ -74,6 +77,7 @@ impl Gossip {
     pub(super) fn handle_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         self.rumors.handle_seen(now, ids);
         self.acks.handle_seen(from, ids);
+        self.handover_seen(now, from, ids);
     }
 
     pub(super) fn run_acks(&mut self, action: AckAction) {

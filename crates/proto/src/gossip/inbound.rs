@@ -269,7 +269,10 @@ impl Gossip {
                 self.sync.handle_message(now, from.id, &message, synced, &mut trees);
             }
             Message::Busy { tree: Some(tree), .. } => self.sync.handle_busy(now, from.id, tree),
-            Message::Busy { id: Some(id), .. } => self.sync.handle_missing(now, from.id, id),
+            Message::Busy { id: Some(id), .. } => {
+                self.handover_refused(from.id, id);
+                self.sync.handle_missing(now, from.id, id);
+            }
             Message::Busy { .. } => {}
             Message::Poll(ids) => self.handle_poll(now, from.id, ids),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
@@ -357,6 +360,7 @@ impl Gossip {
         }
         self.note_ready(from, sender.is_ready);
         if entries == Compared::Equal {
+            self.handover.note_match(from, settled, now.mono);
             self.note_match(now, from, settled, false);
         }
         if (members, entries) == (Compared::Equal, Compared::Equal) {
@@ -398,6 +402,7 @@ impl Gossip {
         self.note_ready(from, sender.is_ready);
         let entries = match flags.entries {
             Compared::Equal => {
+                self.handover.note_match(from, settled, at);
                 self.note_match(now, from, settled, false);
                 Compared::Equal
             }
@@ -533,7 +538,8 @@ impl Gossip {
         self.roster.index_rumors();
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
             ids.iter().partition(|&&id| self.knows(id, large));
-        if large {
+        // A member that hands its entries over would take bandwidth from heirs, and then owe its own heir more.
+        if large && (repair || !self.hands_over()) {
             for &id in &unknown {
                 self.transfer.handle_announced(now, from, id, repair, &self.roster);
             }

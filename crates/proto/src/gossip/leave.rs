@@ -8,12 +8,12 @@ use crate::time::Mono;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Leave {
     No,
-    /// Locks and the role of their keeper are given back first, and broadcasts reach the others.
+    /// Locks and the role of their keeper are given back first, broadcasts reach the others, and writes are handed over.
     Preparing {
         until: Mono,
         has_locks: bool,
     },
-    /// All members are being told, and answers are finished.
+    /// All members are being told, and answers and the hand-over are finished.
     Running {
         /// When the leave ends at the earliest, if all that this member has told is acknowledged.
         told: Mono,

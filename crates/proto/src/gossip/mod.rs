@@ -9,7 +9,8 @@
 //! Each of the other files has one subject, and connects it with the rest of the member: `claims.rs` liveness, `records.rs` member records and
 //! entries, `ephemeral.rs` values that live as long as their writer, `staleness.rs` long absences, `persistence.rs` the disk, `messages.rs`
 //! messages between members, `acks.rs` who holds a version, `locks.rs` locks, `unseen.rs` who must be met before the first of them, `lines.rs`
-//! lines, `leave.rs` leaving, `heal.rs` how a partition heals, `address.rs` and `sizes.rs` the way to others, `beats.rs` and `told.rs` what
+//! lines, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
+//! `heal.rs` how a partition heals, `address.rs` and `sizes.rs` the way to others, `beats.rs` and `told.rs` what
 //! they were told, `clock.rs` and `signs.rs` what health reports and events tell, `notes.rs` what the user's logger hears of decisions. Where a
 //! subject has state of its own, only the file itself can touch it; what connects it with the rest stands in `engine.rs` in its folder.
 
@@ -21,6 +22,7 @@ mod claims;
 mod clock;
 mod commands;
 mod ephemeral;
+mod handover;
 mod heal;
 mod inbound;
 mod leave;
@@ -172,6 +174,7 @@ pub struct Gossip {
     reports: signs::Reports,
     heal: Heal,
     leave: Leave,
+    handover: handover::Handover,
     locking: locks::Locking,
     /// Whether this member has stopped because another one has its name.
     conflicted: bool,
@@ -244,6 +247,7 @@ impl Gossip {
             reports: signs::Reports::default(),
             heal: Heal::new(),
             leave: Leave::No,
+            handover: handover::Handover::default(),
             locking: locks::Locking::new(locks),
             conflicted: false,
             rng,
@@ -271,6 +275,7 @@ impl Gossip {
         self.roster.deadline() => self.forget_members(now),
         self.heal.deadline() => self.end_heal(now),
         self.locking.deadline() => self.locks_timeout(now),
+        self.handover_deadline() => self.handover_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),
         // `poll_output` sends what is due of the relay tree, and saves what is due.
         self.relay.deadline(self.own_records_from()) => {},

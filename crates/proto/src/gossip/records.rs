@@ -252,6 +252,7 @@ impl Gossip {
                     self.tell_arrived(&entry, back.is_some() || before.is_some_and(|b| b.live));
                 }
                 self.confirm_changed(&entry);
+                self.handover_changed(now, &entry, rumor);
                 let hop = match source {
                     Source::Relay(_) => None,
                     _ => source.next_hop().or(arrived.hot.then_some(HOP_COLD)),
@@ -320,6 +321,7 @@ impl Gossip {
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
         let id = self.roster.hasher().entry_rumor(&entry);
         self.prolong_leave(now);
+        self.handover_changed(now, &entry, id);
         let record = Record::Entry(entry.clone());
         if self.relay.carries(&record) {
             self.rumors.drop_entry(&entry.key);

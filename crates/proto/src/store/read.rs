@@ -6,9 +6,10 @@ use super::life::EntryMeta;
 use super::pages::Row;
 use super::{RECORD_EXTRA_BYTES, Store};
 use crate::entry::{Entry, NAMESPACED, NAMESPACED_END};
+use crate::member::MemberId;
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
-use crate::time::{Mono, Now, Stamp};
+use crate::time::{Mono, Now, Second, Stamp};
 use crate::wire::Page;
 
 /// Most bytes of a PAGE message without its entries.
@@ -129,6 +130,19 @@ impl Store {
             page.records.push(Record::Entry(row.entry()));
         }
         page
+    }
+
+    /// The ids of the entries that these writers have written in the second `from` or later. It looks at all entries. The stamp of a
+    /// default does not say when it was written, so all defaults count.
+    pub fn ids_from(
+        &self,
+        from: Second,
+        writers: impl Fn(MemberId) -> bool,
+    ) -> impl Iterator<Item = RumorId> {
+        let is_new = move |stamp: Stamp| stamp.second() >= from || stamp.is_default();
+        let rows = self.pages.range(0, u64::MAX);
+        rows.filter(move |row| is_new(row.version.stamp) && writers(row.version.writer))
+            .map(|row| row.rumor())
     }
 
     /// Whether there is an entry whose stamp is `stamp` or earlier. It looks at all entries until it finds one. The stamp of a default does not

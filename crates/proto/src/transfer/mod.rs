@@ -119,6 +119,8 @@ pub struct Transfer {
     short: Option<(Mono, Mono)>,
     /// Counts the frames that large records and messages have used, to give streams their turns.
     turns: u64,
+    /// The only member that gets large records at present.
+    reserved: Option<MemberId>,
     value_bytes_max: usize,
     /// The longest message that may come in pieces, in bytes.
     parts_bytes_max: usize,
@@ -159,6 +161,11 @@ impl Transfer {
     pub fn is_backlogged(&self, now: Mono) -> bool {
         let lasts = |(since, latest): (Mono, Mono)| latest.since(since) > BACKLOG_AGE;
         self.short.is_some_and(|short| lasts(short) && now.since(short.1) <= SHORT_GAP)
+    }
+
+    /// Serves large records to this member alone from now on, or with None to all again. The others get them from that member (`J5`).
+    pub fn reserve_for(&mut self, member: Option<MemberId>) {
+        self.reserved = member;
     }
 
     /// Queues something on a stream.

@@ -23,6 +23,8 @@ pub(super) const STRIKES_BROKEN: u32 = 100;
 pub(super) struct Want {
     /// Members that announced it, the latest last.
     announcers: Vec<MemberId>,
+    /// An announcer that had left already, and so is still there to hand the record over (`J5`).
+    leaver: Option<MemberId>,
     asked_last: Option<MemberId>,
     /// Whether an anti-entropy session announced it (`S5`) and not a rumor.
     pub(super) repair: bool,

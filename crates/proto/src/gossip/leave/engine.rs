@@ -18,15 +18,16 @@ impl Gossip {
         self.leave == Leave::Done
     }
 
-    /// Leaves the cluster. The others are told when they have this member's broadcasts, at the latest after half of `timeout`.
-    /// [`Event::LeaveEnded`] follows when all members have been told, queries that were accepted before are answered, and this member's messages
-    /// are acknowledged, at the latest after `timeout`. Until the last answer is given, this member may still write and send, because an answer
-    /// may need that.
+    /// Leaves the cluster. The others are told when they have this member's broadcasts and one of them has its writes, at the latest after
+    /// half of `timeout`. [`Event::LeaveEnded`] follows when all members have been told, queries that were accepted before are answered, and
+    /// this member's messages and writes are acknowledged, at the latest after `timeout`; [`Event::WritesUnconfirmed`] may come before it.
+    /// Until the last answer is given, this member may still write and send, because an answer may need that.
     pub fn leave(&mut self, now: Now, timeout: Duration) {
         if self.leave.has_begun() || self.conflicted {
             return;
         }
         self.leave = Leave::Preparing { until: now.mono + timeout, has_locks: true };
+        self.begin_handover(now, timeout);
         if !self.locks_leave(now) {
             self.tell_leave(now);
         }
@@ -43,7 +44,7 @@ impl Gossip {
     /// Tells all members that this one leaves, if nothing has to happen before.
     pub(crate) fn go_on_leaving(&mut self, now: Now) {
         let Leave::Preparing { until, has_locks: false } = self.leave else { return };
-        if self.for_messages.are_saying {
+        if self.for_messages.are_saying || self.handover_holds() {
             return;
         }
         self.roster.update_me(now.mono, |me| {
@@ -55,10 +56,7 @@ impl Gossip {
             self.send_join_message(now, to, self.observed_addresses.address_for(to), farewell);
         }
         if self.roster.living() == 0 {
-            while self.pack(now) {}
-            self.leave = Leave::Done;
-            self.tell(Event::LeaveEnded);
-            return;
+            return self.end_leave(now);
         }
         let claim = self.alive_claim();
         self.rumors.put_claim(now, claim, &mut self.rng);
@@ -72,12 +70,24 @@ impl Gossip {
         self.leave = self.running_leave(now, until);
     }
 
+    fn end_leave(&mut self, now: Now) {
+        while self.pack(now) {}
+        self.end_handover();
+        self.leave = Leave::Done;
+        self.tell(Event::LeaveEnded);
+    }
+
+    /// Whether answers, messages or the hand-over keep the leave from ending.
+    fn has_unfinished(&self) -> bool {
+        self.for_messages.are_busy || self.hands_over()
+    }
+
     fn running_leave(&self, now: Now, until: Mono) -> Leave {
         let time = self.spread_time();
         Leave::Running { told: now.mono + time / 4, spread: Some(now.mono + time), until }
     }
 
-    /// Whether the others have the leave and the last writes. Then only those further down the relay tree may still lack them for a moment.
+    /// Whether the others have heard of the leave and the last writes. Then only those further down the relay tree may still lack them for a moment.
     fn has_told(&self) -> bool {
         self.relay.is_done() && !self.rumors.tells_entries()
     }
@@ -118,7 +128,7 @@ impl Gossip {
             Leave::Preparing { until, has_locks: false } => return until,
             _ => return Mono::FAR,
         };
-        let finished = if self.for_messages.are_busy { Mono::FAR } else { Mono(0) };
+        let finished = if self.has_unfinished() { Mono::FAR } else { Mono(0) };
         until.min(spread.unwrap_or(finished))
     }
 
@@ -138,10 +148,8 @@ impl Gossip {
             }
         }
         let Leave::Running { spread, until, .. } = self.leave else { return };
-        if until <= now.mono || spread.is_none() && !self.for_messages.are_busy {
-            while self.pack(now) {}
-            self.leave = Leave::Done;
-            self.tell(Event::LeaveEnded);
+        if until <= now.mono || spread.is_none() && !self.has_unfinished() {
+            self.end_leave(now);
         }
     }
 
@@ -149,5 +157,6 @@ impl Gossip {
     pub(crate) fn end_waits(&mut self, id: MemberId) {
         self.end_messages(id, self.roster.liveness(id) == Some(Liveness::Left));
         self.acks.handle_gone(id);
+        self.handover_gone(id);
     }
 }

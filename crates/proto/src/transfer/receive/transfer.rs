@@ -22,7 +22,9 @@ impl Transfer {
         message: Message,
         roster: &Roster,
     ) -> Delivered {
-        let records_served: usize = self.streams.values().map(|s| s.records_served()).sum();
+        let is_served = |peer| self.reserved.is_none() || self.reserved == peer;
+        let served = self.streams.values().filter(|s| is_served(s.peer)).map(|s| s.records_served());
+        let records_served: usize = if is_served(Some(from)) { served.sum() } else { RECORDS_MAX };
         let pulls_served = self.streams.values().filter(|s| s.pull_served.is_some()).count();
         let Some(s) = self.streams.get_mut(&stream) else {
             self.metrics.dropped += 1;

@@ -1,7 +1,7 @@
 //! Asks for records over streams until they arrive.
 
 use super::{RETRY, RETRY_BUSY, STRIKES_BROKEN, Want, ids_of_bucket};
-use crate::member::MemberId;
+use crate::member::{Liveness, MemberId};
 use crate::record::RumorId;
 use crate::roster::Roster;
 use crate::tables::take_out;
@@ -36,8 +36,12 @@ impl Transfer {
         take_out(&mut self.waiting, &id);
         let at = now.mono;
         let want = self.wants.entry(id).or_insert_with(|| Want::new(at, from, repair));
-        if !want.announcers.contains(&from) {
+        let is_new = !want.announcers.contains(&from);
+        if is_new {
             want.strikes = 0;
+        }
+        // A member that was busy before may be handing the record over to this one now (`J5`).
+        if is_new || repair {
             want.ask_at = want.ask_at.min(at + RETRY);
         }
         want.announcers.retain(|&a| a != from);
@@ -45,6 +49,9 @@ impl Transfer {
             want.announcers.remove(0);
         }
         want.announcers.push(from);
+        if roster.liveness(from) == Some(Liveness::Left) {
+            want.leaver = Some(from);
+        }
         self.start_wants(now.mono, roster);
     }
 
@@ -112,7 +119,7 @@ impl Transfer {
                 break;
             }
             let Some(want) = self.wants.get_mut(&id) else { continue };
-            want.announcers.retain(|&a| roster.is_living(a));
+            want.announcers.retain(|&a| roster.is_living(a) || want.leaver == Some(a));
             if want.announcers.is_empty() {
                 self.give_up(id);
                 orphans += 1;
@@ -151,6 +158,9 @@ impl Transfer {
         let Some(want) = self.wants.get_mut(&id) else { return };
         let busy_alone = strikes < STRIKES_BROKEN && want.announcers.len() < 2;
         want.stream = None;
+        if strikes >= STRIKES_BROKEN && want.leaver == want.asked_last {
+            want.leaver = None;
+        }
         let (pause, cost) =
             if busy_alone { (RETRY_BUSY, STRIKES_REPLACED) } else { (RETRY, STRIKES_REPLACED / 4) };
         want.ask_at = now + pause;

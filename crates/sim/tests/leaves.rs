@@ -1,0 +1,140 @@
+//! Members that leave just after they have written (`J5`), or while they ask others.
+
+use std::time::Duration;
+
+use hearsay_proto::config::RepairRule;
+use hearsay_proto::{Config, Gossip};
+use hearsay_sim::histories::play;
+use hearsay_sim::leaves::unconfirmed;
+use hearsay_sim::world::RequestEvent;
+use hearsay_sim::{World, leaves};
+
+const MS: Duration = Duration::from_millis(1);
+/// The time that a leave has by default.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+#[test]
+fn no_write_is_lost_silently() {
+    let summary = play(1..21, 2, false, |seed| leaves::run(seed, None));
+    assert!(summary.failures.is_empty(), "{:?}", summary.failures);
+    assert!(summary.figures.of("backlogged") > 1_000 && summary.figures.of("unconfirmed") > 0, "{summary}");
+}
+
+#[test]
+fn a_leave_without_a_hand_over_is_noticed() {
+    assert!(play(1..21, 2, true, |seed| leaves::run(seed, Some(RepairRule::Handover))).failed > 0);
+}
+
+/// The first `leavers` of `members` each write `count` values of `bytes` and leave together. Returns how long that takes, how many writes
+/// they report as unconfirmed, and how many no other member has.
+fn leave(members: usize, leavers: usize, count: usize, bytes: usize) -> (Duration, usize, usize) {
+    let mut world = World::new(1, members, Config::lan());
+    world.start_whole(members);
+    world.run(Duration::from_secs(10));
+    let unconfirmed = unconfirmed(&mut world);
+    let keys = |host| (0..count).map(move |n| format!("{host}/{n}"));
+    for host in 0..leavers {
+        keys(host).for_each(|key| world.write(host, &key, vec![7; bytes]));
+    }
+    for host in 0..leavers {
+        world.command(host, |g, now| g.leave(now, TIMEOUT));
+    }
+    let have_left = |world: &World| (0..leavers).all(|host| world.gossip(host).is_some_and(Gossip::has_left));
+    let took = world.run_until(TIMEOUT, MS, have_left).unwrap_or(Duration::MAX);
+    let is_lost = |key: &String| (leavers..members).all(|host| world.get(host, key).is_none());
+    (took, unconfirmed.take(), (0..leavers).flat_map(keys).filter(is_lost).count())
+}
+
+#[test]
+fn a_leave_takes_little_longer_than_its_writes_need_at_the_bandwidth() {
+    for (members, leavers, count, bytes, most_ms) in [
+        (3, 1, 0, 0, 120),
+        (3, 1, 10, 100, 130),
+        (2, 1, 1, 900_000, 600),
+        (8, 1, 10, 300_000, 1_300),
+        (8, 6, 3, 300_000, 1_600),
+        (2, 1, 30_000, 100, 1_600),
+    ] {
+        let (took, unconfirmed, lost) = leave(members, leavers, count, bytes);
+        let case = format!("{leavers} of {members} with {count} of {bytes} B: {took:?}");
+        assert_eq!((unconfirmed, lost), (0, 0), "{case}");
+        assert!(took <= MS * most_ms, "{case}");
+    }
+}
+
+#[test]
+fn writes_for_which_the_time_is_too_short_are_counted() {
+    let (took, unconfirmed, lost) = leave(2, 1, 20, 500_000);
+    assert_eq!((took, unconfirmed), (TIMEOUT, lost));
+    assert!((1..10).contains(&lost), "{lost}");
+}
+
+#[test]
+fn members_that_all_leave_wait_for_no_heir() {
+    for members in [2, 50] {
+        let (took, unconfirmed, _) = leave(members, members, 1, 100);
+        assert!(took < MS * 800 && unconfirmed == 0, "{members} members: {took:?}, {unconfirmed}");
+    }
+}
+
+#[test]
+fn writes_of_a_member_that_is_cut_off_are_counted() {
+    for apart_s in [0, 10, 300] {
+        let mut world = World::new(1, 3, Config::lan());
+        world.start_whole(3);
+        world.write(0, "before", &b"1"[..]);
+        world.run(Duration::from_secs(10));
+        let unconfirmed = unconfirmed(&mut world);
+        world.network.partition(|host| u32::from(host == 0));
+        world.run(Duration::from_secs(apart_s));
+        world.write(0, "since", &b"1"[..]);
+        world.leave(0, TIMEOUT);
+        world.run(TIMEOUT * 2);
+        assert_eq!(unconfirmed.take(), 1, "after {apart_s} s");
+    }
+}
+
+#[test]
+fn a_newcomer_gets_all_from_the_only_other_member_although_that_leaves_at_once() {
+    let mut world = World::new(1, 2, Config::lan());
+    world.start(0, &[]);
+    (0..20).for_each(|n| world.write(0, &n.to_string(), vec![7; 100_000]));
+    world.run(Duration::from_secs(60));
+    world.start(1, &[0]);
+    world.run_until(TIMEOUT, MS, |world| world.gossip(0).is_some_and(|gossip| gossip.living() == 2));
+    world.leave(0, TIMEOUT);
+    world.run(TIMEOUT);
+    assert_eq!(world.gossip(1).map(Gossip::len), Some(20));
+}
+
+/// Answers the request that a host has got last.
+fn answer(world: &mut World, host: usize, bytes: usize) {
+    let runs = world.request_events.iter().filter_map(|(_, at, event)| match event {
+        RequestEvent::Run { run, .. } if *at == host => Some(*run),
+        _ => None,
+    });
+    if let Some(run) = runs.max() {
+        world.answer_request(host, run, hearsay_messages::status::OK, &vec![7; bytes]);
+    }
+}
+
+#[test]
+fn a_responder_whose_member_leaves_gets_answers_at_once() {
+    for (asks_before, bytes) in [(false, 10), (true, 10), (false, 20_000), (true, 20_000)] {
+        let mut world = World::new(1, 2, Config::lan());
+        world.start_whole(2);
+        // The responder of this request keeps the leave from ending.
+        world.ask(0, 1, b"", TIMEOUT * 10);
+        world.run(TIMEOUT);
+        let before = asks_before.then(|| world.ask(1, 0, b"", TIMEOUT));
+        world.leave(1, TIMEOUT);
+        world.run(MS * 100);
+        let asked = before.unwrap_or_else(|| world.ask(1, 0, b"", TIMEOUT));
+        world.run(MS * 5);
+        answer(&mut world, 0, bytes);
+        world.run(MS * 20);
+        let is_answer = |event: &RequestEvent| matches!(event, RequestEvent::Answered { number, .. } if Some(*number) == asked);
+        let is_answered = world.request_events.iter().any(|(_, host, event)| *host == 1 && is_answer(event));
+        assert!(is_answered, "asks before the leave: {asks_before}, {bytes} B");
+    }
+}
