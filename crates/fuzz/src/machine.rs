@@ -219,7 +219,7 @@ impl Trial {
     fn datagram(&mut self, host: usize, from: SocketAddr, plain: &[u8]) {
         if let Some(header) = peek_header(plain).ok().filter(|_| is_for_logs(plain)) {
             let message = plain.get(HEADER_BYTES..).unwrap_or_default();
-            self.world.on_logs(host, |logs, now| logs.handle_note(now, header.sender, message));
+            self.world.on_logs(host, |logs, now| logs.handle_note(now, (header.sender, from), message));
         } else {
             let input = |g: &mut Gossip, now| g.handle_datagram(now, from, plain);
             self.world.command(host, |g, now| unchanged(g, plain, Framing::Datagram, |g| input(g, now)));

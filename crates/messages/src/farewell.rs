@@ -12,7 +12,7 @@ use crate::ring::Ring;
 
 /// How often members that lack broadcasts are told how far the log goes.
 const TELL: Duration = Duration::from_millis(100);
-/// How often all are told of broadcasts that follow the leave. Nobody answers the questions of a member that has left.
+/// How often all are told of broadcasts that follow the leave. Members of the last release answer no questions of one that has left.
 const TELLS: u32 = 3;
 
 pub struct Farewell {

@@ -202,7 +202,8 @@ impl Net {
             }
             MessengerAction::Send { .. } if self.slow == Some(id) => self.late.push(action),
             MessengerAction::Send { to, message } if self.members.contains_key(&u64::from(to.port())) => {
-                self.logs(u64::from(to.port())).handle_note(now, MemberId(id), &message);
+                let from = (MemberId(id), SocketAddr::from(([127, 0, 0, 1], id as u16)));
+                self.logs(u64::from(to.port())).handle_note(now, from, &message);
             }
             MessengerAction::Tell(Event::BroadcastsLagged { dropped }) => self.lagged += dropped,
             MessengerAction::Tell(Event::Confirmed { count, .. }) => self.confirmed.push(count),
@@ -702,7 +703,10 @@ fn nothing_is_lost_silently_that_a_responder_says_after_the_leave() {
             net.still.insert((1, 2));
         }
         net.say(1, "a", "last");
+        let now = net.now;
+        net.logs(1).reached(now, 1, LONG).unwrap();
         net.run(SHORT);
+        assert_eq!(net.confirmed, if is_read { vec![2] } else { vec![] }, "who has it says so");
         net.members.remove(&1);
         net.break_streams(1);
         net.run(LONG);

@@ -201,7 +201,7 @@ async fn receive(shared: &Shared, messages: &Messages, udp: &UdpSocket, port: u1
             continue;
         }
         match shared.sealer.open(buf.get_mut(..bytes).unwrap_or_default()) {
-            Ok(plain) if Messages::is_note(plain) => messages.handle_note(plain),
+            Ok(plain) if Messages::is_note(plain) => messages.handle_note(from, plain),
             Ok(plain) => {
                 let taken = shared.with(|gossip, now| {
                     // A datagram that this member itself sent to the port shows it that no other member has the port.

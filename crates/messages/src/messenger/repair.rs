@@ -1,5 +1,6 @@
 //! Repairs logs: members tell each other how far they hold which log, and ask for the messages that they lack.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use hearsay_base::time::Mono;
@@ -8,7 +9,7 @@ use hearsay_proto::member::MemberId;
 use super::{BRING, Messenger};
 use crate::chunk::Malformed;
 use crate::frames::{DatagramMessage, HELD_MAX, Head};
-use crate::host::Delivery;
+use crate::host::{Delivery, MessengerAction};
 use crate::link::Link;
 use crate::others::ASK_AGAIN;
 
@@ -71,12 +72,15 @@ impl Messenger {
         }
     }
 
-    /// A datagram message for the logs. Damaged ones, and those of strangers, are dropped.
-    pub fn handle_note(&mut self, now: Mono, from: MemberId, message: &[u8]) {
+    /// A datagram message for the logs has come from the address `source`. Damaged ones, and those of strangers, are dropped.
+    pub fn handle_note(&mut self, now: Mono, (from, source): (MemberId, SocketAddr), message: &[u8]) {
         let note = match DatagramMessage::decode(message) {
             Some(note) if self.ring.has(from) => note,
             Some(DatagramMessage::Held(logs)) if self.others.next(from).is_some() => {
                 return self.hear_last(now, from, &logs);
+            }
+            Some(DatagramMessage::AskHeld) if self.others.next(from).is_some() => {
+                return self.answer_last(from, source);
             }
             _ => {
                 self.metrics.notes_dropped += 1;
@@ -105,6 +109,13 @@ impl Messenger {
         if let Some(last) = last.filter(|last| self.others.next(from) < Some(*last)) {
             self.others.miss(now, from, from, last, BRING);
         }
+    }
+
+    /// The sender has left, and a responder there waits until its broadcast has reached all. The ring no longer has its address.
+    fn answer_last(&mut self, from: MemberId, to: SocketAddr) {
+        let held = DatagramMessage::Held(vec![(from, self.others.next(from).unwrap_or(0))]);
+        self.metrics.notes_sent += 1;
+        self.actions.push_back(MessengerAction::Send { to, message: held.encode() });
     }
 
     fn handle_held(&mut self, now: Mono, from: MemberId, sender: MemberId, next: u64) {
