@@ -59,10 +59,28 @@ jobs:
       # Fresh seeds each night; a failure prints its seed, its command and its shrunk schedule.
       - run: cargo run --release --locked -p hearsay-sim -- swarm --seed "${{ github.run_number }}000" --seeds 1000
       - run: cargo run --release --locked -p hearsay-sim -- starts --seed "${{ github.run_number }}000" --seeds 1000
+      - run: cargo run --release --locked -p hearsay-sim -- leaves --seed "${{ github.run_number }}000" --seeds 1000
       - run: cargo run --release --locked -p hearsay-sim -- messages --seed "${{ github.run_number }}0000" --seeds 10000
       - run: cargo run --release --locked -p hearsay-sim -- locks --seed "${{ github.run_number }}0000" --seeds 10000
       - run: cargo run --release --locked -p hearsay-sim -- locks --only deployments --seed "${{ github.run_number }}0000" --seeds 10000
       - run: cargo run --release --locked -p hearsay-sim -- locks --only foundings --seed "${{ github.run_number }}0000" --seeds 10000
+      - name: Each rule that is broken on purpose is noticed
+        env:
+          SEED: ${{ github.run_number }}0000
+        run: |
+          without() {
+            kind=$1
+            shift
+            for rule in "$@"; do
+              cargo run --release --locked -p hearsay-sim -- "$kind" --without "$rule" --seed "$SEED" --seeds 10000
+            done
+          }
+          without swarm lists whole lifetimes
+          without starts present vouched
+          without leaves handover
+          without messages retention numbers repair bound farewell refusals
+          without locks lease collect holder-list count-from-question old-messages stretch majority tokens agreed-change keeper-ends-first
+          without locks fresh-revival look-first save-first only-told keep-own list-self new-tokens newcomers probation
       # Histories of deletes, splits and absences beyond the life of tombstones; and without the rule, where values must come back.
       - run: cargo run --release --locked -p hearsay-sim -- deletes --seed "${{ github.run_number }}0000" --histories 10000
       - run: cargo run --release --locked -p hearsay-sim -- deletes --rough --seed "${{ github.run_number }}0000" --histories 5000

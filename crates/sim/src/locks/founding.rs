@@ -99,8 +99,9 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
             }
         }
         c.partition(&sides);
-        for host in unseen..c.hosts() {
-            if sides[host] == BRIDGE && unseen > 0 && c.rng.chance(0.7) {
+        let bridges: Vec<usize> = (0..c.hosts()).filter(|host| sides[*host] == BRIDGE).collect();
+        for &host in &bridges {
+            if unseen > 0 && c.rng.chance(0.7) {
                 let (from, to) = if c.rng.chance(0.5) { (host, 0) } else { (0, host) };
                 c.join(from, to);
             }
@@ -109,7 +110,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
             // They take the new term over, and stand still before they can tell what else they learn.
             let joined = early + delay.mul_f64(1.0 + c.rng.unit());
             c.run_for(joined);
-            (unseen..c.hosts()).filter(|host| sides[*host] == BRIDGE).for_each(|host| c.pause(host));
+            bridges.into_iter().for_each(|host| c.pause(host));
         }
         for _ in 0..1 + c.rng.below(4) {
             let soon = delay.mul_f64(c.rng.below(60) as f64 / 10.0);

@@ -441,7 +441,7 @@ impl History {
                     if leaves == Some(turn) && self.may_leave(other) {
                         self.leave(other);
                     }
-                    let wait = ms(self.rng.below(20));
+                    let wait = ms(self.rng.below(20)) + self.world.network.delay / 2;
                     self.run(wait);
                     // It asks whom it has just got to know.
                     if self.world.is_up(host) && host != other {

@@ -13,9 +13,9 @@ pub enum Broken {
     Repair,
     /// Members forget which mail they have taken, without a bound for older numbers.
     Mail,
-    /// Members leave before the others have their broadcasts.
+    /// Members leave before the others have their broadcasts, and nobody hears how far their logs went.
     Farewell,
-    /// Members leave before they have refused the requests that come meanwhile.
+    /// Members that have told of their leave write to no stream any more, so they do not refuse the requests that come meanwhile.
     Refusals,
 }
 
