@@ -1,4 +1,6 @@
 import test from 'ava'
+import { cache } from '../../ts/cache/index.js'
+import { Cluster } from '../../ts/index.js'
 import { type Host, World } from './world.js'
 
 const KEYS = Array.from({ length: 20 }, (_, n) => `k${n}`)
@@ -59,3 +61,30 @@ for (const event of ['memberJoined', 'memberRevived']) {
     t.is(await finish(world, () => reader.cache.get('k')), 'new')
   })
 }
+
+test('deletes decode the list of members only when it has changed, and then reach a member that no event has named', async (t) => {
+  await using deleter = await Cluster.start()
+  await using reader = await Cluster.start()
+  for (const cluster of [deleter, reader]) cluster.emit = () => false
+  let database = 'old'
+  const options = { load: () => database, timeoutMs: 60_000, ttlMs: 600_000 }
+  const [here, there] = [cache(deleter, 'c', options), cache(reader, 'c', options)]
+  await Promise.all([here.delete('k'), there.delete('k')])
+  t.is(await there.get('k'), 'old')
+
+  let decoded = 0
+  const members = deleter.members.bind(deleter)
+  deleter.members = (filter) => {
+    decoded++
+    return members(filter)
+  }
+  for (const key of KEYS) await here.delete(key)
+  // On a busy machine the cache may greet the others anew, for which it reads the list too.
+  t.true(decoded < KEYS.length / 2)
+
+  await deleter.join([reader.self.address], { timeoutMs: 60_000 })
+  await Promise.all([deleter, reader].map((cluster) => cluster.waitFor({ members: 2, timeoutMs: 60_000 })))
+  database = 'new'
+  await here.delete('k')
+  t.is(await there.get('k'), 'new')
+})

@@ -1,5 +1,5 @@
 import { show } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
+import { attempt, HearsayError } from '../common/errors.js'
 import type { NativeCluster } from '../native.js'
 
 /** The addon's object of each `Cluster` that has started and not ended. */
@@ -8,6 +8,11 @@ export const natives: WeakMap<object, NativeCluster> = new WeakMap()
 /** Whether this cluster has started and not ended. */
 export function isRunning(cluster: object): boolean {
   return natives.has(cluster)
+}
+
+/** The members of a cluster as the addon packs them: equal bytes mean equal members. Undefined unless the cluster runs. */
+export function packedMembers(cluster: object): Buffer | undefined {
+  return attempt(() => natives.get(cluster)?.members())
 }
 
 /** The addon's object of a running cluster, for fault injection. Throws `ERR_HEARSAY_ARGUMENT` for anything else. */

@@ -96,10 +96,12 @@ export class Deletes {
     this.#waiting = batch
     batch.done = Promise.race([this.#before, this.#clock.pause(GATHER_MS)]).then(async () => {
       // Until this member has greeted all others, it does not know whom to tell. If it stood still meanwhile, it greets them anew.
-      for (let greeted: Promise<void> | undefined; greeted !== this.#peers.catchUp(); ) {
+      // The look at the list of members comes last, as deletes may be added to the batch until then.
+      let greeted: Promise<void>
+      do {
         greeted = this.#peers.settled
         await greeted
-      }
+      } while (greeted !== this.#peers.catchUp())
       this.#waiting = undefined
       if (!this.#peers.isSettled) throw stoppedError()
       const rounds = this.#rounds(batch)

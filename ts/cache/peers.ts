@@ -1,3 +1,4 @@
+import { packedMembers } from '../addon/natives.js'
 import { untilReady } from '../anycluster.js'
 import { codeOf } from '../common/errors.js'
 import type { Member } from '../common/member.js'
@@ -121,6 +122,8 @@ export class Peers {
   readonly #strangers = new Set<string>()
   /** The living members that this one has taken note of, with or without this cache, by name, with the id of their run. */
   readonly #noticed: Map<string, string>
+  /** The list of members as `catchUp` saw it last, packed; undefined if an event has changed `#noticed` since. */
+  #listed: Buffer | undefined
   readonly #ends: (() => void)[] = []
   #hasEnded = false
   #number = 0
@@ -158,11 +161,16 @@ export class Peers {
    * too.
    */
   catchUp(): Promise<void> {
-    for (const { name, id } of this.#hasEnded ? [] : this.#cluster.members()) {
+    if (this.#hasEnded) return this.settled
+    // Each delete comes here, and decoding the list costs several times as much as comparing it.
+    const listed = packedMembers(this.#cluster)
+    if (listed !== undefined && this.#listed?.equals(listed)) return this.settled
+    for (const { name, id } of this.#cluster.members()) {
       if (this.#noticed.get(name) === id) continue
       if (this.#dead.get(name)?.run === id) void this.#back(name, id)
       else this.#joined(name, id)
     }
+    this.#listed = listed
     return this.settled
   }
 
@@ -352,8 +360,12 @@ export class Peers {
     event: 'memberDied' | 'memberLeft' | 'memberJoined' | 'memberRevived',
     act: (member: Member) => void,
   ): void {
-    this.#cluster.on(event, act)
-    this.#ends.push(() => this.#cluster.off(event, act))
+    const listener = (member: Member): void => {
+      this.#listed = undefined
+      act(member)
+    }
+    this.#cluster.on(event, listener)
+    this.#ends.push(() => this.#cluster.off(event, listener))
   }
 
   #know(name: string, run: string): void {
