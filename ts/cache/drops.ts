@@ -18,6 +18,8 @@ interface Heard extends Stamp {
   at: number
 }
 
+const NONE: readonly Heard[] = []
+
 /** What this member has been told to forget, and when. */
 export class DropLog {
   /** `k` and a key, `t` and a tag, or `ALL`, with the time; the latest last. */
@@ -67,7 +69,10 @@ export class DropLog {
   }
 
   #heardOf(key: string, tags: readonly string[]): Heard[] {
-    return [ALL, `k${key}`, ...tags.map((tag) => `t${tag}`)].flatMap((what) => this.#heard.get(what) ?? [])
+    // This runs for each value of a hand-over, where `flatMap` is too slow.
+    const heard = [...(this.#heard.get(ALL) ?? NONE), ...(this.#heard.get(`k${key}`) ?? NONE)]
+    for (const tag of tags) heard.push(...(this.#heard.get(`t${tag}`) ?? NONE))
+    return heard
   }
 
   /** The recent deletes that a value of this member has come after: all that have reached this member. */

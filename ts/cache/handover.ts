@@ -4,7 +4,7 @@ import type { Clock } from './clock.js'
 import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { asValue, type Entry } from './store.js'
-import { type Drop, type Put, parts } from './wire.js'
+import { type Drop, PART_BYTES, type Put, parts, putBytes } from './wire.js'
 
 /** Messages with values that are under way at a time when this member leaves. */
 const PARCELS = 8
@@ -21,12 +21,14 @@ const PASSES = 2
 
 const NOTHING: Drop = { keys: [], tags: [], all: false }
 
-/** Values for one message, and the member that is to own them. */
-interface Parcel {
-  owner: string
-  keys: readonly string[]
-  entries: ReadonlyMap<string, Entry>
+/** The keys that a member is to own. Those before `next` are dealt with. */
+interface Share {
+  readonly owner: string
+  readonly keys: string[]
+  next: number
 }
+
+const isOpen = ({ keys, next }: Share): boolean => next < keys.length
 
 /** Gives the values of this member to those that own them next: to a member that comes, and to those that stay when this one leaves. */
 export class HandOver {
@@ -62,9 +64,8 @@ export class HandOver {
   /** Sends all values to their next owners, and waits for no answer. */
   leaveNow(timeoutMs: number): void {
     const end = this.#clock.now() + timeoutMs
-    for (const parcel of this.#parcels()) {
-      if (this.#clock.now() >= end) return
-      void this.#send(parcel, timeoutMs)
+    for (const share of this.#shares()) {
+      while (isOpen(share) && this.#clock.now() < end) void this.#send(share, timeoutMs)
     }
   }
 
@@ -92,7 +93,8 @@ export class HandOver {
       const isComing = this.#isOneComing()
       // A greeting that arrived after this member has left would let the other one forget its values.
       const isPatient = this.#clock.now() < patientUntil && (isComing || this.#peers.isGreeting)
-      const mustWait = !this.#peers.isSure || isPatient || (isComing && this.#nextOwner('') === undefined)
+      const isNeeded = isComing && this.#peers.nextOwner('', this.#unwilling()) === undefined
+      const mustWait = !this.#peers.isSure || isPatient || isNeeded
       if (!mustWait && (await this.#pass(end))) passes++
       else await this.#clock.pause(POLL_MS)
     }
@@ -104,57 +106,62 @@ export class HandOver {
     return [...this.#peers.runs.keys()].some((name) => isComing(name) && !this.#passedOver.has(name))
   }
 
-  #nextOwner(key: string): string | undefined {
-    return this.#peers.nextOwner(key, this.#passedOver, this.#closed)
+  /** The members that take no values at present. */
+  #unwilling(): Set<string> {
+    return new Set([...this.#passedOver, ...this.#closed])
   }
 
   /** Sends the values that nobody has taken yet. Resolves with false if some were refused. */
   async #pass(end: number): Promise<boolean> {
-    const parcels = this.#parcels()
+    const shares = this.#shares()
     let areTaken = true
     const send = async (): Promise<void> => {
-      for (let next = parcels.shift(); next !== undefined; next = parcels.shift()) {
+      for (let share = shares.find(isOpen); share !== undefined; share = shares.find(isOpen)) {
         const left = end - this.#clock.now()
         if (left < 1) return
-        if (!(await this.#send(next, Math.min(Math.ceil(left), GIVE_MS)))) areTaken = false
+        if (!(await this.#send(share, Math.min(Math.ceil(left), GIVE_MS)))) areTaken = false
       }
     }
     await Promise.all(Array.from({ length: PARCELS }, send))
     return areTaken
   }
 
-  /** The values that nobody has taken yet, those that were read lately first. */
-  #parcels(): Parcel[] {
-    const entries = new Map(
-      [...this.#memory.own.entries()]
-        .filter(([, entry]) => !this.#given.has(entry))
-        .sort(([, a], [, b]) => Number(b.wasRead) - Number(a.wasRead)),
-    )
-    const byOwner = new Map<string, Put[]>()
-    for (const [key, entry] of entries) {
-      const owner = this.#nextOwner(key)
-      if (owner === undefined) return []
-      const put = this.#putOf(key, entry)
-      if (put !== undefined) getOrMake(byOwner, owner, () => []).push(put)
+  /** The keys of the values that nobody has taken yet, those that were read lately first. */
+  #shares(): Share[] {
+    const unwilling = this.#unwilling()
+    const byOwner = new Map<string, string[]>()
+    const none = (): string[] => []
+    for (const wasRead of [true, false]) {
+      for (const [key, entry] of this.#memory.own.entries()) {
+        if (entry.wasRead !== wasRead || this.#given.has(entry)) continue
+        const owner = this.#peers.nextOwner(key, unwilling)
+        if (owner === undefined) return []
+        getOrMake(byOwner, owner, none).push(key)
+      }
     }
-    return [...byOwner].flatMap(([owner, all]) =>
-      [...parts(NOTHING, all)].map(({ puts }) => ({ owner, keys: puts.map(({ key }) => key), entries })),
-    )
+    return Array.from(byOwner, ([owner, keys]) => ({ owner, keys, next: 0 }))
   }
 
-  /** Resolves with false if the values have to be sent again, maybe to another member. */
-  async #send({ owner, keys, entries }: Parcel, timeoutMs: number): Promise<boolean> {
+  /** Sends the next values of a share in one message. Resolves with false if they have to be sent again, maybe to another member. */
+  async #send(share: Share, timeoutMs: number): Promise<boolean> {
+    const { owner, keys } = share
     this.#awake()
     // Until this member is sure, it may hold values that were deleted on the other side of a partition.
-    if (!this.#peers.isSure || this.#passedOver.has(owner) || this.#closed.has(owner)) return false
-    // The values are read only now, as some may have been deleted while the parcel waited.
+    if (!this.#peers.isSure || this.#passedOver.has(owner) || this.#closed.has(owner)) {
+      share.next = keys.length
+      return false
+    }
+    // The values are read only now, as some may have been deleted while earlier messages were under way.
     const now = this.#clock.now()
     const sent: Entry[] = []
     const puts: Put[] = []
-    for (const key of keys) {
+    for (let bytes = 0; isOpen(share); share.next++) {
+      const key = keys[share.next] as string
       const entry = this.#memory.own.get(key, now)
-      const put = entry !== undefined && entry === entries.get(key) ? this.#putOf(key, entry) : undefined
+      const put = entry && this.#putOf(key, entry, now)
       if (entry === undefined || put === undefined) continue
+      bytes += putBytes(put)
+      if (bytes > PART_BYTES && puts.length > 0) break
       sent.push(entry)
       puts.push(put)
     }
@@ -183,8 +190,8 @@ export class HandOver {
   }
 
   /** A value for its next owner; undefined if it is not worth a message. */
-  #putOf(key: string, entry: Entry): Put | undefined {
-    const value = asValue(entry, this.#clock.now())
+  #putOf(key: string, entry: Entry, now: number): Put | undefined {
+    const value = asValue(entry, now)
     if (value.text === undefined || value.leftMs === 0) return undefined
     return { key, ...value, after: this.#memory.drops.before(key, value.tags) }
   }
@@ -199,7 +206,7 @@ export class HandOver {
     try {
       for (const [key, entry] of this.#memory.own.entries()) {
         if (this.#peers.ownerOf(key) === name) {
-          const put = this.#putOf(key, entry)
+          const put = this.#putOf(key, entry, this.#clock.now())
           if (put !== undefined) puts.push(put)
         }
         if (++looked % LOOK_MAX > 0) continue

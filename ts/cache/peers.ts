@@ -53,6 +53,7 @@ const HEARD_MAX = 4_096
 
 /** A question of which the answer says only that the member answers: no load has this token. */
 const NOTHING: Question = { ask: 'loading', token: 0 }
+const NOBODY: ReadonlySet<string> = new Set()
 
 /** What {@link Peers} needs of its cache. */
 export interface PeersHost {
@@ -248,10 +249,11 @@ export class Peers {
   }
 
   /** The owner of a key if this member were not there, nor those in `without`. */
-  nextOwner(key: string, ...without: ReadonlySet<string>[]): string | undefined {
-    const count = without.reduce((sum, { size }) => sum + size, 2)
-    const stays = (name: string): boolean => name !== this.me && !without.some((names) => names.has(name))
-    return this.#ring.owners(key, count).find(stays)
+  nextOwner(key: string, without: ReadonlySet<string> = NOBODY): string | undefined {
+    for (const name of this.#ring.owners(key, 2 + without.size)) {
+      if (name !== this.me && !without.has(name)) return name
+    }
+    return undefined
   }
 
   /** Whether a member owns a share of the keys. */

@@ -279,12 +279,19 @@ function readTexts(puts: SizedPut[], texts: Buffer): boolean {
 }
 
 /** Bytes of keys, tags and values in one message, about. */
-const PART_BYTES = 200_000
+export const PART_BYTES: number = 200_000
 /** What the JSON of a value has beside its key, its text and its tags, and of a tag beside its name. */
 const PUT_BYTES = 100
 const TAG_BYTES = 3
 /** The JSON of a stamp. */
 const STAMP_BYTES = 60
+
+/** What a value takes in a message, about. */
+export function putBytes({ key, text = '', tags, after }: Put): number {
+  let bytes = PUT_BYTES + key.length + text.length + (after?.length ?? 0) * STAMP_BYTES
+  for (const tag of tags) bytes += tag.length + TAG_BYTES
+  return bytes
+}
 
 /** Cuts what is deleted and set into parts that each fit a message; one at least. */
 export function* parts(
@@ -309,9 +316,7 @@ export function* parts(
     }
   }
   for (const put of puts) {
-    const tags = put.tags.reduce((sum, tag) => sum + tag.length + TAG_BYTES, 0)
-    const stamps = (put.after?.length ?? 0) * STAMP_BYTES
-    if (isFull(PUT_BYTES + put.key.length + (put.text?.length ?? 0) + tags + stamps)) {
+    if (isFull(putBytes(put))) {
       yield part
       part = next()
     }
