@@ -13,6 +13,7 @@ function greets(
   others: readonly string[],
   answer: (name: string, times: number) => Known | Promise<Known>,
   isDead: (name: string) => boolean = () => false,
+  clock = new Clock(),
 ): { peers: Peers; steps: string[] } {
   // The timers of a cache hold no process.
   const alive = setInterval(() => {}, 1_000)
@@ -39,7 +40,7 @@ function greets(
     },
   }
   const note = (step: string) => (): void => void steps.push(step)
-  const peers = new Peers(cluster as unknown as CacheCluster, space as unknown as Namespace, new Clock(), {
+  const peers = new Peers(cluster as unknown as CacheCluster, space as unknown as Namespace, clock, {
     deletedSince: () => ({ keys: [], tags: [], all: false }),
     forgetAll: note('forget'),
     clearAll: async () => note('clear')(),
@@ -69,6 +70,16 @@ test('a new member keeps no values before all others know each other', async (t)
   t.deepEqual(steps.slice(0, 6), [...all, 'hello alone', 'hello alone', 'open'])
   // It may be asked for values from now on.
   t.true(['a', 'b', 'alone', 'me'].every((owner) => ownersOf(peers).has(owner)))
+})
+
+test('a new member waits 3 s in all for others that never come to know each other', async (t) => {
+  const clock = new Clock()
+  let waitedMs = 0
+  clock.pause = async (ms) => {
+    waitedMs += ms
+  }
+  await greets(['a', 'b'], (name) => known(name, []), undefined, clock).peers.settled
+  t.is(waitedMs, 3_000)
 })
 
 function ownersOf(peers: Peers): Set<string | undefined> {

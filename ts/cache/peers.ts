@@ -411,7 +411,7 @@ export class Peers {
         }
         await this.#clock.pause(pauseMs)
         waitedMs += pauseMs
-        pauseMs *= 2
+        pauseMs = Math.min(2 * pauseMs, APART_MAX_MS - waitedMs)
         for (const name of apart) if (this.runs.has(name)) this.#strangers.add(name)
       }
       apart.clear()
