@@ -90,6 +90,8 @@ pub struct Collect {
     pub from: Time,
     /// When this keeper founded the group, if only somebody that runs at one of its seeds, and that it did not see then, may hold locks.
     pub founded: Option<Time>,
+    /// The group is on probation. A list of holders would tell the voters that this is over, so they get none (`L23`).
+    pub is_probation: bool,
 }
 
 impl Collect {

@@ -567,7 +567,8 @@ impl Locks {
                 _ => {
                     let missing = start.holders.map(|holders| holders.into_iter().collect());
                     let from = self.now + self.ahead(term.base);
-                    let collect = Collect { missing, until: start.until, asked: 0, from, founded: None };
+                    let (until, is_probation) = (start.until, self.founding.probation.is_some());
+                    let collect = Collect { missing, until, asked: 0, from, founded: None, is_probation };
                     let collect = (!self.config.lacks(LockRule::Collect)).then_some(collect);
                     let own_until =
                         if self.config.lacks(LockRule::ListSelf) { 0 } else { self.client_keeps() };

@@ -157,6 +157,18 @@ fn join(founder: &mut Locks, now: Time, id: MemberId) {
 }
 
 #[test]
+fn voters_get_no_list_of_holders_before_the_probation_is_over() {
+    let mut now = 60 * SECOND;
+    let mut founder = founder(now);
+    let has_told = |founder: &mut Locks| {
+        messages(founder).iter().any(|(_, body)| matches!(body, Body::Renew { holders: Some(_), .. }))
+    };
+    assert!(!is_granted_soon(&mut founder, &mut now) && !has_told(&mut founder));
+    join(&mut founder, now, OTHER);
+    assert!(is_granted_soon(&mut founder, &mut now) && has_told(&mut founder));
+}
+
+#[test]
 fn a_founder_whose_voter_is_gone_grants_nothing_until_most_members_have_joined() {
     for gone in [Presence::Ended, Presence::Dead] {
         let mut now = 60 * SECOND;

@@ -102,3 +102,23 @@ fn a_difference_that_stays_is_told_on_both_members() {
         }
     }
 }
+
+#[test]
+fn a_repair_of_large_values_that_takes_minutes_is_no_difference_that_stays() {
+    for writer in 0..2 {
+        let mut config = Config::lan();
+        config.bytes_per_second_max = 100_000;
+        let mut world = World::new(7, 2, config);
+        world.start_all(SECOND);
+        world.network.partition(|host| host as u32);
+        (0..500).for_each(|n| world.write(writer, &format!("key/{n}"), &[7; 20_000][..]));
+        world.run(SECOND * 30);
+        world.network.heal();
+        let took = world.run_until(SECOND * 300, SECOND, |world| {
+            let told = world.members().find(|(host, gossip)| !gossip.unequal(world.clock(*host)).is_empty());
+            assert_eq!(told.map(|(host, _)| host), None, "host {writer} wrote");
+            is_whole(world)
+        });
+        assert!(took.is_some_and(|took| took > SECOND * 90), "{took:?}");
+    }
+}

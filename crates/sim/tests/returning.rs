@@ -130,3 +130,27 @@ fn without_s7_it_brings_back_what_was_deleted() {
         assert_eq!(returning(1, 5, 1.5, disk, false).resurrected, 50);
     }
 }
+
+#[test]
+fn a_member_that_was_away_gets_the_state_of_one_that_has_only_just_restarted() {
+    // With over 1,024 keys a member compares its entries instead of pulling them.
+    for (seed, keys, pause) in (0..12).map(|seed| (seed, [20, 1_100][seed % 2], [0, 2, 15][seed % 3])) {
+        let mut config = Config::local();
+        config.tombstone_lifetime = LIFETIME;
+        let mut world = World::new(seed as u64, 2, config);
+        world.add_disks(DISK_LATENCY);
+        world.start_whole(2);
+        (0..keys).for_each(|n| _ = world.command(0, |g, now| g.set(now, &key(n), key(n).into(), None)));
+        world.run(LIFETIME);
+        world.crash(1);
+        world.command(0, |g, now| g.delete(now, &key(0)));
+        world.run(LIFETIME * 2);
+        world.crash(0);
+        world.start(1, &[0, 1]);
+        world.run(Duration::from_secs(pause));
+        world.start(0, &[0, 1]);
+        world.run(Duration::from_secs(30));
+        let kept: Vec<usize> = world.members().map(|(_, gossip)| gossip.len()).collect();
+        assert_eq!(kept, [keys - 1; 2], "seed {seed}");
+    }
+}

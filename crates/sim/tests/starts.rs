@@ -40,3 +40,15 @@ fn an_only_seed_that_is_found_after_its_restart_locks_once_it_has_the_state() {
         assert!(world.get(0, "orders").is_some(), "seed {seed}");
     }
 }
+
+#[test]
+fn a_member_becomes_ready_though_the_only_other_one_ends_while_both_wait_for_a_seed() {
+    let mut world = World::new(1, 3, Config::lan());
+    world.network.partition(|host| u32::from(host == 2));
+    (0..2).for_each(|host| world.start(host, &[0, 1, 2]));
+    world.run(SECOND * 2);
+    let is_ready = |world: &World| world.gossip(1).is_some_and(|gossip| gossip.is_ready());
+    assert!(!is_ready(&world));
+    world.crash(0);
+    assert!(world.run_until(SECOND * 10, SECOND / 10, is_ready).is_some());
+}

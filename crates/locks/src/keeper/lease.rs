@@ -51,9 +51,9 @@ impl Keeper {
         context.now >= until || !Keeper::lasts(context, until) && waits()
     }
 
-    /// Whether the keeper knows which members may hold locks.
+    /// Whether the keeper knows which members may hold locks, and may tell that.
     pub fn knows_holders(&self) -> bool {
-        !matches!(self.collect, Some(Collect { missing: None, .. }))
+        !matches!(self.collect, Some(Collect { missing: None, .. } | Collect { is_probation: true, .. }))
     }
 
     /// Other members that may hold locks, also those that have not told this keeper yet, and this one for as long as it holds locks by its
@@ -61,7 +61,7 @@ impl Keeper {
     /// would take it for complete.
     pub fn holders(&self, me: MemberId) -> Option<Holders> {
         let missing = match &self.collect {
-            Some(Collect { missing: None, .. }) => return None,
+            Some(Collect { missing: None, .. } | Collect { is_probation: true, .. }) => return None,
             Some(Collect { missing: Some(missing), .. }) => missing.clone(),
             None => BTreeSet::new(),
         };

@@ -164,6 +164,9 @@ impl Gossip {
         self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
         self.relay.handle_header(sender, decoded.header.flags);
         for message in decoded.messages {
+            if matches!(message, Message::Want { repair: true, .. }) {
+                self.sync.handle_fetched();
+            }
             match self.transfer.handle_message(now, stream, sender, message, &self.roster) {
                 Delivered::Nothing => {}
                 Delivered::Record { hop, record, repair } => {

@@ -7,7 +7,7 @@ use crate::time::{Mono, Now};
 
 impl Gossip {
     pub(super) fn ready_deadline(&self) -> Mono {
-        if self.roster.living() > 1 && !self.leave.has_begun() { self.join.compare_at() } else { Mono::FAR }
+        if self.leave.has_begun() { Mono::FAR } else { self.join.compare_at(&self.roster) }
     }
 
     pub(super) fn ready_timeout(&mut self, now: Now) {

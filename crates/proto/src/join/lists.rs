@@ -127,10 +127,12 @@ impl Join {
             self.handle_no_list(now.mono, roster);
             return PullProgress::Ignored;
         }
+        let is_vouched = self.vouches(from);
         let Some(pull) = self.pull.as_mut().filter(|p| p.is_mine(from, page)) else {
             return PullProgress::Ignored;
         };
         self.metrics.pages_received += 1;
+        pull.is_doubtful |= !is_vouched;
         let ask = pull.add_page(now.mono, page);
         if pull.complete {
             let (tree, source) = (pull.tree, pull.source);
@@ -186,11 +188,9 @@ impl Join {
                 self.send_pull(now, roster);
             }
             Tree::Entries => {
-                let was_served = whole || pull.is_some_and(|p| p.cursor > 0);
-                self.actions.push_back(JoinAction::EntriesEnded { was_served });
                 self.finish_join(now);
                 if whole && !self.readiness.lacks_entries() && !self.lacks_room() {
-                    self.handle_pulled(source.id);
+                    self.handle_pulled(source.id, pull.is_some_and(|p| !p.is_doubtful));
                 }
             }
         }
@@ -207,7 +207,7 @@ impl Join {
 
     fn finish_join(&mut self, now: Mono) {
         if self.phase == Phase::Joined {
-            return;
+            return self.actions.push_back(JoinAction::PulledAgain);
         }
         self.phase = Phase::Joined;
         (self.readiness.joined_at, self.readiness.pull_at) = (now, now + PULL_AGAIN);

@@ -66,6 +66,8 @@ pub(super) struct Pull {
     /// The place up to which everything has arrived.
     pub(super) cursor: u64,
     pub(super) complete: bool,
+    /// Whether a page came from a member that was not ready.
+    pub(super) is_doubtful: bool,
     /// How many records have arrived up to `cursor`.
     records: usize,
     /// How many pages have arrived since the last PULL.
@@ -88,6 +90,7 @@ impl Pull {
             is_spread: false,
             cursor: 0,
             complete: false,
+            is_doubtful: false,
             records: 0,
             pages: 0,
             later_pages: BTreeMap::new(),

@@ -63,11 +63,6 @@ impl Takeover {
         };
     }
 
-    /// Ends the takeover without the source's entries or HISTORY.
-    pub fn give_up(&mut self) {
-        self.state = State::Own;
-    }
-
     /// Notes that the source's HISTORY has come.
     pub fn handle_table(&mut self) {
         self.state = match self.state {

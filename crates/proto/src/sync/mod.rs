@@ -408,6 +408,11 @@ impl Sync {
         self.schedule.differences.note_progress(tree);
     }
 
+    /// A member fetches a large record that a session has found, so its repair goes on.
+    pub fn handle_fetched(&mut self) {
+        self.schedule.differences.note_progress(Tree::Entries);
+    }
+
     /// Large records that a session had found do not come, because the members that had them are gone. So others are compared with at once.
     pub fn handle_sources_gone(&mut self) {
         self.schedule.release(Tree::Members);

@@ -141,7 +141,7 @@ impl Gossip {
         self.locking.has_met
     }
 
-    /// The keeper and the voters; `None` if nobody has ever asked for a lock.
+    /// The keeper and the voters; `None` if nobody has ever asked for a lock, or if too few members live for the first one (`L23`).
     pub fn locks_state(&self) -> Option<LocksState> {
         self.locking.locks.state()
     }

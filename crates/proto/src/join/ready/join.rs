@@ -21,8 +21,8 @@ const UNLISTED_WAIT: Duration = Duration::from_secs(25);
 /// A founder that is one of its seeds is ready after this time, though the others do not answer or do not resolve.
 const SEEDS_WAIT: Duration = Duration::from_secs(10);
 
-/// For this long after it has joined without the whole state, a member gives no entries, so that newcomers ask another one. Later it does,
-/// because those whose clocks are too far apart for comparisons have no other way to become ready.
+/// For this long after it has joined without the whole state, a member that has no entries gives no list, so that newcomers ask another one.
+/// Later it does, because those whose clocks are too far apart for comparisons have no other way to become ready.
 const WITHHOLDS_FOR: Duration = Duration::from_secs(5);
 
 /// For so many seconds after its start a member has the present entries compared. By then it gets all new versions as rumors, so it lacks
@@ -122,9 +122,10 @@ impl Join {
         }
     }
 
-    /// Whether this member gives its entries to newcomers.
-    pub fn gives_entries(&self, now: Mono) -> bool {
-        let is_new = self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLDS_FOR;
+    /// Whether this member gives its entries to newcomers. `is_empty`: it has none.
+    pub fn gives_entries(&self, now: Mono, is_empty: bool) -> bool {
+        let is_new =
+            is_empty && self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLDS_FOR;
         !(self.is_joining() || self.lacks_room() || is_new && !self.readiness.ready)
     }
 
@@ -148,11 +149,16 @@ impl Join {
         }
     }
 
-    /// Notes that all entries of this member were pulled.
-    pub(in crate::join) fn handle_pulled(&mut self, from: MemberId) {
-        if self.readiness.others.is_ready(from) {
+    /// Whether this member was ready when it last said so, or says nothing of it.
+    pub(in crate::join) fn vouches(&self, id: MemberId) -> bool {
+        self.readiness.others.is_ready(id)
+    }
+
+    /// Notes that all entries were pulled, the last ones from this member. `is_vouched`: all came from members that were ready.
+    pub(in crate::join) fn handle_pulled(&mut self, from: MemberId, is_vouched: bool) {
+        if is_vouched {
             self.become_ready();
-        } else {
+        } else if !self.vouches(from) {
             self.readiness.others.note_equal(from, true);
         }
     }
@@ -176,9 +182,14 @@ impl Join {
         }
     }
 
-    /// When [`Join::take_comparisons`] is due, if this member is among others.
-    pub fn compare_at(&self) -> Mono {
-        if self.compares() { self.readiness.others.look_at } else { Mono::FAR }
+    /// When [`Join::take_comparisons`] is due. It is if this member is among others, or those with which it was equal have gone.
+    pub fn compare_at(&self, roster: &Roster) -> Mono {
+        let others = &self.readiness.others;
+        if self.compares() && (roster.living() > 1 || others.has_matched) {
+            others.look_at
+        } else {
+            Mono::FAR
+        }
     }
 
     /// Makes this member ready if nobody is, and it has all that the others have. Else returns those with which to compare the entries.

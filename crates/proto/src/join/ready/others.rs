@@ -80,7 +80,7 @@ impl Others {
         self.ready.retain(|id, _| roster.is_living(*id));
         self.sessions.retain(|id, _| roster.is_living(*id));
         self.equal.retain(|id| roster.is_living(*id));
-        let has_all = has_met && self.equal.len() >= (roster.living() - 1).min(EQUAL_MAX);
+        let has_all = has_met && self.equal.len() >= roster.living().saturating_sub(1).min(EQUAL_MAX);
         let has_waited = (since.max(self.differed_at) + SILENT_WAIT).min(since + ALL_WAIT) <= now;
         self.ready_ones(roster).next().is_none() && (has_all || self.has_matched && has_waited)
     }
