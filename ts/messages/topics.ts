@@ -492,11 +492,11 @@ export class Topics {
   }
 
   /**
-   * The caller of `Cluster.start` has had a turn to subscribe and respond: handles the messages that came before. Errors that handlers
+   * The caller of `Cluster.start` has had a turn to subscribe: gives the messages that came before to the subscribers. Errors that handlers
    * throw are added to `thrown`.
    */
   release(thrown: unknown[]): void {
-    for (const resume of this.#early.release()) resume(thrown)
+    for (const message of this.#early.release()) this.#notify(message, thrown)
   }
 
   /** The cluster has ended: promises reject, loops finish. */
@@ -570,11 +570,7 @@ export class Topics {
   #notify(message: RawMessage, thrown: unknown[]): void {
     const { from, topic, bytes } = message
     const subscription = this.#subscriptions.get(topic)
-    if (this.#early.mustWait(topic, subscription !== undefined)) {
-      if (!this.#early.keep(message, (later) => this.#notify(message, later))) this.#early.reportLoss()
-      return
-    }
-    if (subscription === undefined) return
+    if (this.#early.keeps(message, subscription !== undefined) || subscription === undefined) return
     const { codec, short } = subscription
     let payload: unknown
     try {
@@ -594,15 +590,8 @@ export class Topics {
   }
 
   /** Runs the responder of a message's topic when it has a place free. Resolves with its answer, or with why there is none. */
-  async #runResponder(message: RawMessage): Promise<Reply> {
-    const { from, topic, bytes } = message
+  async #runResponder({ from, topic, bytes }: RawMessage): Promise<Reply> {
     const registered = this.#responders.get(topic)
-    if (this.#early.mustWait(topic, registered !== undefined)) {
-      return new Promise((resolve) => {
-        const isKept = this.#early.keep(message, () => resolve(this.#runResponder(message)))
-        if (!isKept) resolve({ status: Status.busy, bytes: Buffer.alloc(0) })
-      })
-    }
     if (registered === undefined) return { status: Status.none, bytes: Buffer.alloc(0) }
     const { places, codec, short, responder } = registered
     const entered = places.enter()
