@@ -220,8 +220,8 @@ test('a cut cluster grants once on each side, and not at all where fewer than mi
   t.false(await d.claim('most 0'))
 })
 
-test('a member that has found only one of its seeds claims nothing before it has met the other', async (t) => {
-  for (;;) {
+test.serial('a member that has found one seed claims nothing before it has met the other', async (t) => {
+  for (let tries = 0; tries < 10; tries++) {
     await using one = await createTestCluster(1, { name: 'far' })
     await using two = await createTestCluster(1)
     const [far, near] = [...one.clusters, ...two.clusters] as [Cluster, Cluster]
@@ -240,6 +240,7 @@ test('a member that has found only one of its seeds claims nothing before it has
     t.deepEqual(results, ['ERR_HEARSAY_TIMEOUT', false])
     return
   }
+  t.fail('each of ten attempts took more than 5 s')
 })
 
 test('with storage claims survive a restart of all, and without it those of single members', async (t) => {
