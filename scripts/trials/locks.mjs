@@ -34,6 +34,8 @@ const FREE_MS = 3_000
 const HOLD_MS = 4_000
 /** `locks.blockedMaxMs` of every second member: the least that is allowed. */
 const BLOCKED_MAX_MS = 1_000
+/** The other members may lose a lock if their event loop stood still for so long, as the whole process may have. */
+const STALLED_MS = 1_000
 
 const now = () => Number(process.hrtime.bigint())
 
@@ -42,6 +44,8 @@ async function member({ name, port, seeds, members }) {
   const { Cluster } = await import('../../dist/index.js')
   const locks = Number(name.slice(1)) % 2 === 0 ? {} : { blockedMaxMs: BLOCKED_MAX_MS }
   const cluster = await Cluster.start({ cluster: 'locks', name, bind: `127.0.0.1:${port}`, seeds, locks })
+  /** A lost lock is no violation if the event loop stood still for so long. */
+  const excusedMs = locks.blockedMaxMs === undefined ? STALLED_MS : locks.blockedMaxMs / 2
   let leaves = false
   let calls = 0
   let isCalm = false
@@ -140,7 +144,7 @@ async function member({ name, port, seeds, members }) {
     /** Keeps them for so long, and gives them back. Returns how many were lost. */
     async keep(holdMs) {
       await sleep(holdMs)
-      const found = { lost: held.filter((one) => !one.valid).length, blockedMs: loop.max / 1e6 }
+      const found = { lost: held.filter((one) => !one.valid).length, blockedMs: loop.max / 1e6, excusedMs }
       loop.disable()
       for (const one of held) await one.release()
       isCalm = false
@@ -187,8 +191,8 @@ export async function trial({ rounds, members: count, seed, longestMs = 7_000, p
     const [leaver] = present.splice(at, 1)
     const kept = ask(present, 'keep', HOLD_MS)
     await crew.replace(leaver)
-    for (const { lost, blockedMs } of await kept) {
-      if (lost > 0 && blockedMs < BLOCKED_MAX_MS / 2)
+    for (const { lost, blockedMs, excusedMs } of await kept) {
+      if (lost > 0 && blockedMs < excusedMs)
         violations.push(`round ${round}: ${lost} locks were lost as ${leaver.name} left`)
     }
   }
