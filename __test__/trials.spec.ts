@@ -9,7 +9,7 @@ interface Found {
 /** A short run of a trial of scripts/trials. */
 async function trial(name: string, rounds: number): Promise<Found> {
   const { trial } = (await import(`../scripts/trials/${name}.mjs`)) as { trial(of: object): Promise<Found> }
-  return trial({ rounds, members: 4, seed: 1, faults: 1, together: 1, longestMs: 300 })
+  return trial({ rounds, members: 4, seed: 1, faults: 1, longestMs: 300 })
 }
 
 test('the state of processes that fail and restart ends with the last write, and is there when they are ready', async (t) => {
