@@ -35,10 +35,12 @@ fn a_broken_rule_is_noticed() {
         (Broken::Retention, None),
         (Broken::Numbers, None),
         (Broken::Repair, None),
+        (Broken::Mail, None),
+        (Broken::Refusals, None),
         (Broken::Judging, Some(12)),
     ] {
         let options = Options { broken: Some(broken), members, ..Options::default() };
-        assert!(run_many(1..31, 2, options).failed > 0, "{broken:?}");
+        assert!(run_many(1..201, 2, options).failed > 0, "{broken:?}");
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
+use hearsay_proto::record::Tree;
 use hearsay_proto::time::Mono;
 use hearsay_proto::wire::{HOP_COLD, Message};
 
@@ -39,13 +40,13 @@ struct Repair {
     bytes: usize,
 }
 
-/// Whether a message belongs to an anti-entropy session.
+/// Whether a message belongs to an anti-entropy session for entries. After a cut, the lists of members may be compared as well.
 fn is_repair(message: &Message) -> bool {
     matches!(
         message,
-        Message::Walk { .. }
-            | Message::List { .. }
-            | Message::Diff { .. }
+        Message::Walk { tree: Tree::Entries, .. }
+            | Message::List { tree: Tree::Entries, .. }
+            | Message::Diff { tree: Tree::Entries, .. }
             | Message::IHave { repair: true, .. }
             | Message::Want { repair: true, .. }
             | Message::Record { hop: HOP_COLD, .. }

@@ -1,5 +1,14 @@
 //! Rules that a trial can break, to show that its checks notice it.
 
+use hearsay_proto::Gossip;
+use hearsay_proto::border::ToEngine;
+use hearsay_proto::member::{Liveness, MemberId};
+
+use super::World;
+
+/// The kind of datagram that asks for missing messages.
+const REPEAT: u8 = 34;
+
 /// A rule that is broken on purpose: the checks must notice it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Broken {
@@ -30,4 +39,30 @@ impl Broken {
         ("farewell", Broken::Farewell),
         ("refusals", Broken::Refusals),
     ];
+}
+
+impl World {
+    /// Whether the broken rule keeps this wish of the message logs from the state machine.
+    pub(super) fn drops_wish(&self, wish: &ToEngine) -> bool {
+        matches!(
+            (self.broken, wish),
+            (Some(Broken::Farewell), ToEngine::Saying(_)) | (Some(Broken::Refusals), ToEngine::Busy(_))
+        )
+    }
+
+    /// Whether it keeps this datagram from the message logs of a host.
+    pub(super) fn drops_note(&self, host: usize, from: MemberId, message: &[u8]) -> bool {
+        let is_peer = |gossip: &Gossip| gossip.peers().iter().any(|peer| peer.id == from);
+        match self.broken {
+            Some(Broken::Repair) => message.first() == Some(&REPEAT),
+            Some(Broken::Farewell) => !self.gossip(host).is_some_and(is_peer),
+            _ => false,
+        }
+    }
+
+    /// Whether it keeps a host from writing to its streams.
+    pub(super) fn drops_frames(&self, host: usize) -> bool {
+        let has_left = |gossip: &Gossip| gossip.me().is_some_and(|me| me.liveness == Liveness::Left);
+        self.broken == Some(Broken::Refusals) && self.gossip(host).is_some_and(has_left)
+    }
 }
