@@ -1,4 +1,5 @@
 import { spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import {
   chmodSync,
   existsSync,
@@ -16,7 +17,8 @@ import test from 'ava'
 import { writeKeys } from '../ts/cli/keysfile.js'
 import { Cluster } from '../ts/index.js'
 import { keyId } from '../ts/operation/operator/keyid.js'
-import { hearsay, start } from './cli.js'
+import { changeKeys } from '../ts/operation/operator/rotation.js'
+import { hearsay, type Running, start } from './cli.js'
 import { unix } from './signals.js'
 
 const folder = mkdtempSync(join(tmpdir(), 'hearsay-keys-'))
@@ -73,9 +75,9 @@ test('a round of new keys names an agent that could not write its file, and dead
   const [agent, lost] = ['agent', 'lost'].map((name) =>
     start(['agent', '--name', name, '--keys-file', file, ...join_]),
   )
-  await a.waitFor({ members: 3 })
+  await Promise.all([a.waitFor({ members: 3 }), agent?.printed(/member agent at/)])
   lost?.process.kill('SIGKILL')
-  await a.waitFor({ members: 2 })
+  await once(a, 'memberDied')
   // Nobody can write there, whoever runs the test.
   rmSync(file)
   const install = await run('install', fresh)
@@ -94,4 +96,40 @@ test('a round of new keys names an agent that could not write its file, and dead
   t.is(readFileSync(file, 'utf8'), `${fresh}\n`)
   agent?.process.kill('SIGTERM')
   t.is((await agent?.ended)?.code, 0)
+})
+
+/** Starts an agent whose start goes on after `a` has seen it, because it has to get a large value. */
+async function starting(a: Cluster, file: string): Promise<Running> {
+  a.state.set('large', 'x'.repeat(900_000))
+  const joined = once(a, 'memberJoined')
+  const addresses = ['--join', a.self.address, '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0']
+  const agent = start(['agent', '--keys-file', file, ...addresses])
+  await joined
+  return agent
+}
+const slow = { bandwidth: { bytesPerSecondMax: 50_000 }, logger: {} }
+
+test('a key that is installed while an agent starts reaches its file', async (t) => {
+  const [old = '', fresh = ''] = text.split('\n')
+  const file = join(folder, 'starting')
+  writeFileSync(file, `${old}\n`, { mode: 0o600 })
+  await using a = await Cluster.start({ keys: [old], ...slow })
+  const agent = await starting(a, file)
+  t.teardown(() => void agent.process.kill('SIGKILL'))
+  const install = { change: 'install', key: Buffer.from(fresh, 'base64') } as const
+  while (!(await changeKeys(a, install)).complete);
+  await agent.printed(/the keys have changed, and the file with them/)
+  t.is(readFileSync(file, 'utf8'), text)
+})
+
+unix('SIGHUP lets an agent that still starts read its keys again', async (t) => {
+  const [old = ''] = text.split('\n')
+  const file = join(folder, 'hangup')
+  writeFileSync(file, `${old}\n`, { mode: 0o600 })
+  await using a = await Cluster.start({ keys: [old], ...slow })
+  const agent = await starting(a, file)
+  t.teardown(() => void agent.process.kill('SIGKILL'))
+  writeFileSync(file, text)
+  agent.process.kill('SIGHUP')
+  t.regex(await agent.printed(/the keys have changed.*\n/), /keys=2/)
 })

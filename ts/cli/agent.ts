@@ -26,8 +26,8 @@ function logger(given: Given, colour: boolean, tell: Context['tell']): Logger {
   return Object.fromEntries(LEVELS.slice(least).map((level) => [level, write(level)]))
 }
 
-function optionsOf(given: Given): ClusterOptions {
-  const [keysFile, storage] = [given.text('keys-file'), given.text('storage')]
+function optionsOf(given: Given, keys: string[] | undefined): ClusterOptions {
+  const storage = given.text('storage')
   return {
     name: given.text('name'),
     cluster: given.text('cluster'),
@@ -36,7 +36,7 @@ function optionsOf(given: Given): ClusterOptions {
     seeds: given.texts('join'),
     tags: Object.fromEntries(given.pairs('tag')),
     // Not named without the option: health would ask for the variable that holds them.
-    ...(keysFile === undefined ? {} : { keys: readKeys(keysFile) }),
+    ...(keys === undefined ? {} : { keys }),
     profile: given.text('profile') as ClusterOptions['profile'],
     storage: storage === undefined ? undefined : { path: storage },
   }
@@ -45,20 +45,19 @@ function optionsOf(given: Given): ClusterOptions {
 /** After this time the keys are written again if the file could not be written. */
 const SAVE_AGAIN_MS = 5_000
 
-/** Whether the file has exactly these keys. */
-function hasKeys(path: string, keys: readonly Uint8Array[]): boolean {
-  const there = attempt(() => readKeys(path)) ?? []
+/** Whether the lines of a keys file are exactly these keys. */
+function areSame(lines: readonly string[], keys: readonly Uint8Array[]): boolean {
   return (
-    there.length === keys.length &&
-    keys.every((key, at) => Buffer.from(there[at] ?? '', 'base64').equals(key))
+    lines.length === keys.length &&
+    keys.every((key, at) => Buffer.from(lines[at] ?? '', 'base64').equals(key))
   )
 }
 
 /**
  * Writes the keys to the file when they change in the cluster. While that fails, whoever asks for the keys of the members hears of it: this one
- * would restart with the old ones.
+ * would restart with the old ones. `first` are the keys with which it began to start.
  */
-function followKeys(cluster: Cluster, path: string, log: Logger): void {
+function followKeys(cluster: Cluster, path: string, first: readonly string[], log: Logger): void {
   if (isOpen(path)) log.warn?.({ file: path }, 'other users can read the keys: chmod 600')
   const keyring = keyringOf(cluster)
   let again: NodeJS.Timeout | undefined
@@ -67,7 +66,7 @@ function followKeys(cluster: Cluster, path: string, log: Logger): void {
     const { keys, unsaved } = keyring
     try {
       // Somebody may have written them there by hand, as where the file is mounted for reading only.
-      if (!hasKeys(path, keys)) writeKeys(path, keys)
+      if (!areSame(attempt(() => readKeys(path)) ?? [], keys)) writeKeys(path, keys)
       keyring.unsaved = undefined
       log.info?.({ file: path, keys: keys.length }, 'the keys have changed, and the file with them')
     } catch (error) {
@@ -78,6 +77,8 @@ function followKeys(cluster: Cluster, path: string, log: Logger): void {
     }
   }
   keyring.onChange = save
+  // A member takes part in rounds of keys while it still joins.
+  if (!areSame(first, keyring.keys)) save()
 }
 
 /** Takes the keys that are in the file now. */
@@ -100,6 +101,8 @@ class Leaving {
   readonly #log: Logger
   #cluster: Cluster | undefined
   #signals = 0
+  /** What a SIGHUP has asked for while the member started. */
+  #postponed: ((cluster: Cluster) => void) | undefined
 
   constructor(log: Logger, keysFile: string | undefined) {
     this.#log = log
@@ -109,6 +112,7 @@ class Leaving {
         if (process.stdout.isTTY) this.#end('SIGHUP')
         else log.info?.({ signal: 'SIGHUP' }, 'there is no --keys-file to read again')
       } else if (this.#cluster !== undefined) readAgain(this.#cluster, keysFile, log)
+      else this.#postponed = (cluster) => readAgain(cluster, keysFile, log)
     })
   }
 
@@ -127,6 +131,7 @@ class Leaving {
   take(cluster: Cluster): void {
     this.#cluster = cluster
     if (this.began) this.#act()
+    else this.#postponed?.(cluster)
   }
 
   #act(): void {
@@ -202,9 +207,11 @@ const agent: Command = {
     const tags = given.pairs('tag').map(([name]) => name)
     for (const tag of new Set(tags.filter((name, at) => tags.indexOf(name) !== at)))
       log.warn?.({ tag }, 'this tag was given more than once: the last value counts')
-    const cluster = await Cluster.start({ ...optionsOf(given), logger: log })
-    leaving.take(cluster)
+    const keys = keysFile === undefined ? undefined : readKeys(keysFile)
+    const cluster = await Cluster.start({ ...optionsOf(given, keys), logger: log })
     try {
+      if (keysFile !== undefined) followKeys(cluster, keysFile, keys ?? [], log)
+      leaving.take(cluster)
       const listening = await cluster.listen({ ...http, token }).catch((error) => {
         return leaving.began ? undefined : explain(error)
       })
@@ -217,7 +224,6 @@ const agent: Command = {
       )
       isStarting = false
       for (const line of held) tell(...line)
-      if (keysFile !== undefined) followKeys(cluster, keysFile, log)
       await untilEnded(cluster, leaving, log)
     } finally {
       await cluster.leave()
