@@ -1,0 +1,14 @@
+//! Tests of whole clusters in the simulator. They are one program, because each further one would compile much of the simulator again.
+//! `memory.rs` has its own, because it counts all allocations of its process.
+
+mod budget;
+mod ephemeral;
+mod identity;
+mod killed;
+mod leaves;
+mod messages;
+mod modes;
+mod repairs;
+mod returning;
+mod scenarios;
+mod starts;
