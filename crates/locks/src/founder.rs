@@ -47,6 +47,14 @@ impl Agreement {
     }
 }
 
+/// The first term of a group in which this member votes once those that it sees have said that they know no other group.
+pub struct Offer {
+    pub term: Term,
+    /// When it last asked them, and how often it has.
+    pub asked: Time,
+    pub rounds: u64,
+}
+
 /// What a voter of a group's first term knows, until a keeper of the group knows who may hold locks (`L23`).
 #[derive(Default)]
 pub struct Probation {
@@ -80,9 +88,7 @@ pub struct Founding {
     /// Agreements to what this member has asked up to this time no longer count.
     pub withdrawn: Time,
     pub agreed: Option<Agreement>,
-    /// First term of a group in which this member votes once those that it has just met have said that they know no other group, and when
-    /// it last asked them.
-    pub offered: Option<(Term, Time)>,
+    pub offered: Option<Offer>,
     pub probation: Option<Probation>,
     /// Of the members that want to found the group, the one with the smallest id, and until when this counts. This member agrees to no
     /// other, so that one of many founders soon has all agreements.

@@ -497,7 +497,7 @@ impl Locks {
 
     /// Another member has told a term. `group` is the group to which that member belongs.
     fn learn(&mut self, from: MemberId, group: u64, term: Term, holders: Option<Holders>) {
-        if self.awaits_newcomers(from, &term) {
+        if self.puts_off(from, &term) {
             return;
         }
         match &self.term {

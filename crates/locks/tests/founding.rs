@@ -88,6 +88,22 @@ fn a_voter_asks_whom_it_has_just_met_before_it_joins_a_new_group() {
     assert_eq!(group_after(told(5, Body::Term(older))), Some(5));
 }
 
+#[test]
+fn a_voter_waits_for_answers_only_while_its_process_runs() {
+    // It stands still before the term comes, or after it has asked.
+    for term_at in [100 * SECOND, 61 * SECOND] {
+        let mut member = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
+        [FOUNDER, OTHER].into_iter().for_each(|id| member.handle_peer(60 * SECOND, id, Presence::Alive));
+        member.handle(term_at, FOUNDER, told(7, Body::Term(new_group())));
+        let mut now = 100 * SECOND;
+        while member.term().is_none() && now < 200 * SECOND {
+            member.handle(now, FOUNDER, told(7, Body::Term(new_group())));
+            now += 50 * MS;
+        }
+        assert!((104 * SECOND..106 * SECOND).contains(&now), "{now}");
+    }
+}
+
 /// A founder of a group of two, which wants a lock itself.
 fn founder(now: Time) -> Locks {
     let mut founder = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));

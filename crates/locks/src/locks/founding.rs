@@ -8,7 +8,7 @@ use hearsay_base::MemberId;
 
 use super::Locks;
 use crate::ballots::Start;
-use crate::founder::{AGREED, Agreement, GREET, GREET_FOR, NEWER};
+use crate::founder::{AGREED, Agreement, GREET, GREET_FOR, NEWER, Offer};
 use crate::keeper::Peer;
 use crate::message::{Body, LockMessage};
 use crate::types::*;
@@ -16,7 +16,7 @@ use crate::types::*;
 const ROUND: Time = 150 * MS;
 /// Time that a member gives its seeds to answer before it founds a group without them.
 const MEET: Time = SECOND;
-/// Time for which a voter waits for the answer of a member that it has just met, before it joins a new group.
+/// Time for which a voter waits for the answer of another member before it joins a new group.
 const ANSWER: Time = 5 * SECOND;
 /// Of more members than this it greets those that ended last.
 const GREETED_MAX: usize = 8;
@@ -156,39 +156,41 @@ impl Locks {
         }
     }
 
-    /// Members that this one has just met, and that have not said yet whether they know a group other than that of `term`.
-    fn newcomers(&self, term: &Term) -> Vec<MemberId> {
-        let is_new = |(id, peer): &(&MemberId, &Peer)| {
-            let met = peer.presence == Presence::Alive && self.now < peer.since + ANSWER;
-            met && !term.voters.contains(id) && !self.founding.groupless.contains(id)
+    /// Living members that have not said yet whether they know a group other than the offered one, and are still waited for. The rounds are
+    /// counted because time alone also passes while this process stands still, with their answers unread.
+    fn unanswered(&self, offer: &Offer) -> Vec<MemberId> {
+        let is_awaited = |(id, peer): &(&MemberId, &Peer)| {
+            let has_time = offer.rounds < ANSWER / ROUND || self.now < peer.since + ANSWER;
+            let is_known = offer.term.voters.contains(id) || self.founding.groupless.contains(id);
+            peer.presence == Presence::Alive && has_time && !is_known
         };
-        self.peers.iter().filter(is_new).map(|(id, _)| *id).collect()
+        self.peers.iter().filter(is_awaited).map(|(id, _)| *id).collect()
     }
 
-    /// Whether this member puts off its vote in a new group until it knows what newcomers know: the founder may not have seen them.
-    pub(super) fn awaits_newcomers(&mut self, from: MemberId, term: &Term) -> bool {
+    /// Whether this member puts off its vote in a new group until it knows what the others know: the founder may not have seen them.
+    pub(super) fn puts_off(&mut self, from: MemberId, term: &Term) -> bool {
         let begins = term.number == 1 && term.voters.contains(&self.id) && self.lacks_group();
         if !begins || self.config.lacks(LockRule::Newcomers) {
             return false;
         }
         self.founding.groupless.insert(from);
-        let waits = !self.newcomers(term).is_empty();
-        let asked = self.founding.offered.take().map_or(0, |(_, asked)| asked);
-        self.founding.offered = waits.then(|| (term.clone(), asked));
-        waits
+        let known = self.founding.offered.take().filter(|offer| offer.term.group == term.group);
+        let offer = known.unwrap_or_else(|| Offer { term: term.clone(), asked: 0, rounds: 0 });
+        self.founding.offered = Some(offer).filter(|offer| !self.unanswered(offer).is_empty());
+        self.founding.offered.is_some()
     }
 
-    /// Asks the newcomers, and takes the offered term over once all have answered.
+    /// Asks the others, and takes the offered term over once all have answered.
     fn tend_offer(&mut self) {
-        let Some((term, asked)) = self.founding.offered.take() else { return };
-        let newcomers = self.newcomers(&term);
-        if newcomers.is_empty() {
-            return self.learn(term.keeper, term.group, term, None);
-        }
-        let asks = self.now >= asked + ROUND;
-        self.founding.offered = Some((term, if asks { self.now } else { asked }));
-        if asks {
-            self.post_all(newcomers, &Body::Ask { urgent: false, founds: None });
+        let Some(offer) = &self.founding.offered else { return };
+        let unanswered = self.unanswered(offer);
+        if unanswered.is_empty() {
+            let term = offer.term.clone();
+            self.learn(term.keeper, term.group, term, None);
+            self.founding.offered = None;
+        } else if let Some(offer) = self.founding.offered.as_mut().filter(|o| self.now >= o.asked + ROUND) {
+            (offer.asked, offer.rounds) = (self.now, offer.rounds + 1);
+            self.post_all(unanswered, &Body::Ask { urgent: false, founds: None });
         }
     }
 
@@ -317,8 +319,8 @@ impl Locks {
     pub(super) fn found_deadline(&self) -> Time {
         let searches = self.client.wants() && self.lacks_group();
         let greets = self.keeper.is_some() && self.now < self.founding.greets_until;
-        match self.founding.offered {
-            Some((_, asked)) => asked + ROUND,
+        match &self.founding.offered {
+            Some(offer) => offer.asked + ROUND,
             None if searches => self.founding.asked + ROUND,
             None if greets => self.founding.greeted + GREET,
             None => Time::MAX,

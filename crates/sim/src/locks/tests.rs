@@ -26,6 +26,8 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
         run_many(100..300, 1, &options).failures
     };
     assert_eq!(failed(None), []);
+    // A voter stands still while the answer of a member with another group is on its way.
+    assert_eq!(founding::run(17_006_681, &RunOptions::default()).1, None);
     assert!(failed(Some(LockRule::Probation)).iter().any(|(_, text)| text.contains("held twice")));
 }
 
