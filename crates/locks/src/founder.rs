@@ -47,7 +47,7 @@ impl Agreement {
     }
 }
 
-/// The first term of a group in which this member votes once those that it sees have said that they know no other group.
+/// The first term of a group that this member joins once those that it sees have said that they know no other group.
 pub struct Offer {
     pub term: Term,
     /// When it last asked them, and how often it has.

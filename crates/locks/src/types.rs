@@ -152,7 +152,7 @@ pub enum LockRule {
     ListSelf,
     /// Where two groups have met, locks with smaller tokens than those of the other group are granted anew (`L18`).
     NewTokens,
-    /// Before a new group works, its voters ask all members that they see for another one (`L17`).
+    /// Before a new group works, its members ask those that they see for another one (`L17`).
     Newcomers,
     /// A new group grants its first lock only if most members have joined it, and its keeper has heard of no other one (`L23`).
     Probation,

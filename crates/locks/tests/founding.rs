@@ -89,6 +89,27 @@ fn a_voter_asks_whom_it_has_just_met_before_it_joins_a_new_group() {
 }
 
 #[test]
+fn a_member_that_has_agreed_and_does_not_vote_asks_the_few_that_it_met_last() {
+    for has_agreed in [true, false] {
+        let began = 60 * SECOND;
+        let mut member = Locks::new(MemberId(99), LocksConfig::lan(), Rng::from_number(1));
+        (1..=30).for_each(|id| member.handle_peer(began + id * MS, MemberId(id), Presence::Alive));
+        let now = began + SECOND;
+        if has_agreed {
+            member.handle(now, FOUNDER, told(0, Body::Ask { urgent: false, founds: Some(now) }));
+            messages(&mut member);
+        }
+        member.handle(now, FOUNDER, told(7, Body::Term(new_group())));
+        let mut asked: Vec<MemberId> = messages(&mut member).into_iter().map(|(to, _)| to).collect();
+        asked.sort_unstable();
+        let last: Vec<MemberId> = (23..=30).filter(|_| has_agreed).map(MemberId).collect();
+        assert_eq!((&asked, member.term().is_none()), (&last, has_agreed));
+        asked.into_iter().for_each(|id| member.handle(now, id, told(0, Body::Nothing { agrees: None })));
+        assert_eq!(member.term(), Some(&new_group()));
+    }
+}
+
+#[test]
 fn a_voter_waits_for_answers_only_while_its_process_runs() {
     // It stands still before the term comes, or after it has asked.
     for term_at in [100 * SECOND, 61 * SECOND] {

@@ -159,17 +159,30 @@ impl Locks {
     /// Living members that have not said yet whether they know a group other than the offered one, and are still waited for. The rounds are
     /// counted because time alone also passes while this process stands still, with their answers unread.
     fn unanswered(&self, offer: &Offer) -> Vec<MemberId> {
+        let voters = &offer.term.voters;
+        let is_other =
+            |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
+        let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
+        if !voters.contains(&self.id) && others.len() > FEW {
+            // Not all can ask all. Those that this member met last are the ones that the founder may have missed.
+            others.select_nth_unstable_by_key(FEW, |(id, peer)| (Reverse(peer.since), **id));
+            others.truncate(FEW);
+        }
         let is_awaited = |(id, peer): &(&MemberId, &Peer)| {
             let has_time = offer.rounds < ANSWER / ROUND || self.now < peer.since + ANSWER;
-            let is_known = offer.term.voters.contains(id) || self.founding.groupless.contains(id);
-            peer.presence == Presence::Alive && has_time && !is_known
+            has_time && !self.founding.groupless.contains(id)
         };
-        self.peers.iter().filter(is_awaited).map(|(id, _)| *id).collect()
+        others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
     }
 
-    /// Whether this member puts off its vote in a new group until it knows what the others know: the founder may not have seen them.
+    /// Whether this member puts off joining a new group until it knows what the others know: the founder may not have seen them.
     pub(super) fn puts_off(&mut self, from: MemberId, term: &Term) -> bool {
-        let begins = term.number == 1 && term.voters.contains(&self.id) && self.lacks_group();
+        if self.founding.offered.is_some() && self.is_abandoned() && self.is_over(term) {
+            self.founding.groupless.insert(from);
+            return false;
+        }
+        let has_agreed = self.founding.agreed.as_ref().is_some_and(|agreement| agreement.to == term.keeper);
+        let begins = term.number == 1 && (has_agreed || term.voters.contains(&self.id)) && self.lacks_group();
         if !begins || self.config.lacks(LockRule::Newcomers) {
             return false;
         }

@@ -64,6 +64,12 @@ fn moment(seed: u64, options: &RunOptions) -> Option<(Mono, usize)> {
     Some((c.world.now, founder(&c)?))
 }
 
+/// Side 0 is that of the founder, which no host joins later.
+fn cut(c: &mut Cluster, sides: &[u32]) {
+    c.cut_off = (0..sides.len()).filter(|host| sides[*host] == 0).collect();
+    c.partition(sides);
+}
+
 /// One of the members that have just started ends or stands still, or is cut off from the founder together with some others.
 fn happen(c: &mut Cluster, sides: &mut [u32], unseen: usize, founder: usize) {
     let host = unseen + c.rng.below(c.hosts() - unseen);
@@ -79,7 +85,7 @@ fn happen(c: &mut Cluster, sides: &mut [u32], unseen: usize, founder: usize) {
                     *side = 1;
                 }
             }
-            c.partition(sides);
+            cut(c, sides);
         }
     }
 }
@@ -98,7 +104,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
                 *side = BRIDGE;
             }
         }
-        c.partition(&sides);
+        cut(&mut c, &sides);
         let bridges: Vec<usize> = (0..c.hosts()).filter(|host| sides[*host] == BRIDGE).collect();
         for &host in &bridges {
             if unseen > 0 && c.rng.chance(0.7) {
@@ -122,6 +128,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
             c.lock(host, KEY, WAIT);
         }
         c.run_for(Duration::from_secs(40));
+        c.cut_off.clear();
     }
     let again = if c.has_failed() { None } else { finish(&mut c) };
     c.end(again)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hearsay_locks::types::{LockRule, Term};
 use hearsay_proto::Config;
+use hearsay_proto::member::MemberId;
 use hearsay_proto::rng::Rng;
 
 use super::calm;
@@ -454,14 +455,23 @@ pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
     }
     let ids = c.ids();
     let known: Vec<Term> = c.world.members().filter_map(|(_, gossip)| gossip.locks_term().cloned()).collect();
-    let can = |term: &Term| {
-        let alive = term.voters.iter().filter(|v| ids.contains_key(v)).count();
-        alive * 2 > term.voters.len() || alive * 2 == term.voters.len() && ids.contains_key(&term.keeper)
+    let decide = |voters: &[MemberId], keeper: MemberId| {
+        let alive = voters.iter().filter(|v| ids.contains_key(v)).count();
+        alive * 2 > voters.len() || alive * 2 == voters.len() && ids.contains_key(&keeper)
     };
+    let can = |term: &Term| decide(&term.voters, term.keeper);
+    // A new group waits for another one whose voters were lost, and tells its users whom to give up (`L23`).
+    let awaits_lost = c.world.members().any(|(_, gossip)| {
+        let rival = gossip.locks_state().filter(|s| gossip.locks_term().is_some_and(|t| t.group != s.group));
+        rival.is_some_and(|rival| {
+            let voters: Vec<MemberId> = rival.voters.iter().map(|voter| voter.id).collect();
+            !decide(&voters, rival.keeper) && voters.iter().any(|id| rival.dead.contains(id))
+        })
+    });
     // Before the first lock, most members must live.
     let is_first = known.is_empty() || c.check.borrow().granted.is_empty();
     let few = is_first && c.living().len() * 2 <= c.hosts();
-    if !few && (known.is_empty() || known.iter().any(can)) {
+    if !few && !awaits_lost && (known.is_empty() || known.iter().any(can)) {
         let seen = c.states();
         let failure = format!("no lock for {waits:?} within 90 s; terms {known:?}; {seen}");
         c.check.borrow_mut().failure.get_or_insert(failure);

@@ -26,8 +26,10 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
         run_many(100..300, 1, &options).failures
     };
     assert_eq!(failed(None), []);
-    // A voter stands still while the answer of a member with another group is on its way.
-    assert_eq!(founding::run(17_006_681, &RunOptions::default()).1, None);
+    // A voter, and a member that does not vote, have met one with another group, and stand still before they can tell the founder.
+    for seed in [17_006_681, 18_001_417] {
+        assert_eq!(founding::run(seed, &RunOptions::default()).1, None, "seed {seed}");
+    }
     assert!(failed(Some(LockRule::Probation)).iter().any(|(_, text)| text.contains("held twice")));
 }
 
