@@ -90,6 +90,8 @@ pub struct Founding {
     pub agreed: Option<Agreement>,
     pub offered: Option<Offer>,
     pub probation: Option<Probation>,
+    /// When this voter first and last heard of another group (`L19`).
+    pub meeting: Option<(Time, Time)>,
     /// Of the members that want to found the group, the one with the smallest id, and until when this counts. This member agrees to no
     /// other, so that one of many founders soon has all agreements.
     pub first: Option<(MemberId, Time)>,

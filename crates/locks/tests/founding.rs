@@ -241,3 +241,21 @@ fn a_founder_that_hears_of_another_group_grants_nothing_while_that_one_may() {
         assert!(is_granted_soon(&mut founder, &mut now), "group {group}");
     }
 }
+
+#[test]
+fn a_stranded_voter_gives_its_own_group_some_seconds_after_it_has_met_another() {
+    for (group, waits) in [(5, 3 * SECOND), (8, 6 * SECOND)] {
+        let mut voter = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
+        voter.handle_peer(60 * SECOND, FOUNDER, Presence::Alive);
+        voter.handle(60 * SECOND, FOUNDER, told(7, Body::Term(new_group())));
+        voter.handle_peer(61 * SECOND, FOUNDER, Presence::Dead);
+        let met = 200 * SECOND;
+        voter.handle_peer(met, OTHER, Presence::Alive);
+        let other = Term { group, number: 9, keeper: OTHER, voters: vec![OTHER], base: 1, heir: None };
+        let went_after = (0..20).map(|n| n * SECOND).find(|passed| {
+            voter.handle(met + passed, OTHER, told(group, Body::Term(other.clone())));
+            voter.term() == Some(&other)
+        });
+        assert_eq!(went_after, Some(waits), "group {group}");
+    }
+}

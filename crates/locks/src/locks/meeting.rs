@@ -9,6 +9,12 @@ use crate::types::*;
 
 /// Time without a keeper after which a voter leaves its group for another one that it meets (`L19`).
 const ORPHAN: Time = 30 * SECOND;
+/// Time that such a voter still gives its own group after it has met an older one. Twice as long for a younger one, so that the voters of two
+/// groups do not change places.
+const GRACE: Time = 3 * SECOND;
+/// A meeting counts as a new one after this long without news of another group.
+const APART: Time = 10 * SECOND;
+
 impl Locks {
     /// A member of another group has sent its term. The group with the smaller number stays (`L18`).
     pub(super) fn meet(&mut self, from: MemberId, group: u64, term: Term) {
@@ -26,7 +32,12 @@ impl Locks {
         }
         // A group that has lost too many voters for good cannot end by a decision. Its members leave it one by one, voters first, and at
         // once if all voters have ended.
-        let alone = self.votes() || !mine.voters.iter().any(|v| *v != self.id && self.lives(*v));
+        let alone = if self.votes() {
+            // What brought the two groups together may also have brought back its own voters, which could not decide without its vote.
+            self.now >= self.note_meeting() + if theirs.group < mine.group { GRACE } else { 2 * GRACE }
+        } else {
+            !mine.voters.iter().any(|v| *v != self.id && self.lives(*v))
+        };
         let keeps = self.keeper.is_some() && self.now < self.lease_until();
         let orphan = self.is_abandoned() || alone && self.now >= self.founding.works + ORPHAN && !keeps;
         let left = group == theirs.group && (from == mine.keeper || mine.voters.contains(&from));
@@ -45,6 +56,14 @@ impl Locks {
             None if from != mine.keeper => self.post(mine.keeper, Body::Term(theirs)),
             None => {}
         }
+    }
+
+    /// Notes news of another group, and returns when this meeting began.
+    fn note_meeting(&mut self) -> Time {
+        let going_on = self.founding.meeting.filter(|(_, last)| self.now < *last + APART);
+        let began = going_on.map_or(self.now, |(began, _)| began);
+        self.founding.meeting = Some((began, self.now));
+        began
     }
 
     /// The last term of a group that gave way to another one, if this member remembers it.

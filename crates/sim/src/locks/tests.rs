@@ -26,8 +26,9 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
         run_many(100..300, 1, &options).failures
     };
     assert_eq!(failed(None), []);
-    // A voter, and a member that does not vote, have met one with another group, and stand still before they can tell the founder.
-    for seed in [17_006_681, 18_001_417] {
+    // A voter, and a member that does not vote, have met one with another group, and stand still before they can tell the founder. In
+    // the last one two groups meet whose voters have all been without a keeper for long.
+    for seed in [17_006_681, 18_001_417, 19_003_107] {
         assert_eq!(founding::run(seed, &RunOptions::default()).1, None, "seed {seed}");
     }
     assert!(failed(Some(LockRule::Probation)).iter().any(|(_, text)| text.contains("held twice")));
