@@ -50,8 +50,9 @@ impl Agreement {
 /// The first term of a group that this member joins once those that it sees have said that they know no other group.
 pub struct Offer {
     pub term: Term,
-    /// When it last asked them, and how often it has.
+    /// When it last asked them.
     pub asked: Time,
+    /// How often it has asked them.
     pub rounds: u64,
 }
 

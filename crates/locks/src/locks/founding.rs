@@ -16,13 +16,14 @@ use crate::types::*;
 const ROUND: Time = 150 * MS;
 /// Time that a member gives its seeds to answer before it founds a group without them.
 const MEET: Time = SECOND;
-/// Time for which a voter waits for the answer of another member before it joins a new group.
+/// Time for which a member waits for the answer of another one before it joins a new group.
 const ANSWER: Time = 5 * SECOND;
 /// Of more members than this it greets those that ended last.
 const GREETED_MAX: usize = 8;
 /// Time between two heartbeats that name the term.
 const COMPARE: Time = 2 * SECOND;
 /// A cluster with more members than this is not asked whole: this many members are asked for the group, and all only if these know none.
+/// A member that does not vote asks no more than these before it joins a new group.
 const FEW: usize = 8;
 /// A token that is further ahead of the wall clock is not waited for.
 const AHEAD_MAX: Time = 20 * SECOND;
@@ -164,7 +165,8 @@ impl Locks {
             |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
         let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
         if !voters.contains(&self.id) && others.len() > FEW {
-            // Not all can ask all. Those that this member met last are the ones that the founder may have missed.
+            // If all asked all, the messages would grow with the square of the members. Those that this member met last
+            // are the ones that the founder may have missed.
             others.select_nth_unstable_by_key(FEW, |(id, peer)| (Reverse(peer.since), **id));
             others.truncate(FEW);
         }
@@ -177,6 +179,7 @@ impl Locks {
 
     /// Whether this member puts off joining a new group until it knows what the others know: the founder may not have seen them.
     pub(super) fn puts_off(&mut self, from: MemberId, term: &Term) -> bool {
+        // A member that answers with a group whose voters have all ended knows none that could still grant locks.
         if self.founding.offered.is_some() && self.is_abandoned() && self.is_over(term) {
             self.founding.groupless.insert(from);
             return false;

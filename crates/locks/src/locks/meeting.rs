@@ -32,14 +32,14 @@ impl Locks {
         }
         // A group that has lost too many voters for good cannot end by a decision. Its members leave it one by one, voters first, and at
         // once if all voters have ended.
-        let alone = if self.votes() {
+        let may_go = if self.votes() {
             // What brought the two groups together may also have brought back its own voters, which could not decide without its vote.
             self.now >= self.note_meeting() + if theirs.group < mine.group { GRACE } else { 2 * GRACE }
         } else {
             !mine.voters.iter().any(|v| *v != self.id && self.lives(*v))
         };
         let keeps = self.keeper.is_some() && self.now < self.lease_until();
-        let orphan = self.is_abandoned() || alone && self.now >= self.founding.works + ORPHAN && !keeps;
+        let orphan = self.is_abandoned() || may_go && self.now >= self.founding.works + ORPHAN && !keeps;
         let left = group == theirs.group && (from == mine.keeper || mine.voters.contains(&from));
         if (orphan || left && !self.votes()) && !self.client.holds() {
             let until = self.now + stretch(self.config.session);
