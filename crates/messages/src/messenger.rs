@@ -155,7 +155,7 @@ impl Messenger {
         for peer in turnover.came {
             self.exchange.leaving.forget(peer.id);
             self.others.ask_anew(now, peer.id);
-            self.greet(now, peer.id);
+            self.greet(now, peer.id, Duration::from_millis(view.now.wall.0.saturating_sub(peer.started.0)));
         }
         self.note_backlog();
     }

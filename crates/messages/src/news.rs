@@ -35,8 +35,8 @@ pub struct News {
     last: MemberId,
     /// Number of messages that told others of logs; it decides which member is told next.
     tellings: usize,
-    /// Members that came lately, and when they are told again of logs that they may lack.
-    greet_again: BTreeSet<(Mono, MemberId)>,
+    /// Members that came lately, and when they are told again of logs that they may lack; each with its age.
+    greet_again: BTreeSet<(Mono, MemberId, Duration)>,
 }
 
 impl News {
@@ -60,17 +60,18 @@ impl News {
         self.changed.is_empty() && self.greet_again.is_empty()
     }
 
-    /// A member came. Returns whether this one tells it of logs, now and a few times more.
-    pub fn greets(&mut self, now: Mono, id: MemberId, ring: &Ring, rng: &mut Rng) -> bool {
+    /// A member of this age came. Returns whether this one tells it of logs, now and a few times more.
+    pub fn greets(&mut self, now: Mono, id: MemberId, age: Duration, ring: &Ring, rng: &mut Rng) -> bool {
         let greets = rng.chance(GREETERS / ring.len() as f64);
-        self.greet_again.extend(GREET_AGAIN.map(|after| (now + after, id)).into_iter().filter(|_| greets));
+        self.greet_again
+            .extend(GREET_AGAIN.map(|after| (now + after, id, age)).into_iter().filter(|_| greets));
         greets
     }
 
-    /// A member that must be told again now.
-    pub fn next_greeted(&mut self, now: Mono) -> Option<MemberId> {
-        self.greet_again.first().filter(|(at, _)| *at <= now)?;
-        self.greet_again.pop_first().map(|(_, id)| id)
+    /// A member that must be told again now, and its age.
+    pub fn next_greeted(&mut self, now: Mono) -> Option<(MemberId, Duration)> {
+        self.greet_again.first().filter(|(at, ..)| *at <= now)?;
+        self.greet_again.pop_first().map(|(_, id, age)| (id, age))
     }
 
     /// The senders of whose logs others are told now. `kept`: all of whose logs this member keeps chunks.

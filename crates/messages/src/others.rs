@@ -86,7 +86,8 @@ pub struct Log {
     /// Whether the sender has left, and how many of its missing messages the user was told of already.
     pub has_left: bool,
     reported: u64,
-    heard: Mono,
+    /// When something of the log came last.
+    pub heard: Mono,
     /// While the log is read again for new topics: `read` is the number up to which it was read before, and `again` has the number from
     /// which each of these topics is wanted.
     read: u64,

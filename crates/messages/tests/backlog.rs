@@ -30,7 +30,7 @@ fn member(id: u64, other: u64) -> Messenger {
     let settings = Settings::new(&Config::lan());
     let mut logs = Messenger::new(settings, me, Arc::from(format!("m{id}")), NOW, Rng::from_number(id));
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    let peers = vec![Peer { id: MemberId(other), address, suspect: false }];
+    let peers = vec![Peer { id: MemberId(other), address, suspect: false, started: Wall(0) }];
     logs.set_view(View { now, me, tags: Tags::new(), peers, wait: Duration::ZERO });
     logs
 }

@@ -39,6 +39,8 @@ impl Sink for Heard {
 struct Net {
     now: Mono,
     members: BTreeMap<u64, (Messenger, Heard)>,
+    /// When each member started, in ms.
+    started: BTreeMap<u64, u64>,
     /// Opener, acceptor, and the stream's name at both.
     streams: Vec<(u64, u64, u64, u64)>,
     /// What these members say back on streams does not arrive.
@@ -63,6 +65,7 @@ impl Net {
         let mut net = Net {
             now: Mono(1_000_000_000_000),
             members: BTreeMap::new(),
+            started: BTreeMap::new(),
             streams: Vec::new(),
             mute: BTreeSet::new(),
             still: BTreeSet::new(),
@@ -83,6 +86,7 @@ impl Net {
         let settings = Settings { fanout, bytes_per_second, ..Settings::new(&Config::lan()) };
         let rng = Rng::from_number(id);
         let logs = Messenger::new(settings, MemberId(id), Arc::from(format!("m{id}")), self.now, rng);
+        self.started.insert(id, self.now.0 / 1_000_000);
         self.members.insert(id, (logs, Heard::default()));
         self.see();
     }
@@ -131,11 +135,12 @@ impl Net {
             id: MemberId(*id),
             address: SocketAddr::from(([127, 0, 0, 1], *id as u16)),
             suspect: false,
+            started: Wall(self.started.get(id).copied().unwrap_or(0)),
         };
         let all: Vec<Peer> = self.members.keys().chain(&self.ghosts).map(peer).collect();
         for (id, (logs, _)) in &mut self.members {
             let peers = all.iter().filter(|peer| peer.id.0 != *id).copied().collect();
-            let (now, wait) = (Now { mono: self.now, wall: Wall(0) }, Duration::ZERO);
+            let (now, wait) = (Now { mono: self.now, wall: Wall(self.now.0 / 1_000_000) }, Duration::ZERO);
             logs.set_view(View { now, me: MemberId(*id), tags: Tags::new(), peers, wait });
         }
     }
@@ -232,7 +237,10 @@ fn alone(others: &[u64]) -> Messenger {
     let settings = Settings { queue_bytes_max: 10_000, ..Settings::new(&Config::lan()) };
     let mut logs = Messenger::new(settings, id, Arc::from("m1"), now.mono, Rng::from_number(1));
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    let peers = others.iter().map(|id| Peer { id: MemberId(*id), address, suspect: false }).collect();
+    let peers = others
+        .iter()
+        .map(|id| Peer { id: MemberId(*id), address, suspect: false, started: Wall(0) })
+        .collect();
     logs.set_view(View { now, me: id, tags: Tags::new(), peers, wait: Duration::ZERO });
     logs
 }
@@ -525,6 +533,40 @@ fn who_was_cut_off_hears_a_sender_that_has_ended() {
         net.see();
         net.run(LONG);
         assert_eq!((net.heard(5), net.lagged), (vec!["first", "second"], 0), "{noticed_after:?} {silence:?}");
+    }
+}
+
+/// Member 5 is cut off while member 1 speaks, and for five minutes after that. Member 6 is younger than all that was said.
+#[test]
+fn who_was_cut_off_for_long_is_told_how_much_it_has_missed() {
+    for (fanout, knows_sender, sender_ends) in [33, 3]
+        .into_iter()
+        .flat_map(|f| [(f, true, true), (f, false, true), (f, true, false), (f, false, false)])
+    {
+        let mut net = Net::new(0);
+        net.fanout = fanout;
+        (1..=5).for_each(|id| net.start(id));
+        net.logs(5).subscribe("a").unwrap();
+        if knows_sender {
+            net.say(1, "a", "first");
+        }
+        net.run(LONG);
+        let five = net.members.remove(&5).unwrap();
+        net.break_streams(5);
+        net.see();
+        (0..3).for_each(|_| net.say(1, "a", "missed"));
+        net.run(LONG);
+        if sender_ends {
+            net.end(1);
+        }
+        net.run(LONG * 30);
+        net.members.insert(5, five);
+        net.start(6);
+        net.run(LONG * 8);
+        assert_eq!(
+            net.lagged, 3,
+            "fanout {fanout}, knows the sender: {knows_sender}, which ends: {sender_ends}"
+        );
     }
 }
 

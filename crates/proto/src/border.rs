@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::member::{MemberId, Tags};
 use crate::output::Event;
-use crate::time::Now;
+use crate::time::{Now, Wall};
 use crate::wire::Message;
 
 /// Longest time between two readings of the [`View`] while anything is under way.
@@ -26,6 +26,8 @@ pub struct Peer {
     pub address: SocketAddr,
     /// Whether the member is suspect, so that callers do not wait for it.
     pub suspect: bool,
+    /// When the member started, by its own clock.
+    pub started: Wall,
 }
 
 /// What the engine knows of the members. A member that sends and receives no messages never reads it.

@@ -363,7 +363,7 @@ impl Net {
         };
         for (n, member) in net.members.iter_mut().enumerate() {
             let address = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
-            let peer = |n| Peer { id: id(n), address, suspect: false };
+            let peer = |n| Peer { id: id(n), address, suspect: false, started: Wall(0) };
             let peers = (0..count).filter(|other| *other != n).map(peer).collect();
             let now = Now { mono: Mono(0), wall: Wall(1_700_000_000_000) };
             let tags = Tags::from([("n".into(), n.to_string())]);

@@ -304,7 +304,9 @@ impl Messenger {
         next: u64,
         to: &mut Delivery<'_>,
     ) -> Result<(), Malformed> {
-        self.others.log(to.now, sender).go_to(next);
+        let log = self.others.log(to.now, sender);
+        log.heard = to.now;
+        log.go_to(next);
         self.follow(sender, to)
     }
 

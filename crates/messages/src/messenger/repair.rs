@@ -1,5 +1,6 @@
 //! Repairs logs: members tell each other how far they hold which log, and ask for the messages that they lack.
 
+use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -11,26 +12,28 @@ use crate::chunk::Malformed;
 use crate::frames::{DatagramMessage, HELD_MAX, Head};
 use crate::host::{Delivery, MessengerAction};
 use crate::link::Link;
-use crate::others::ASK_AGAIN;
+use crate::others::{ASK_AGAIN, Log};
 
 /// Time that the stream of a member that has left has to bring what is missing, before others are asked for it.
 const LAST: Duration = Duration::from_secs(5);
 
 impl Messenger {
-    /// A member came, or came back: it gets the log of this member, and is told of other logs that it may lack.
-    pub(super) fn greet(&mut self, now: Mono, id: MemberId) {
+    /// A member of this age came, or came back: it gets the log of this member, and is told of other logs that it may lack.
+    pub(super) fn greet(&mut self, now: Mono, id: MemberId, age: Duration) {
         if self.direct_end().is_some() {
             self.links.entry(id).or_insert_with(|| Link::new(now));
         }
-        if self.news.greets(now, id, &self.ring, &mut self.rng) {
+        if self.news.greets(now, id, age, &self.ring, &mut self.rng) {
             self.tell_newcomer(now, id);
+            self.tell_old_logs(now, id, age);
         }
     }
 
     /// Tells members once more that came lately.
     pub(super) fn greet_again(&mut self, now: Mono) {
-        while let Some(id) = self.news.next_greeted(now) {
+        while let Some((id, age)) = self.news.next_greeted(now) {
             self.tell_newcomer(now, id);
+            self.tell_old_logs(now, id, age);
         }
     }
 
@@ -43,6 +46,26 @@ impl Messenger {
         // counts as living may have died just now, so its log is named as well.
         let recent = all.filter(|(id, log)| *id != to && log.is_recent(now, self.settings.retention * 2));
         let theirs = recent.filter_map(|(id, log)| Some((id, log.next?)));
+        let held: Vec<(MemberId, u64)> = own.into_iter().chain(theirs).take(HELD_MAX).collect();
+        if !held.is_empty() {
+            self.note(to, &DatagramMessage::Held(held));
+        }
+    }
+
+    /// Tells a member of the logs that have long been silent, but grew in its lifetime; the latest ones if they are too many. It may have been
+    /// away since, and must report what it has missed.
+    fn tell_old_logs(&mut self, now: Mono, to: MemberId, age: Duration) {
+        let lately = self.settings.retention * 2;
+        let is_old = |log: &Log| !log.is_recent(now, lately) && log.is_recent(now, age);
+        let mut old: Vec<_> =
+            self.others.from(MemberId::NONE).filter(|(id, log)| *id != to && is_old(log)).collect();
+        old.sort_unstable_by_key(|(_, log)| Reverse(log.heard));
+        let has_own = !self.is_direct()
+            && self.own.kept.is_empty()
+            && self.own.end() > 0
+            && age > self.settings.retention;
+        let own = has_own.then(|| (self.me, self.own.end()));
+        let theirs = old.into_iter().filter_map(|(id, log)| Some((id, log.next?)));
         let held: Vec<(MemberId, u64)> = own.into_iter().chain(theirs).take(HELD_MAX).collect();
         if !held.is_empty() {
             self.note(to, &DatagramMessage::Held(held));

@@ -8,7 +8,7 @@ use crate::budget::Class;
 use crate::gossip::{Gossip, check_tags};
 use crate::member::{Liveness, Member, MemberId, Tags, has_tags};
 use crate::output::CallError;
-use crate::time::{Now, answer_wait};
+use crate::time::{Now, Wall, answer_wait};
 use crate::wire::{Message, message_bytes};
 
 impl Gossip {
@@ -33,6 +33,7 @@ impl Gossip {
                 id: member.id(),
                 address: member.address(),
                 suspect: member.liveness == Liveness::Suspect,
+                started: Wall(member.profile.generation.0),
             })
             .collect()
     }
