@@ -237,6 +237,8 @@ pub enum RepairRule {
     Present,
     /// `J1`: only a member that is ready can make another one ready by itself.
     Vouched,
+    /// `J1`: a ready member makes nobody ready as of a second of which it may have missed versions.
+    Skipped,
 }
 
 impl AntiEntropy {

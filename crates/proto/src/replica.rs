@@ -43,7 +43,8 @@ pub trait Replica {
     fn list(&self, first: u16, last: u16) -> Vec<ListTag>;
     /// Whether a record with this bucket and tag has come since that moment, and there was none of its key then. It is left to a later session.
     fn came_since(&self, bucket: u16, tag: u16) -> bool;
-    /// Tells `take` what to announce of the records of [`Replica::list`] with this tag to a member that lacks them.
+    /// Tells `take` what to announce of the records of [`Replica::list`] with this tag to a member that lacks them. Of an entry that
+    /// was written again since, that is the newer version.
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer));
 }
 

@@ -179,14 +179,15 @@ pub fn unconfirmed(world: &mut World) -> Rc<RefCell<usize>> {
     })
 }
 
-/// Runs one history, in which members do `without` a rule. Returns its figures, and what went wrong.
-pub fn run(seed: u64, without: Option<RepairRule>) -> (Figures, Option<String>) {
+/// Runs one history, in which members do `without` a rule. Prints what the host `traced` does. Returns the figures, and what went wrong.
+pub fn run(seed: u64, without: Option<RepairRule>, traced: Option<usize>) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed ^ 0x6c65_6176);
     let mut config = Config::lan();
     config.anti_entropy.without = without;
     config.limits.unflushed_max = UNFLUSHED_MAX;
     let hosts = 2 + rng.below(6);
     let mut world = World::new(seed, hosts, config);
+    traced.into_iter().for_each(|host| world.watch(host));
     world.checker.audit_every_steps(10_000);
     world.start_whole(hosts);
     world.network.draw_quality(&mut rng, &[0.0, 0.01]);

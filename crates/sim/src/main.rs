@@ -30,7 +30,7 @@ const USAGE: &str = "hearsay-sim <command> [options]
   messages            random histories of broadcasts, messages to one member, requests and queries [--members N: so many, which pass
                       broadcasts on as in large clusters; --without retention | numbers | repair | bound | farewell | refusals, and with
                       --members 12 judging]
-  starts              random histories of restarts: whoever is ready has the state [--without present | vouched]
+  starts              random histories of restarts: whoever is ready has the state [--without present | vouched | skipped]
   locks               random histories of locks [--without RULE; --only deployments: ordinary deployments, whose locks must go on within
                       the documented times; --only foundings: faults just as a group is founded; --trace 0: prints each step]
   leaves              random histories of members that write and leave: no write is lost silently [--without handover]
@@ -185,7 +185,7 @@ fn locks(args: &Arguments) -> Result<bool, String> {
 
 fn leaves(args: &Arguments) -> Result<bool, String> {
     let without = args.without(&[("handover", RepairRule::Handover)])?;
-    let run = |seed| hearsay_sim::leaves::run(seed, without);
+    let run = |seed| hearsay_sim::leaves::run(seed, without, args.count("--trace"));
     Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
 }
 
@@ -197,7 +197,11 @@ fn messages(args: &Arguments) -> Result<bool, String> {
 }
 
 fn starts(args: &Arguments) -> Result<bool, String> {
-    let without = args.without(&[("present", RepairRule::Present), ("vouched", RepairRule::Vouched)])?;
+    let without = args.without(&[
+        ("present", RepairRule::Present),
+        ("vouched", RepairRule::Vouched),
+        ("skipped", RepairRule::Skipped),
+    ])?;
     let run = |seed| hearsay_sim::starts::run(seed, without, args.count("--trace"));
     Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
 }

@@ -106,6 +106,13 @@ impl History {
         Ok(())
     }
 
+    /// A ready member writes all keys at once.
+    fn write_all(&mut self) {
+        let ready = self.ready();
+        let host = ready[self.rng.below(ready.len())];
+        (0..CHANGING).for_each(|key| self.world.write(host, &name(key), &self.rng.u64().to_le_bytes()[..]));
+    }
+
     /// Some members end, miss writes, and start again, together or one after the other.
     fn restart(&mut self) -> Result<(), String> {
         let ready = self.ready();
@@ -121,10 +128,18 @@ impl History {
         let (away_ms, pause_ms) = ([10, 1_000, 10_000][self.rng.below(3)], [5, 300][self.rng.below(2)]);
         self.run(away_ms)?;
         self.write(pause_ms)?;
-        self.run(300)?;
+        // Those that are let in late also miss the versions that replace the due ones. By then these are past on all clocks.
+        let is_late = self.rng.chance(0.3);
+        self.run(if is_late { 6_000 } else { 300 })?;
+        self.world.network.partition(|host| u32::from(is_late && ended.contains(&host)));
         for host in ended {
             self.start(host);
-            self.run(pause_ms)?;
+            self.run(if is_late { 5 } else { pause_ms })?;
+        }
+        if is_late {
+            self.write_all();
+            self.run(800)?;
+            self.world.network.heal();
         }
         self.write(300)?;
         // Sometimes the writes never pause.

@@ -56,6 +56,7 @@ impl Gossip {
         if self.acks.has_open_questions() {
             let id = self.roster.hasher().entry_rumor(entry);
             for to in self.acks.take_askers(id) {
+                self.handover_confirmed(to, entry);
                 self.post(to, Message::Seen(vec![id]), Class::Entries);
             }
         }
@@ -63,7 +64,7 @@ impl Gossip {
 
     pub(super) fn handle_poll(&mut self, now: Now, from: MemberId, ids: Vec<RumorId>) {
         self.roster.index_rumors();
-        if self.refuse_handover(from, &ids) {
+        if self.handover_polled(from, &ids) {
             return;
         }
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =

@@ -21,6 +21,8 @@ pub(super) struct Handover {
     matches: Vec<(MemberId, Second)>,
     /// When an entry last came that was old enough to be compared.
     old_came: Mono,
+    /// Members that count as living here, and whose entries this one has taken as a heir. The news of their end may come too late.
+    inherited: BTreeSet<MemberId>,
     /// None unless this member leaves, and the hand-over has time left.
     run: Option<Box<Run>>,
 }

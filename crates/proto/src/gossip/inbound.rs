@@ -8,7 +8,7 @@ use super::records::{Source, Trees, find_record, for_sending};
 use super::told::Notice;
 use crate::budget::Class;
 use crate::detector::AckMatch;
-use crate::join::{HOP_REFUSED, HelloVerdict, PullProgress, WelcomeVerdict};
+use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
 use crate::member::{Claim, Liveness, Member, MemberId};
 use crate::output::StreamId;
 use crate::record::{Record, RumorId, Tree};
@@ -348,10 +348,11 @@ impl Gossip {
         }
         let watched = self.detector.handle_beat(now, from, beat, &self.roster);
         let settled = beat.clock.second().minus(u32::from(beat.settle_secs));
+        let would_mislead = !sender.is_ready && self.is_too_new(now, settled);
         let mine = (!self.join.is_joining() && !self.leave.has_begun()).then(|| Mine {
             members: self.roster.root(),
             living: self.roster.living(),
-            entries: self.store.settled_root(now, settled),
+            entries: self.store.settled_root(now, settled).filter(|_| !would_mislead),
         });
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
         if entries != Compared::Not {
@@ -364,7 +365,7 @@ impl Gossip {
         self.note_ready(from, sender.is_ready);
         if entries == Compared::Equal {
             self.handover.note_match(from, settled, now.mono);
-            self.note_match(now, from, settled, false);
+            self.note_match(now, from, settled, Matched::ByBeat);
         }
         if (members, entries) == (Compared::Equal, Compared::Equal) {
             self.note_equal(now, from);
@@ -406,7 +407,7 @@ impl Gossip {
         let entries = match flags.entries {
             Compared::Equal => {
                 self.handover.note_match(from, settled, at);
-                self.note_match(now, from, settled, false);
+                self.note_match(now, from, settled, Matched::ByAck);
                 Compared::Equal
             }
             // A full store could not take the missing entries.
@@ -586,12 +587,15 @@ impl Gossip {
     fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
         let from = sender.id;
         self.note_ready(from, sender.is_ready);
-        let ahead = page.records.iter().filter_map(|record| match record {
-            Record::Entry(entry) if entry.version.stamp.is_ahead(now.wall) => Some(entry.version.stamp),
-            _ => None,
-        });
-        if let Some(newest) = ahead.max() {
-            self.join.handle_refused_ahead(newest);
+        // The last page makes this member ready before its records are merged.
+        for record in &page.records {
+            match record {
+                Record::Entry(entry) if entry.version.stamp.is_ahead(now.wall) => {
+                    self.join.handle_refused_ahead(entry.version.stamp);
+                }
+                Record::Entry(entry) => self.join.note_entry(entry.version.stamp),
+                _ => {}
+            }
         }
         if self.join.handle_page(now, from, page, &self.roster) == PullProgress::Ignored {
             return;

@@ -3,7 +3,7 @@
 use super::Gossip;
 use crate::config::RepairRule;
 use crate::member::MemberId;
-use crate::time::{Mono, Now};
+use crate::time::{Mono, Now, Second};
 
 impl Gossip {
     pub(super) fn ready_deadline(&self) -> Mono {
@@ -16,6 +16,11 @@ impl Gossip {
         for id in self.join.take_comparisons(now.mono, has_met, &self.roster, &mut self.rng) {
             self.detector.confirm(now, id);
         }
+    }
+
+    /// Whether equal entries as of the second `settled` must make nobody ready, although this member is.
+    pub(super) fn is_too_new(&self, now: Now, settled: Second) -> bool {
+        self.join.is_too_new(now, settled) && !self.config.anti_entropy.lacks(RepairRule::Skipped)
     }
 
     /// Notes whether a member is ready that has compared its entries, or gives them.

@@ -251,6 +251,7 @@ impl Gossip {
                 if !renewed && (back != Some(entry.version) || entry.tombstone) {
                     self.tell_arrived(&entry, back.is_some() || before.is_some_and(|b| b.live));
                 }
+                self.join.note_entry(entry.version.stamp);
                 self.confirm_changed(&entry);
                 self.handover_changed(now, &entry, rumor);
                 let hop = match source {

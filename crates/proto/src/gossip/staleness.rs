@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use super::Gossip;
 use crate::entry::Entry;
-use crate::join::JoinAction;
+use crate::join::{JoinAction, Matched};
 use crate::member::{Generation, MemberId};
 use crate::output::{ChangeKind, Event};
 use crate::staleness::{HistorySummary, Reconciliation};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 
 impl Gossip {
-    /// Notes that this member's entries equalled those of `peer` as of the second `settled`, or that they were made equal `by_session`.
-    pub(super) fn note_match(&mut self, now: Now, peer: MemberId, settled: Second, by_session: bool) {
+    /// Notes that this member's entries equalled those of `peer` as of the second `settled`.
+    pub(super) fn note_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
         self.staleness.handle_match(now, peer, settled, &self.roster);
         self.heal.note_match(now.mono, peer, settled);
         // If this member's clock is far behind, it refuses newer entries, so a match for such a second does not show that it has all.
         if settled <= now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32) {
-            self.join.handle_match(now, peer, settled, by_session);
+            self.join.handle_match(now, peer, settled, how);
         }
     }
 

@@ -91,8 +91,16 @@ impl Store {
     /// The entry with this version, or the newer one if it was replaced recently enough for the change log to know. Of several with this id,
     /// the longest one: short ones go to others without being asked for.
     pub fn find(&self, id: RumorId) -> Option<Arc<Entry>> {
-        let row = self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.successor(id));
-        row.map(|row| row.entry())
+        self.row_with(id).map(|row| row.entry())
+    }
+
+    /// Who has written the entry that [`Store::find`] gives.
+    pub fn writer_of(&self, id: RumorId) -> Option<MemberId> {
+        self.row_with(id).map(|row| row.version.writer)
+    }
+
+    fn row_with(&self, id: RumorId) -> Option<Row<'_>> {
+        self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.successor(id))
     }
 
     /// All entries that [`Store::find`] may mean.

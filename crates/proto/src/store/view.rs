@@ -72,7 +72,13 @@ impl Replica for View<'_> {
 
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer)) {
         // Entries with the same tag have the same id, and whoever asks for it gets all of them.
-        let Some(row) = self.rows(tag.bucket, tag.tag).find(|row| row.tag == tag.version) else { return };
+        let same = self.rows(tag.bucket, tag.tag).find(|row| row.tag == tag.version);
+        // The version that has replaced it is offered instead, because the other member may have missed both.
+        let has_replaced = |row: &Row<'_>| {
+            let earlier = self.changed(row.place, row.place).first().and_then(|(_, state)| *state);
+            earlier.is_some_and(|state| state.tag == tag.version)
+        };
+        let Some(row) = same.or_else(|| self.rows(tag.bucket, tag.tag).find(has_replaced)) else { return };
         let id = RumorId { bucket: tag.bucket, tag: row.tag };
         let written = Some(row.version.stamp.second());
         take(Offer { id, large: row.bytes() > self.small_bytes_max, claim: None, written });

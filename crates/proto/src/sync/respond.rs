@@ -133,7 +133,7 @@ impl Found {
     }
 }
 
-/// Compares two lists of one bucket. Records written again since are left to a later session.
+/// Compares two lists of one bucket.
 fn compare(head: &Head, view: &dyn Replica, mine: &[ListTag], theirs: &[ListTag]) -> Found {
     let mut found = Found::default();
     let only_in = |these: &[ListTag], others: &[ListTag]| -> Vec<ListTag> {

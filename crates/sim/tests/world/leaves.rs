@@ -15,14 +15,14 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[test]
 fn no_write_is_lost_silently() {
-    let summary = play(1..21, 2, false, |seed| leaves::run(seed, None));
+    let summary = play(1..21, 2, false, |seed| leaves::run(seed, None, None));
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     assert!(summary.figures.of("backlogged") > 1_000 && summary.figures.of("unconfirmed") > 0, "{summary}");
 }
 
 #[test]
 fn a_leave_without_a_hand_over_is_noticed() {
-    assert!(play(1..21, 2, true, |seed| leaves::run(seed, Some(RepairRule::Handover))).failed > 0);
+    assert!(play(1..21, 2, true, |seed| leaves::run(seed, Some(RepairRule::Handover), None)).failed > 0);
 }
 
 /// The first `leavers` of `members` each write `count` values of `bytes` and leave together. Returns how long that takes, how many writes
@@ -92,6 +92,26 @@ fn writes_of_a_member_that_is_cut_off_are_counted() {
         world.run(TIMEOUT * 2);
         assert_eq!(unconfirmed.take(), 1, "after {apart_s} s");
     }
+}
+
+/// Host 0 hands its write to host 1, and is cut off before it can tell of its leave. Host 1 leaves at once as well.
+#[test]
+fn a_heir_hands_on_what_it_took_although_it_has_not_heard_of_the_leave() {
+    let mut world = World::new(1, 3, Config::lan());
+    world.start_whole(3);
+    world.run(Duration::from_secs(10));
+    let unconfirmed = unconfirmed(&mut world);
+    world.network.partition(|host| u32::from(host == 2));
+    world.write(0, "last", vec![7; 20_000]);
+    world.leave(0, TIMEOUT);
+    assert!(world.run_until(TIMEOUT, MS / 20, |world| world.get(1, "last").is_some()).is_some());
+    world.network.mute(0);
+    world.run(MS);
+    world.vanish(0);
+    assert_eq!(world.gossip(1).map(Gossip::living), Some(3));
+    world.leave(1, MS * 20);
+    world.run(MS * 50);
+    assert_eq!(unconfirmed.take(), 1);
 }
 
 #[test]

@@ -23,6 +23,15 @@ fn a_broken_rule_is_noticed() {
     }
 }
 
+/// In both a member compares its entries with those of one that has just become ready, and has missed a version as well.
+#[test]
+fn a_member_that_has_skipped_versions_makes_nobody_ready_without_them() {
+    for seed in [23_000_090, 23_000_139] {
+        assert_eq!(run(seed, None, None).1, None, "seed {seed}");
+        assert!(run(seed, Some(RepairRule::Skipped), None).1.is_some(), "seed {seed}");
+    }
+}
+
 #[test]
 fn an_only_seed_that_is_found_after_its_restart_locks_once_it_has_the_state() {
     for seed in 0..8 {

@@ -114,6 +114,7 @@ impl Gossip {
 
     /// Notes that a member is gone. It may be the heir, or have made this member its heir.
     pub(crate) fn handover_gone(&mut self, id: MemberId) {
+        self.handover.inherited.remove(&id);
         if let Some(run) = &mut self.handover.run {
             run.gone.insert(id);
             run.look_at = Mono(0);
@@ -131,14 +132,26 @@ impl Gossip {
         }
     }
 
-    /// Answers by BUSY if this POLL is that of a hand-over and this member leaves too. Returns whether it has done so.
-    pub(crate) fn refuse_handover(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
+    /// If this POLL is that of a hand-over, this member becomes the heir, or answers by BUSY if it leaves too. Returns whether it refuses.
+    pub(crate) fn handover_polled(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
         let is_mark = |id: &RumorId| self.roster.find_rumor(*id).is_some_and(|member| member.id() == from);
-        let mark = ids.first().copied().filter(|id| self.leave.has_begun() && is_mark(id));
-        if mark.is_some() {
-            self.post(from, Message::Busy { tree: None, id: mark }, Class::Members);
+        let Some(mark) = ids.first().copied().filter(is_mark) else { return false };
+        if self.leave.has_begun() {
+            self.post(from, Message::Busy { tree: None, id: Some(mark) }, Class::Members);
+            return true;
         }
-        mark.is_some()
+        let writers = ids.iter().filter_map(|id| self.store.writer_of(*id));
+        let living = writers.chain([from]).filter(|writer| self.roster.is_living(*writer));
+        self.handover.inherited.extend(living);
+        false
+    }
+
+    /// Notes that this member tells `to`, which has asked for it before, that an entry has come.
+    pub(crate) fn handover_confirmed(&mut self, to: MemberId, entry: &Entry) {
+        let is_heir = self.handover.inherited.contains(&to) || !self.roster.is_living(to);
+        if is_heir && self.roster.is_living(entry.version.writer) {
+            self.handover.inherited.insert(entry.version.writer);
+        }
     }
 
     /// BUSY: if it names the mark, `from` leaves too.
@@ -151,7 +164,9 @@ impl Gossip {
 
     /// Whether entries of this writer are handed over. Those of a member that is gone are, because this one may be its heir.
     fn is_bequeathed(&self, writer: MemberId) -> bool {
-        writer == self.roster.my_id() || !self.roster.is_living(writer)
+        writer == self.roster.my_id()
+            || !self.roster.is_living(writer)
+            || self.handover.inherited.contains(&writer)
     }
 
     fn look_after_heir(&mut self, now: Now) {

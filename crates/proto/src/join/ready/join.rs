@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{Others, PULL_AGAIN, Readiness};
+use super::{Matched, Others, PULL_AGAIN, Readiness};
 use crate::join::{Join, JoinAction, Phase};
 use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::Roster;
-use crate::time::{Mono, Now, Second, Stamp};
+use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, Second, Stamp};
 use crate::wire::Compared;
 
 /// A founder is not ready until this long after the last sign of other members that it cannot join.
@@ -149,6 +149,20 @@ impl Join {
         }
     }
 
+    /// Notes an entry that has come from another member.
+    pub fn note_entry(&mut self, stamp: Stamp) {
+        if !self.readiness.ready {
+            self.readiness.whole_from = self.readiness.whole_from.max(stamp.second());
+        }
+    }
+
+    /// Whether this member is ready, but may not have had all versions up to the second `settled`.
+    pub fn is_too_new(&self, now: Now, settled: Second) -> bool {
+        // A later second than this was noted before the wall clock was set back.
+        let latest = now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32);
+        self.readiness.ready && settled < self.readiness.whole_from && self.readiness.whole_from <= latest
+    }
+
     /// Whether this member was ready when it last said so, or says nothing of it.
     pub(in crate::join) fn vouches(&self, id: MemberId) -> bool {
         self.readiness.others.is_ready(id)
@@ -163,12 +177,18 @@ impl Join {
         }
     }
 
-    /// Notes that this member's entries as of the second `settled` equal those of another one, or were made equal `by_session`.
-    pub fn handle_match(&mut self, now: Now, with: MemberId, settled: Second, by_session: bool) {
+    /// Notes that this member's entries as of the second `settled` equal those of another one.
+    pub fn handle_match(&mut self, now: Now, with: MemberId, settled: Second, how: Matched) {
         if !self.is_settled() || self.readiness.ready || settled < self.readiness.refused_until {
             return;
         }
-        if by_session && !self.readiness.others.note_session(with) {
+        let counts = match how {
+            // Only in its answer does a ready member say whether it is too new for that second.
+            Matched::ByBeat => !(self.compares() && self.vouches(with)),
+            Matched::ByAck => true,
+            Matched::BySession => self.readiness.others.note_session(with),
+        };
+        if !counts {
             return;
         }
         let is_present = settled >= self.readiness.present(now) || !self.needs_present;
