@@ -11,6 +11,8 @@ const SETTLED: Time = 2 * SECOND;
 const FEW: usize = 3;
 /// Time in which all must agree to a change of the voters. After that the keeper gives it up, and tries again later.
 const CHANGE: Time = 1_500 * MS;
+/// Time until the next try, unless all voters have answered meanwhile.
+const PAUSE: Time = SECOND;
 /// Time for which a member that did not answer is not asked again to become a voter.
 const UNFIT: Time = 10 * SECOND;
 
@@ -94,12 +96,14 @@ impl Keeper {
                 let missing = change.voters.iter().filter(|id| !ready(id)).copied().collect::<Vec<_>>();
                 self.unfit.retain(|_, until| context.now < *until);
                 self.unfit.extend(missing.into_iter().map(|id| (id, context.now + UNFIT)));
-                self.change_after = context.now + SECOND;
+                self.change_after = context.now + PAUSE;
             }
             self.change = None;
             self.supports.retain(|id, _| term.voters.contains(id));
         }
-        if context.now < self.change_after {
+        // The pause ends when the voter that had been silent answers, because another one may have to be replaced by then.
+        let tried = self.change_after.saturating_sub(PAUSE + CHANGE);
+        if context.now < self.change_after && !self.all_know(context, |s| s.heard > tried) {
             return None;
         }
         // New voters would know of no probation (`L23`).
