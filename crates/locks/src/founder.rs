@@ -61,10 +61,12 @@ pub struct Offer {
 pub struct Probation {
     /// Members that have sent something under a term of this group.
     pub joined: BTreeSet<MemberId>,
+    /// Those of them that did so when they had had time to meet the members at their other seeds.
+    pub settled: BTreeSet<MemberId>,
     /// Members that had said that they knew no group, as this one began.
     pub groupless: BTreeSet<MemberId>,
-    /// The newest known term of another group.
-    pub rival: Option<Term>,
+    /// The newest known term of another group, and when this member first heard of it.
+    pub rival: Option<(Term, Time)>,
     /// When the keeper next asks those that have not joined.
     pub next: Time,
 }

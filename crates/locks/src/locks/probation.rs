@@ -1,15 +1,22 @@
 //! A new group is on probation until it may grant its first lock (`L23`). Those who agreed to its founder may have ended or met another group
 //! since, so its keeper counts once more who is with it.
 
+use std::collections::BTreeSet;
+
 use hearsay_base::MemberId;
 
 use super::Locks;
 use crate::founder::Probation;
-use crate::message::Body;
+use crate::keeper::Peer;
+use crate::message::{Body, LockMessage};
 use crate::types::*;
 
 /// Time between two questions to a member of which the keeper does not know whether it is in the group.
 const ASK_EVERY: Time = 300 * MS;
+/// Time in which a member that has just started meets those at its other seeds, and hears of their group.
+const SETTLE: Time = 2 * SECOND;
+/// Time in which this member hears of the voters of another group if they live. The news of their term may be quicker.
+const HEAR: Time = 5 * SECOND;
 
 impl Locks {
     /// This member has taken over a term. `knows_holders`: an earlier keeper of the group has told who may hold locks.
@@ -27,10 +34,20 @@ impl Locks {
     pub(super) fn probation_hear(&mut self, from: MemberId, group: u64) {
         if let Some(probation) = &mut self.founding.probation
             && self.term.as_ref().is_some_and(|term| term.group == group)
-            && self.peers.contains_key(&from)
+            && let Some(peer) = self.peers.get(&from)
         {
             probation.joined.insert(from);
+            if self.now >= peer.since + SETTLE {
+                probation.settled.insert(from);
+            }
         }
+    }
+
+    /// Whether the sender of this message wants to count this member for a new group. It then has to look for an older one at its seeds.
+    pub fn is_canvassed(&self, from: MemberId, message: &LockMessage) -> bool {
+        let is_keeper =
+            self.term.as_ref().is_some_and(|term| (term.keeper, term.group) == (from, message.group));
+        matches!(message.body, Body::Ask { founds, .. } if founds.is_some() || is_keeper)
     }
 
     /// Somebody has told a term of another group.
@@ -38,7 +55,11 @@ impl Locks {
         let is_news =
             self.rival().is_none_or(|known| known.group == term.group && known.number < term.number);
         if let Some(probation) = self.founding.probation.as_mut().filter(|_| is_news) {
-            probation.rival = Some(term.clone());
+            let known = probation
+                .rival
+                .take()
+                .filter(|(known, _)| known.group == term.group && known.number >= term.number);
+            probation.rival = known.or_else(|| Some((term.clone(), self.now)));
         }
     }
 
@@ -46,8 +67,9 @@ impl Locks {
     /// have not come over could decide, if need be without the ended ones (`L15`).
     pub(super) fn rival(&self) -> Option<&Term> {
         let probation = self.founding.probation.as_ref()?;
-        let rival = probation.rival.as_ref()?;
-        let is_gone = |id: &MemberId| *id != self.id && (self.has_ended(*id) || !self.peers.contains_key(id));
+        let (rival, heard) = probation.rival.as_ref()?;
+        let is_unheard_of = |id: &MemberId| !self.peers.contains_key(id) && self.now >= *heard + HEAR;
+        let is_gone = |id: &MemberId| *id != self.id && (self.has_ended(*id) || is_unheard_of(id));
         let gone = rival.voters.iter().copied().filter(is_gone).collect();
         rival.decides(&gone, |id| id != self.id && !probation.joined.contains(&id)).then_some(rival)
     }
@@ -55,9 +77,20 @@ impl Locks {
     /// Whether the group is on probation, and that cannot end now.
     pub(super) fn is_held_back(&self) -> bool {
         let Some(probation) = &self.founding.probation else { return false };
-        let mut joined = self.living();
-        joined.retain(|id| probation.joined.contains(id));
+        let (mut joined, counted) = (self.living(), self.counted(probation));
+        joined.retain(|id| counted.contains(id));
         self.rival().is_some() || !self.is_most(&joined, &probation.groupless)
+    }
+
+    /// The members whose answers count. If somebody may run that could have a group, those of members that have just started do not.
+    fn counted<'a>(&self, probation: &'a Probation) -> &'a BTreeSet<MemberId> {
+        let has_none = |(id, peer): (&MemberId, &Peer)| {
+            peer.presence == Presence::Ended
+                || probation.joined.contains(id)
+                || probation.groupless.contains(id)
+        };
+        let is_sure = self.founding.strangers == 0 && self.peers.iter().all(has_none);
+        if is_sure { &probation.joined } else { &probation.settled }
     }
 
     /// Whether the group is on probation, and too few members live to end that.
@@ -80,14 +113,16 @@ impl Locks {
             return;
         }
         let (term, rival, living) = (term.clone(), self.rival().cloned(), self.living());
-        let Some(probation) = &mut self.founding.probation else { return };
-        probation.next = self.now + ASK_EVERY;
-        let (mut joined, asked): (Vec<_>, Vec<_>) =
-            living.into_iter().partition(|id| probation.joined.contains(id));
+        let Some(probation) = &self.founding.probation else { return };
+        // Each voter may be the next keeper.
+        let voters = living.iter().filter(|id| term.voters.contains(id) && probation.joined.contains(id));
+        let (voters, counted) = (voters.copied().collect(), self.counted(probation));
+        let asked: Vec<_> = living.into_iter().filter(|id| !counted.contains(id)).collect();
+        if let Some(probation) = &mut self.founding.probation {
+            probation.next = self.now + ASK_EVERY;
+        }
         if let Some(rival) = rival {
-            // Each voter may be the next keeper.
-            joined.retain(|id| term.voters.contains(id));
-            self.post_all(joined, &Body::Term(rival));
+            self.post_all(voters, &Body::Term(rival));
         }
         self.post_all(asked.clone(), &Body::Term(term));
         self.post_all(asked, &Body::Ask { urgent: false, founds: None });

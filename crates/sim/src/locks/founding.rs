@@ -90,8 +90,46 @@ fn happen(c: &mut Cluster, sides: &mut [u32], unseen: usize, founder: usize) {
     }
 }
 
+/// The members that see both sides meet the other one, and then a few faults come. The group is founded in `early`.
+fn disturb(c: &mut Cluster, sides: &mut [u32], (unseen, founder): (usize, usize), early: Duration) {
+    let delay = c.world.network.delay;
+    let bridges: Vec<usize> = (0..c.hosts()).filter(|host| sides[*host] == BRIDGE).collect();
+    for &host in &bridges {
+        if unseen > 0 && c.rng.chance(0.7) {
+            let (from, to) = if c.rng.chance(0.5) { (host, 0) } else { (0, host) };
+            c.join(from, to);
+        }
+    }
+    if c.rng.chance(0.3) {
+        // They take the new term over, and stand still before they can tell what else they learn.
+        let joined = early + delay.mul_f64(1.0 + c.rng.unit());
+        c.run_for(joined);
+        bridges.into_iter().for_each(|host| c.pause(host));
+    }
+    for _ in 0..1 + c.rng.below(4) {
+        let soon = delay.mul_f64(c.rng.below(60) as f64 / 10.0);
+        let wait = if c.rng.chance(0.6) { soon } else { between(&mut c.rng, 0, 20_000) };
+        c.run_for(wait);
+        happen(c, sides, unseen, founder);
+    }
+}
+
+/// The members that see both sides end before they have joined the new group, and are replaced. The new ones find both at their seeds, in any order.
+fn replace_bridges(c: &mut Cluster, sides: &[u32]) {
+    let bridges: Vec<usize> = (0..c.hosts()).filter(|host| sides[*host] == BRIDGE).collect();
+    c.living().into_iter().filter(|host| bridges.contains(host)).for_each(|host| c.crash(host));
+    // A new group has its excuse only if it can do without them.
+    c.check.borrow_mut().founded_anew.clear();
+    c.run_between(0, 10_000);
+    for host in bridges {
+        c.start(host);
+        c.in_sight.insert(host);
+    }
+}
+
 pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     let moment = moment(seed, options);
+    let is_replacing = Rng::from_number(!seed).chance(0.2);
     let Beginning { mut c, unseen } = begin(seed, options);
     if let Some((at, founder)) = moment {
         let delay = c.world.network.delay;
@@ -105,30 +143,19 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
             }
         }
         cut(&mut c, &sides);
-        let bridges: Vec<usize> = (0..c.hosts()).filter(|host| sides[*host] == BRIDGE).collect();
-        for &host in &bridges {
-            if unseen > 0 && c.rng.chance(0.7) {
-                let (from, to) = if c.rng.chance(0.5) { (host, 0) } else { (0, host) };
-                c.join(from, to);
-            }
-        }
-        if c.rng.chance(0.3) {
-            // They take the new term over, and stand still before they can tell what else they learn.
-            let joined = early + delay.mul_f64(1.0 + c.rng.unit());
-            c.run_for(joined);
-            bridges.into_iter().for_each(|host| c.pause(host));
-        }
-        for _ in 0..1 + c.rng.below(4) {
-            let soon = delay.mul_f64(c.rng.below(60) as f64 / 10.0);
-            let wait = if c.rng.chance(0.6) { soon } else { between(&mut c.rng, 0, 20_000) };
-            c.run_for(wait);
-            happen(&mut c, &mut sides, unseen, founder);
+        if is_replacing {
+            let has_begun = |c: &Cluster| c.world.gossip(founder).is_some_and(|g| g.locks_term().is_some());
+            c.run_up_to(early, delay / 2, has_begun);
+            replace_bridges(&mut c, &sides);
+        } else {
+            disturb(&mut c, &mut sides, (unseen, founder), early);
         }
         for host in c.living() {
             c.lock(host, KEY, WAIT);
         }
         c.run_for(Duration::from_secs(40));
         c.cut_off.clear();
+        c.in_sight.clear();
     }
     let again = if c.has_failed() { None } else { finish(&mut c) };
     c.end(again)

@@ -26,9 +26,11 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
         run_many(100..300, 1, &options).failures
     };
     assert_eq!(failed(None), []);
+    // The member that was to make the majority is replaced, and the new one finds the founder before it finds the older group.
+    let replaced = [22_001_062, 22_004_492, 23_000_047, 25_000_429, 25_001_465];
     // A voter, and a member that does not vote, have met one with another group, and stand still before they can tell the founder. In
     // the last one two groups meet whose voters have all been without a keeper for long.
-    for seed in [17_006_681, 18_001_417, 19_003_107] {
+    for seed in [17_006_681, 18_001_417, 19_003_107].into_iter().chain(replaced) {
         assert_eq!(founding::run(seed, &RunOptions::default()).1, None, "seed {seed}");
     }
     assert!(failed(Some(LockRule::Probation)).iter().any(|(_, text)| text.contains("held twice")));
@@ -36,8 +38,9 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
 
 #[test]
 fn ordinary_deployments_go_on_locking_by_themselves() {
-    // In the last one a keeper is killed while the voters decide on others, and two voters take over at once.
-    for seed in (0..8).chain([8_201_852]) {
+    // In the last but one a keeper is killed while the voters decide on others, and two voters take over at once. In the last one a voter is
+    // killed just as another one goes on that had stood still.
+    for seed in (0..8).chain([8_201_852, 24_000_852]) {
         assert_eq!(deployment::run(seed, false).1, None, "seed {seed}");
     }
 }

@@ -244,6 +244,9 @@ impl Gossip {
     pub(crate) fn handle_locks(&mut self, now: Now, from: MemberId, message: LockMessage) {
         let at = self.locking.time(now);
         self.tell_locks_joined(at);
+        if self.locking.locks.is_canvassed(from, &message) {
+            self.greet_all_unseen(now);
+        }
         self.locking.locks.handle(at, from, message);
     }
 

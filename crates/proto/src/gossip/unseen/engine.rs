@@ -131,6 +131,13 @@ impl Gossip {
         }
     }
 
+    /// Greets all seeds that are no living members. One that has joined through another seed would take many seconds to do so (`J4`).
+    pub(crate) fn greet_all_unseen(&mut self, now: Now) {
+        for &at in self.locking.unseen.addresses.keys().take(LOOKS_MAX) {
+            self.join.greet_unseen(now, at, &self.roster);
+        }
+    }
+
     /// The host has found that no process has this address: both ports refuse.
     pub fn handle_nobody_at(&mut self, now: Now, look: SeedLook) {
         if let Some(vacant) = self.locking.unseen.addresses.get_mut(&look.at) {
