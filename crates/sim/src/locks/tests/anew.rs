@@ -10,6 +10,7 @@ use hearsay_proto::time::Mono;
 
 use crate::locks::history::begin_anew;
 use crate::locks::{Checker, Cluster};
+use crate::network::BRIDGE;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -42,6 +43,30 @@ fn two_of_three_that_start_anew_out_of_sight_have_locks_of_their_own_until_they_
     let now = c.world.now;
     c.check.borrow_mut().check_met(now);
     assert_eq!(c.check.borrow().failure, None);
+}
+
+/// Members 0 and 1 are left of five. The new member 4 could reach them, but has joined through 2 and 3, which cannot.
+#[test]
+fn a_member_that_is_asked_to_found_a_group_looks_for_one_at_its_other_seeds() {
+    for seed in 0..8 {
+        let mut c = Cluster::new(seed, 5, Config::lan(), false);
+        (0..5).for_each(|host| c.start(host));
+        c.run_for(SECOND);
+        c.lock(0, 1, SECOND * 5).unwrap();
+        for host in 2..5 {
+            c.run_for(SECOND * 5);
+            c.leave(host);
+        }
+        // By then the keeper has stopped greeting their addresses.
+        c.run_for(SECOND * 70);
+        c.partition(&[0, 0, 1, 1, 1]);
+        (2..5).for_each(|host| c.start(host));
+        c.run_between(15_000, 60_000);
+        c.partition(&[0, 0, 1, 1, BRIDGE]);
+        c.lock(2, 1, SECOND * 30).unwrap();
+        c.run_for(SECOND * 20);
+        assert_eq!(c.check.borrow().granted.len(), 1, "seed {seed}");
+    }
 }
 
 /// How many of these clusters have two holders of a key, although their members saw each other.
