@@ -42,18 +42,18 @@ const PARTS = {
     needs: 'install',
     line: [...tools.typedoc, '--emit', 'none'],
   },
-  cargo: {
-    says: 'tests of the crates',
-    line: [...cargo, ...tests],
-    passed: /^test result: .*?(\d+) passed;/gm,
-    failed: /^test result: .*? (\d+) failed;/gm,
-  },
   ava: {
     says: 'tests of the library and of the packed package',
     needs: 'build',
     line: [...tools.ava, '--tap'],
     passed: /^# pass (\d+)/gm,
     failed: /^# fail (\d+)/gm,
+  },
+  cargo: {
+    says: 'tests of the crates',
+    line: [...cargo, ...tests],
+    passed: /^test result: .*?(\d+) passed;/gm,
+    failed: /^test result: .*? (\d+) failed;/gm,
   },
 }
 
@@ -126,7 +126,13 @@ async function prepare(parts) {
 const parts = wanted()
 if (parts !== undefined) {
   await prepare(parts)
-  for (const name of parts) await runPart(name)
+  for (const name of parts) {
+    // The tests of the library mostly wait, so those of the crates are compiled meanwhile. The part `cargo` reports it if that fails.
+    const compiles = name === 'ava' && parts.includes('cargo')
+    const compiled =
+      compiles && run([...cargo, ...tests, '--no-run'], { quiet: true, silent: true, yields: true })
+    await Promise.all([runPart(name), compiled])
+  }
   process.stderr.write('\n')
   let [passed, failed] = [0, 0]
   for (const { name, ok, bad, seconds } of rows) {

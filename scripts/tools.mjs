@@ -11,7 +11,7 @@ import {
   statSync,
   writeFileSync,
 } from 'node:fs'
-import { cpus, loadavg, tmpdir } from 'node:os'
+import { constants, cpus, loadavg, setPriority, tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
@@ -38,15 +38,24 @@ export const tools = {
 /**
  * Runs a command in the repository, or in `cwd`; `env` adds to the environment. With `asks` it can ask the person at the terminal. With `collect` its output is shown on stderr and also
  * given back, with `quiet` only given back, with `silent` a missing program is not reported either; with `toStderr` everything it
- * prints goes to stderr, so that stdout stays the caller's.
+ * prints goes to stderr, so that stdout stays the caller's. With `yields` it has the lowest priority.
  *
  * @param {string[]} line
- * @param {{ asks?: boolean, collect?: boolean, quiet?: boolean, silent?: boolean, toStderr?: boolean, cwd?: string, env?: NodeJS.ProcessEnv }} [options]
+ * @param {{ asks?: boolean, collect?: boolean, quiet?: boolean, silent?: boolean, toStderr?: boolean, yields?: boolean, cwd?: string, env?: NodeJS.ProcessEnv }} [options]
  * @returns {Promise<{ code: number, output: string, stdout: string }>} `output` is what it wrote to both
  */
 export function run(
   line,
-  { asks = false, collect = false, quiet = false, silent = false, toStderr = false, cwd = ROOT, env } = {},
+  {
+    asks = false,
+    collect = false,
+    quiet = false,
+    silent = false,
+    toStderr = false,
+    yields = false,
+    cwd = ROOT,
+    env,
+  } = {},
 ) {
   const [program, ...args] = line
   return new Promise((resolve) => {
@@ -59,6 +68,11 @@ export function run(
       // npm is a batch file on Windows.
       shell: process.platform === 'win32' && program === 'npm',
     })
+    try {
+      if (yields && child.pid !== undefined) setPriority(child.pid, constants.priority.PRIORITY_LOW)
+    } catch {
+      // It has ended already, or the system forbids that. Then it only takes more of the processors.
+    }
     let [output, stdout] = ['', '']
     for (const stream of [child.stdout, child.stderr]) {
       stream?.setEncoding('utf8')
