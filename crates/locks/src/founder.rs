@@ -59,6 +59,8 @@ pub struct Offer {
 /// What a voter of a group's first term knows, until a keeper of the group knows who may hold locks (`L23`).
 #[derive(Default)]
 pub struct Probation {
+    /// When this member took the first term over.
+    pub began: Time,
     /// Members that have sent something under a term of this group.
     pub joined: BTreeSet<MemberId>,
     /// Those of them that did so when they had had time to meet the members at their other seeds.

@@ -25,6 +25,8 @@ pub struct Kept {
     dropped: Mark,
     /// Some of those before it, by which a member that has long been cut off is told how much it has lost.
     marks: Vec<Mark>,
+    /// When this member last passed over messages that it never held, and the number after them.
+    passed: Mark,
 }
 
 impl Kept {
@@ -55,7 +57,16 @@ impl Kept {
     pub fn first_since(&self, since: Mono) -> u64 {
         let kept = self.chunks.iter().take_while(|chunk| chunk.made < since).last();
         let gone = || self.marks.iter().chain([&self.dropped]).rfind(|(made, _)| *made < since);
-        kept.map(|chunk| chunk.name.end()).or_else(|| Some(gone()?.1)).unwrap_or(self.first)
+        let held = kept.map(|chunk| chunk.name.end()).or_else(|| Some(gone()?.1)).unwrap_or(self.first);
+        let (passed_at, passed) = self.passed;
+        if passed_at < since { held.max(passed) } else { held }
+    }
+
+    /// Notes that the messages before this number were not for this member, or are lost. They are older than whoever starts later.
+    pub fn pass(&mut self, now: Mono, next: u64) {
+        if next > self.passed.1 {
+            self.passed = (now, next);
+        }
     }
 
     /// Remembers the last dropped chunk. The older marks are, the fewer are kept.

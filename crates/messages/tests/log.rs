@@ -570,6 +570,25 @@ fn who_was_cut_off_for_long_is_told_how_much_it_has_missed() {
     }
 }
 
+/// Member 2, which is asked first, has given up what member 1 said. Member 6 starts soon after that.
+#[test]
+fn a_newcomer_has_not_missed_what_another_member_has_given_up() {
+    let mut net = Net::new(5);
+    let two = net.members.remove(&2).unwrap();
+    net.see();
+    (0..3).for_each(|_| net.say(1, "a", "missed"));
+    net.run(LONG);
+    net.end(1);
+    net.run(LONG * 30);
+    net.members.insert(2, two);
+    net.see();
+    net.run(LONG * 9);
+    assert_eq!(net.lagged, 3);
+    net.start(6);
+    net.run(LONG * 9);
+    assert_eq!(net.lagged, 3);
+}
+
 /// Member 4 was not sent what it did not subscribe to, and must not let a member begin behind that.
 #[test]
 fn who_knows_nothing_of_a_sender_misses_nothing_silently() {

@@ -101,7 +101,7 @@ impl Keeper {
             self.change = None;
             self.supports.retain(|id, _| term.voters.contains(id));
         }
-        // The pause ends when the voter that had been silent answers, because another one may have to be replaced by then.
+        // The pause is for silent voters. Once all have answered, none that has ended since may have to wait for its replacement.
         let tried = self.change_after.saturating_sub(PAUSE + CHANGE);
         if context.now < self.change_after && !self.all_know(context, |s| s.heard > tried) {
             return None;

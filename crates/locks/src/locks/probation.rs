@@ -13,7 +13,7 @@ use crate::types::*;
 
 /// Time between two questions to a member of which the keeper does not know whether it is in the group.
 const ASK_EVERY: Time = 300 * MS;
-/// Time in which a member that has just started meets those at its other seeds, and hears of their group.
+/// Time in which a member that is asked meets those at its other seeds, and hears of their group.
 const SETTLE: Time = 2 * SECOND;
 /// Time in which this member hears of the voters of another group if they live. The news of their term may be quicker.
 const HEAR: Time = 5 * SECOND;
@@ -24,7 +24,7 @@ impl Locks {
         let groupless = std::mem::take(&mut self.founding.groupless);
         let is_first = self.term.as_ref().is_some_and(|term| term.number == 1);
         if is_first && self.votes() && !self.config.lacks(LockRule::Probation) {
-            self.founding.probation = Some(Probation { groupless, ..Probation::default() });
+            self.founding.probation = Some(Probation { began: self.now, groupless, ..Probation::default() });
         } else if is_other_group || knows_holders || !self.votes() {
             self.founding.probation = None;
         }
@@ -37,7 +37,7 @@ impl Locks {
             && let Some(peer) = self.peers.get(&from)
         {
             probation.joined.insert(from);
-            if self.now >= peer.since + SETTLE {
+            if self.now >= peer.since.max(probation.began) + SETTLE {
                 probation.settled.insert(from);
             }
         }
@@ -82,14 +82,16 @@ impl Locks {
         self.rival().is_some() || !self.is_most(&joined, &probation.groupless)
     }
 
-    /// The members whose answers count. If somebody may run that could have a group, those of members that have just started do not.
+    /// The members whose answers count. If somebody may run that could have a group, only those that have had time to look do.
     fn counted<'a>(&self, probation: &'a Probation) -> &'a BTreeSet<MemberId> {
         let has_none = |(id, peer): (&MemberId, &Peer)| {
             peer.presence == Presence::Ended
                 || probation.joined.contains(id)
                 || probation.groupless.contains(id)
         };
-        let is_sure = self.founding.strangers == 0 && self.peers.iter().all(has_none);
+        // Nobody can greet a stranger at a name that has no address.
+        let sees_all = self.founding.strangers == 0 || self.founding.joined.sees_all;
+        let is_sure = sees_all && self.peers.iter().all(has_none);
         if is_sure { &probation.joined } else { &probation.settled }
     }
 

@@ -307,6 +307,7 @@ impl Messenger {
         let log = self.others.log(to.now, sender);
         log.heard = to.now;
         log.go_to(next);
+        log.kept.pass(to.now, next);
         self.follow(sender, to)
     }
 
@@ -328,7 +329,9 @@ impl Messenger {
 
     /// Gives up what is missing before the first early chunk of a sender.
     pub(super) fn skip(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
-        let lost = self.others.log(to.now, sender).skip();
+        let log = self.others.log(to.now, sender);
+        let lost = log.skip();
+        log.kept.pass(to.now, log.next.unwrap_or(0));
         self.lose(lost);
         self.follow(sender, to)
     }

@@ -60,10 +60,9 @@ impl Messenger {
         let mut old: Vec<_> =
             self.others.from(MemberId::NONE).filter(|(id, log)| *id != to && is_old(log)).collect();
         old.sort_unstable_by_key(|(_, log)| Reverse(log.heard));
-        let has_own = !self.is_direct()
-            && self.own.kept.is_empty()
-            && self.own.end() > 0
-            && age > self.settings.retention;
+        let born = Mono(now.0.saturating_sub(u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)));
+        let has_grown = self.own.kept.first_since(born) < self.own.end();
+        let has_own = !self.is_direct() && self.own.kept.is_empty() && has_grown;
         let own = has_own.then(|| (self.me, self.own.end()));
         let theirs = old.into_iter().filter_map(|(id, log)| Some((id, log.next?)));
         let held: Vec<(MemberId, u64)> = own.into_iter().chain(theirs).take(HELD_MAX).collect();

@@ -2,14 +2,14 @@
 
 mod engine;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::entry::Entry;
 use crate::member::MemberId;
 use crate::record::RumorId;
 use crate::tables::Timed;
-use crate::time::{Mono, Now, Second};
+use crate::time::{Mono, Now, Second, Stamp};
 
 /// Most members of which it is remembered that they had the same entries. A member exchanges heartbeats with about half as many.
 const MATCHES_MAX: usize = 8;
@@ -21,8 +21,9 @@ pub(super) struct Handover {
     matches: Vec<(MemberId, Second)>,
     /// When an entry last came that was old enough to be compared.
     old_came: Mono,
-    /// Members that count as living here, and whose entries this one has taken as a heir. The news of their end may come too late.
-    inherited: BTreeSet<MemberId>,
+    /// Members that count as living here, each with the newest stamp of its entries that this one has confirmed as an heir. The news of
+    /// their end may come too late.
+    inherited: BTreeMap<MemberId, Stamp>,
     /// None unless this member leaves, and the hand-over has time left.
     run: Option<Box<Run>>,
 }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use super::life::EntryMeta;
 use super::pages::Row;
 use super::{RECORD_EXTRA_BYTES, Store};
-use crate::entry::{Entry, NAMESPACED, NAMESPACED_END};
-use crate::member::MemberId;
+use crate::entry::{Entry, NAMESPACED, NAMESPACED_END, Version};
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
 use crate::time::{Mono, Now, Second, Stamp};
@@ -91,16 +90,13 @@ impl Store {
     /// The entry with this version, or the newer one if it was replaced recently enough for the change log to know. Of several with this id,
     /// the longest one: short ones go to others without being asked for.
     pub fn find(&self, id: RumorId) -> Option<Arc<Entry>> {
-        self.row_with(id).map(|row| row.entry())
+        let row = self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.successor(id));
+        row.map(|row| row.entry())
     }
 
-    /// Who has written the entry that [`Store::find`] gives.
-    pub fn writer_of(&self, id: RumorId) -> Option<MemberId> {
-        self.row_with(id).map(|row| row.version.writer)
-    }
-
-    fn row_with(&self, id: RumorId) -> Option<Row<'_>> {
-        self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.successor(id))
+    /// The versions of the entries that have this id.
+    pub fn versions_of(&self, id: RumorId) -> impl Iterator<Item = Version> {
+        self.pages.find_all(id).map(|row| row.version)
     }
 
     /// All entries that [`Store::find`] may mean.
@@ -140,17 +136,16 @@ impl Store {
         page
     }
 
-    /// The ids of the entries that these writers have written in the second `from` or later. It looks at all entries. The stamp of a
+    /// The ids of the entries with these versions that were written in the second `from` or later. It looks at all entries. The stamp of a
     /// default does not say when it was written, so all defaults count.
     pub fn ids_from(
         &self,
         from: Second,
-        writers: impl Fn(MemberId) -> bool,
+        versions: impl Fn(Version) -> bool,
     ) -> impl Iterator<Item = RumorId> {
         let is_new = move |stamp: Stamp| stamp.second() >= from || stamp.is_default();
         let rows = self.pages.range(0, u64::MAX);
-        rows.filter(move |row| is_new(row.version.stamp) && writers(row.version.writer))
-            .map(|row| row.rumor())
+        rows.filter(move |row| is_new(row.version.stamp) && versions(row.version)).map(|row| row.rumor())
     }
 
     /// Whether there is an entry whose stamp is `stamp` or earlier. It looks at all entries until it finds one. The stamp of a default does not

@@ -6,16 +6,16 @@ use std::time::Duration;
 use super::{Heir, Run};
 use crate::budget::Class;
 use crate::config::RepairRule;
-use crate::entry::Entry;
+use crate::entry::{Entry, Version};
 use crate::gossip::Gossip;
 use crate::member::MemberId;
 use crate::output::Event;
 use crate::record::RumorId;
 use crate::replica::Known;
-use crate::time::{Mono, Now, answer_wait};
+use crate::time::{Mono, Now, Stamp, answer_wait};
 use crate::wire::Message;
 
-/// Time between two looks at a heir that lacks entries.
+/// Time between two looks at an heir that lacks entries.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// An offer is repeated after so many times the time that an answer may take.
 const OFFER_WAITS: u32 = 4;
@@ -55,7 +55,7 @@ impl Gossip {
         self.handover.run.as_ref().is_some_and(|run| run.look_at != Mono::FAR)
     }
 
-    /// Whether the others must not hear of the leave yet. A heir of the last release fetches no large record from a member that has left,
+    /// Whether the others must not hear of the leave yet. An heir of the last release fetches no large record from a member that has left,
     /// and one that joins would stop copying the state.
     pub(crate) fn handover_holds(&self) -> bool {
         let holds = |run: &Run| run.holds_until.is_some() && run.leaving.len() < REFUSALS_MAX;
@@ -75,7 +75,7 @@ impl Gossip {
             // A cluster that this member cannot reach may go on without its writes.
             None if self.roster.dead() > 0 || self.join.is_joining() => {
                 let me = self.roster.my_id();
-                self.store.ids_from(self.handover.lack_from(|_| true), |writer| writer == me).count()
+                self.store.ids_from(self.handover.lack_from(|_| true), |version| version.writer == me).count()
             }
             // The state ends with the last member.
             None => 0,
@@ -103,7 +103,7 @@ impl Gossip {
     pub(crate) fn handover_changed(&mut self, now: Now, entry: &Entry, id: RumorId) {
         self.handover.note_entry(now, entry);
         if self.handover.run.is_some()
-            && self.is_bequeathed(entry.version.writer)
+            && self.is_bequeathed(entry.version)
             && let Some(run) = &mut self.handover.run
             && let Some(heir) = &mut run.heir
         {
@@ -140,17 +140,23 @@ impl Gossip {
             self.post(from, Message::Busy { tree: None, id: Some(mark) }, Class::Members);
             return true;
         }
-        let writers = ids.iter().filter_map(|id| self.store.writer_of(*id));
-        let living = writers.chain([from]).filter(|writer| self.roster.is_living(*writer));
-        self.handover.inherited.extend(living);
+        self.inherit(from, Stamp(0));
+        let held: Vec<Version> = ids.iter().flat_map(|id| self.store.versions_of(*id)).collect();
+        held.into_iter().for_each(|version| self.inherit(version.writer, version.stamp));
         false
     }
 
     /// Notes that this member tells `to`, which has asked for it before, that an entry has come.
     pub(crate) fn handover_confirmed(&mut self, to: MemberId, entry: &Entry) {
-        let is_heir = self.handover.inherited.contains(&to) || !self.roster.is_living(to);
-        if is_heir && self.roster.is_living(entry.version.writer) {
-            self.handover.inherited.insert(entry.version.writer);
+        if self.handover.inherited.contains_key(&to) || !self.roster.is_living(to) {
+            self.inherit(entry.version.writer, entry.version.stamp);
+        }
+    }
+
+    fn inherit(&mut self, writer: MemberId, stamp: Stamp) {
+        if self.roster.is_living(writer) {
+            let newest = self.handover.inherited.entry(writer).or_insert(stamp);
+            *newest = stamp.max(*newest);
         }
     }
 
@@ -162,11 +168,10 @@ impl Gossip {
         }
     }
 
-    /// Whether entries of this writer are handed over. Those of a member that is gone are, because this one may be its heir.
-    fn is_bequeathed(&self, writer: MemberId) -> bool {
-        writer == self.roster.my_id()
-            || !self.roster.is_living(writer)
-            || self.handover.inherited.contains(&writer)
+    /// Whether an entry of this version is handed over. Those of a member that is gone are, because this one may be its heir.
+    fn is_bequeathed(&self, Version { writer, stamp }: Version) -> bool {
+        let is_inherited = self.handover.inherited.get(&writer).is_some_and(|newest| stamp <= *newest);
+        writer == self.roster.my_id() || !self.roster.is_living(writer) || is_inherited
     }
 
     fn look_after_heir(&mut self, now: Now) {
@@ -206,7 +211,7 @@ impl Gossip {
             }
         }
         if let Some(heir) = run.heir.as_mut().filter(|_| is_new || !gone.is_empty()) {
-            let is_owed = |writer| self.is_bequeathed(writer) && (is_new || gone.contains(&writer));
+            let is_owed = |of: Version| self.is_bequeathed(of) && (is_new || gone.contains(&of.writer));
             let from = self.handover.lack_from(|id| id == heir.id);
             self.store.ids_from(from, is_owed).for_each(|id| heir.owe(now, id));
         }
