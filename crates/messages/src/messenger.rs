@@ -56,6 +56,8 @@ pub struct Messenger {
     ring: Ring,
     own: OwnLog,
     others: OtherLogs,
+    /// The members that left last, of whose logs nothing was known then. A responder there may still broadcast.
+    left: VecDeque<MemberId>,
     /// The streams to other members, and theirs to this one. `streams`: number of the newest.
     links: BTreeMap<MemberId, Link>,
     incoming: BTreeMap<MemberId, Incoming>,
@@ -96,6 +98,7 @@ impl Messenger {
             ring: Ring::new(me, settings.fanout),
             own: OwnLog::default(),
             others: OtherLogs::default(),
+            left: VecDeque::new(),
             links: BTreeMap::new(),
             incoming: BTreeMap::new(),
             streams: 0,

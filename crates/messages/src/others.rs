@@ -86,6 +86,8 @@ pub struct Log {
     /// Whether the sender has left, and how many of its missing messages the user was told of already.
     pub has_left: bool,
     reported: u64,
+    /// How far the log goes, if the sender has said that after its leave, while nothing else of it was known.
+    last: u64,
     /// When something of the log came last.
     pub heard: Mono,
     /// While the log is read again for new topics: `read` is the number up to which it was read before, and `again` has the number from
@@ -200,10 +202,15 @@ impl Log {
         }
     }
 
+    /// The sender has left, and says only now that it has a log. All of it counts as lost unless somebody says where to begin.
+    pub fn hear_last(&mut self, end: u64) {
+        (self.has_left, self.last) = (true, end);
+    }
+
     /// Counts what a member that has left said last as lost, if nobody has brought it within `pause`. Returns how many messages these are.
     pub fn report(&mut self, now: Mono, pause: Duration) -> u64 {
         if self.has_left && self.reported == 0 && self.gap.is_some_and(|gap| gap.since + pause <= now) {
-            self.reported = self.missing();
+            self.reported = if self.next.is_some() { self.missing() } else { self.last };
             return self.reported;
         }
         0

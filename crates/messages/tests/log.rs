@@ -745,12 +745,12 @@ fn who_has_said_nothing_lately_leaves_at_once() {
 
 #[test]
 fn nothing_is_lost_silently_that_a_responder_says_after_the_leave() {
-    for is_read in [true, false] {
+    for (is_read, said) in [(true, 1), (false, 1), (false, 0)] {
         let mut net = Net::new(2);
         net.logs(2).subscribe("a").unwrap();
         let now = net.now;
         net.logs(2).ask(now, (MemberId(1), Arc::from("m1")), "t", b"", LONG).unwrap();
-        net.say(1, "a", "first");
+        (0..said).for_each(|_| net.say(1, "a", "first"));
         net.run(SHORT);
         let now = net.now;
         assert!(net.logs(1).leave(now, LONG));
@@ -771,7 +771,7 @@ fn nothing_is_lost_silently_that_a_responder_says_after_the_leave() {
         net.members.remove(&1);
         net.break_streams(1);
         net.run(LONG);
-        assert_eq!((net.heard(2).len(), net.lagged), if is_read { (2, 0) } else { (1, 1) });
+        assert_eq!((net.heard(2).len(), net.lagged), if is_read { (2, 0) } else { (said, 1) });
     }
 }
 

@@ -195,10 +195,8 @@ impl Messenger {
 
     /// Handles what the engine has for messages, from `Gossip::take_for_messages`.
     pub fn handle_engine(&mut self, now: Mono, news: FromEngine) {
-        if let FromEngine::Gone { id, left: true } = &news
-            && let Some(log) = self.others.get_mut(*id)
-        {
-            log.has_left = true;
+        if let FromEngine::Gone { id, left: true } = &news {
+            self.note_left(*id);
         }
         self.exchange.handle_engine(now, news);
         self.follow_exchange(now);

@@ -17,6 +17,8 @@ use crate::link::Link;
 const LOST: Duration = Duration::from_secs(2);
 /// The same if a stream of that member has not ended: it may bring more when this process reads it.
 const LOST_LATER: Duration = Duration::from_secs(15);
+/// So many members that have left are still listened to although nothing of their logs is known; the one that left first makes room.
+const LEFT_MAX: usize = 1_024;
 
 impl Messenger {
     /// This member leaves within `timeout`: answers to others may finish, and what comes later is refused. Returns whether answers to others or
@@ -52,6 +54,17 @@ impl Messenger {
         let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_to_say();
         let writes = may_write && (self.exchange.answers.has_unsent() || self.links.iter().any(waits));
         self.for_engine.extend(self.farewell.as_mut().and_then(|farewell| farewell.set_writes(writes)));
+    }
+
+    /// Another member has left.
+    pub(super) fn note_left(&mut self, id: MemberId) {
+        if let Some(log) = self.others.get_mut(id) {
+            log.has_left = true;
+        }
+        if self.others.next(id).is_none() {
+            self.left.truncate(LEFT_MAX - 1);
+            self.left.push_front(id);
+        }
     }
 
     /// Reports what a member that has left said last, and nobody has. It may still come when a partition ends, and is delivered then.

@@ -98,7 +98,9 @@ impl Messenger {
     pub fn handle_note(&mut self, now: Mono, (from, source): (MemberId, SocketAddr), message: &[u8]) {
         let note = match DatagramMessage::decode(message) {
             Some(note) if self.ring.has(from) => note,
-            Some(DatagramMessage::Held(logs)) if self.others.next(from).is_some() => {
+            Some(DatagramMessage::Held(logs))
+                if self.others.next(from).is_some() || self.left.contains(&from) =>
+            {
                 return self.hear_last(now, from, &logs);
             }
             Some(DatagramMessage::AskHeld) if self.others.next(from).is_some() => {
@@ -128,7 +130,10 @@ impl Messenger {
     /// The sender has left, and the news of that was quicker than this message. What it says of its own log still counts.
     fn hear_last(&mut self, now: Mono, from: MemberId, logs: &[(MemberId, u64)]) {
         let last = logs.iter().find(|(sender, _)| *sender == from).map(|(_, next)| *next);
-        if let Some(last) = last.filter(|last| self.others.next(from) < Some(*last)) {
+        if let Some(last) = last.filter(|last| self.others.next(from).unwrap_or(0) < *last) {
+            if self.left.contains(&from) {
+                self.others.log(now, from).hear_last(last);
+            }
             self.others.miss(now, from, from, last, BRING);
         }
     }
