@@ -548,6 +548,12 @@ impl Gossip {
                 self.transfer.handle_announced(now, from, id, repair, &self.roster);
             }
         }
+        // The record here may be another one with the same id (`S8`). It probably is not, so no repair counts as under way.
+        if large && repair && self.sync.is_full_with(from) {
+            for &id in &known {
+                self.transfer.handle_announced(now, from, id, false, &self.roster);
+            }
+        }
         if repair {
             let (store, roster) = (&self.store, &self.roster);
             let mut known = |id| match store.known(id) {

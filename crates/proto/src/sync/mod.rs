@@ -336,7 +336,7 @@ impl Sync {
     ) {
         self.hear(now, from);
         let mut unknown = Vec::new();
-        let full = self.session.as_ref().is_some_and(|s| s.plan.full && s.plan.peer == from);
+        let full = self.is_full_with(from);
         for &id in ids {
             if large {
                 self.fetches.arrived(now.mono, id);
@@ -355,6 +355,11 @@ impl Sync {
         if large {
             self.look_at_end(now);
         }
+    }
+
+    /// Whether a full session with this member is running (`S8`).
+    pub fn is_full_with(&self, peer: MemberId) -> bool {
+        self.session.as_ref().is_some_and(|s| s.plan.full && s.plan.peer == peer)
     }
 
     fn hear(&mut self, now: Now, from: MemberId) {

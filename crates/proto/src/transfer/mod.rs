@@ -38,6 +38,10 @@ pub trait StreamSource {
     /// The record with this id, or the newer version that has replaced it, and the hop count to send with it: that of the hot rumor, or
     /// else 200.
     fn record(&mut self, id: RumorId) -> Option<(u8, Record)>;
+    /// The other entries that have the same id as this one by chance.
+    fn namesakes(&mut self, _id: RumorId, _of: &Record) -> Vec<Record> {
+        Vec::new()
+    }
     /// The page of members or entries that begins at the place `from`. It has at most `bytes_max` bytes, but at least one record unless
     /// none is left.
     fn page(&mut self, tree: Tree, from: u64, bytes_max: usize) -> Page;

@@ -70,6 +70,8 @@ pub(super) struct Stream {
     pub(super) parts: Vec<u8>,
     /// The record to which the pieces belong, known if only one record was asked for when the first piece came.
     pub(super) arriving_record: Option<RumorId>,
+    /// The id of the record that came last. Others with the same id may follow it unasked.
+    taken: Option<RumorId>,
     /// The number of the turn in which this stream last sent a piece; the stream with the smallest one has waited longest.
     pub(super) turn: u64,
     /// The PULL that is served on this stream: which records, and the place from which the next page begins.
@@ -83,8 +85,11 @@ impl Stream {
     /// Removes the request that this record answers. It may have been one for an older version, because members send the newest they have.
     pub(super) fn take_asked(&mut self, id: RumorId) -> Option<RumorId> {
         let older = || self.requested.range(ids_of_bucket(id.bucket)).next().copied();
-        let asked = self.requested.get(&id).copied().or_else(older)?;
-        self.requested.take(&asked)
+        let same = (self.requested.contains(&id) || self.taken == Some(id)).then_some(id);
+        let asked = same.or_else(older)?;
+        self.requested.remove(&asked);
+        self.taken = Some(id);
+        Some(asked)
     }
 
     pub(super) fn new(now: Mono, address: SocketAddr, opened_here: bool) -> Stream {
@@ -99,6 +104,7 @@ impl Stream {
             sending: None,
             parts: Vec::new(),
             arriving_record: None,
+            taken: None,
             turn: 0,
             pull_served: None,
             requested: BTreeSet::new(),

@@ -115,7 +115,8 @@ fn runs_of_one_seed_are_byte_identical() {
 #[test]
 fn swarms_become_whole() {
     // These seeds have shown faults: clocks that are ahead, and records that share short hashes.
-    let known = [202_433, 202_858, 203_352, 204_656, 207_642, 210_372, 400_050, 626_831, 2_000_994];
+    let known =
+        [202_433, 202_858, 203_352, 204_656, 207_642, 210_372, 400_050, 626_831, 2_000_994, 27_000_792];
     for seed in (1_000..1_060).chain(known) {
         let figures = hearsay_sim::swarm::draw(seed).run();
         let figures =

@@ -9,7 +9,7 @@ use crate::record::{Record, RumorId, Tree};
 use crate::time::{Mono, Now};
 use crate::transfer::stream::{Forwarding, QueuedItem, Sending, Stream};
 use crate::transfer::wants::RETRY_BUSY;
-use crate::transfer::{SHORT_GAP, StreamSource, Transfer, TransferAction};
+use crate::transfer::{QUEUE_MAX, SHORT_GAP, StreamSource, Transfer, TransferAction};
 use crate::wire::{self, Framing, Message, Page, message_bytes};
 
 /// One of this many pieces goes to the stream that has waited longest, however much it has left.
@@ -119,6 +119,12 @@ impl Transfer {
                     self.metrics.busy_sent += u64::from(s.sending.is_none());
                     return s.sending.is_none().then_some(busy);
                 };
+                // The receiver cannot say which of them it lacks.
+                for record in source.namesakes(id, &record) {
+                    if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUE_MAX) {
+                        s.queue.push_front(QueuedItem::Push { to, message: Message::Record { hop, record } });
+                    }
+                }
                 let of_member = matches!(record, Record::Member(_));
                 let class = if of_member { Class::Members } else { Class::Entries };
                 let message = Message::Record { hop, record };
