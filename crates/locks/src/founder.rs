@@ -63,7 +63,7 @@ pub struct Probation {
     pub began: Time,
     /// Members that have sent something under a term of this group.
     pub joined: BTreeSet<MemberId>,
-    /// Those of them that did so when they had had time to meet the members at their other seeds.
+    /// Those of them that did so after they had time to meet the members at their other seeds.
     pub settled: BTreeSet<MemberId>,
     /// Members that had said that they knew no group, as this one began.
     pub groupless: BTreeSet<MemberId>,

@@ -101,7 +101,7 @@ impl Keeper {
             self.change = None;
             self.supports.retain(|id, _| term.voters.contains(id));
         }
-        // The pause is for silent voters. Once all have answered, none that has ended since may have to wait for its replacement.
+        // The pause ends once all voters have answered, because one may have ended since, and must be replaced at once.
         let tried = self.change_after.saturating_sub(PAUSE + CHANGE);
         if context.now < self.change_after && !self.all_know(context, |s| s.heard > tried) {
             return None;

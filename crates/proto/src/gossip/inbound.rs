@@ -365,7 +365,7 @@ impl Gossip {
         self.note_ready(from, sender.is_ready);
         if entries == Compared::Equal {
             self.handover.note_match(from, settled, now.mono);
-            self.note_match(now, from, settled, Matched::ByBeat);
+            self.note_match(now, from, settled, Matched::Beat);
         }
         if (members, entries) == (Compared::Equal, Compared::Equal) {
             self.note_equal(now, from);
@@ -407,7 +407,7 @@ impl Gossip {
         let entries = match flags.entries {
             Compared::Equal => {
                 self.handover.note_match(from, settled, at);
-                self.note_match(now, from, settled, Matched::ByAck);
+                self.note_match(now, from, settled, Matched::Ack);
                 Compared::Equal
             }
             // A full store could not take the missing entries.

@@ -85,8 +85,8 @@ impl Stream {
     /// Removes the request that this record answers. It may have been one for an older version, because members send the newest they have.
     pub(super) fn take_asked(&mut self, id: RumorId) -> Option<RumorId> {
         let older = || self.requested.range(ids_of_bucket(id.bucket)).next().copied();
-        let same = (self.requested.contains(&id) || self.taken == Some(id)).then_some(id);
-        let asked = same.or_else(older)?;
+        let asked =
+            self.requested.get(&id).copied().or_else(older).or(self.taken.filter(|last| *last == id))?;
         self.requested.remove(&asked);
         self.taken = Some(id);
         Some(asked)

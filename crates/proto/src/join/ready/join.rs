@@ -184,9 +184,9 @@ impl Join {
         }
         let counts = match how {
             // Only in its answer does a ready member say whether it is too new for that second.
-            Matched::ByBeat => !(self.compares() && self.vouches(with)),
-            Matched::ByAck => true,
-            Matched::BySession => self.readiness.others.note_session(with),
+            Matched::Beat => !(self.compares() && self.vouches(with)),
+            Matched::Ack => true,
+            Matched::Session => self.readiness.others.note_session(with),
         };
         if !counts {
             return;
