@@ -66,7 +66,11 @@ impl Locks {
         let steady = next.is_empty();
         self.handover = None;
         if !self.votes() {
-            // The keeper asks whether this member could become a voter.
+            // The keeper asks whether this member could become a voter. It could not go on after the end of one that it has never heard
+            // of (`L15`), so it waits for the news of all.
+            if next.iter().any(|id| *id != self.id && !self.peers.contains_key(id)) {
+                return;
+            }
             let number = self.term.as_ref().map_or(0, |t| t.number);
             if self.founding.named.as_ref().is_none_or(|(of, voters, _)| (*of, voters) != (number, &next)) {
                 self.founding.named = Some((number, next, self.now));

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use super::wants::ids_of_bucket;
 use crate::budget::Class;
 use crate::member::MemberId;
 use crate::output::StreamId;
-use crate::record::{RumorId, Tree};
+use crate::record::{Record, RumorId, Tree};
 use crate::time::Mono;
 use crate::wire::Message;
 
@@ -70,8 +71,8 @@ pub(super) struct Stream {
     pub(super) parts: Vec<u8>,
     /// The record to which the pieces belong, known if only one record was asked for when the first piece came.
     pub(super) arriving_record: Option<RumorId>,
-    /// The id of the record that came last. Others with the same id may follow it unasked.
-    taken: Option<RumorId>,
+    /// The id and the key of the entry that came last. Entries of other keys with the same id may follow it unasked.
+    taken: Option<(RumorId, Arc<[u8]>)>,
     /// The number of the turn in which this stream last sent a piece; the stream with the smallest one has waited longest.
     pub(super) turn: u64,
     /// The PULL that is served on this stream: which records, and the place from which the next page begins.
@@ -83,12 +84,17 @@ pub(super) struct Stream {
 
 impl Stream {
     /// Removes the request that this record answers. It may have been one for an older version, because members send the newest they have.
-    pub(super) fn take_asked(&mut self, id: RumorId) -> Option<RumorId> {
+    pub(super) fn take_asked(&mut self, id: RumorId, record: &Record) -> Option<RumorId> {
+        let came = match record {
+            Record::Entry(entry) => Some((id, entry.key.clone())),
+            Record::Member(_) => None,
+        };
+        let is_namesake =
+            self.taken.as_ref().zip(came.as_ref()).is_some_and(|(a, b)| a.0 == b.0 && a.1 != b.1);
         let older = || self.requested.range(ids_of_bucket(id.bucket)).next().copied();
-        let asked =
-            self.requested.get(&id).copied().or_else(older).or(self.taken.filter(|last| *last == id))?;
+        let asked = self.requested.get(&id).copied().or_else(older).or(is_namesake.then_some(id))?;
         self.requested.remove(&asked);
-        self.taken = Some(id);
+        self.taken = came;
         Some(asked)
     }
 
