@@ -59,18 +59,21 @@ pub struct Offer {
 /// What a voter of a group's first term knows, until a keeper of the group knows who may hold locks (`L23`).
 #[derive(Default)]
 pub struct Probation {
-    /// When this member took the first term over.
-    pub began: Time,
-    /// Members that have sent something under a term of this group.
-    pub joined: BTreeSet<MemberId>,
-    /// Those of them that did so after they had time to meet the members at their other seeds.
-    pub settled: BTreeSet<MemberId>,
+    /// Members that have sent something under a term of this group: how often, with a pause in between, and when last.
+    pub answers: BTreeMap<MemberId, (u32, Time)>,
     /// Members that had said that they knew no group, as this one began.
     pub groupless: BTreeSet<MemberId>,
     /// The newest known term of another group, and when this member first heard of it.
     pub rival: Option<(Term, Time)>,
     /// When the keeper next asks those that have not joined.
     pub next: Time,
+}
+
+impl Probation {
+    /// Whether this member has sent something under a term of this group.
+    pub fn has_joined(&self, id: MemberId) -> bool {
+        self.answers.contains_key(&id)
+    }
 }
 
 #[derive(Default)]

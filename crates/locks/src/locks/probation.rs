@@ -1,8 +1,6 @@
 //! A new group is on probation until it may grant its first lock (`L23`). Those who agreed to its founder may have ended or met another group
 //! since, so its keeper counts once more who is with it.
 
-use std::collections::BTreeSet;
-
 use hearsay_base::MemberId;
 
 use super::Locks;
@@ -13,8 +11,10 @@ use crate::types::*;
 
 /// Time between two questions to a member of which the keeper does not know whether it is in the group.
 const ASK_EVERY: Time = 300 * MS;
-/// Time in which a member that is asked meets those at its other seeds, and hears of their group.
-const SETTLE: Time = 2 * SECOND;
+/// After so many answers, each this long after the last one, a member has had time to hear of a group at its other seeds. They are counted
+/// because time alone also passes while either process stands still.
+const ANSWERS: u32 = 8;
+const ANSWERS_APART: Time = 250 * MS;
 /// Time in which this member hears of the voters of another group if they live. The news of their term may be quicker.
 const HEAR: Time = 5 * SECOND;
 
@@ -24,7 +24,7 @@ impl Locks {
         let groupless = std::mem::take(&mut self.founding.groupless);
         let is_first = self.term.as_ref().is_some_and(|term| term.number == 1);
         if is_first && self.votes() && !self.config.lacks(LockRule::Probation) {
-            self.founding.probation = Some(Probation { began: self.now, groupless, ..Probation::default() });
+            self.founding.probation = Some(Probation { groupless, ..Probation::default() });
         } else if is_other_group || knows_holders || !self.votes() {
             self.founding.probation = None;
         }
@@ -34,11 +34,11 @@ impl Locks {
     pub(super) fn probation_hear(&mut self, from: MemberId, group: u64) {
         if let Some(probation) = &mut self.founding.probation
             && self.term.as_ref().is_some_and(|term| term.group == group)
-            && let Some(peer) = self.peers.get(&from)
+            && self.peers.contains_key(&from)
         {
-            probation.joined.insert(from);
-            if self.now >= peer.since.max(probation.began) + SETTLE {
-                probation.settled.insert(from);
+            let (count, at) = probation.answers.entry(from).or_insert((1, self.now));
+            if self.now >= *at + ANSWERS_APART {
+                (*count, *at) = (count.saturating_add(1), self.now);
             }
         }
     }
@@ -71,28 +71,27 @@ impl Locks {
         let is_unheard_of = |id: &MemberId| !self.peers.contains_key(id) && self.now >= *heard + HEAR;
         let is_gone = |id: &MemberId| *id != self.id && (self.has_ended(*id) || is_unheard_of(id));
         let gone = rival.voters.iter().copied().filter(is_gone).collect();
-        rival.decides(&gone, |id| id != self.id && !probation.joined.contains(&id)).then_some(rival)
+        rival.decides(&gone, |id| id != self.id && !probation.has_joined(id)).then_some(rival)
     }
 
     /// Whether the group is on probation, and that cannot end now.
     pub(super) fn is_held_back(&self) -> bool {
         let Some(probation) = &self.founding.probation else { return false };
-        let (mut joined, counted) = (self.living(), self.counted(probation));
-        joined.retain(|id| counted.contains(id));
-        self.rival().is_some() || !self.is_most(&joined, &probation.groupless)
+        let (counted, _) = self.count(probation);
+        self.rival().is_some() || !self.is_most(&counted, &probation.groupless)
     }
 
-    /// The members whose answers count. If somebody may run that could have a group, only those that have had time to look do.
-    fn counted<'a>(&self, probation: &'a Probation) -> &'a BTreeSet<MemberId> {
+    /// The living members whose answers count, and the other ones. If somebody may run that could have a group, only those count that have
+    /// had time to look for it.
+    fn count(&self, probation: &Probation) -> (Vec<MemberId>, Vec<MemberId>) {
         let has_none = |(id, peer): (&MemberId, &Peer)| {
-            peer.presence == Presence::Ended
-                || probation.joined.contains(id)
-                || probation.groupless.contains(id)
+            peer.presence == Presence::Ended || probation.has_joined(*id) || probation.groupless.contains(id)
         };
         // Nobody can greet a stranger at a name that has no address.
         let sees_all = self.founding.strangers == 0 || self.founding.joined.sees_all;
-        let is_sure = sees_all && self.peers.iter().all(has_none);
-        if is_sure { &probation.joined } else { &probation.settled }
+        let needed = if sees_all && self.peers.iter().all(has_none) { 1 } else { ANSWERS };
+        let counts = |id: &MemberId| probation.answers.get(id).is_some_and(|(count, _)| *count >= needed);
+        self.living().into_iter().partition(counts)
     }
 
     /// Whether the group is on probation, and too few members live to end that.
@@ -117,9 +116,8 @@ impl Locks {
         let (term, rival, living) = (term.clone(), self.rival().cloned(), self.living());
         let Some(probation) = &self.founding.probation else { return };
         // Each voter may be the next keeper.
-        let voters = living.iter().filter(|id| term.voters.contains(id) && probation.joined.contains(id));
-        let (voters, counted) = (voters.copied().collect(), self.counted(probation));
-        let asked: Vec<_> = living.into_iter().filter(|id| !counted.contains(id)).collect();
+        let voters = living.iter().filter(|id| term.voters.contains(id) && probation.has_joined(**id));
+        let (voters, (_, asked)) = (voters.copied().collect(), self.count(probation));
         if let Some(probation) = &mut self.founding.probation {
             probation.next = self.now + ASK_EVERY;
         }
