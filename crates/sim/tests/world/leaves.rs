@@ -18,6 +18,8 @@ fn no_write_is_lost_silently() {
     let summary = play(1..21, 2, false, |seed| leaves::run(seed, None, None));
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     assert!(summary.figures.of("backlogged") > 1_000 && summary.figures.of("unconfirmed") > 0, "{summary}");
+    // In this one an heir leaves before it has heard that the writer has left.
+    assert_eq!(leaves::run(22_003_483, None, None).1, None);
 }
 
 #[test]
@@ -96,7 +98,7 @@ fn writes_of_a_member_that_is_cut_off_are_counted() {
 
 /// Host 0 hands its write to host 1, and is cut off before it can tell of its leave. Host 1 leaves at once as well.
 #[test]
-fn a_heir_hands_on_what_it_took_although_it_has_not_heard_of_the_leave() {
+fn an_heir_hands_on_what_it_took_although_it_has_not_heard_of_the_leave() {
     let mut world = World::new(1, 3, Config::lan());
     world.start_whole(3);
     world.run(Duration::from_secs(10));
