@@ -217,6 +217,14 @@ fn a_founder_whose_voter_is_gone_grants_nothing_until_most_members_have_joined()
         founder.handle_peer(now, MemberId(4), Presence::Alive);
         assert!(!is_granted_soon(&mut founder, &mut now), "the newcomer may know another group");
         join(&mut founder, now, MemberId(4));
+        assert!(
+            !is_granted_soon(&mut founder, &mut now),
+            "one answer may be old, however much time has passed"
+        );
+        for _ in 0..7 {
+            now += 300 * MS;
+            join(&mut founder, now, MemberId(4));
+        }
         assert!(is_granted_soon(&mut founder, &mut now), "{gone:?}");
     }
 }

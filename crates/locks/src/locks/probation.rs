@@ -89,7 +89,8 @@ impl Locks {
         };
         // Nobody can greet a stranger at a name that has no address.
         let sees_all = self.founding.strangers == 0 || self.founding.joined.sees_all;
-        let needed = if sees_all && self.peers.iter().all(has_none) { 1 } else { ANSWERS };
+        let is_sure = sees_all && self.peers.iter().all(has_none);
+        let needed = if is_sure || self.config.lacks(LockRule::Newcomers) { 1 } else { ANSWERS };
         let counts = |id: &MemberId| probation.answers.get(id).is_some_and(|(count, _)| *count >= needed);
         self.living().into_iter().partition(counts)
     }
