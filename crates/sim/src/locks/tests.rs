@@ -30,9 +30,12 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
     let replaced = [22_001_062, 22_004_492, 23_000_047, 25_000_429, 25_001_465];
     // The founder stands still until its waits are over, with an old answer unread.
     let paused = [27_003_109];
+    // The keeper of the older group does not know the member that reaches both, whose WELCOME and HELLO are lost.
+    let unknown = [28_008_645];
     // A voter, and a member that does not vote, have met one with another group, and stand still before they can tell the founder. In
     // the last one two groups meet whose voters have all been without a keeper for long.
-    for seed in [17_006_681, 18_001_417, 19_003_107].into_iter().chain(replaced).chain(paused) {
+    for seed in [17_006_681, 18_001_417, 19_003_107].into_iter().chain(replaced).chain(paused).chain(unknown)
+    {
         assert_eq!(founding::run(seed, &RunOptions::default()).1, None, "seed {seed}");
     }
     assert!(failed(Some(LockRule::Probation)).iter().any(|(_, text)| text.contains("held twice")));
