@@ -16,7 +16,7 @@ const TOGETHER_MAX: usize = 8_000;
 /// A member repeats its answer to ASK_HELD after each of this many chunks, because the question can overtake the chunk that it is about.
 const OWED: u8 = 8;
 /// Time without a frame after which a sender's stream counts as silent, so that its log is asked for elsewhere.
-const SILENT: Duration = Duration::from_secs(3);
+pub const SILENT: Duration = Duration::from_secs(3);
 
 /// What the sender of a stream knows of this member's interest.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -350,7 +350,7 @@ impl Link {
     pub fn fill(&mut self, me: MemberId, own: &Kept, until: Option<u64>, bytes_max: usize) -> Option<usize> {
         if !self.is_open() {
             // The member needs a stream to get these chunks, so it must count as lacking them.
-            self.synced = self.skipped.unwrap_or(self.synced).min(self.synced);
+            self.synced = self.skipped.filter(|_| !own.is_empty()).unwrap_or(self.synced).min(self.synced);
             return None;
         }
         let since = self.skipped.take()?;

@@ -171,15 +171,11 @@ impl Messenger {
         self.exchange.asked.unsent(&mut self.exchange.common, unsent);
         // The engine says so too, but perhaps just before the last message was sent.
         self.exchange.gone(now, id, true);
-        let log = self.others.get(id);
-        if log.is_some_and(Log::is_kept) {
+        if self.others.get(id).is_some_and(Log::is_kept) {
             // The member that is gone sends its log to nobody any more, so this one tells others of it.
             self.news.grew(id);
         }
-        if log.is_some_and(|log| log.missing() > 0) {
-            // It has said how far its log goes. Its stream may still bring the rest.
-            self.others.miss(now, id, id, 0, BRING);
-        }
+        self.miss_rest(now, id);
         if let Some(stream) = self.links.remove(&id).and_then(|link| link.live_stream()) {
             self.actions.push_back(MessengerAction::Close { to: id, stream });
         }

@@ -25,6 +25,16 @@ const GREETERS: f64 = 8.0;
 /// Times after which these members tell the newcomer again. The first time it may not have known this member yet, and ignored it.
 const GREET_AGAIN: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 
+/// What a member that came is told of logs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Greeting {
+    pub to: MemberId,
+    pub age: Duration,
+    /// Whether it is told of this member's log, and whether of all others.
+    pub own: bool,
+    pub others: bool,
+}
+
 pub struct News {
     /// Logs that grew, and how often others are still to be told.
     changed: BTreeMap<MemberId, u8>,
@@ -35,8 +45,8 @@ pub struct News {
     last: MemberId,
     /// Number of messages that told others of logs; it decides which member is told next.
     tellings: usize,
-    /// Members that came lately, and when they are told again of logs that they may lack; each with its age.
-    greet_again: BTreeSet<(Mono, MemberId, Duration)>,
+    /// Members that came lately, and when they are told again of logs that they may lack.
+    greet_again: BTreeSet<(Mono, Greeting)>,
 }
 
 impl News {
@@ -60,18 +70,20 @@ impl News {
         self.changed.is_empty() && self.greet_again.is_empty()
     }
 
-    /// A member of this age came. Returns whether this one tells it of logs, now and a few times more.
-    pub fn greets(&mut self, now: Mono, id: MemberId, age: Duration, ring: &Ring, rng: &mut Rng) -> bool {
-        let greets = rng.chance(GREETERS / ring.len() as f64);
-        self.greet_again
-            .extend(GREET_AGAIN.map(|after| (now + after, id, age)).into_iter().filter(|_| greets));
-        greets
+    /// Draws whether this member is one of those that tell a newcomer of all logs.
+    pub fn greets(ring: &Ring, rng: &mut Rng) -> bool {
+        rng.chance(GREETERS / ring.len() as f64)
     }
 
-    /// A member that must be told again now, and its age.
-    pub fn next_greeted(&mut self, now: Mono) -> Option<(MemberId, Duration)> {
-        self.greet_again.first().filter(|(at, ..)| *at <= now)?;
-        self.greet_again.pop_first().map(|(_, id, age)| (id, age))
+    /// Plans the repetitions of a greeting.
+    pub fn greet_again(&mut self, now: Mono, greeting: Greeting) {
+        self.greet_again.extend(GREET_AGAIN.map(|after| (now + after, greeting)));
+    }
+
+    /// A greeting that must be repeated now.
+    pub fn next_greeting(&mut self, now: Mono) -> Option<Greeting> {
+        self.greet_again.first().filter(|(at, _)| *at <= now)?;
+        self.greet_again.pop_first().map(|(_, greeting)| greeting)
     }
 
     /// The senders of whose logs others are told now. `kept`: all of whose logs this member keeps chunks.

@@ -65,6 +65,11 @@ impl OwnLog {
         self.kept.iter().next().map(|chunk| chunk.made)
     }
 
+    /// When the newest kept chunk was written.
+    pub fn newest(&self) -> Option<Mono> {
+        self.kept.iter().next_back().map(|chunk| chunk.made)
+    }
+
     /// The number after the last message of the newest chunk.
     pub fn end(&self) -> u64 {
         self.next - u64::from(self.open.count)

@@ -570,6 +570,66 @@ fn who_was_cut_off_for_long_is_told_how_much_it_has_missed() {
     }
 }
 
+/// Member 1 speaks while it is cut off from all, so nobody else knows of it. It is back just before, or long after, it drops what it said.
+#[test]
+fn what_a_member_said_while_it_was_cut_off_for_long_is_not_lost_silently() {
+    for (members, fanout) in [(2, 33), (30, 33), (30, 3)] {
+        for away in [Duration::from_secs(55), LONG * 30] {
+            let mut net = Net::new(0);
+            net.fanout = fanout;
+            (1..=members).for_each(|id| net.start(id));
+            (2..=members).for_each(|id| net.logs(id).subscribe("a").unwrap());
+            net.run(SHORT);
+            let mut others = net.members.split_off(&2);
+            net.see();
+            net.say(1, "a", "missed");
+            net.run(away);
+            net.members.append(&mut others);
+            net.see();
+            net.run(LONG * 8);
+            let heard = (2..=members).map(|id| net.heard(id).len() as u64).sum::<u64>();
+            assert_eq!(heard + net.lagged, members - 1, "{members} members, fanout {fanout}, {away:?}");
+        }
+    }
+}
+
+/// The stream loses a message, and breaks when nobody keeps that any more. No datagram tells of it meanwhile.
+#[test]
+fn a_stream_that_breaks_after_the_retention_is_opened_again_to_report_the_loss() {
+    let mut net = Net::new(2);
+    net.logs(2).subscribe("a").unwrap();
+    net.say(1, "a", "first");
+    net.run(SHORT);
+    net.slow = Some(1);
+    net.still.insert((1, 2));
+    net.say(1, "a", "missed");
+    net.run(LONG * 9);
+    net.break_streams(1);
+    net.still.clear();
+    net.run(SHORT);
+    assert_eq!((net.heard(2), net.lagged), (vec!["first"], 1));
+    net.run(LONG * 7);
+    assert_eq!(net.logs(1).metrics().streams_open, 0);
+}
+
+/// The stream of member 1 stands still, while an earlier one still brings frames without messages.
+#[test]
+fn frames_without_messages_do_not_keep_a_member_from_asking_others() {
+    let mut net = Net::new(3);
+    net.logs(3).subscribe("a").unwrap();
+    net.say(1, "a", "first");
+    net.run(LONG);
+    net.still.insert((1, 3));
+    net.say(1, "a", "second");
+    let mark = [&[6][..], &[0; 16]].concat();
+    for _ in 0..30 {
+        let (now, (logs, heard)) = (net.now, net.members.get_mut(&3).unwrap());
+        logs.handle_frame(now, MemberId(1), &mark, &Plain, heard).unwrap();
+        net.run(SHORT);
+    }
+    assert_eq!(net.heard(3), ["first", "second"]);
+}
+
 /// Member 2, which is asked first, has given up what member 1 said. Member 6 starts soon after that.
 #[test]
 fn a_newcomer_has_not_missed_what_another_member_has_given_up() {

@@ -50,6 +50,7 @@ impl Messenger {
     pub fn handle_lost(&mut self, now: Mono, from: MemberId, stream: u64) {
         if self.incoming.get_mut(&from).is_some_and(|incoming| incoming.end(stream)) {
             self.read_again(now, from);
+            self.miss_rest(now, from);
             let older = self.incoming.remove(&from).map_or(Vec::new(), |incoming| incoming.older);
             // The opener may have given up the newest stream and kept an older one, on which it would not hear of new topics any more.
             self.actions.extend(older.into_iter().map(|stream| MessengerAction::End { from, stream }));

@@ -11,7 +11,9 @@ use super::{BRING, Messenger};
 use crate::chunk::Malformed;
 use crate::frames::{DatagramMessage, HELD_MAX, Head};
 use crate::host::{Delivery, MessengerAction};
+use crate::incoming::SILENT;
 use crate::link::Link;
+use crate::news::{Greeting, News};
 use crate::others::{ASK_AGAIN, Log};
 
 /// Time that the stream of a member that has left has to bring what is missing, before others are asked for it.
@@ -20,20 +22,35 @@ const LAST: Duration = Duration::from_secs(5);
 impl Messenger {
     /// A member of this age came, or came back: it gets the log of this member, and is told of other logs that it may lack.
     pub(super) fn greet(&mut self, now: Mono, id: MemberId, age: Duration) {
-        if self.direct_end().is_some() {
+        let born = Mono(now.0.saturating_sub(u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)));
+        let has_grown = self.own.kept.first_since(born) < self.own.end();
+        if self.is_direct() && (has_grown || !self.own.kept.is_empty()) {
             self.links.entry(id).or_insert_with(|| Link::new(now));
         }
-        if self.news.greets(now, id, age, &self.ring, &mut self.rng) {
-            self.tell_newcomer(now, id);
-            self.tell_old_logs(now, id, age);
+        // A log that is soon no longer kept is not told from member to member any more, and perhaps nobody else has heard of it.
+        let is_fading = self.own.newest().is_none_or(|made| made + self.settings.retention / 2 <= now);
+        let own = !self.is_direct() && has_grown && is_fading;
+        let greeting = Greeting { to: id, age, own, others: News::greets(&self.ring, &mut self.rng) };
+        if greeting.own || greeting.others {
+            self.news.greet_again(now, greeting);
+            self.tell_greeting(now, greeting);
         }
     }
 
     /// Tells members once more that came lately.
     pub(super) fn greet_again(&mut self, now: Mono) {
-        while let Some((id, age)) = self.news.next_greeted(now) {
-            self.tell_newcomer(now, id);
-            self.tell_old_logs(now, id, age);
+        while let Some(greeting) = self.news.next_greeting(now) {
+            self.tell_greeting(now, greeting);
+        }
+    }
+
+    fn tell_greeting(&mut self, now: Mono, Greeting { to, age, own, others }: Greeting) {
+        if own {
+            self.note(to, &DatagramMessage::Held(vec![(self.me, self.own.end())]));
+        }
+        if others {
+            self.tell_newcomer(now, to);
+            self.tell_old_logs(now, to, age);
         }
     }
 
@@ -60,12 +77,8 @@ impl Messenger {
         let mut old: Vec<_> =
             self.others.from(MemberId::NONE).filter(|(id, log)| *id != to && is_old(log)).collect();
         old.sort_unstable_by_key(|(_, log)| Reverse(log.heard));
-        let born = Mono(now.0.saturating_sub(u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)));
-        let has_grown = self.own.kept.first_since(born) < self.own.end();
-        let has_own = !self.is_direct() && self.own.kept.is_empty() && has_grown;
-        let own = has_own.then(|| (self.me, self.own.end()));
-        let theirs = old.into_iter().filter_map(|(id, log)| Some((id, log.next?)));
-        let held: Vec<(MemberId, u64)> = own.into_iter().chain(theirs).take(HELD_MAX).collect();
+        let ends = old.into_iter().filter_map(|(id, log)| Some((id, log.next?)));
+        let held: Vec<(MemberId, u64)> = ends.take(HELD_MAX).collect();
         if !held.is_empty() {
             self.note(to, &DatagramMessage::Held(held));
         }
@@ -154,12 +167,10 @@ impl Messenger {
         }
         let hears = self.hears(now, sender);
         let log = self.others.log(now, sender);
-        if hears && self.ring.has(sender) {
-            // It brings the rest itself, unless it leaves before.
-            if sender == from {
-                log.tell(next);
-            }
-            return;
+        // Other frames than those of the log may keep a stream fresh for minutes.
+        if hears && self.ring.has(sender) && log.is_recent(now, SILENT) {
+            // It brings the rest itself, unless it leaves or its stream breaks before.
+            return log.tell(next);
         }
         if log.next.is_none_or(|known| known < next) {
             let brings = sender != from && self.ring.has(sender);
@@ -170,6 +181,13 @@ impl Messenger {
                 true => ASK_AGAIN,
             };
             self.others.miss(now, sender, from, next, wait);
+        }
+    }
+
+    /// The sender is gone, or its stream is. What it was known to have said is asked for, unless a stream still brings it.
+    pub(super) fn miss_rest(&mut self, now: Mono, sender: MemberId) {
+        if self.others.get(sender).is_some_and(|log| log.missing() > 0) {
+            self.others.miss(now, sender, sender, 0, BRING);
         }
     }
 

@@ -11,9 +11,10 @@ use crate::link::{Due, Link};
 use crate::subscriptions::TOPICS_MAX;
 
 impl Messenger {
-    /// The end of this member's log, if others get it over their own stream alone.
+    /// The end of this member's log, if others get it over their own stream alone. One that lacks what is no longer kept
+    /// needs a stream too, on which it hears how much it has lost.
     pub(super) fn direct_end(&self) -> Option<u64> {
-        (self.is_direct() && !self.own.kept.is_empty()).then(|| self.own.end())
+        self.is_direct().then(|| self.own.end())
     }
 
     /// Opens streams that are wanted, closes those that nobody uses, marks what was skipped.

@@ -497,6 +497,15 @@ impl History {
         }
     }
 
+    /// Some members are cut off while all talk, and stay so until nobody keeps what was said. Nobody talks after the heal.
+    fn cut_long(&mut self) {
+        let side: Vec<u32> = self.world.hosts.iter().map(|_| u32::from(self.rng.chance(0.4))).collect();
+        self.world.network.partition(|host| side[host]);
+        let (talk, silence) = (ms(self.rng.below(15_000)), ms(45_000 + self.rng.below(100_000)));
+        self.talk_for(talk, 2.0);
+        self.run(silence);
+    }
+
     fn talk_for(&mut self, time: Duration, rate: f64) {
         let until = self.world.now + time;
         while self.world.now < until {
@@ -651,6 +660,8 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
     }
     if !is_calm && history.rng.chance(0.1) {
         history.block_long();
+    } else if !is_calm && Rng::from_number(!seed).chance(0.15) {
+        history.cut_long();
     }
     if history.check.failures.is_empty() {
         history.finish();
