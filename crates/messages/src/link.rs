@@ -68,6 +68,8 @@ pub struct Link {
     pub wants: Wants,
     /// While no stream is open: the number up to which the peer is known to have this member's log.
     synced: u64,
+    /// The end of this member's log when the peer had all of it and nothing was kept. A stream that breaks then is not opened again.
+    settled: u64,
     /// While the peer gets this member's log over this stream alone: the number up to which it has all messages that are for it.
     base: Option<u64>,
     /// `passed`: number up to which this member's chunks were sent or skipped. `marked`: number up to which the peer knows that.
@@ -102,6 +104,7 @@ impl Link {
             unsent: 0,
             wants: Wants::default(),
             synced: 0,
+            settled: 0,
             base: None,
             passed: 0,
             marked: 0,
@@ -215,6 +218,9 @@ impl Link {
         let until = self.queue.first_own(me).unwrap_or(end);
         let from = next.unwrap_or_else(|| own.kept.first_since(born)).min(end);
         self.queue.has_until(from);
+        if from == end && own.kept.is_empty() {
+            self.settled = end;
+        }
         if next.is_none() {
             // The member begins to read here, so nothing was skipped for it.
             self.skipped = None;
@@ -263,7 +269,7 @@ impl Link {
         self.queue.lost = None;
         self.queue.forget_own(me);
         self.wants.block = None;
-        (self.base, self.synced) = (None, 0);
+        (self.base, self.synced) = (None, self.settled);
         self.repeated.clear();
         self.skips.remove(&me);
         self.skipped = self.filling.take().or(self.skipped);

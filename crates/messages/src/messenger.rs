@@ -185,8 +185,9 @@ impl Messenger {
     fn renew(&mut self, now: Mono, me: MemberId) {
         let old = std::mem::replace(&mut self.me, me);
         let (end, kept) = self.own.renew();
-        if !kept.is_empty() {
+        if end > 0 {
             self.others.adopt(now, old, end, kept, self.settings.log_bytes_max);
+            self.news.grew(old);
         }
         for (to, link) in std::mem::take(&mut self.links) {
             self.actions.push_back(MessengerAction::Close { to, stream: link.stream });

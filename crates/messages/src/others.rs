@@ -55,8 +55,11 @@ impl Gap {
     }
 
     /// The member to ask next: first the keepers of the sender's log, then one known to have more, the sender itself, and any other.
-    fn whom_to_ask(&self, sender: MemberId, ring: &Ring) -> Option<MemberId> {
-        let mut known = ring.keepers(sender).chain([self.holder, sender]).filter(|id| ring.has(*id));
+    /// `begins`: the question is where the log begins. The sender knows that best, so it is asked first if it serves all members itself.
+    fn whom_to_ask(&self, sender: MemberId, ring: &Ring, begins: bool) -> Option<MemberId> {
+        let first = (begins && ring.is_direct()).then_some(sender).into_iter();
+        let mut known =
+            first.chain(ring.keepers(sender)).chain([self.holder, sender]).filter(|id| ring.has(*id));
         // The other members are asked in turn.
         let anybody = (self.since.0 as usize).wrapping_add(self.asked) % ring.others().len().max(1);
         known.nth(self.asked - 1).or_else(|| ring.others().nth(anybody))
@@ -380,7 +383,7 @@ impl OtherLogs {
         let gap = log.gap.as_mut()?;
         gap.ask_at = now + ASK_AGAIN * (1 << (gap.asked / 8).min(4));
         gap.asked += 1;
-        Some((gap.whom_to_ask(sender, ring)?, log.next))
+        Some((gap.whom_to_ask(sender, ring, log.next.is_none())?, log.next))
     }
 
     /// Senders of whom nothing is missing any more before an early chunk, and those whose missing messages nobody will bring. A member that

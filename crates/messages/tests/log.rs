@@ -584,6 +584,9 @@ fn what_a_member_said_while_it_was_cut_off_for_long_is_not_lost_silently() {
             net.see();
             net.say(1, "a", "missed");
             net.run(away);
+            // The first one is back while the sender still serves all members itself.
+            net.members.extend(others.pop_first());
+            net.see();
             net.members.append(&mut others);
             net.see();
             net.run(LONG * 8);
@@ -608,8 +611,29 @@ fn a_stream_that_breaks_after_the_retention_is_opened_again_to_report_the_loss()
     net.still.clear();
     net.run(SHORT);
     assert_eq!((net.heard(2), net.lagged), (vec!["first"], 1));
-    net.run(LONG * 7);
-    assert_eq!(net.logs(1).metrics().streams_open, 0);
+    // A proxy that ends idle streams does not make the sender connect for ever.
+    for _ in 0..2 {
+        net.break_streams(1);
+        net.run(SHORT);
+    }
+    assert_eq!((net.logs(1).metrics().streams_open, net.lagged), (0, 1));
+}
+
+/// Members 2 and 3 were cut off while member 1 spoke. Member 4 starts just before the heal, long after that.
+#[test]
+fn a_newcomer_has_not_missed_what_others_report_as_lost() {
+    let mut net = Net::new(3);
+    net.run(SHORT);
+    let mut others = net.members.split_off(&2);
+    net.see();
+    net.say(1, "a", "missed");
+    net.run(LONG * 30);
+    net.start(4);
+    net.run(SHORT);
+    net.members.append(&mut others);
+    net.see();
+    net.run(LONG * 9);
+    assert_eq!(net.lagged, 2);
 }
 
 /// The stream of member 1 stands still, while an earlier one still brings frames without messages.

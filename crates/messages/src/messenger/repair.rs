@@ -29,7 +29,7 @@ impl Messenger {
         }
         // A log that is soon no longer kept is not told from member to member any more, and perhaps nobody else has heard of it.
         let is_fading = self.own.newest().is_none_or(|made| made + self.settings.retention / 2 <= now);
-        let own = !self.is_direct() && has_grown && is_fading;
+        let own = has_grown && is_fading;
         let greeting = Greeting { to: id, age, own, others: News::greets(&self.ring, &mut self.rng) };
         if greeting.own || greeting.others {
             self.news.greet_again(now, greeting);
@@ -170,7 +170,10 @@ impl Messenger {
         // Other frames than those of the log may keep a stream fresh for minutes.
         if hears && self.ring.has(sender) && log.is_recent(now, SILENT) {
             // It brings the rest itself, unless it leaves or its stream breaks before.
-            return log.tell(next);
+            if sender == from {
+                log.tell(next);
+            }
+            return;
         }
         if log.next.is_none_or(|known| known < next) {
             let brings = sender != from && self.ring.has(sender);
