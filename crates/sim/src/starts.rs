@@ -11,6 +11,7 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::time::Mono;
 
 use crate::histories::Figures;
+use crate::network::BRIDGE;
 use crate::world::World;
 
 /// Keys that are written again and again.
@@ -76,6 +77,8 @@ impl History {
                 continue;
             }
             self.figures.time("ready", now.since(since));
+            self.figures.count("starts", 1);
+            self.figures.count("ready after over 9 s", usize::from(now.since(since).as_secs() >= 9));
             if let Some(key) = (0..CHANGING).find(|key| self.version(host, *key) < due[*key]) {
                 let (has, due) = (self.version(host, key), due[key]);
                 return Err(format!(
@@ -132,13 +135,19 @@ impl History {
         let is_late = self.rng.chance(0.3);
         self.run(if is_late { 6_000 } else { 300 })?;
         self.world.network.partition(|host| u32::from(is_late && ended.contains(&host)));
-        for host in ended {
+        for &host in &ended {
             self.start(host);
             self.run(if is_late { 5 } else { pause_ms })?;
         }
         if is_late {
             self.write_all();
             self.run(800)?;
+            if ended.len() > 1 {
+                // One of them is let in first, and the others can only compare their entries with that one.
+                let side = |host| if host == ended[0] { BRIDGE } else { u32::from(ended.contains(&host)) };
+                self.world.network.partition(side);
+                self.run(3_000)?;
+            }
             self.world.network.heal();
         }
         self.write(300)?;

@@ -50,7 +50,10 @@ impl Gossip {
         if !self.config.anti_entropy.stale_check {
             return;
         }
-        let theirs = HistorySummary::from_wire(from, living, table);
+        self.compare_history(now, from, HistorySummary::from_wire(from, living, table));
+    }
+
+    pub(super) fn compare_history(&mut self, now: Now, from: MemberId, theirs: HistorySummary) {
         let (verdict, reply) = self.staleness.handle_history(now, from, theirs, &self.roster);
         let asked = reply.is_none();
         if let Some(message) = reply {

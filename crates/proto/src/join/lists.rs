@@ -159,7 +159,11 @@ impl Join {
                 pull.change_source(next);
                 self.ask_again(now, roster);
             }
-            None => self.give_up(now, roster),
+            None => {
+                let source = (pull.tree == Tree::Entries && pull.is_empty()).then_some(pull.source.id);
+                self.give_up(now, roster);
+                self.actions.extend(source.map(|source| JoinAction::NoEntries { source }));
+            }
         }
     }
 

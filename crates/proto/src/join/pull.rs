@@ -97,6 +97,11 @@ impl Pull {
         }
     }
 
+    /// Whether no page has arrived.
+    pub(super) fn is_empty(&self) -> bool {
+        self.cursor == 0 && self.later_pages.is_empty()
+    }
+
     /// Whether to pull over a stream: always for entries. For members if the pages so far suggest more than 200 of them, or if datagrams
     /// brought nothing, because a source that serves many newcomers may have no bandwidth left for them.
     pub(super) fn wants_stream(&self) -> bool {

@@ -187,7 +187,7 @@ fn entries_move_with_whom_was_heard_lately_and_with_strangers_only_after_heard()
 }
 
 #[test]
-fn heard_is_answered_once_and_an_answer_never() {
+fn heard_is_answered_and_an_answer_never() {
     let (mut a, mut b) = (staleness(), staleness());
     let (ra, rb) = (roster(1, &[2]), roster(2, &[1]));
     let asked = a.ask(at(5), MemberId(2), &ra);
@@ -249,6 +249,31 @@ fn who_pulls_tells_nobody_but_its_source_what_it_knows() {
     assert_eq!(a.handle_history(at(LATE), MemberId(2), source, &r).0, Reconciliation::Agree);
     assert_eq!(a.history_partner(MemberId(3)), MemberId(3));
     assert_ne!(a.handle_history(at(LATE + 5), MemberId(3), other, &r).0, Reconciliation::Agree);
+}
+
+#[test]
+fn a_history_that_comes_during_a_takeover_is_handled_after_it_unless_that_takes_long() {
+    let r = roster(1, &[2, 3]);
+    for (after, is_handled) in [(1, true), (6, false)] {
+        let mut a = Staleness::new(&Config::lan(), at(LATE));
+        a.handle_pull(at(LATE), MemberId(2), false, &r);
+        a.handle_history(at(LATE), MemberId(3), told(1, 0, &[(3, LATE)]), &r);
+        a.handle_joined();
+        assert!(a.take_postponed(at(LATE), &r).is_none());
+        a.handle_no_entries(MemberId(2));
+        let from = a.take_postponed(at(LATE + after), &r).map(|(from, _)| from);
+        assert_eq!(from, is_handled.then_some(MemberId(3)));
+        assert!(a.take_postponed(at(LATE + after), &r).is_none());
+    }
+}
+
+#[test]
+fn a_question_just_after_an_answer_is_answered_once() {
+    let (mut a, r) = (staleness(), roster(1, &[2]));
+    assert!(a.ask(at(1), MemberId(2), &r).is_some());
+    let answers =
+        [(); 2].map(|()| a.handle_history(at(1), MemberId(2), told(2, 0, &[(1, 1), (2, 1)]), &r).1.is_some());
+    assert_eq!(answers, [false, true]);
 }
 
 #[test]

@@ -15,6 +15,15 @@ fn whoever_is_ready_has_what_was_written_before_its_start() {
     assert_eq!(play(0..40, 2, false, |seed| run(seed, None, None)).failures, []);
 }
 
+/// All start again together, and ask each other for entries and histories in a circle.
+#[test]
+fn members_that_start_together_do_not_wait_for_each_other() {
+    for seed in [29_000_008, 29_000_029, 29_000_098, 29_000_267] {
+        let (figures, failure) = run(seed, None, None);
+        assert_eq!((figures.of("ready after over 9 s"), failure), (0, None), "seed {seed}");
+    }
+}
+
 #[test]
 fn a_broken_rule_is_noticed() {
     for rule in [RepairRule::Present, RepairRule::Vouched] {
@@ -26,7 +35,7 @@ fn a_broken_rule_is_noticed() {
 /// In both a member compares its entries with those of one that has just become ready, and has missed a version as well.
 #[test]
 fn a_member_that_has_skipped_versions_makes_nobody_ready_without_them() {
-    for seed in [23_000_090, 23_000_139] {
+    for seed in [29_001_146, 29_002_131] {
         assert_eq!(run(seed, None, None).1, None, "seed {seed}");
         assert!(run(seed, Some(RepairRule::Skipped), None).1.is_some(), "seed {seed}");
     }
