@@ -260,11 +260,29 @@ fn a_history_that_comes_during_a_takeover_is_handled_after_it_unless_that_takes_
         a.handle_history(at(LATE), MemberId(3), told(1, 0, &[(3, LATE)]), &r);
         a.handle_joined();
         assert!(a.take_postponed(at(LATE), &r).is_none());
-        a.handle_no_entries(MemberId(2));
+        a.handle_no_entries(at(LATE), MemberId(2));
         let from = a.take_postponed(at(LATE + after), &r).map(|(from, _)| from);
         assert_eq!(from, is_handled.then_some(MemberId(3)));
         assert!(a.take_postponed(at(LATE + after), &r).is_none());
     }
+}
+
+#[test]
+fn a_postponed_history_is_not_taken_for_that_of_a_new_source() {
+    let (mut a, r) = (Staleness::new(&Config::lan(), at(LATE)), roster(1, &[2, 3]));
+    a.handle_pull(at(LATE), MemberId(2), false, &r);
+    a.handle_history(at(LATE), MemberId(3), told(1, 0, &[(3, LATE)]), &r);
+    a.handle_source(MemberId(3));
+    assert!(a.take_postponed(at(LATE), &r).is_none());
+}
+
+#[test]
+fn who_has_lost_a_conflict_waits_for_the_history_of_a_winner_that_gives_no_entries() {
+    let (mut a, r) = (staleness(), roster(1, &[2, 3]));
+    a.handle_pull(at(LATE), MemberId(2), false, &r);
+    a.handle_joined();
+    a.handle_no_entries(at(LATE), MemberId(2));
+    assert_eq!(a.history_partner(MemberId(3)), MemberId(2));
 }
 
 #[test]
