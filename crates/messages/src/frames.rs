@@ -15,6 +15,9 @@ use crate::skipped::{SKIPPED_MAX, Skipped};
 pub const KINDS: std::ops::RangeInclusive<u8> = 32..=39;
 /// Most logs named in one HELD. With header and seal they fit the smallest datagram that can be configured, of 1,200 B.
 pub const HELD_MAX: usize = 72;
+/// In place of a sender in REPEAT: the receiver is to name its logs, for a member that has lived for `next` ms. Members of the last release
+/// ignore it, as they know no such sender.
+pub const ALL_SENDERS: MemberId = MemberId(u64::MAX);
 
 /// A sender says ANSWERED for this topic and turn when its stream is open. For members of the last release it means that the sender takes any
 /// number of topics, and knows SKIPPED.

@@ -33,6 +33,8 @@ pub struct Greeting {
     /// Whether it is told of this member's log, and whether of all others.
     pub own: bool,
     pub others: bool,
+    /// Whether it is asked for the same.
+    pub asks: bool,
 }
 
 pub struct News {

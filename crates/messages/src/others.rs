@@ -83,6 +83,8 @@ pub struct Log {
     early: BTreeMap<u64, (u64, Arc<Chunk>)>,
     /// Number up to which some other member holds the log.
     told: u64,
+    /// The same, as others said while the sender's stream brought the log. It counts only when that ends, or a slow reader would ask them all the time.
+    pub overheard: u64,
     /// How many chunks came after later ones.
     pub late: u64,
     gap: Option<Gap>,

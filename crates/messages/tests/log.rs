@@ -596,6 +596,32 @@ fn what_a_member_said_while_it_was_cut_off_for_long_is_not_lost_silently() {
     }
 }
 
+/// Member 3 holds the others dead while member 1 speaks and ends, but member 2 never misses it.
+#[test]
+fn who_alone_has_missed_the_others_asks_them_what_was_said() {
+    let mut net = Net::new(3);
+    net.run(SHORT);
+    let mut three = net.members.remove(&3).unwrap();
+    net.ghosts.insert(3);
+    let now = Now { mono: net.now, wall: Wall(net.now.0 / 1_000_000) };
+    three.0.set_view(View {
+        now,
+        me: MemberId(3),
+        tags: Tags::new(),
+        peers: Vec::new(),
+        wait: Duration::ZERO,
+    });
+    net.say(1, "a", "missed");
+    net.run(LONG);
+    net.end(1);
+    net.run(LONG * 30);
+    net.ghosts.clear();
+    net.members.insert(3, three);
+    net.see();
+    net.run(LONG * 8);
+    assert_eq!(net.lagged, 1);
+}
+
 /// The stream loses a message, and breaks when nobody keeps that any more. No datagram tells of it meanwhile.
 #[test]
 fn a_stream_that_breaks_after_the_retention_is_opened_again_to_report_the_loss() {

@@ -9,7 +9,7 @@ use hearsay_proto::member::MemberId;
 
 use super::{BRING, Messenger};
 use crate::chunk::Malformed;
-use crate::frames::{DatagramMessage, HELD_MAX, Head};
+use crate::frames::{ALL_SENDERS, DatagramMessage, HELD_MAX, Head};
 use crate::host::{Delivery, MessengerAction};
 use crate::incoming::SILENT;
 use crate::link::Link;
@@ -22,19 +22,29 @@ const LAST: Duration = Duration::from_secs(5);
 impl Messenger {
     /// A member of this age came, or came back: it gets the log of this member, and is told of other logs that it may lack.
     pub(super) fn greet(&mut self, now: Mono, id: MemberId, age: Duration) {
-        let born = Mono(now.0.saturating_sub(u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)));
-        let has_grown = self.own.kept.first_since(born) < self.own.end();
-        if self.is_direct() && (has_grown || !self.own.kept.is_empty()) {
+        if self.is_direct() && (self.has_grown(now, age) || !self.own.kept.is_empty()) {
             self.links.entry(id).or_insert_with(|| Link::new(now));
         }
-        // A log that is soon no longer kept is not told from member to member any more, and perhaps nobody else has heard of it.
-        let is_fading = self.own.newest().is_none_or(|made| made + self.settings.retention / 2 <= now);
-        let own = has_grown && is_fading;
-        let greeting = Greeting { to: id, age, own, others: News::greets(&self.ring, &mut self.rng) };
+        let others = News::greets(&self.ring, &mut self.rng);
+        // The other one may never have missed this member, and then tells it nothing by itself.
+        let asks = others && age.min(now.since(self.born)) >= self.settings.retention / 2;
+        let greeting = Greeting { to: id, age, own: self.is_fading(now, age), others, asks };
         if greeting.own || greeting.others {
             self.news.greet_again(now, greeting);
             self.tell_greeting(now, greeting);
         }
+    }
+
+    /// Whether this member's log has grown in the lifetime of a member of this age.
+    fn has_grown(&self, now: Mono, age: Duration) -> bool {
+        let born = Mono(now.0.saturating_sub(u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)));
+        self.own.kept.first_since(born) < self.own.end()
+    }
+
+    /// Whether it has, but so long ago that members soon stop telling each other of it. Perhaps nobody else has heard of it at all.
+    fn is_fading(&self, now: Mono, age: Duration) -> bool {
+        self.has_grown(now, age)
+            && self.own.newest().is_none_or(|made| made + self.settings.retention / 2 <= now)
     }
 
     /// Tells members once more that came lately.
@@ -44,7 +54,13 @@ impl Messenger {
         }
     }
 
-    fn tell_greeting(&mut self, now: Mono, Greeting { to, age, own, others }: Greeting) {
+    fn tell_greeting(&mut self, now: Mono, Greeting { to, age, own, others, asks }: Greeting) {
+        if asks {
+            self.note(
+                to,
+                &DatagramMessage::Repeat { sender: ALL_SENDERS, next: Some(self.lived_ms(now)), unused: 0 },
+            );
+        }
         if own {
             self.note(to, &DatagramMessage::Held(vec![(self.me, self.own.end())]));
         }
@@ -136,6 +152,11 @@ impl Messenger {
                     incoming.owe();
                 }
             }
+            DatagramMessage::Repeat { sender: ALL_SENDERS, next: Some(lived_ms), .. } => {
+                let age = Duration::from_millis(lived_ms);
+                let own = self.is_fading(now, age);
+                self.tell_greeting(now, Greeting { to: from, age, own, others: true, asks: false });
+            }
             DatagramMessage::Repeat { sender, next, .. } => self.repeat(now, from, sender, next),
         }
     }
@@ -172,6 +193,8 @@ impl Messenger {
             // It brings the rest itself, unless it leaves or its stream breaks before.
             if sender == from {
                 log.tell(next);
+            } else if log.next.is_some() {
+                log.overheard = log.overheard.max(next);
             }
             return;
         }
@@ -189,7 +212,9 @@ impl Messenger {
 
     /// The sender is gone, or its stream is. What it was known to have said is asked for, unless a stream still brings it.
     pub(super) fn miss_rest(&mut self, now: Mono, sender: MemberId) {
-        if self.others.get(sender).is_some_and(|log| log.missing() > 0) {
+        let Some(log) = self.others.get_mut(sender) else { return };
+        log.tell(log.overheard);
+        if log.missing() > 0 {
             self.others.miss(now, sender, sender, 0, BRING);
         }
     }
