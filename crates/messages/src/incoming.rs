@@ -38,6 +38,8 @@ pub struct Incoming {
     outdated: bool,
     /// When the last frame came.
     pub heard: Mono,
+    /// When the last request came.
+    pub requested: Option<Mono>,
     back: VecDeque<Vec<u8>>,
     /// New topics that the sender has not answered yet, each with the turn of its subscription and the first number wanted.
     pending: BTreeMap<u32, (u32, u64)>,

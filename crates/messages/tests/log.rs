@@ -962,6 +962,14 @@ fn a_member_that_leaves_refuses_requests_of_members_that_it_does_not_know_yet() 
     assert_eq!(last, Some(true), "it has to answer");
     net.see();
     net.run(SHORT);
+    assert_eq!(
+        net.logs(2).take_for_engine().into_iter().find_map(busy),
+        None,
+        "another request may be on its way"
+    );
+    // Member 1 has heard of the leave.
+    net.break_streams(1);
+    net.run(SHORT / 5);
     let last = net.logs(2).take_for_engine().into_iter().filter_map(busy).next_back();
     assert_eq!((last, net.members[&1].1.1.as_slice()), (Some(false), &[status::LEFT][..]));
 }

@@ -222,6 +222,11 @@ impl Messenger {
         payload: &[u8],
         sink: &mut dyn Sink,
     ) {
+        if use_of == REQUEST
+            && let Some(incoming) = self.incoming.get_mut(&from)
+        {
+            incoming.requested = Some(now);
+        }
         if use_of == PLAIN {
             self.exchange.hear_plain(now, (from, name), payload);
         } else {

@@ -17,6 +17,8 @@ use crate::link::Link;
 const LOST: Duration = Duration::from_secs(2);
 /// The same if a stream of that member has not ended: it may bring more when this process reads it.
 const LOST_LATER: Duration = Duration::from_secs(15);
+/// A member that has sent a request within this time may have another one on its way.
+const ASKS_FOR: Duration = Duration::from_secs(1);
 /// So many members that have left are still listened to although nothing of their logs is known; the one that left first makes room.
 const LEFT_MAX: usize = 1_024;
 
@@ -52,7 +54,12 @@ impl Messenger {
         }
         self.for_engine.extend(step.is_over.then_some(ToEngine::Saying(false)));
         let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_to_say();
-        let writes = may_write && (self.exchange.answers.has_unsent() || self.links.iter().any(waits));
+        // An asker ends its stream when it hears of the leave. What it has sent until then must be refused, or it counts as perhaps run.
+        let asks = |(id, incoming): (&MemberId, &Incoming)| {
+            self.ring.is_awaited(*id) && incoming.requested.is_some_and(|at| now < at + ASKS_FOR)
+        };
+        let has_unsent = self.exchange.answers.has_unsent() || self.links.iter().any(waits);
+        let writes = may_write && (has_unsent || self.incoming.iter().any(asks));
         self.for_engine.extend(self.farewell.as_mut().and_then(|farewell| farewell.set_writes(writes)));
     }
 
