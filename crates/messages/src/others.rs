@@ -226,7 +226,8 @@ impl Log {
     pub fn skip(&mut self) -> u64 {
         let early = self.early.first_key_value().map(|(first, _)| *first);
         let until = early.or(self.next.map(|next| next.max(self.told)));
-        self.told = 0;
+        // What others hold behind the early chunks is still missing then.
+        self.told = if early.is_some() { self.told } else { 0 };
         let Some(until) = until else { return 0 };
         let lost = self.next.map_or(0, |next| until.saturating_sub(next));
         self.next = Some(until);
