@@ -137,7 +137,8 @@ export interface ClusterOptions {
         /**
          * Bytes a second that this member may send for membership and state, headers included. Give all members the same: each passes on
          * what the others write. The first copy of the state that a newcomer gets has 10 MB/s of its own. If the option is given, it is
-         * also the default of `messageBytesPerSecondMax`. At least 10000; default 4000000 (`wan` 256000).
+         * also the default of `messageBytesPerSecondMax`. Heartbeats count, but are never held back. At least 10000; default 4000000 (`wan`
+         * 256000).
          */
         bytesPerSecondMax?: number | undefined
         /**

@@ -323,7 +323,7 @@ options! {
         pub anti_entropy: AntiEntropy = AntiEntropy::lan(),
         /// Bytes a second that this member may send for membership and state, headers included. Give all members the same: each passes on what the
         /// others write. The first copy of the state that a newcomer gets has 10 MB/s of its own. If the option is given, it is also the default
-        /// of `messageBytesPerSecondMax`.
+        /// of `messageBytesPerSecondMax`. Heartbeats count, but are never held back.
         pub bytes_per_second_max: u64 = 4_000_000 => "bandwidth.bytesPerSecondMax" in 10_000..,
         /// Bytes a second that this member may send for messages: broadcasts, requests, queries and answers, to all members together.
         pub message_bytes_per_second_max: u64 = 2_000_000_000 => "bandwidth.messageBytesPerSecondMax" in 10_000..,

@@ -43,9 +43,9 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
 
 #[test]
 fn ordinary_deployments_go_on_locking_by_themselves() {
-    // In the last but one a keeper is killed while the voters decide on others, and two voters take over at once. In the last one a voter is
-    // killed just as another one goes on that had stood still.
-    for seed in (0..8).chain([8_201_852, 24_000_852]) {
+    // In the first long seed a keeper is killed while the voters decide on others, and two voters take over at once. In the second one a voter
+    // is killed just as another one goes on that had stood still. In the third one the keeper stands still just as it proposes a term.
+    for seed in (0..8).chain([8_201_852, 24_000_852, 32_007_384]) {
         assert_eq!(deployment::run(seed, false).1, None, "seed {seed}");
     }
 }
