@@ -34,14 +34,16 @@ test('browsers show who is online, with two tabs, two servers, and one that is k
     return page
   }
   const eve = await open(first.url, 'eve')
-  /** What has been shown as online, each list once. */
+  const sees = (people: string) => eve.locator('#online', { hasText: new RegExp(`^${people}$`) }).waitFor()
+  // The page has loaded before its first list comes.
+  await sees('eve')
+  /** What has been shown as online since, each list once. */
   const shown: string[] = []
   await eve.exposeFunction('note', (text: string) => void (text !== shown.at(-1) && shown.push(text)))
   await eve.evaluate(`{
     const online = document.getElementById('online')
     new MutationObserver(() => note(online.textContent)).observe(online, { childList: true })
   }`)
-  const sees = (people: string) => eve.locator('#online', { hasText: new RegExp(`^${people}$`) }).waitFor()
 
   const tab = await open(first.url, 'ada')
   await sees('ada, eve')
