@@ -338,7 +338,8 @@ async fn members_read_at_intervals_while_busy_and_at_once_when_it_is_quiet_again
     let mut written = 0;
     let busy = || {
         for _ in 0..30 {
-            set(&members[written % 3], &format!("busy/{written}"), b"x");
+            // The third member only receives.
+            set(&members[written % 2], &format!("busy/{written}"), b"x");
             written += 1;
         }
         rates().all(|rate| rate > 400.0)

@@ -250,7 +250,10 @@ impl Gossip {
             }
             Message::Record { hop, record } => {
                 let source = match self.relay.next_record() {
-                    Some(span) => Source::Relay(span),
+                    Some(span) => {
+                        self.relay.count_arrival(now.mono);
+                        Source::Relay(span)
+                    }
                     None if hop == HOP_COLD => Source::Quiet,
                     None => Source::Rumor(hop),
                 };

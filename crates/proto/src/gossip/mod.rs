@@ -329,7 +329,8 @@ impl Gossip {
         }
     }
 
-    /// How many records this member sends in a second, however many members each goes to, smoothed over 250 ms. The host sees from it how busy the member is.
+    /// How many records this member sends in a second, or receives if those are more, smoothed over 250 ms. The host sees from it how busy the
+    /// member is.
     pub fn records_per_second(&self, now: Now) -> f64 {
         self.relay.records_per_second(now.mono)
     }

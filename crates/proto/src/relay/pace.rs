@@ -32,6 +32,9 @@ pub(super) struct Pace {
     /// Records sent per second, smoothed, as of `counted_at`.
     records: f64,
     counted_at: Mono,
+    /// Records that arrive per second, smoothed, as of `arrived_at`.
+    arrivals: f64,
+    arrived_at: Mono,
     /// Bytes that this member may send to all blocks at once.
     allowance: Bucket,
     /// How many members may be asked for help now.
@@ -53,6 +56,16 @@ impl Pace {
         self.records = self.records_per_second(now) + records as f64 / SMOOTHING_SECS;
         self.counted_at = now;
         self.help_credit = (self.help_credit + copies as f64 * HELP_SHARE).min(HELP_CREDIT_MAX);
+    }
+
+    /// Notes that a record has come along the tree.
+    pub fn count_arrival(&mut self, now: Mono) {
+        (self.arrivals, self.arrived_at) = (self.arrivals_per_second(now) + 1.0 / SMOOTHING_SECS, now);
+    }
+
+    /// How many records arrive in a second, smoothed.
+    pub fn arrivals_per_second(&self, now: Mono) -> f64 {
+        self.arrivals * (-now.since(self.arrived_at).as_secs_f64() / SMOOTHING_SECS).exp()
     }
 
     /// Whether another member may be asked to deliver a record to one that does not answer; uses up one such request. The number is limited
