@@ -83,7 +83,8 @@ pub struct Log {
     early: BTreeMap<u64, (u64, Arc<Chunk>)>,
     /// Number up to which some other member holds the log.
     told: u64,
-    /// The same, as others said while the sender's stream brought the log. It counts only when that ends, or a slow reader would ask them all the time.
+    /// Number up to which others have said that they hold the log, while the sender's stream was bringing it. It counts only when that stream
+    /// ends, because a slow reader would otherwise ask them all the time.
     pub overheard: u64,
     /// How many chunks came after later ones.
     pub late: u64,

@@ -26,7 +26,7 @@ impl Messenger {
             self.links.entry(id).or_insert_with(|| Link::new(now));
         }
         let others = News::greets(&self.ring, &mut self.rng);
-        // The other one may never have missed this member, and then tells it nothing by itself.
+        // The other one may never have held this member dead, and then tells it nothing by itself.
         let asks = others && age.min(now.since(self.born)) >= self.settings.retention / 2;
         let greeting = Greeting { to: id, age, own: self.is_fading(now, age), others, asks };
         if greeting.own || greeting.others {
@@ -41,7 +41,8 @@ impl Messenger {
         self.own.kept.first_since(born) < self.own.end()
     }
 
-    /// Whether it has, but so long ago that members soon stop telling each other of it. Perhaps nobody else has heard of it at all.
+    /// Whether this member's log has grown in that lifetime, but so long ago that members soon stop telling each other of it. Perhaps nobody
+    /// else has heard of it at all.
     fn is_fading(&self, now: Mono, age: Duration) -> bool {
         self.has_grown(now, age)
             && self.own.newest().is_none_or(|made| made + self.settings.retention / 2 <= now)
