@@ -168,12 +168,12 @@ impl Relay {
     /// How many records this member sends in a second, or receives if those are more, smoothed over 250 ms. Each counts once, however many
     /// members it goes to.
     pub fn records_per_second(&self, now: Mono) -> f64 {
-        self.pace.records_per_second(now).max(self.pace.arrivals_per_second(now))
+        self.pace.records_per_second(now).max(self.pace.arrivals.per_second(now))
     }
 
     /// Notes that a record has come along the tree.
     pub fn count_arrival(&mut self, now: Mono) {
-        self.pace.count_arrival(now);
+        self.pace.arrivals.count(now, 1);
     }
 
     /// Starts an entry written here on its way to everybody (`T4`). [`Relay::carries`] must be true for it. Returns false if

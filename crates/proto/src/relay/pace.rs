@@ -26,15 +26,29 @@ const HELP_SHARE: f64 = 0.25;
 /// Most requests for help that may be saved up.
 const HELP_CREDIT_MAX: f64 = 16.0;
 
+/// Records per second, smoothed over [`SMOOTHING_SECS`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Rate {
+    value: f64,
+    counted_at: Mono,
+}
+
+impl Rate {
+    pub fn count(&mut self, now: Mono, records: usize) {
+        *self = Rate { value: self.per_second(now) + records as f64 / SMOOTHING_SECS, counted_at: now };
+    }
+
+    pub fn per_second(&self, now: Mono) -> f64 {
+        self.value * (-now.since(self.counted_at).as_secs_f64() / SMOOTHING_SECS).exp()
+    }
+}
+
 /// The rates and allowances of one member.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
-    /// Records sent per second, smoothed, as of `counted_at`.
-    records: f64,
-    counted_at: Mono,
-    /// Records that arrive per second, smoothed, as of `arrived_at`.
-    arrivals: f64,
-    arrived_at: Mono,
+    /// Records that leave for the first time, and records that come along the tree.
+    sent: Rate,
+    pub arrivals: Rate,
     /// Bytes that this member may send to all blocks at once.
     allowance: Bucket,
     /// How many members may be asked for help now.
@@ -53,19 +67,8 @@ impl Pace {
 
     /// Notes that this many records leave for the first time, and this many copies of records in all.
     pub fn count_sent(&mut self, now: Mono, records: usize, copies: usize) {
-        self.records = self.records_per_second(now) + records as f64 / SMOOTHING_SECS;
-        self.counted_at = now;
+        self.sent.count(now, records);
         self.help_credit = (self.help_credit + copies as f64 * HELP_SHARE).min(HELP_CREDIT_MAX);
-    }
-
-    /// Notes that a record has come along the tree.
-    pub fn count_arrival(&mut self, now: Mono) {
-        (self.arrivals, self.arrived_at) = (self.arrivals_per_second(now) + 1.0 / SMOOTHING_SECS, now);
-    }
-
-    /// How many records arrive in a second, smoothed.
-    pub fn arrivals_per_second(&self, now: Mono) -> f64 {
-        self.arrivals * (-now.since(self.arrived_at).as_secs_f64() / SMOOTHING_SECS).exp()
     }
 
     /// Whether another member may be asked to deliver a record to one that does not answer; uses up one such request. The number is limited
@@ -81,7 +84,7 @@ impl Pace {
     /// How many records leave in a second, smoothed. The number of neighbours that each goes to does not count, because records share a datagram
     /// only if they go to the same one.
     pub fn records_per_second(&self, now: Mono) -> f64 {
-        self.records * (-now.since(self.counted_at).as_secs_f64() / SMOOTHING_SECS).exp()
+        self.sent.per_second(now)
     }
 
     /// Least time between two datagrams to one neighbour.
