@@ -195,13 +195,13 @@ impl Transfer {
         }
     }
 
-    /// Answers on the stream that the member `to` has opened, or as [`Transfer::send`] does if that is closed. The answer must fit one
-    /// frame. If the stream breaks, no action follows, because the member asks again.
+    /// Answers on the stream that the member `to` has opened, or as [`Transfer::send`] does if that is closed. It waits for the budget
+    /// too, because all members of a cluster may ask at once. If the stream breaks, no action follows, because the member asks again.
     pub fn answer(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
         let theirs = |s: &Stream| !s.opened_here && s.peer == Some(to) && s.queue.len() < QUEUE_MAX;
         let asked = self.streams.iter().filter(|(_, s)| theirs(s)).max_by_key(|(_, s)| s.active_at);
         match asked.map(|(stream, _)| *stream) {
-            Some(stream) => self.queue(now.mono, stream, QueuedItem::Control(message)),
+            Some(stream) => self.queue(now.mono, stream, QueuedItem::Answer(message)),
             None => self.send(now, to, message, roster),
         }
     }

@@ -14,12 +14,14 @@ use crate::wire::Message;
 
 /// A message or record that waits to be sent.
 pub(super) enum QueuedItem {
-    /// A short message (WANT, PULL, BUSY), which is not charged to the budget.
+    /// A short message (WANT, PULL, BUSY), which the budget does not hold back.
     Control(Message),
     /// A record, which is looked up when its turn comes. `repair`: an anti-entropy session asked for it.
     Record { id: RumorId, repair: bool },
     /// A message of `Transfer::send`.
     Push { to: MemberId, message: Message },
+    /// A message of `Transfer::answer`.
+    Answer(Message),
 }
 
 /// The record or message that is being sent, whole or in pieces.

@@ -144,10 +144,10 @@ impl Checker {
     pub fn stepped(&mut self, index: usize, host: &Host) {
         let Some(gossip) = host.gossip.as_ref() else { return };
         self.steps[index] += 1;
-        if host.budgeted_second.1 > self.second_bytes_max {
+        if host.current_second.1 > self.second_bytes_max {
             self.fail(format!(
                 "host {index}: {} bytes in second {}, at most {} allowed",
-                host.budgeted_second.1, host.budgeted_second.0, self.second_bytes_max
+                host.current_second.1, host.current_second.0, self.second_bytes_max
             ));
         }
         if self.steps[index].is_multiple_of(self.audit_every)

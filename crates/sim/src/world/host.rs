@@ -118,10 +118,6 @@ pub struct Host {
     pub received_bytes: u64,
     /// The current second, and the bytes of datagrams sent in it, headers included.
     pub current_second: (u64, u64),
-    /// What `current_second` was after the last datagram or frame that the budget could have held back.
-    pub budgeted_second: (u64, u64),
-    /// The bytes of frames in `current_second` that left when the bandwidth of a whole second was used up.
-    pub(super) frame_bytes_beyond: u64,
     /// Most bytes of datagrams sent in one second, headers included.
     pub busiest_second: u64,
     /// Like `current_second`, but with frames.

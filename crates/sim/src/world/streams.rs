@@ -110,17 +110,7 @@ impl World {
     pub(super) fn count_frame(&mut self, host: usize, bytes: usize, has_own_rate: bool) {
         self.hosts[host].stream_bytes += bytes as u64;
         let segments = bytes / SEGMENT_BYTES + 1;
-        let wire_bytes = bytes + self.config.seal_bytes + segments * SEGMENT_OVERHEAD;
-        let budgeted = self.hosts[host].budgeted_second;
-        self.account(host, wire_bytes, has_own_rate);
-        let h = &mut self.hosts[host];
-        if !has_own_rate && h.current_second.1 > self.config.bytes_per_second_max {
-            h.frame_bytes_beyond += wire_bytes as u64;
-        }
-        // Frames have an eighth of the bandwidth even if the budget is used up.
-        if h.frame_bytes_beyond <= self.config.bytes_per_second_max / 8 {
-            h.budgeted_second = budgeted;
-        }
+        self.account(host, bytes + self.config.seal_bytes + segments * SEGMENT_OVERHEAD, has_own_rate);
     }
 
     pub(super) fn frame(&mut self, conn: usize, forward: bool) {

@@ -225,7 +225,7 @@ impl Join {
             self.become_ready();
             return Vec::new();
         }
-        self.readiness.others.take_due(now, roster, rng)
+        self.readiness.others.take_due(now, self.readiness.answer_rate, roster, rng)
     }
 
     /// Notes that an entry was refused because its stamp is ahead of this member's clock. A newcomer is not ready before it has the entry.

@@ -16,9 +16,11 @@ const EQUAL_MAX: usize = 64;
 const SESSIONS: u8 = 5;
 /// So many members are compared with at a time.
 const COMPARED_MAX: usize = 16;
-/// Time between two comparisons with the same member: at first, and once this member has waited for [`SOON`].
+/// Time between two comparisons with the same member: at first, if the bandwidth allows it, and once this member has waited for [`SOON`].
 const EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 const SOON: Duration = Duration::from_secs(2);
+/// Bytes of the answer to a comparison, with all headers.
+const ANSWER_BYTES: usize = 64;
 /// If nobody is ready, equality with one member suffices once no other one has differed for this long. The rest may be out of reach for good.
 const SILENT_WAIT: Duration = Duration::from_secs(8);
 /// It does after this time in any case, because a difference may stay for good as well.
@@ -85,12 +87,20 @@ impl Others {
         self.ready_ones(roster).next().is_none() && (has_all || self.has_matched && has_waited)
     }
 
-    /// The members with which to compare the entries now: one that is ready, or else those that were not equal yet.
-    pub(super) fn take_due(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) -> Vec<MemberId> {
+    /// The members with which to compare the entries now: one that is ready, or else those that were not equal yet. `answer_rate`: the
+    /// bytes a second with which a member may answer all others.
+    pub(super) fn take_due(
+        &mut self,
+        now: Mono,
+        answer_rate: f64,
+        roster: &Roster,
+        rng: &mut Rng,
+    ) -> Vec<MemberId> {
         let is_due = self.compare_at <= now;
         if is_due {
             let is_soon = self.since.is_none_or(|since| now < since + SOON);
-            self.compare_at = now + if is_soon { EVERY.0 } else { EVERY.1 };
+            let affordable = Duration::from_secs_f64((roster.living() * ANSWER_BYTES) as f64 / answer_rate);
+            self.compare_at = now + if is_soon { affordable.clamp(EVERY.0, EVERY.1) } else { EVERY.1 };
         }
         self.look_at = self.compare_at;
         let ready: Vec<MemberId> = self.ready_ones(roster).collect();

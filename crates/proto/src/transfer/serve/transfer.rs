@@ -15,7 +15,7 @@ use crate::wire::{self, Framing, Message, Page, message_bytes};
 /// One of this many pieces goes to the stream that has waited longest, however much it has left.
 const TURN_EVERY: u64 = 16;
 
-/// A request, refusal or list of times. It is not held back, but what it takes is held back from others.
+/// A request or refusal. It is not held back, but what it takes is held back from others.
 fn control(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
     budget.spend(now, Class::Repair, on_the_wire(message_bytes(&message)));
     NextStep::Frame(message)
@@ -108,6 +108,7 @@ impl Transfer {
         let (message, record, to, class) = match s.queue.pop_front()? {
             QueuedItem::Control(message) => return Some(message),
             QueuedItem::Push { to, message } => (message, None, Some(to), Class::Entries),
+            QueuedItem::Answer(message) => (message, None, None, Class::Members),
             QueuedItem::Record { id, repair } => {
                 let busy = Message::Busy { tree: None, id: Some(id) };
                 if self.is_long_under_way(now.mono, id) {
