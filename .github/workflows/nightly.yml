@@ -64,6 +64,7 @@ jobs:
       - run: cargo run --release --locked -p hearsay-sim -- locks --seed "${{ github.run_number }}0000" --seeds 10000
       - run: cargo run --release --locked -p hearsay-sim -- locks --only deployments --seed "${{ github.run_number }}0000" --seeds 10000
       - run: cargo run --release --locked -p hearsay-sim -- locks --only foundings --seed "${{ github.run_number }}0000" --seeds 10000
+      - run: cargo run --release --locked -p hearsay-sim -- locks --only terms --seed "${{ github.run_number }}0000" --seeds 10000
       - name: Each rule that is broken on purpose is noticed
         env:
           SEED: ${{ github.run_number }}0000
@@ -81,6 +82,7 @@ jobs:
           without messages retention numbers repair bound farewell refusals
           without locks lease collect holder-list count-from-question old-messages stretch majority tokens agreed-change keeper-ends-first
           without locks fresh-revival look-first save-first only-told keep-own list-self new-tokens newcomers probation
+          cargo run --release --locked -p hearsay-sim -- locks --only terms --without first-lease --seed "$SEED" --seeds 10000
       # Histories of deletes, splits and absences beyond the life of tombstones; and without the rule, where values must come back.
       - run: cargo run --release --locked -p hearsay-sim -- deletes --seed "${{ github.run_number }}0000" --histories 10000
       - run: cargo run --release --locked -p hearsay-sim -- deletes --rough --seed "${{ github.run_number }}0000" --histories 5000

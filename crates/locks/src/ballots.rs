@@ -14,8 +14,12 @@ pub struct Vote {
     /// Highest ballot number that this voter has heard of.
     pub seen: u32,
     pub accepted: Option<(Ballot, Term)>,
-    /// Until when this voter promises its vote to nobody but the keeper (`L3`).
+    /// When the member that is to be keeper in the accepted term last asked this voter to accept it. `None` if only others have.
+    pub keeper_asked: Option<Time>,
+    /// Until when this voter does not stand for election, because the keeper may have a lease (`L3`).
     pub lease_until: Time,
+    /// That lease may rest on an answer of this voter, so until then it promises its vote to nobody else either.
+    pub is_bound: bool,
     /// Until when this voter knows that the voters of this term have not been replaced (`L13`).
     pub fresh_until: Time,
     /// Members that the keeper has named as future voters, and that may have replaced the current ones (`L13`).
@@ -39,10 +43,26 @@ pub struct Vote {
 }
 
 impl Vote {
-    /// Begins a new term. The new keeper has its lease from this voter at once.
-    pub fn begin(&mut self, lease_until: Time, fresh_until: Time) {
-        let (busy, wanted_until) = (self.busy, self.wanted_until);
-        *self = Vote { lease_until, fresh_until, busy, wanted_until, ..Vote::default() };
+    /// Accepts a term that `from` proposes.
+    pub fn accept(&mut self, now: Time, from: MemberId, ballot: Ballot, term: Term) {
+        self.keeper_asked = if from == term.keeper { Some(now) } else { self.asked_for(&term) };
+        self.promised = ballot;
+        self.accepted = Some((ballot, term));
+    }
+
+    /// When the keeper of this term last asked this voter to accept it, if ever.
+    fn asked_for(&self, term: &Term) -> Option<Time> {
+        self.keeper_asked.filter(|_| self.accepted.as_ref().is_some_and(|(_, accepted)| accepted == term))
+    }
+
+    /// Begins a new term. The first lease of its keeper counts from the proposal, which was made before this voter heard of it (`L3`).
+    pub fn begin(&mut self, now: Time, term: &Term, config: &LocksConfig, fresh_until: Time) {
+        let asked = self.asked_for(term).filter(|_| term.heir.is_none());
+        let first_until = asked.unwrap_or(now) + stretch(config.lease);
+        // A keeper that runs gets the time to ask for its next lease.
+        let lease_until = first_until.max(self.lease_until).max(now + 2 * config.retry);
+        let (is_bound, busy, wanted_until) = (asked.is_some(), self.busy, self.wanted_until);
+        *self = Vote { lease_until, is_bound, fresh_until, busy, wanted_until, ..Vote::default() };
     }
 }
 
@@ -82,7 +102,8 @@ pub struct Handover {
 
 /// What a new keeper knows when its term begins.
 pub struct Start {
-    /// When this member proposed the term. If it is the new keeper, its first lease counts from then; if this is 0, it has no lease yet.
+    /// When this member proposed the term. If it is the new keeper, its first lease counts from then. If this is 0, it has no lease yet,
+    /// because the term may have begun earlier.
     pub first: Time,
     /// Members that may hold locks; `None` if that is unknown.
     pub holders: Option<Vec<MemberId>>,

@@ -126,7 +126,9 @@ pub struct Support {
 /// A change of the voters, while the current and the future ones are asked whether they agree.
 pub struct Change {
     pub since: Time,
+    /// The future voters. If the group is to end, the keeper names only itself, so that no voter that has agreed revives it later (`L15`).
     pub voters: Vec<MemberId>,
+    pub ends_group: bool,
 }
 
 /// State of a keeper whose group gives way to another one.

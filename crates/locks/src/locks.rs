@@ -530,8 +530,9 @@ impl Locks {
         };
         let goes_on = self.term.as_ref().is_some_and(follows);
         let fresh_until = self.fresh_in(&term);
-        self.vote.begin(self.now + stretch(self.config.lease), fresh_until);
-        if term.keeper != self.id {
+        self.vote.begin(self.now, &term, &self.config, fresh_until);
+        // The holders of a group that ends are not those of the group that stays.
+        if term.keeper != self.id && term.heir.is_none() {
             self.vote.inherited.clone_from(&start.holders);
         }
         self.campaign = None;

@@ -156,10 +156,12 @@ pub enum LockRule {
     Newcomers,
     /// A new group grants its first lock only if most members have joined it, and its keeper has heard of no other one (`L23`).
     Probation,
+    /// A keeper that proposes a term which was accepted before has no lease by that (`L3`).
+    FirstLease,
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 19] = [
+    pub const ALL: [(LockRule, &str); 20] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -179,6 +181,7 @@ impl LockRule {
         (LockRule::NewTokens, "new-tokens"),
         (LockRule::Newcomers, "newcomers"),
         (LockRule::Probation, "probation"),
+        (LockRule::FirstLease, "first-lease"),
     ];
 }
 

@@ -32,7 +32,8 @@ const USAGE: &str = "hearsay-sim <command> [options]
                       --members 12 judging]
   starts              random histories of restarts: whoever is ready has the state [--without present | vouched | skipped]
   locks               random histories of locks [--without RULE; --only deployments: ordinary deployments, whose locks must go on within
-                      the documented times; --only foundings: faults just as a group is founded; --trace 0: prints each step]
+                      the documented times; --only foundings: faults just as a group is founded; --only terms: faults just as the
+                      voters decide on a term; --trace 0: prints each step]
   leaves              random histories of members that write and leave: no write is lost silently [--without handover]
   deletes             --histories N random histories of deletes, splits and absences: no value comes back [--without-s7; --rough: more
                       members and faults]
@@ -176,7 +177,8 @@ fn locks(args: &Arguments) -> Result<bool, String> {
         None => Kind::Random,
         Some("deployments") => Kind::Deployments,
         Some("foundings") => Kind::Foundings,
-        Some(other) => return Err(format!("--only takes deployments or foundings, not {other}")),
+        Some("terms") => Kind::Terms,
+        Some(other) => return Err(format!("--only takes deployments, foundings or terms, not {other}")),
     };
     let options = RunOptions { without, trace: args.has("--trace"), kind };
     let summary = hearsay_sim::locks::run_many(args.seeds(), args.threads(), &options);
@@ -230,6 +232,8 @@ fn swarm(args: &Arguments) -> Result<bool, String> {
             Err(failure) => failure,
         };
         if without.is_none() {
+            // Shrinking can take minutes.
+            eprintln!("seed {seed} fails: {failure}");
             let is_same = |other: String| swarm::kind(&other) == swarm::kind(&failure);
             let small = swarm::shrink(&case, |case| case.run_within(bound, None).is_err_and(is_same));
             let text = serde_json::to_string(&small).unwrap_or_default();

@@ -79,6 +79,9 @@ impl Keeper {
             return Some(next);
         }
         let heir = self.heir(context.now);
+        if self.change.take_if(|change| change.ends_group != heir.is_some()).is_some() {
+            self.supports.retain(|id, _| term.voters.contains(id));
+        }
         if let Some(change) = &self.change {
             // The voters that go know of it, and the new ones are in this group and have answered.
             let ready =
@@ -121,11 +124,11 @@ impl Keeper {
             for support in self.supports.values_mut() {
                 support.agrees = false;
             }
-            let voters = voters.filter(|_| heir.is_none()).unwrap_or_else(|| term.voters.clone());
+            let voters = voters.filter(|_| heir.is_none()).unwrap_or_else(|| vec![context.me]);
             for id in &voters {
                 self.supports.entry(*id).or_default();
             }
-            self.change = Some(Change { since: context.now, voters });
+            self.change = Some(Change { since: context.now, voters, ends_group: heir.is_some() });
         }
         None
     }

@@ -162,9 +162,10 @@ impl Locks {
             }
         }
         // The newest list of holders names all members that may hold locks, unless a voter has forgotten a newer one. In a revived group
-        // only ended voters may have had the newest list, unless there were just two voters (`L8`).
+        // only ended voters may have had the newest list, unless there were just two voters, and this one cannot have been passed over yet
+        // (`L8`).
         let heirs_ended = campaign.heirs.iter().any(|id| self.has_ended(*id));
-        let unknown = revived && (term.voters.len() > 2 || heirs_ended);
+        let unknown = revived && (term.voters.len() > 2 || heirs_ended || !self.is_fresh());
         let forgotten = campaign.promises.values().any(|(_, _, forgot)| *forgot);
         let lists = campaign.promises.values().filter_map(|(_, h, _)| h.as_ref());
         let holders = match lists.max_by_key(|(list, _)| *list) {
@@ -175,7 +176,10 @@ impl Locks {
         };
         let holders = holders.filter(|_| !unknown && !forgotten);
         let until = self.now + session + if revived && !complete { lease } else { 0 };
-        let start = Start { first: self.now, holders, until, goes_on: false };
+        // A term that was accepted before may have been decided long ago, and its new voters may have chosen another keeper since.
+        let is_new = earlier.is_none_or(|(_, accepted)| *accepted != next);
+        let first = if is_new || self.config.lacks(LockRule::FirstLease) { self.now } else { 0 };
+        let start = Start { first, holders, until, goes_on: false };
         self.propose(ballot, next, campaign.gone, start);
     }
 

@@ -41,6 +41,8 @@ impl Locks {
     /// Until when the voters of this new term are certainly not replaced (`L13`), as long as its keeper has not sent a RENEW.
     pub(super) fn fresh_in(&self, term: &Term) -> Time {
         match &self.term {
+            // What this member knew of the group that ends says nothing of the one that stays.
+            _ if term.heir.is_some() => 0,
             // No keeper can replace a voter before `hold` has passed since its last answer.
             Some(mine) if mine.group == term.group && self.votes() => self.certain_until(),
             // Nor a new voter before `hold` has passed since it agreed to become one.
@@ -82,6 +84,7 @@ impl Locks {
         }
         self.founding.works = self.now;
         self.vote.lease_until = self.now + stretch(self.config.lease);
+        self.vote.is_bound = true;
         self.vote.campaign_at = None;
         self.vote.busy = busy;
         if let (None, None, Some(inherited), Some(term)) =
@@ -132,7 +135,9 @@ impl Locks {
         // The lease of a keeper does not matter if it has ended, or if it is the one that asks.
         let free = from == keeper || gone.contains(&keeper) || self.has_ended(keeper);
         let lease_until = if self.keeper.is_some() { self.lease_until() } else { self.vote.lease_until };
-        if self.now < lease_until && !free && !self.config.lacks(LockRule::Lease) {
+        // A candidate waits for the first lease by itself. One that heard of the term sooner need not wait for those that heard later.
+        let is_bound = self.keeper.is_some() || self.vote.is_bound || from == self.id;
+        if self.now < lease_until && is_bound && !free && !self.config.lacks(LockRule::Lease) {
             let wait = (lease_until - self.now).min(SECOND);
             return self.post(from, Body::Refuse { ballot: self.vote.promised, wait });
         }
@@ -158,8 +163,7 @@ impl Locks {
             // The sender has promises of enough voters, which they give only once the lease of this keeper is over.
             self.step_down();
         }
-        self.vote.promised = ballot;
-        self.vote.accepted = Some((ballot, term));
+        self.vote.accept(self.now, from, ballot, term);
         self.note_vote(true);
         self.post_accepted(from, ballot);
     }

@@ -24,8 +24,6 @@ const LEFT: Duration = ONE;
 const REPLACED: Duration = Duration::from_millis(300);
 /// Longest time without a lock if most voters may have been lost, or if nobody can know whether a process has ended.
 const MOST: Duration = Duration::from_secs(9);
-/// A keeper that falls silent just as it proposes a term is elected once more, and the voters wait for another lease to end (`L3`).
-const LEASE_AGAIN: Duration = Duration::from_millis(2_625);
 /// Longest time from the start of all members to the first lock. Nobody runs at half of the seeds, which the founder finds out (`L17`). It
 /// waits if it has not met yet who runs at another one.
 const FIRST: Duration = Duration::from_secs(4);
@@ -56,7 +54,6 @@ pub(super) fn bear(
     let (from, mut last) = (c.check.borrow().granted.len(), c.world.now);
     act(c);
     let acted = c.world.now;
-    let again = if std::mem::take(&mut c.is_silent_elected) { LEASE_AGAIN } else { Duration::ZERO };
     let is_over =
         |c: &Cluster| c.has_failed() || c.check.borrow().granted.last().is_some_and(|(at, ..)| *at > acted);
     while !is_over(c) && c.world.now < acted + NEVER {
@@ -70,7 +67,7 @@ pub(super) fn bear(
     }
     // Newcomers that met nobody else in time have a group of their own, until one of the two ends.
     let within = if check.apart { within.max(MOST) } else { within };
-    if gap > within + again {
+    if gap > within {
         let failure = format!("{:?}: {what}: no lock for {gap:?}; {}", c.world.now, c.states());
         check.failure.get_or_insert(failure);
     }
@@ -82,19 +79,6 @@ pub(super) fn kill(c: &mut Cluster, hosts: &[usize], pause: Duration) {
     hosts.iter().for_each(|host| c.crash(*host));
     load(c, pause);
     hosts.iter().for_each(|host| c.start(*host));
-}
-
-/// Runs [`load`] while a host is silent, and notes whether the others make it the keeper of a term that it does not know.
-fn load_without(c: &mut Cluster, host: usize, time: Duration) {
-    let until = c.world.now + time;
-    let own = c.world.gossip(host).and_then(|gossip| Some((gossip.id(), gossip.locks_term()?.number)));
-    while c.world.now < until && !c.has_failed() {
-        load(c, until.since(c.world.now).min(Duration::from_millis(200)));
-        let mut terms = c.world.members().filter_map(|(_, gossip)| gossip.locks_term());
-        let is_elected = terms.any(|t| own.is_some_and(|(id, number)| t.keeper == id && t.number > number));
-        drop(terms);
-        c.is_silent_elected |= is_elected;
-    }
 }
 
 /// Causes a random fault under load, after which as many members live as before.
@@ -110,12 +94,12 @@ fn faults(c: &mut Cluster, rng: &mut Rng) -> Duration {
         1 => bear(c, "two killed", MOST, |c| kill(c, &[one, other], pause)),
         2 => bear(c, "stopped", MOST, |c| {
             c.pause(one);
-            load_without(c, one, long);
+            load(c, long);
             c.resume(one);
         }),
         3 => bear(c, "cut off", MOST, |c| {
             c.world.network.partition(|host| u32::from(host == one));
-            load_without(c, one, long);
+            load(c, long);
             c.world.network.heal();
         }),
         _ => bear(c, "replaced", LEFT, |c| replace(c, one, pause)),

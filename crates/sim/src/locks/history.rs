@@ -37,6 +37,8 @@ pub enum Kind {
     Deployments,
     /// Faults just as a group is founded.
     Foundings,
+    /// Faults just as the voters decide on a term.
+    Terms,
 }
 
 fn hold_for(rng: &mut Rng) -> Duration {

@@ -6,6 +6,7 @@ mod cluster;
 mod deployment;
 mod founding;
 mod history;
+mod terms;
 #[cfg(test)]
 mod tests;
 
@@ -23,5 +24,6 @@ pub fn run_many(seeds: Range<u64>, threads: usize, options: &RunOptions) -> Summ
         Kind::Random => run(seed, options),
         Kind::Deployments => deployment::run(seed, options.trace),
         Kind::Foundings => founding::run(seed, options),
+        Kind::Terms => terms::run(seed, options),
     })
 }

@@ -42,6 +42,16 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
 }
 
 #[test]
+fn faults_just_as_a_term_is_decided_give_no_key_two_holders() {
+    let failure = |seed, without| terms::run(seed, &RunOptions { without, ..RunOptions::default() }).1;
+    // In the last one the keeper proposes a term again that has ended long ago among its new voters.
+    for seed in (0..24).chain([35_000_160]) {
+        assert_eq!(failure(seed, None), None, "seed {seed}");
+    }
+    assert!(failure(35_000_160, Some(LockRule::FirstLease)).is_some_and(|text| text.contains("held twice")));
+}
+
+#[test]
 fn ordinary_deployments_go_on_locking_by_themselves() {
     // In the first long seed a keeper is killed while the voters decide on others, and two voters take over at once. In the second one a voter
     // is killed just as another one goes on that had stood still. In the third one the keeper stands still just as it proposes a term.

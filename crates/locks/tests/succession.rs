@@ -1,0 +1,77 @@
+//! A keeper stands still just as it proposes a term with other voters, and another voter lets that term be decided (`L3`).
+
+#![allow(clippy::unwrap_used)]
+
+mod common;
+mod network;
+
+use hearsay_base::MemberId;
+use hearsay_base::rng::Rng;
+use hearsay_locks::types::{LockEvent, LocksConfig, Presence};
+use hearsay_locks::{Body, Joined, Locks};
+
+use network::{DELAY, Net, SECOND, TICK};
+
+const KEY: u128 = 7;
+
+/// The first of three members is the keeper. Two more come, and it stands still as soon as it has proposed them as voters.
+fn keeper_proposes_and_stands_still() -> Net {
+    let mut net = Net::new();
+    net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    net.run(SECOND);
+    let now = net.now;
+    net.members.extend([4, 5].map(|id| Locks::new(MemberId(id), LocksConfig::lan(), Rng::from_number(id))));
+    for member in &mut net.members {
+        (1..=5).for_each(|id| member.handle_peer(now, MemberId(id), Presence::Alive));
+        member.set_joined(Joined { ready: true, at: now, sees_all: true, ..Joined::default() }, 0);
+    }
+    // The keeper never hears that its proposal was accepted, so it is still open when the keeper stands still.
+    net.passes = |_, to, body| !(to == 0 && matches!(body, Body::Accepted { .. }));
+    net.run(2 * SECOND + 8 * DELAY);
+    net.still = Some(0);
+    assert!(net.members.iter().all(|member| member.term().unwrap().voters.len() == 3));
+    net
+}
+
+/// Asks for the key at a member, and runs until that one has it. Returns the request.
+fn take(net: &mut Net, index: usize) -> u64 {
+    let request = net.members[index].lock(net.now, KEY, 60 * SECOND).unwrap();
+    let until = net.now + 30 * SECOND;
+    let is_grant = |event| matches!(event, LockEvent::Granted { .. });
+    while !std::iter::from_fn(|| net.members[index].poll_event()).any(is_grant) {
+        assert!(net.now < until, "no lock");
+        net.run(TICK);
+    }
+    request
+}
+
+#[test]
+fn the_voters_do_not_wait_for_a_second_lease_of_the_keeper() {
+    let mut net = keeper_proposes_and_stands_still();
+    let began = net.now;
+    take(&mut net, 3);
+    assert_eq!(net.members[3].term().unwrap().voters.len(), 5);
+    assert!(net.now - began < 9 * SECOND, "{} us", net.now - began);
+}
+
+/// The old voters that still answer the keeper need not know that the term has ended long ago among the new ones.
+#[test]
+fn a_keeper_that_proposes_its_term_again_has_no_lease_by_that() {
+    let mut net = keeper_proposes_and_stands_still();
+    // The third member lets the term be decided. The second one votes for that, and is cut off before it hears the result.
+    net.passes = |from, to, body| match (from, to) {
+        (2, 1) => matches!(body, Body::Prepare { .. } | Body::Accept { .. }),
+        (1, 2) => matches!(body, Body::Promise { .. } | Body::Accepted { .. }),
+        _ => (from < 2) == (to < 2),
+    };
+    take(&mut net, 2);
+    // The keeper goes on, and wins the election among the old voters.
+    net.passes =
+        |from, to, body| (from < 2) == (to < 2) && !(from == 1 && matches!(body, Body::Prepare { .. }));
+    net.still = None;
+    net.members[0].lock(net.now, KEY, 60 * SECOND).unwrap();
+    let told = net.run(10 * SECOND);
+    assert_eq!(net.members[0].term().unwrap().voters.len(), 5);
+    assert!(net.members[2].holds_any());
+    assert!(!told.iter().any(|event| matches!(event, LockEvent::Granted { .. })), "{told:?}");
+}
