@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::lock::lock;
@@ -20,6 +20,9 @@ const SPARE_MAX: u64 = 512 << 20;
 /// For health, the memory is read again after this time; later if there is no limit, which seldom changes.
 const READ_AGAIN: Duration = Duration::from_secs(2);
 const LOOK_FOR_LIMIT: Duration = Duration::from_secs(10);
+/// Reading costs as much as a second of idling. So these times are longer by this factor while the store stays as it is and at least half of
+/// the memory is free.
+const IDLE_FACTOR: u32 = 6;
 /// A limit above this is none. Version 1 of cgroups writes such a number.
 const NO_LIMIT: u64 = 1 << 60;
 
@@ -125,11 +128,27 @@ fn read() -> Option<Memory> {
     memory
 }
 
-/// The memory of the container as it was within the last seconds. All members of the process share what is read.
-pub(crate) fn recent() -> Option<Memory> {
+/// The size of the store when health last made the memory be read.
+static STORE_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// For how long health relies on what was read. `is_idle`: the store has had the same size since.
+fn relied_on_for(memory: Option<Memory>, is_idle: bool) -> Duration {
+    let time = if memory.is_some() { READ_AGAIN } else { LOOK_FOR_LIMIT };
+    if is_idle && memory.is_none_or(|memory| memory.used <= memory.left()) {
+        time * IDLE_FACTOR
+    } else {
+        time
+    }
+}
+
+/// The memory of the container as it was lately, for a member whose store has so many bytes. All members of the process share what is read.
+pub(crate) fn recent(store_bytes: usize) -> Option<Memory> {
     let before = *lock(&READ);
-    let fresh = before
-        .filter(|(at, memory)| at.elapsed() < if memory.is_some() { READ_AGAIN } else { LOOK_FOR_LIMIT });
+    let is_idle = STORE_BYTES.load(Ordering::Relaxed) == store_bytes;
+    let fresh = before.filter(|(at, memory)| at.elapsed() < relied_on_for(*memory, is_idle));
+    if fresh.is_none() {
+        STORE_BYTES.store(store_bytes, Ordering::Relaxed);
+    }
     fresh.map_or_else(read, |(_, memory)| memory)
 }
 
@@ -157,6 +176,14 @@ pub fn has_room(bytes: usize) -> Result<(), Memory> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_memory_is_read_less_often_only_if_the_store_is_idle_and_half_of_it_is_free() {
+        let used = |used| Some(Memory { limit: 100, used });
+        let seconds =
+            |is_idle| [None, used(50), used(51)].map(|memory| relied_on_for(memory, is_idle).as_secs());
+        assert_eq!((seconds(false), seconds(true)), ([10, 2, 2], [60, 12, 2]));
+    }
 
     fn group(root: &Path, path: &str, files: &[(&str, &str)]) {
         fs::create_dir_all(root.join(path)).unwrap();
