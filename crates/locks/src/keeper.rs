@@ -195,7 +195,7 @@ pub struct Keeper {
     /// Since when this keeper needs a lease and has none.
     pub misses: Option<Time>,
     pub sessions: BTreeMap<MemberId, Session>,
-    /// Number of requests in all sessions, at most [`KEPT_MAX`].
+    /// Number of requests in all sessions, at most [`KEPT_MAX`] beside the locks of earlier keepers.
     kept: usize,
     /// Members with a message that the keeper has yet to answer.
     pub owed: BTreeSet<MemberId>,
@@ -309,9 +309,10 @@ impl Keeper {
         }
     }
 
-    /// Takes on a request. False if there are too many.
-    fn keep(&mut self, from: MemberId, request: u64, key: LockKey) -> bool {
-        if self.kept >= KEPT_MAX {
+    /// Takes on a request. False if there are too many. A lock that an earlier keeper has granted is taken on nevertheless, because its key
+    /// would seem free otherwise (`L9`).
+    fn keep(&mut self, from: MemberId, request: u64, key: LockKey, is_held: bool) -> bool {
+        if self.kept >= KEPT_MAX && !is_held {
             return false;
         }
         let Some(session) = self.sessions.get_mut(&from).filter(|s| s.requests.len() < REQUESTS_MAX) else {
@@ -383,7 +384,7 @@ impl Keeper {
             // The lock ran out before the member told this keeper of it.
             return context.say(from, Body::Ended { request });
         }
-        if !self.keep(from, request, key) {
+        if !self.keep(from, request, key, token > 0) {
             return context.say(from, Body::Full { request });
         }
         let lock = self.locks.entry(key).or_default();
@@ -398,7 +399,7 @@ impl Keeper {
     fn handle_lock(&mut self, context: &mut Context<'_>, from: MemberId, request: u64, key: LockKey) {
         let is_new = self.sessions.get(&from).is_some_and(|s| !s.requests.contains_key(&request));
         if is_new {
-            if !self.keep(from, request, key) {
+            if !self.keep(from, request, key, false) {
                 return context.say(from, Body::Full { request });
             }
             self.locks.entry(key).or_default().queue.push_back((from, request));

@@ -636,7 +636,8 @@ impl Locks {
         if self.now >= until || !is_keeper && self.client.is_done() {
             self.leaving = None;
             self.has_left = true;
-            self.keeper = None;
+            // It still votes, and may be the only one of the next majority that knows who holds locks.
+            self.step_down();
             self.events.push_back(LockEvent::Left);
         }
     }

@@ -1,4 +1,4 @@
-//! What a voter knows of its group holds only for some time, and says nothing of another group (`L8`, `L13`, `L15`, `L18`).
+//! What voters and keepers may rely on: who holds locks, and who the voters are (`L8`, `L9`, `L13`, `L15`, `L18`).
 
 #![allow(clippy::unwrap_used)]
 
@@ -7,7 +7,7 @@ mod network;
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
-use hearsay_locks::types::{LockEvent, LocksConfig, Presence, Term, Time};
+use hearsay_locks::types::{KEPT_MAX, Live, LockEvent, LocksConfig, Presence, REQUESTS_MAX, Term, Time};
 use hearsay_locks::{Body, Holders, Joined, LockMessage, Locks};
 
 use network::{Net, SECOND, TICK};
@@ -61,6 +61,48 @@ fn the_second_of_two_voters_trusts_its_list_of_holders_only_while_the_keeper_can
     assert!(soon < SECOND && late > 5 * SECOND, "{soon} us, {late} us");
 }
 
+#[test]
+fn a_keeper_that_has_left_still_tells_a_candidate_who_holds_locks() {
+    let mut net = Net::new();
+    net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    net.run(SECOND);
+    // The second member keeps a list without the third one, which gets a lock.
+    net.passes = |from, to, _| from != 1 && to != 1;
+    net.run(2 * SECOND);
+    net.members[2].lock(net.now, 5, 60 * SECOND).unwrap();
+    net.run(SECOND / 2);
+    net.passes = |_, _, _| false;
+    net.members[0].leave(net.now);
+    assert!(net.run(SECOND + TICK).contains(&LockEvent::Left));
+    net.passes = |from, to, _| from != 2 && to != 2;
+    net.members[1].lock(net.now, 5, 60 * SECOND).unwrap();
+    net.run(2 * SECOND);
+    assert_eq!(net.members[1].term().unwrap().keeper, MemberId(2));
+    assert_eq!((net.members[1].holds_any(), net.members[2].holds_any()), (false, true));
+}
+
+#[test]
+fn a_new_keeper_that_is_full_of_waiting_requests_still_learns_which_locks_are_held() {
+    let mine = term(7, &[9]);
+    let mut keeper = voter(&Term { number: 1, ..term(7, &[1, 9]) });
+    tell(&mut keeper, START, &mine, Body::Handover(mine.clone(), Holders::These(vec![MemberId(1)])));
+    let mut sync = |from: u64, live: Vec<Live>| {
+        let body = Body::Sync { at: START, next: live.len() as u64 + 1, live };
+        keeper.handle_peer(START, MemberId(from), Presence::Alive);
+        keeper.handle(START, MemberId(from), LockMessage { group: 7, term: 2, body });
+        std::iter::from_fn(|| keeper.poll_message()).map(|(_, said)| said.body).collect::<Vec<_>>()
+    };
+    for from in 0..(KEPT_MAX / REQUESTS_MAX) as u64 {
+        sync(
+            10 + from,
+            (1..=REQUESTS_MAX as u64).map(|request| Live { request, key: 5, token: 0 }).collect(),
+        );
+    }
+    assert!(sync(2, vec![Live { request: 1, key: 6, token: 0 }]).contains(&Body::Full { request: 1 }));
+    let said = sync(1, vec![Live { request: 1, key: 5, token: 1 }]);
+    assert!(!said.iter().any(|body| matches!(body, Body::Full { .. } | Body::Grant { .. })), "{said:?}");
+}
+
 /// The last term of a group, which gives way to one in which member 9 is a voter as well.
 fn giving_way() -> (Term, Term, Term) {
     let (younger, older) = (term(8, &[3, 9]), term(7, &[1, 2, 9]));
@@ -89,17 +131,45 @@ fn the_holders_of_a_group_that_ends_are_not_told_to_the_keeper_of_the_one_that_s
     assert!(!said.iter().any(|body| matches!(body, Body::Handover(..))), "{said:?}");
 }
 
-#[test]
-fn a_voter_that_has_agreed_to_the_end_of_its_group_does_not_revive_it() {
+/// Three members whose first one is the keeper. Nobody holds a lock.
+fn idle_group() -> Net {
     let mut net = Net::new();
     let request = net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
     net.members[0].release(net.now, request);
-    // The third member agrees, and hears nothing of the decision.
-    net.passes = |_, to, body| to != 2 || matches!(body, Body::Renew { .. });
-    let older = term(0, &[4]);
+    net
+}
+
+/// The keeper meets an older group, which is ready to take the members in. Returns the term of that one.
+fn meet_older(net: &mut Net) -> Term {
+    let older = term(0, &[5]);
     tell(&mut net.members[0], net.now, &older, Body::Term(older.clone()));
     tell(&mut net.members[0], net.now, &older, Body::Absorbed(older.clone()));
+    older
+}
+
+#[test]
+fn a_voter_that_agrees_to_other_voters_has_not_agreed_to_the_end_of_its_group() {
+    // In one of these the keeper repeats its question about a newcomer at the moment of the meeting.
+    for ticks in 0..20 {
+        let mut net = idle_group();
+        net.members[0].handle_peer(net.now, MemberId(4), Presence::Alive);
+        net.passes = |_, to, _| to != 2;
+        net.run(2 * SECOND + SECOND / 2 + ticks * TICK);
+        net.now += TICK;
+        let older = meet_older(&mut net);
+        net.passes = |_, to, body| to != 2 || matches!(body, Body::Renew { next, .. } if next.len() > 1);
+        net.run(SECOND);
+        assert_ne!(net.members[0].term(), Some(&older), "after {ticks} ticks");
+    }
+}
+
+#[test]
+fn a_voter_that_has_agreed_to_the_end_of_its_group_does_not_revive_it() {
+    let mut net = idle_group();
+    // The third member agrees, and hears nothing of the decision.
+    net.passes = |_, to, body| to != 2 || matches!(body, Body::Renew { .. });
+    let older = meet_older(&mut net);
     net.run(SECOND);
     assert_eq!(net.members[1].term(), Some(&older));
     let third = &mut net.members[2];

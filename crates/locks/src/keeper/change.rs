@@ -128,7 +128,10 @@ impl Keeper {
             for id in &voters {
                 self.supports.entry(*id).or_default();
             }
-            self.change = Some(Change { since: context.now, voters, ends_group: heir.is_some() });
+            // Answers count by the time of their question, and one about the change before may have left at this very moment.
+            let is_asked = self.supports.values().any(|s| s.asked == context.now && !s.asked_steady);
+            let since = context.now + Time::from(is_asked);
+            self.change = Some(Change { since, voters, ends_group: heir.is_some() });
         }
         None
     }

@@ -44,7 +44,8 @@ fn provoke(c: &mut Cluster) {
     if living.len() < c.hosts() && c.rng.chance(0.8) || living.is_empty() {
         (0..c.hosts()).filter(|host| !living.contains(host)).for_each(|host| c.start(host));
     } else {
-        let host = living[c.rng.below(living.len())];
+        let any = living[c.rng.below(living.len())];
+        let host = c.keeper().filter(|_| c.rng.chance(0.5)).unwrap_or(any);
         if c.rng.chance(0.5) { c.leave(host) } else { c.crash(host) }
     }
 }
@@ -110,8 +111,16 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     let mut sides = vec![0; hosts];
     for _ in 0..1 + rng.below(3) {
         // If nobody else holds a lock, the next keeper has to wait for nobody.
-        if rng.chance(0.3) {
+        if rng.chance(0.4) {
+            // A voter may miss who does.
+            let behind = rng.below(first);
+            if rng.chance(0.6) && c.keeper() != Some(behind) {
+                sides[behind] = 1 + behind as u32;
+                c.partition(&sides);
+                c.run_between(0, 3_000);
+            }
             all_lock(&mut c);
+            c.run_between(0, 500);
         }
         provoke(&mut c);
         // If the first proposer is struck, another one has to finish its work.
@@ -121,7 +130,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
             strike(&mut c, &mut sides, host);
         }
         all_lock(&mut c);
-        c.run_between(0, 20_000);
+        c.run_between(0, [2_000, 20_000][rng.below(2)]);
         relent(&mut c, &mut sides);
         all_lock(&mut c);
         c.run_between(0, 8_000);
