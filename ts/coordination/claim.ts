@@ -136,11 +136,14 @@ interface Note {
   ttlMs: number | undefined
   /** Whether the claiming member has restarted since it may have been told that it has the key. */
   isLost: boolean
+  /** When the claiming member was first seen to have left. */
+  leftAt?: number
 }
 
 /** A call of `claim` by this process that is under way. */
 interface Pending {
   key: string
+  minMembers: number
   /** The id of the present attempt, and the member that it asks. */
   id: string
   owner: string | undefined
@@ -184,6 +187,7 @@ export class Claims {
     const { ending, unlink } = linkedTo(signal)
     const pending: Pending = {
       key,
+      minMembers,
       id: `${call}/0`,
       owner: undefined,
       hasBegun: false,
@@ -267,9 +271,10 @@ export class Claims {
       pending.ending.abort()
     }
     for (const [key, { id, at, ttlMs }] of this.#notes) {
-      if (ttlMs === undefined || host.now() - at < ASK_MS || host.read(key) !== undefined) continue
+      const restMs = ttlMs === undefined ? 0 : Math.ceil(at + ttlMs - host.now())
+      if (restMs <= 0 || host.read(key) !== undefined) continue
       for (const other of host.owners(key, OWNERS + 1)) {
-        if (other !== host.name) void this.#ask(other, { ask: 'grant', key, id, ttlMs }, ANSWER_MS)
+        if (other !== host.name) void this.#ask(other, { ask: 'grant', key, id, ttlMs: restMs }, ANSWER_MS)
       }
     }
   }
@@ -363,6 +368,11 @@ export class Claims {
     }
     if (verdict !== 'yes') return verdict
     const others = this.#agreeing(key, members)
+    // The ring may lag behind the number of members.
+    if (others.size + 1 < members) {
+      this.#forget(key, id)
+      return 'later'
+    }
     this.#deciding.set(id, others)
     const askOthers = async (asked: ClaimRequest): Promise<Verdict> => {
       const answers = await Promise.all([...others].map((other) => this.#ask(other, asked, withinMs)))
@@ -391,9 +401,9 @@ export class Claims {
       const fate = host.fate(splitId(before.id).member)
       // The claiming member may have been told that it has the key before it crashed.
       if (before.isLost || (before.ttlMs !== undefined && fate === 'dead')) return 'no'
-      if (before.ttlMs !== undefined && fate === undefined) return 'later'
+      if (before.ttlMs !== undefined && !this.#isAbandoned(before)) return 'later'
       const isOpen = host.now() - before.at < AGREED_MS || this.#deciding.has(before.id)
-      if (fate === undefined && isOpen) return 'later'
+      if (before.ttlMs === undefined && fate === undefined && isOpen) return 'later'
     }
     if (before === undefined && this.#notes.size >= NOTES_MAX) {
       return { code: 'ERR_HEARSAY_BUSY', message: `too many claims at once: at most ${NOTES_MAX}` }
@@ -416,6 +426,13 @@ export class Claims {
     return 'yes'
   }
 
+  /** Whether the claiming member has left so long ago that the state would hold the claim by now, had it been told of the grant. */
+  #isAbandoned(note: Note): boolean {
+    const host = this.#host
+    if (!note.isLost && host.fate(splitId(note.id).member) === 'left') note.leftAt ??= host.now()
+    return note.leftAt !== undefined && host.now() - note.leftAt >= KEEP_MS
+  }
+
   #settleAfter(ms: number, key: string, note: Note): void {
     // If it fails, this member has stopped.
     this.#host.later(ms, () => void this.#settle(key, note, ms).catch(() => {}))
@@ -431,15 +448,16 @@ export class Claims {
     const { member } = splitId(note.id)
     const held = host.read(key)
     const isKnown = held !== undefined && !isLater(held, note.id)
-    let isOver = isKnown || host.now() - note.at > (note.ttlMs ?? 0)
-    if (!isOver && !note.isLost && host.fate(member) === undefined) {
+    const endsAt = note.at + (note.ttlMs ?? 0)
+    let isOver = isKnown || host.now() > endsAt
+    if (!isOver && !note.isLost && note.leftAt === undefined && host.fate(member) === undefined) {
       const asked = { ask: 'wants', key, id: note.id } as const
       const verdict = await (member === host.name ? this.answer(asked) : this.#ask(member, asked, ANSWER_MS))
       isOver = verdict === 'no'
       note.isLost = verdict === 'yes'
     }
-    if (isOver || (!note.isLost && host.fate(member) === 'left')) this.#forget(key, note.id)
-    else this.#settleAfter(pause * 2, key, note)
+    if (isOver || this.#isAbandoned(note)) this.#forget(key, note.id)
+    else this.#settleAfter(Math.min(pause * 2, Math.max(0, endsAt - host.now()) + 1), key, note)
   }
 
   /**
@@ -482,8 +500,8 @@ export class Claims {
   }
 
   /** Gives up an attempt for which nobody waits any more, and tells all members that may have agreed to it. */
-  #release({ key, id, owner }: Pending): void {
-    const others = this.#agreeing(key, OWNERS)
+  #release({ key, id, owner, minMembers }: Pending): void {
+    const others = this.#agreeing(key, minMembers)
     for (const other of this.#deciding.get(id) ?? []) others.add(other)
     if (owner !== undefined && owner !== this.#host.name) {
       others.delete(owner)
