@@ -55,6 +55,17 @@ test('a function whose process stood still too long rejects, though no event has
   t.false(await given, 'who gives the lock back has not lost it')
 })
 
+test('a call rejects whose member leaves or stops between the grant and its result', async (t) => {
+  const why = new Error('ended')
+  for (const end of [(locks: Locks) => locks.standDown(why, 1_000), (locks: Locks) => locks.end(why)]) {
+    const { addon, locks } = locksAlone()
+    const asked = locks.acquire('', 'key', {})
+    locks.deliver({ type: 'lockGranted', request: addon.last, token: 1 })
+    void end(locks)
+    t.is(await t.throwsAsync(asked), why)
+  }
+})
+
 test('the signal knows of a loss when it is asked, and tells it once', async (t) => {
   const { addon, locks } = locksAlone()
   const held = await locks.acquire('', 'key', {})

@@ -258,8 +258,10 @@ export class Locks {
         if (!this.#host.isWhole()) await this.#host.whole(leftMs, signal)
         const held = await this.#request({ space, key, hasWork }, full, { timeoutMs, until, signal })
         // It may have been out of sight of the others when it asked, and have met them since.
-        if (this.#host.isWhole()) return held
+        if (this.#ended === undefined && this.#host.isWhole()) return held
         await held.release()
+        // A listener has ended this member between the grant and now.
+        if (this.#ended !== undefined) throw this.#ended
       }
     } finally {
       if (!isBackground) endWait()

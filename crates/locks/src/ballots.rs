@@ -36,8 +36,6 @@ pub struct Vote {
     pub inherited: Option<Vec<MemberId>>,
     /// This voter may have had a newer list of holders than the one that it has now.
     pub forgot: bool,
-    /// Only the disks of ended voters say that there is no later term, so all living voters must confirm that (`L22`).
-    pub needs_all: bool,
     /// When this voter will try to replace the keeper.
     pub campaign_at: Option<Time>,
 }

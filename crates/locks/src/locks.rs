@@ -206,11 +206,9 @@ impl Locks {
         let known = |id: &MemberId| *id == self.id || self.peers.contains_key(id);
         let vouched = term.voters.iter().any(|id| self.peers.get(id).is_some_and(|p| p.given_up))
             && self.peers.values().all(|p| p.presence != Presence::Dead);
-        let by_disks = !vouched && !self.is_fresh();
-        if by_disks && !self.is_vouched_by_disks(term) {
+        if !vouched && !self.is_fresh() && !self.is_vouched_by_disks(term) {
             return;
         }
-        self.vote.needs_all = by_disks;
         // A voter of which this member has never heard may live out of its sight. After the last known end it may go on by itself for this long
         // (`L13`), and later only if others speak for the lost ones. If it lives, it must not be able to decide alone.
         let ended = |id| self.peers.get(id).filter(|p| p.presence == Presence::Ended).map_or(0, |p| p.since);

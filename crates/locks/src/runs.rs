@@ -15,9 +15,9 @@ const RUNS_MAX: usize = 8;
 pub struct Former {
     /// Whether this member has a disk.
     pub keeps: bool,
-    /// Earlier runs, the newest last.
+    /// Earlier runs.
     pub runs: Vec<LastVote>,
-    /// The last vote of this run; `None` if it has never voted.
+    /// The last vote of this run; `None` if it has no disk.
     pub mine: Option<LastVote>,
     pub unsaved: Vec<VoteRow>,
     /// How many changes were noted, and how many of them are on the disk.
@@ -29,7 +29,11 @@ pub struct Former {
 }
 
 impl Former {
-    pub fn put(&mut self, vote: LastVote) {
+    /// Notes how this run has voted last, so that it is saved.
+    pub fn note(&mut self, vote: LastVote) {
+        if self.mine.replace(vote) == Some(vote) {
+            return;
+        }
         self.unsaved.retain(|row| !matches!(row, VoteRow::Put(known) if known.id == vote.id));
         self.unsaved.push(VoteRow::Put(vote));
         self.noted += 1;
@@ -38,8 +42,12 @@ impl Former {
     pub fn add(&mut self, vote: LastVote) {
         self.runs.retain(|known| known.id != vote.id);
         self.runs.push(vote);
-        if self.runs.len() > RUNS_MAX {
-            let oldest = self.runs.remove(0);
+    }
+
+    /// Forgets the runs beyond [`RUNS_MAX`] that have voted longest ago, but never the `last` one.
+    pub fn trim(&mut self, last: MemberId) {
+        self.runs.sort_by_key(|vote| (vote.id == last, vote.group, vote.number));
+        for oldest in self.runs.drain(..self.runs.len().saturating_sub(RUNS_MAX)) {
             self.unsaved.push(VoteRow::Remove(oldest.id));
             self.noted += 1;
         }

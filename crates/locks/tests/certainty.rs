@@ -62,6 +62,22 @@ fn the_second_of_two_voters_trusts_its_list_of_holders_only_while_the_keeper_can
 }
 
 #[test]
+fn a_former_keeper_does_not_go_on_alone_beside_a_voter_that_may_have_become_keeper() {
+    let mut keeper = voter(&Term { number: 1, ..term(7, &[1, 2, 3, 4, 9]) });
+    let mine = Term { keeper: MemberId(9), ..term(7, &[1, 2, 3, 4, 9]) };
+    keeper.handle(START, MemberId(1), LockMessage { group: 7, term: 2, body: Body::Term(mine.clone()) });
+    let now = START + 5 * SECOND;
+    keeper.handle_peer(now, MemberId(1), Presence::Dead);
+    (2..=4).for_each(|id| keeper.handle_peer(now, MemberId(id), Presence::Ended));
+    assert_eq!(lock(&mut keeper, now), None);
+    assert_eq!(keeper.term(), Some(&mine));
+    let now = now + 10 * SECOND;
+    keeper.handle_peer(now, MemberId(1), Presence::Ended);
+    keeper.give_up(now, MemberId(1));
+    assert!(lock(&mut keeper, now).is_some());
+}
+
+#[test]
 fn a_keeper_that_has_left_still_tells_a_candidate_who_holds_locks() {
     let mut net = Net::new();
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();

@@ -124,13 +124,10 @@ impl Locks {
             campaign.promises.clear();
             return self.ask_for_promises();
         }
-        let lease = stretch(self.config.lease);
-        let session = stretch(self.config.session);
         let revived = !campaign.gone.is_empty();
         let complete = term.voters.iter().all(|v| asked(*v) || campaign.gone.contains(v));
-        let last = campaign.gone.iter().filter_map(|v| self.peers.get(v)).map(|p| p.since).max().unwrap_or(0);
-        if revived && !complete && (self.vote.needs_all || self.now < last + lease) {
-            // A voter that has ended may have given its lease to one that does not answer.
+        if revived && !complete {
+            // The voters that have ended may have made one that does not answer their keeper, which then goes on alone.
             return;
         }
         let Some(campaign) = self.campaign.take() else { return };
@@ -175,7 +172,7 @@ impl Locks {
             None => self.vote.inherited.clone(),
         };
         let holders = holders.filter(|_| !unknown && !forgotten);
-        let until = self.now + session + if revived && !complete { lease } else { 0 };
+        let until = self.now + stretch(self.config.session);
         // A term that was accepted before may have been decided long ago, and its new voters may have chosen another keeper since.
         let is_new = earlier.is_none_or(|(_, accepted)| *accepted != next);
         let first = if is_new || self.config.lacks(LockRule::FirstLease) { self.now } else { 0 };
@@ -229,6 +226,11 @@ impl Locks {
         proposal.accepted.insert(from);
         let half = self.config.lacks(LockRule::Majority) && proposal.accepted.len() * 2 >= term.voters.len();
         if !term.decides(&proposal.gone, |v| proposal.accepted.contains(&v)) && !half {
+            return;
+        }
+        // The next revival must know of this one, as its tokens have to leap beyond these.
+        let has_accepted = |v: &MemberId| proposal.accepted.contains(v) || proposal.gone.contains(v);
+        if !proposal.gone.is_empty() && !proposal.start.goes_on && !term.voters.iter().all(has_accepted) {
             return;
         }
         if proposal.start.goes_on && self.now >= self.lease_until() {

@@ -17,22 +17,20 @@ impl Locks {
     /// From now on this member saves how it votes, by [`Locks::unsaved_votes`], before others learn of it.
     pub fn keep_votes(&mut self) {
         self.former.keeps = true;
+        // Others may make it a voter without its hearing of that, and then need to know that it has accepted nothing.
+        self.former.note(LastVote { id: self.id, group: 0, number: 0, accepted: false });
     }
 
-    /// An earlier run in the folder of this one, which has therefore ended. The newest one must come last.
+    /// An earlier run in the folder of this one, which has therefore ended. They may come in any order.
     pub fn restore_vote(&mut self, vote: LastVote) {
         if vote.id != self.id {
             self.former.add(vote);
         }
     }
 
-    /// The last run in this folder. If no vote of it was restored, it has never accepted a term.
-    pub fn restore_last_run(&mut self, id: MemberId) {
-        if id != self.id && !self.former.runs.iter().any(|vote| vote.id == id) {
-            let vote = LastVote { id, group: 0, number: 0, accepted: false };
-            self.former.put(vote);
-            self.former.add(vote);
-        }
+    /// All votes are restored. `last` is the run before this one, or the one that ran in the folder of which this is a copy.
+    pub fn end_restore(&mut self, last: MemberId) {
+        self.former.trim(last);
     }
 
     /// Whether rows wait to be saved, and how many changes were made so far.
@@ -59,11 +57,7 @@ impl Locks {
     /// This member votes in its term. `accepted`: for the next term.
     pub(super) fn note_vote(&mut self, accepted: bool) {
         let Some(term) = self.term.as_ref().filter(|_| self.former.keeps) else { return };
-        let vote = LastVote { id: self.id, group: term.group, number: term.number, accepted };
-        if self.former.mine != Some(vote) {
-            self.former.mine = Some(vote);
-            self.former.put(vote);
-        }
+        self.former.note(LastVote { id: self.id, group: term.group, number: term.number, accepted });
     }
 
     /// Says that this member has accepted a term, once its disk says so too.
@@ -87,8 +81,12 @@ impl Locks {
         before.held.clear();
         if let Some(vote) = before.mine.take() {
             before.add(vote);
+            before.trim(vote.id);
         }
         self.former = before;
+        if self.former.keeps {
+            self.keep_votes();
+        }
     }
 
     /// Whether this voter needs to know how voters that have ended voted last.

@@ -415,6 +415,24 @@ fn locks_again_after_reboot(disks: bool) -> Option<Duration> {
 }
 
 #[test]
+fn a_copy_of_the_folder_of_a_keeper_does_not_say_that_it_has_ended() {
+    let mut c = Cluster::new(1, 3, Config::lan(), false);
+    c.add_disks(Duration::from_millis(5));
+    (0..2).for_each(|host| c.start(host));
+    c.run_for(Duration::from_secs(2));
+    c.lock(0, 1, Duration::from_secs(10));
+    c.run_for(Duration::from_secs(8));
+    assert_eq!((c.keeper(), c.check.borrow().granted.len()), (Some(0), 1));
+    c.world.copy_disk(0, 2);
+    c.partition(&[1, 0, 0]);
+    c.start(2);
+    c.lock(1, 1, Duration::from_secs(30));
+    c.run_for(Duration::from_secs(30));
+    let check = c.check.borrow();
+    assert_eq!((check.granted.len(), &check.failure), (1, &None));
+}
+
+#[test]
 fn voters_that_restart_with_their_disks_let_locks_go_on() {
     assert_eq!(locks_again_after_reboot(false), None, "there may be newer voters");
     let again = locks_again_after_reboot(true);

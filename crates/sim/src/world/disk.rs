@@ -56,8 +56,8 @@ impl Disk {
         self.own.as_ref().map(|own| own.generation)
     }
 
-    fn apply(&mut self, batch: Batch) {
-        for write in batch.writes {
+    fn apply(&mut self, writes: Vec<Write>) {
+        for write in writes {
             match write {
                 Write::Own(own) => self.own = Some(own),
                 Write::History(table) => self.history = table,
@@ -82,7 +82,7 @@ impl Disk {
         if let Some(batch) = self.under_way.take()
             && self.rng.chance(0.5)
         {
-            self.apply(batch);
+            self.apply(batch.writes);
         }
     }
 
@@ -117,6 +117,14 @@ impl World {
         self.hosts[host].disk = Some(Disk::new(self.seed ^ (host as u64) << 32 ^ 0x656d_7074, latency));
     }
 
+    /// Gives a host whose process is down a copy of what the disk of another one holds now.
+    pub fn copy_disk(&mut self, from: usize, to: usize) {
+        let writes = self.hosts[from].disk.iter().flat_map(Disk::rows).collect();
+        if let Some(disk) = &mut self.hosts[to].disk {
+            disk.apply(writes);
+        }
+    }
+
     /// Begins to write a batch.
     pub(super) fn save(&mut self, host: usize, batch: Batch) {
         let h = &mut self.hosts[host];
@@ -141,7 +149,7 @@ impl World {
         if let Some(disk) = h.disk.as_mut()
             && let Some(batch) = disk.under_way.take_if(|batch| batch.seq == seq)
         {
-            disk.apply(batch);
+            disk.apply(batch.writes);
             self.with(host, |g, _| g.handle_persisted(seq));
         }
     }

@@ -45,7 +45,7 @@ impl Gossip {
     pub(crate) fn locks_save(&mut self, writes: &mut Vec<Write>) {
         let Some(folder) = self.locking.folder else { return };
         if let Some(id) = self.locking.last_run.take() {
-            self.locking.locks.restore_last_run(id);
+            self.locking.locks.end_restore(id);
         }
         let own = self.roster.me().address();
         let rows = self.locking.locks.take_unsaved_votes();
