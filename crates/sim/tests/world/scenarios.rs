@@ -128,6 +128,12 @@ fn swarms_become_whole() {
 }
 
 #[test]
+fn members_that_start_again_together_keep_a_small_bandwidth() {
+    // About 50 of them compare their entries with the one that is ready, which may send 60 kB a second.
+    assert_eq!(hearsay_sim::swarm::draw(32_002_766).run_within(Duration::from_secs(120), None).err(), None);
+}
+
+#[test]
 fn members_that_join_together_get_the_entries_of_one_that_was_there() {
     const KEYS: usize = 10_000;
     let mut world = Settings::lan(6, 1).world();

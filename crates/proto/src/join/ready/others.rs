@@ -21,8 +21,6 @@ const EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 const SOON: Duration = Duration::from_secs(2);
 /// Bytes of the answer to a comparison, with all headers.
 const ANSWER_BYTES: usize = 64;
-/// Most members that are taken to ask the same one. With more, thousands that start together would find each other later.
-const ASKERS_MAX: usize = 512;
 /// If nobody is ready, equality with one member suffices once no other one has differed for this long. The rest may be out of reach for good.
 const SILENT_WAIT: Duration = Duration::from_secs(8);
 /// It does after this time in any case, because a difference may stay for good as well.
@@ -101,8 +99,7 @@ impl Others {
         let is_due = self.compare_at <= now;
         if is_due {
             let is_soon = self.since.is_none_or(|since| now < since + SOON);
-            let answers = roster.living().min(ASKERS_MAX) * ANSWER_BYTES;
-            let affordable = Duration::from_secs_f64(answers as f64 / answer_rate);
+            let affordable = Duration::from_secs_f64((roster.living() * ANSWER_BYTES) as f64 / answer_rate);
             self.compare_at = now + if is_soon { affordable.clamp(EVERY.0, EVERY.1) } else { EVERY.1 };
         }
         self.look_at = self.compare_at;
