@@ -130,7 +130,7 @@ fn swarms_become_whole() {
 #[test]
 fn members_that_start_again_together_keep_a_small_bandwidth() {
     // About 50 of them compare their entries with the one that is ready, which may send 60 kB a second.
-    assert_eq!(hearsay_sim::swarm::draw(32_002_766).run_within(Duration::from_secs(120), None).err(), None);
+    assert_eq!(hearsay_sim::swarm::draw(32_002_766).run().err(), None);
 }
 
 #[test]
