@@ -19,14 +19,16 @@ function grant(members: readonly Member[], name: string, ttlMs: number): string 
 }
 
 test('the claim of a crashed member ends with its lifetime, also where it was passed on', async (t) => {
-  const world = worldOf(3)
-  world.at(1_000, () => grant(world.members, 'crashed', 10_000))
-  world.at(7_000, () => world.start())
-  world.at(8_000, () => world.end(0, false))
-  world.at(10_500, () => world.claim(at(world, 1), 'job'))
-  world.at(11_200, () => world.claim(at(world, 2), 'job'))
-  await world.run()
-  t.deepEqual([world.falses.get('job'), world.trues.get('job')], [1, ['m2']])
+  // Those to which it is passed on have known it before, or have not.
+  for (const knowing of [3, 1]) {
+    const world = worldOf(3)
+    world.at(1_000, () => grant(world.members.slice(0, knowing), 'crashed', 10_000))
+    world.at(8_000, () => world.end(0, false))
+    world.at(10_500, () => world.claim(at(world, 1), 'job'))
+    world.at(11_200, () => world.claim(at(world, 2), 'job'))
+    await world.run()
+    t.deepEqual([world.falses.get('job'), world.trues.get('job')], [1, ['m2']], `${knowing}`)
+  }
 })
 
 test('a member that leaves passes on what it has granted a moment ago', async (t) => {

@@ -53,7 +53,7 @@ const NOTES_MAX = 65_536
 export type ClaimRequest =
   | { ask: 'claim'; key: string; id: string; ttlMs: number; members: number; withinMs: number }
   | { ask: 'agree'; key: string; id: string; owners: string[] }
-  | { ask: 'grant'; key: string; id: string; ttlMs: number; ifAgreed?: boolean }
+  | { ask: 'grant'; key: string; id: string; ttlMs: number; ifAgreed?: boolean; ageMs?: number }
   | { ask: 'keep'; key: string; id: string; ttlMs: number }
   | { ask: 'release' | 'forget' | 'wants'; key: string; id: string }
 
@@ -271,10 +271,10 @@ export class Claims {
       pending.ending.abort()
     }
     for (const [key, { id, at, ttlMs }] of this.#notes) {
-      const restMs = ttlMs === undefined ? 0 : Math.ceil(at + ttlMs - host.now())
-      if (restMs <= 0 || host.read(key) !== undefined) continue
+      if (ttlMs === undefined || host.read(key) !== undefined) continue
+      const grant = { ask: 'grant', key, id, ttlMs, ageMs: Math.floor(host.now() - at) } as const
       for (const other of host.owners(key, OWNERS + 1)) {
-        if (other !== host.name) void this.#ask(other, { ask: 'grant', key, id, ttlMs: restMs }, ANSWER_MS)
+        if (other !== host.name) void this.#ask(other, grant, ANSWER_MS)
       }
     }
   }
@@ -297,7 +297,7 @@ export class Claims {
       case 'grant':
         // A member that leaves tells others of a claim to which they may not have agreed.
         if (asked.ifAgreed !== true) this.#agree(asked.key, asked.id)
-        return this.#grant(asked.key, asked.id, asked.ttlMs)
+        return this.#grant(asked.key, asked.id, asked.ttlMs, asked.ageMs)
       case 'release':
         this.#undo(asked.key, asked.id, this.#agreeing(asked.key, OWNERS))
         return 'yes'
@@ -417,11 +417,14 @@ export class Claims {
     return 'yes'
   }
 
-  /** Holds a key for a claim to which all have agreed, if this member still does. */
-  #grant(key: string, id: string, ttlMs: number): Verdict {
+  /** Holds a key for a claim to which all have agreed, if this member still does. `ageMs`: for how long a member that leaves has held it. */
+  #grant(key: string, id: string, ttlMs: number, ageMs?: number): Verdict {
     const note = this.#notes.get(key)
     if (note?.id !== id) return this.#host.read(key) === id ? 'yes' : 'later'
-    if (note.ttlMs === undefined) this.#settleAfter(ASK_MS, key, note)
+    if (note.ttlMs === undefined) {
+      if (ageMs !== undefined) note.at = this.#host.now() - ageMs
+      this.#settleAfter(ASK_MS, key, note)
+    }
     note.ttlMs = ttlMs
     return 'yes'
   }

@@ -164,11 +164,11 @@ const isLiving = ({ liveness }: Member): boolean => liveness === 'alive' || live
 /** Whether the payload of a request has the form of a {@link ClaimRequest}. */
 function isClaimRequest(value: unknown): value is ClaimRequest {
   if (typeof value !== 'object' || value === null) return false
-  const { ask, key, id, ttlMs, members, withinMs, owners } = value as Record<string, unknown>
+  const { ask, key, id, ttlMs, ageMs, members, withinMs, owners } = value as Record<string, unknown>
   if (typeof key !== 'string' || typeof id !== 'string') return false
   if (ask === 'release' || ask === 'forget' || ask === 'wants') return true
   if (ask === 'agree') return Array.isArray(owners)
   if (!Number.isSafeInteger(ttlMs)) return false
-  if (ask === 'grant' || ask === 'keep') return true
+  if (ask === 'grant' || ask === 'keep') return ageMs === undefined || Number.isSafeInteger(ageMs)
   return ask === 'claim' && Number.isSafeInteger(members) && Number.isSafeInteger(withinMs)
 }
