@@ -1,3 +1,4 @@
+import { BoundedMap } from '../common/bounded.js'
 import type { Drop, Put, Stamp } from './wire.js'
 
 /** Keys and tags remembered at most. */
@@ -23,9 +24,14 @@ const NONE: readonly Heard[] = []
 /** What this member has been told to forget, and when. */
 export class DropLog {
   /** `k` and a key, `t` and a tag, or `ALL`, with the time; the latest last. */
-  readonly #at = new Map<string, number>()
+  readonly #at = new BoundedMap<string, number>(DROPS_MAX, {
+    evicted: (at, what) => {
+      this.#heard.delete(what)
+      this.#completeFrom = at
+    },
+  })
   /** For what was deleted in the last `HEARD_MS`, the newest delete of each member that deleted it; the latest last. */
-  readonly #heard = new Map<string, readonly Heard[]>()
+  readonly #heard = new BoundedMap<string, readonly Heard[]>(DROPS_MAX)
   /** Deletes up to this time may be missing here, as there were too many. */
   #completeFrom = Number.NEGATIVE_INFINITY
 
@@ -40,19 +46,13 @@ export class DropLog {
 
   /** Forgets which deletes were heard long ago. */
   sweep(now: number): void {
-    for (const [what, heard] of this.#heard) {
-      const last = heard.at(-1)
-      if (last !== undefined && last.at > now - HEARD_MS) return
-      this.#heard.delete(what)
-    }
+    this.#heard.deleteWhile((heard) => (heard.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HEARD_MS)
   }
 
   #note(what: string, heard: readonly [Heard]): void {
     const [{ run, number, at }] = heard
-    this.#at.delete(what)
     this.#at.set(what, at)
     const before = this.#heard.get(what)
-    this.#heard.delete(what)
     if (before === undefined) this.#heard.set(what, heard)
     else {
       // An earlier delete of a member may arrive after a later one.
@@ -60,12 +60,6 @@ export class DropLog {
       const others = before.filter((other) => other.run !== run && other.at > at - HEARD_MS)
       this.#heard.set(what, [...others, { run, number: Math.max(last, number), at }])
     }
-    if (this.#at.size <= DROPS_MAX) return
-    const [oldest] = this.#at
-    if (oldest === undefined) return
-    this.#at.delete(oldest[0])
-    this.#heard.delete(oldest[0])
-    this.#completeFrom = oldest[1]
   }
 
   #heardOf(key: string, tags: readonly string[]): Heard[] {

@@ -1,4 +1,4 @@
-import { trim } from '../common/trim.js'
+import { BoundedMap } from '../common/bounded.js'
 import type { Clock } from './clock.js'
 import { asValue, type Entry, type Store } from './store.js'
 import { isTooLong, type Put, type Reply } from './wire.js'
@@ -19,7 +19,7 @@ interface List {
 export class Lists {
   readonly #clock: Clock
   readonly #own: Store
-  readonly #open = new Map<number, List>()
+  readonly #open = new BoundedMap<number, List>(LISTS_MAX)
   #number = 1
 
   constructor(clock: Clock, own: Store) {
@@ -52,7 +52,6 @@ export class Lists {
     }
     const next = token === 0 ? this.#number++ : token
     this.#open.set(next, list)
-    trim(this.#open, LISTS_MAX)
     return { is: 'list', token: next, puts }
   }
 }

@@ -1,10 +1,10 @@
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { Cluster } from '../cluster.js'
+import { BoundedMap } from '../common/bounded.js'
 import { HearsayError, messageOf } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import { performance } from '../common/timers.js'
-import { trim } from '../common/trim.js'
 import { environmentOptions } from '../options/environment.js'
 import { type Durations, SharedTags } from './nexttags.js'
 
@@ -154,9 +154,9 @@ export function dated(
   manifest: Map<string, Dates> | undefined,
 ): NextCacheHandlerClass {
   /** When tags were revalidated here, by `performance.now()`. */
-  const revalidated = new Map<string, number>()
+  const revalidated = new BoundedMap<string, number>(REMEMBERED_MAX)
   /** When entries were asked for last. For one that is old: when it was first asked for, as it is rendered anew since then. */
-  const asked = new Map<string, { at: number; isOld: boolean }>()
+  const asked = new BoundedMap<string, { at: number; isOld: boolean }>(REMEMBERED_MAX)
 
   return class extends Cache {
     override async get(key: string, context: object): Promise<unknown> {
@@ -166,7 +166,6 @@ export function dated(
       const isOld =
         !found || tagsOf(found.value, context).some((tag) => (manifest?.get(tag)?.stale ?? 0) > since)
       if (!isOld || !asked.get(key)?.isOld) asked.set(key, { at, isOld })
-      trim(asked, REMEMBERED_MAX)
       return found
     }
 
@@ -178,12 +177,7 @@ export function dated(
     }
 
     override async revalidateTag(tags: string | string[], durations?: Durations, at?: number): Promise<void> {
-      for (const tag of [tags].flat()) {
-        // The newest is the last one.
-        revalidated.delete(tag)
-        revalidated.set(tag, performance.now())
-      }
-      trim(revalidated, REMEMBERED_MAX)
+      for (const tag of [tags].flat()) revalidated.set(tag, performance.now())
       if (at === undefined || manifest === undefined) return super.revalidateTag(tags, durations)
       const later = (one: number | undefined, other: number): number => Math.max(one ?? 0, other)
       for (const tag of [tags].flat()) {

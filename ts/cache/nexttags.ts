@@ -1,9 +1,9 @@
 import { createHash, randomUUID } from 'node:crypto'
 import { spreadToAll } from '../anycluster.js'
 import type { Cluster } from '../cluster.js'
+import { BoundedMap } from '../common/bounded.js'
 import { deferred, messageOf } from '../common/errors.js'
 import { after, epochMs, sleep } from '../common/timers.js'
-import { trim } from '../common/trim.js'
 import { leaveNow } from '../operation/leavenow.js'
 import type { State } from '../state/state.js'
 
@@ -80,7 +80,7 @@ export class SharedTags {
   /** Whether the cache handler of Next.js tells the others of what is revalidated here. */
   isTold = false
   readonly #by = randomUUID()
-  readonly #waiting = new Map<string, Revalidated>()
+  readonly #waiting = new BoundedMap<string, Revalidated>(WAITING_MAX)
 
   constructor() {
     const { promise, resolve } = deferred<void>()
@@ -153,7 +153,6 @@ export class SharedTags {
     const cluster = this.cluster
     if (cluster === undefined) {
       for (const revalidated of told) this.#waiting.set(revalidated.tag, revalidated)
-      trim(this.#waiting, WAITING_MAX)
       return
     }
     const spreading = told.map((revalidated) => {

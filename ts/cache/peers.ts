@@ -1,8 +1,8 @@
 import { packedMembers } from '../addon/natives.js'
 import { untilReady } from '../anycluster.js'
+import { BoundedMap } from '../common/bounded.js'
 import { codeOf } from '../common/errors.js'
 import type { Member } from '../common/member.js'
-import { trim } from '../common/trim.js'
 import { HashRing } from '../coordination/ring.js'
 import type { Namespace } from '../namespace.js'
 import { BlockedMembers } from './blocked.js'
@@ -100,7 +100,7 @@ export class Peers {
   /** Members that did not answer in time. They are passed over as owners until they do. */
   readonly #doubted = new Set<string>()
   readonly #blocked: BlockedMembers
-  readonly #dead = new Map<string, { run: string; at: number }>()
+  readonly #dead = new BoundedMap<string, { run: string; at: number }>(DEAD_MAX)
   /** Members that came back, and have not yet said what was deleted at their side. */
   readonly #returning = new Set<string>()
   /** Calls that wait until `isSure` is true. */
@@ -129,7 +129,7 @@ export class Peers {
   #hasEnded = false
   #number = 0
   /** The largest number that each run of a member has sent. */
-  readonly #heard = new Map<string, number>()
+  readonly #heard = new BoundedMap<string, number>(HEARD_MAX)
 
   constructor(cluster: CacheCluster, space: Namespace, clock: Clock, host: PeersHost) {
     this.#cluster = cluster
@@ -144,7 +144,6 @@ export class Peers {
       this.#blocked.forget(name)
       if (this.runs.get(name) !== id) return
       this.#dead.set(name, { run: id, at: this.#clock.now() })
-      trim(this.#dead, DEAD_MAX)
       this.gone(name, id)
     })
     this.#on('memberLeft', ({ name, id }) => {
@@ -230,9 +229,7 @@ export class Peers {
   noteStamp(name: string, { run, number }: Stamp): boolean {
     const last = this.#heard.get(run) ?? 0
     if (number <= last) return false
-    this.#heard.delete(run)
     this.#heard.set(run, number)
-    trim(this.#heard, HEARD_MAX)
     return this.runs.get(name) === run
   }
 

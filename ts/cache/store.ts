@@ -1,3 +1,4 @@
+import { BoundedMap } from '../common/bounded.js'
 import type { Value } from './wire.js'
 
 /** A value in memory. Times are those of `performance.now()`. */
@@ -39,7 +40,8 @@ function bytesOf(key: string, { text, tags }: Value): number {
 
 /** Values up to a number of bytes. The oldest goes first, unless it was read since it was last looked at (second chance). */
 export class Store {
-  readonly #entries = new Map<string, Entry>()
+  /** `#makeRoom` evicts, as the second chance needs a look at each entry. */
+  readonly #entries = new BoundedMap<string, Entry>(Number.POSITIVE_INFINITY)
   readonly #byTag = new Map<string, Set<string>>()
   readonly #bytesMax: number
   /** Bytes of all entries. */
@@ -77,7 +79,7 @@ export class Store {
   }
 
   entries(): IterableIterator<[string, Entry]> {
-    return this.#entries.entries()
+    return this.#entries[Symbol.iterator]()
   }
 
   /** A value of this key is given to another member, also one that is not kept here. */
@@ -94,9 +96,12 @@ export class Store {
 
   /** Keeps a value; one that takes more than a quarter of the memory is not kept. */
   set(key: string, value: Value, now: number): void {
-    this.delete(key)
     const bytes = bytesOf(key, value)
-    if (bytes > this.#bytesMax / 4) return
+    if (bytes > this.#bytesMax / 4) {
+      this.delete(key)
+      return
+    }
+    this.#release(key)
     const { text, leftMs, staleMs, tags } = value
     const freshUntil = now + leftMs
     const entry = {
@@ -119,9 +124,14 @@ export class Store {
   }
 
   delete(key: string): void {
+    this.#release(key)
+    this.#entries.delete(key)
+  }
+
+  /** Takes an entry that is about to be replaced or deleted out of the byte count and the tag index. */
+  #release(key: string): void {
     const entry = this.#entries.get(key)
     if (entry === undefined) return
-    this.#entries.delete(key)
     this.bytes -= entry.bytes
     if (entry.gaveAt > this.gaveAt) this.gaveAt = entry.gaveAt
     for (const tag of entry.tags) {
@@ -143,13 +153,14 @@ export class Store {
   }
 
   #makeRoom(newest: string): void {
-    for (const [key, entry] of this.#entries) {
-      if (this.bytes <= this.#bytesMax) return
-      if (key === newest) continue
-      if (entry.wasRead) {
+    while (this.bytes > this.#bytesMax) {
+      const oldest = this.#entries.oldest()
+      if (oldest === undefined) return
+      const [key, entry] = oldest
+      if (key === newest) this.#entries.set(key, entry)
+      else if (entry.wasRead) {
         entry.wasRead = false
         // To the end: the loop comes to it again if this round does not make room enough.
-        this.#entries.delete(key)
         this.#entries.set(key, entry)
       } else {
         this.delete(key)

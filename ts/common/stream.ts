@@ -1,4 +1,5 @@
 import { offAbort, onAbort } from './abort.js'
+import { BoundedMap } from './bounded.js'
 import { AbortError } from './errors.js'
 import { after, type Timer } from './timers.js'
 
@@ -39,7 +40,7 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
   /** Index of the first item that was not read yet. */
   #head = 0
   /** The newest item of each key, once the stream is full. */
-  readonly #newest = new Map<string, In>()
+  readonly #newest = new BoundedMap<string, In>(Number.POSITIVE_INFINITY)
   readonly #readers: PendingRead<Out>[] = []
   #closed = false
   #limit: Timer | undefined
@@ -81,7 +82,7 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
     const { max, keyOf, onDropped, gap } = this.#options
     if (keyOf !== undefined && (this.#newest.size > 0 || this.#waiting() >= max)) {
       const key = keyOf(item)
-      if (this.#newest.delete(key)) onDropped(1)
+      if (this.#newest.has(key)) onDropped(1)
       this.#newest.set(key, item)
       return
     }
@@ -173,10 +174,8 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
       }
       return item
     }
-    for (const [key, item] of this.#newest) {
-      this.#newest.delete(key)
-      return item
-    }
-    return undefined
+    const oldest = this.#newest.oldest()
+    if (oldest !== undefined) this.#newest.delete(oldest[0])
+    return oldest?.[1]
   }
 }

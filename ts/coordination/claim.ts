@@ -1,4 +1,5 @@
 import { linkedTo } from '../common/abort.js'
+import { BoundedMap } from '../common/bounded.js'
 import {
   codeOf,
   deferred,
@@ -8,7 +9,6 @@ import {
   throwIfAborted,
   untilAborted,
 } from '../common/errors.js'
-import { trim } from '../common/trim.js'
 import { Places } from '../messages/groups.js'
 
 /** Members of the ring that must agree to a claim: the owner of its key, and those to which the key belongs next. */
@@ -166,7 +166,7 @@ export class Claims {
   /** Tells the calls of this run from those of an earlier one under the same name. */
   readonly #run: string = crypto.randomUUID()
   /** The last attempts that have ended. What others still say of them comes too late. */
-  readonly #over = new Set<string>()
+  readonly #over = new BoundedMap<string, true>(NOTES_MAX)
   /** Members that are asked in a decision under way, by the attempt. Later the ring may name others. */
   readonly #deciding = new Map<string, ReadonlySet<string>>()
   readonly #places = new Places({ concurrency: DECIDED_MAX, queueMax: Number.POSITIVE_INFINITY })
@@ -492,8 +492,7 @@ export class Claims {
 
   #forget(key: string, id: string): void {
     if (this.#notes.get(key)?.id === id) this.#notes.delete(key)
-    this.#over.add(id)
-    trim(this.#over, NOTES_MAX)
+    this.#over.set(id, true)
   }
 
   /** An attempt has failed. Its id is not used again, so it does not matter when the others hear of it. */

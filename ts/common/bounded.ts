@@ -1,0 +1,133 @@
+/** Options of a {@link BoundedMap}. */
+export interface BoundedOptions<K, V> {
+  /** What an entry counts towards `max`, such as its bytes. Default 1. */
+  weigh?: (value: V, key: K) => number
+  /** Called after an entry was evicted to make room. Not called by `delete`, `deleteWhile` or `clear`. */
+  evicted?: (value: V, key: K) => void
+}
+
+interface Link<K, V> {
+  readonly key: K
+  value: V
+  weight: number
+  older: Link<K, V> | undefined
+  newer: Link<K, V> | undefined
+}
+
+/**
+ * A map that evicts its least recently written entries beyond a maximum weight, in constant time for each entry.
+ *
+ * A plain `Map` cannot do this: V8 leaves a hole for each deleted entry, and a new iterator walks over all holes at the front. An iterator
+ * that is kept instead retains every table that the map has outgrown. So a linked list holds the order.
+ */
+export class BoundedMap<K, V> {
+  /** The maximum total weight. A change takes effect at the next `set`. */
+  max: number
+  readonly #options: BoundedOptions<K, V>
+  readonly #links = new Map<K, Link<K, V>>()
+  #oldest: Link<K, V> | undefined
+  #newest: Link<K, V> | undefined
+  #weight = 0
+
+  constructor(max: number, options: BoundedOptions<K, V> = {}) {
+    this.max = max
+    this.#options = options
+  }
+
+  get size(): number {
+    return this.#links.size
+  }
+
+  /** The total weight of all entries. */
+  get weight(): number {
+    return this.#weight
+  }
+
+  has(key: K): boolean {
+    return this.#links.has(key)
+  }
+
+  /** Reading does not change the order of eviction. */
+  get(key: K): V | undefined {
+    return this.#links.get(key)?.value
+  }
+
+  /** The entry that would be evicted next. */
+  oldest(): [K, V] | undefined {
+    return this.#oldest && [this.#oldest.key, this.#oldest.value]
+  }
+
+  /** Writes an entry and makes it the newest. An entry that is heavier than `max` evicts all others and then itself. */
+  set(key: K, value: V): this {
+    const weight = this.#options.weigh?.(value, key) ?? 1
+    let link = this.#links.get(key)
+    if (link === undefined) {
+      link = { key, value, weight, older: undefined, newer: undefined }
+      this.#links.set(key, link)
+    } else {
+      this.#unlink(link)
+      link.value = value
+      link.weight = weight
+    }
+    this.#append(link)
+    while (this.#weight > this.max && this.#oldest !== undefined) {
+      const oldest = this.#oldest
+      this.delete(oldest.key)
+      this.#options.evicted?.(oldest.value, oldest.key)
+    }
+    return this
+  }
+
+  delete(key: K): boolean {
+    const link = this.#links.get(key)
+    if (link === undefined) return false
+    this.#unlink(link)
+    return this.#links.delete(key)
+  }
+
+  /** Deletes the oldest entries, up to the first one for which `isDue` returns false. */
+  deleteWhile(isDue: (value: V, key: K) => boolean): void {
+    for (let link = this.#oldest; link !== undefined && isDue(link.value, link.key); link = this.#oldest) {
+      this.delete(link.key)
+    }
+  }
+
+  clear(): void {
+    this.#links.clear()
+    this.#oldest = undefined
+    this.#newest = undefined
+    this.#weight = 0
+  }
+
+  /** Iterates as a `Map` does: in order of insertion, which overwriting does not change. Use `oldest` to find the next entry to evict. */
+  keys(): IterableIterator<K> {
+    return this.#links.keys()
+  }
+
+  /** In the order of `keys`. */
+  *values(): IterableIterator<V> {
+    for (const { value } of this.#links.values()) yield value
+  }
+
+  /** In the order of `keys`. */
+  *[Symbol.iterator](): IterableIterator<[K, V]> {
+    for (const { key, value } of this.#links.values()) yield [key, value]
+  }
+
+  #append(link: Link<K, V>): void {
+    link.older = this.#newest
+    link.newer = undefined
+    if (this.#newest === undefined) this.#oldest = link
+    else this.#newest.newer = link
+    this.#newest = link
+    this.#weight += link.weight
+  }
+
+  #unlink({ older, newer, weight }: Link<K, V>): void {
+    if (older === undefined) this.#oldest = newer
+    else older.newer = newer
+    if (newer === undefined) this.#newest = older
+    else newer.older = older
+    this.#weight -= weight
+  }
+}
