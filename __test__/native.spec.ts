@@ -63,6 +63,8 @@ test('a failure names the platform, the package and the chain of causes', (t) =>
   )
   const old = new Error("libc.so.6: version `GLIBC_2.28' not found")
   t.regex(explain(glibc, old), /hearsay-linux-x64-gnu is there but does not load \(tried: .*GLIBC_2\.28/)
+  const disabled = new Error('Cannot load native addon because loading addons is disabled.')
+  t.regex(explain(glibc, disabled), /with --permission add --allow-addons/)
   t.regex(explain({ ...glibc, arch: 's390x' }, absent), /no binary for it, only for linux-x64-gnu/)
 })
 

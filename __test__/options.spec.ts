@@ -356,8 +356,23 @@ test('filter of members', (t) => {
 test('calls that wait take the same options; misspelt ones are refused', (t) => {
   t.throws(() => checkWait({ timeOut: 2 }, 'send'), { code: O, message: /^unknown option send\.timeOut/ })
   t.deepEqual(checkWait({ timeoutMs: undefined, signal: undefined }, 'send'), {})
-  t.deepEqual(checkWait({ members: 2 }, 'send'), { members: 2 })
   t.deepEqual(checkMembers({ tags: { role: 'db', zone: undefined } }).tags, { role: 'db' })
+})
+
+test('members is accepted with one warning where it has no effect, and never suggested', async (t) => {
+  const warnings: string[] = []
+  const collect = ({ message }: Error) => warnings.push(message)
+  process.on('warning', collect)
+  t.teardown(() => process.off('warning', collect))
+  for (const members of [3, 4]) t.deepEqual(checkWait({ members }, 'lock'), {})
+  await new Promise(setImmediate)
+  t.deepEqual(
+    warnings.filter((text) => text.includes('lock.members')),
+    ['the option lock.members has no effect'],
+  )
+  for (const name of ['quorum', 'headers']) {
+    t.notRegex(t.throws(() => checkWait({ [name]: 1 }, 'request'), { code: O }).message, /members/)
+  }
 })
 
 test('what the addon refuses names the option too', async (t) => {

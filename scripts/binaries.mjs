@@ -110,16 +110,26 @@ async function smoke({ suffix, run: how }, file) {
   // The folder is a package, because otherwise `hearsay` would resolve to the repository that contains it.
   writeFileSync(join(app, 'package.json'), '{"private":true}')
   writeFileSync(join(app, 'smoke.mjs'), SMOKE)
-  const resultFile = join(app, 'said.json')
-  const limit = ['timeout', '--kill-after=5', String(SMOKE_MS / 1000)]
-  const line =
-    started.tree === undefined
-      ? [...limit, ...started, join(app, 'smoke.mjs'), resultFile]
-      : [...limit, ...inWine(started, `/tmp/app-${suffix}`)]
-  const { code, output } = await run(line, { quiet: true, cwd: app })
-  // Under wine there is no standard output, so the result is always written to a file.
-  if (!existsSync(resultFile)) throw new Error(`the smoke failed with code ${code}:\n${output.slice(-2000)}`)
-  return JSON.parse(readFileSync(resultFile, 'utf8'))
+  cpSync(join(ROOT, 'scripts/binaries/failover.mjs'), join(app, 'failover.mjs'))
+  const resultOf = async (name) => {
+    const resultFile = join(app, `${name}.json`)
+    const limit = ['timeout', '--kill-after=5', String(SMOKE_MS / 1000)]
+    const line =
+      started.tree === undefined
+        ? [...limit, ...started, join(app, `${name}.mjs`), resultFile]
+        : [...limit, ...inWine(started, `/tmp/app-${suffix}`, name)]
+    const { code, output } = await run(line, { quiet: true, cwd: app })
+    // Under wine there is no standard output, so the result is always written to a file.
+    if (!existsSync(resultFile)) throw new Error(`${name} failed with code ${code}:\n${output.slice(-2000)}`)
+    return JSON.parse(readFileSync(resultFile, 'utf8'))
+  }
+  const result = await resultOf('smoke')
+  // A Node.js that is started through an emulator or a loader cannot start a copy of itself.
+  if (how !== 'native' && how !== 'wine') return result
+  const failover = await resultOf('failover')
+  if (failover.witnessed !== 1 || !failover.isPortFree)
+    throw new Error(`failover: ${JSON.stringify(failover)}`)
+  return { ...result, ...failover }
 }
 
 /**
@@ -127,11 +137,11 @@ async function smoke({ suffix, run: how }, file) {
  * Node.js for Windows cannot use a Linux pipe as its standard output or error, so both go to a file. The registry of wine is created
  * anew each time, because the end of the namespace leaves a half-written one.
  */
-function inWine({ tree, node }, app) {
+function inWine({ tree, node }, app, name) {
   const script = `mount -t proc proc "$1/proc" && mount --rbind /dev "$1/dev" && mkdir -p "$1/node" && mount --bind "$2" "$1/node" &&
     mount -t tmpfs tmpfs "$1/root" || exit
     chroot "$1" env HOME=/root WINEDEBUG=-all WINEDLLOVERRIDES=mscoree,mshtml= PATH=/usr/bin:/bin \\
-    wine /node/node.exe "Z:$3/smoke.mjs" "Z:$3/said.json" >"$1$3/log" 2>&1
+    wine /node/node.exe "Z:$3/${name}.mjs" "Z:$3/${name}.json" >"$1$3/log" 2>&1
     code=$?; cat "$1$3/log"; exit $code`
   return ['unshare', '--mount', '--pid', '--fork', '--kill-child', 'sh', '-c', script, 'sh', tree, node, app]
 }
@@ -156,8 +166,9 @@ for (const target of TARGETS) {
     let ran = 'linked only'
     if (target.run !== undefined) {
       try {
-        const { version, platform, arch, ms } = await smoke(target, file)
+        const { version, platform, arch, ms, ledMs } = await smoke(target, file)
         ran = `two members joined and one came back from its disk on Node ${version} ${platform} ${arch} (${target.run}) in ${ms} ms`
+        if (ledMs !== undefined) ran += `; a killed leader failed over in ${ledMs} ms`
       } catch (error) {
         if (!(error instanceof Missing)) throw new Error(`${description}: ${error.message}`)
         ran = `not run: ${error.message}`

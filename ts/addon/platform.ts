@@ -80,6 +80,9 @@ export function explain(platform: Platform, error: unknown): string {
   if (!BINARIES.includes(suffix)) {
     return `${begin}there is no binary for it, only for ${BINARIES.join(', ')}${tried}`
   }
+  if (why.some((line) => /loading addons is disabled/.test(line))) {
+    return `${begin}Node.js forbids addons; with --permission add --allow-addons, which also lets hearsay use sockets and files without --allow-net or --allow-fs-write${tried}`
+  }
   const missing = why.every((line) => line.startsWith('Cannot find module'))
   return missing
     ? `${begin}the package hearsay-${suffix} is not installed; reinstall without --omit=optional and, if the lock file was written on another platform, without it; in a clone run "npm run setup"${tried}`

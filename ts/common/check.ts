@@ -53,11 +53,16 @@ export function checkName(name: unknown): asserts name is string {
 
 const warnedOf = new Set<string>()
 
+function warnOnce(subject: string, text: () => string): void {
+  if (warnedOf.has(subject)) return
+  warnedOf.add(subject)
+  process.emitWarning(text(), 'HearsayWarning')
+}
+
 /** Warns once if a call that takes no options has been given some. The call leaves them out: an error would end programs that run with them. */
 export function noOptions(call: string, given: unknown): void {
-  if (typeof given !== 'object' || given === null || warnedOf.has(call)) return
-  warnedOf.add(call)
-  process.emitWarning(`${call} takes no options, and leaves out ${show(given)}`, 'HearsayWarning')
+  if (typeof given !== 'object' || given === null) return
+  warnOnce(call, () => `${call} takes no options, and leaves out ${show(given)}`)
 }
 
 /** Takes only the values that `accepts` returns true for. The error for another one says what it `must` be. */
@@ -157,10 +162,14 @@ function instead(name: string, known: readonly string[], prefix: string): string
 type Shape = Readonly<Record<string, Check<unknown>>>
 type Checked<T extends Shape> = { [K in keyof T]?: ReturnType<T[K]> }
 
-/** Checks an object of optional fields. The error for an unknown one suggests what `meant` has for it, or else a similar name, or lists all. */
+/**
+ * Checks an object of optional fields. The error for an unknown one suggests what `meant` has for it, or else a similar name, or lists all.
+ * The fields of `ignored` are accepted with one warning, and never suggested.
+ */
 export function object<T extends Shape>(
   shape: T,
   meant: Readonly<Record<string, string>> = {},
+  ignored: Shape = {},
 ): Check<Checked<T>> {
   const known = Object.keys(shape)
   return (value, path) => {
@@ -171,6 +180,12 @@ export function object<T extends Shape>(
     for (const [name, field] of Object.entries(value)) {
       const fieldPath = path === '' ? name : `${path}.${name}`
       const check = Object.hasOwn(shape, name) ? shape[name] : undefined
+      if (check === undefined && Object.hasOwn(ignored, name)) {
+        if (field === undefined) continue
+        ignored[name]?.(field, fieldPath)
+        warnOnce(fieldPath, () => `the option ${fieldPath} has no effect`)
+        continue
+      }
       if (check === undefined) {
         const prefix = path === '' ? '' : `${path}.`
         const advice = Object.hasOwn(meant, name)

@@ -14,10 +14,11 @@ export const signal: Check<AbortSignal> = only('an AbortSignal', (value) => valu
 /** Checks how long to wait. */
 export const timeoutMs: Check<number> = integer(0, 2_147_483_647)
 
-/** @internal The options that all calls that wait accept. */
+/** @internal The options of the calls that wait for a number of members. */
 export const waitShape = { timeoutMs, signal, members: integer(1, 65_535) }
 
-const wait = object(waitShape)
+const waitForMembers = object(waitShape)
+const wait = object({ timeoutMs, signal }, {}, { members: waitShape.members })
 
 /** How long a loop over changes or events goes on, and how to end it. */
 export interface LoopOptions {
@@ -27,17 +28,21 @@ export interface LoopOptions {
   signal?: AbortSignal | undefined
 }
 
-/** How long a call waits, and for how many members. */
+/** How long a call waits. */
 export interface Wait {
   timeoutMs?: number
   signal?: AbortSignal
-  members?: number
 }
 
 /**
- * Checks the options of a call that waits. All such calls accept `timeoutMs`, `signal` and `members`, so that programs can pass one object
- * to several calls, and each ignores what it does not need. Other options are refused.
+ * Checks the options of a call that waits. `members` only causes a warning, because programs may pass one object to several calls. Other
+ * options are refused.
  */
 export function checkWait(options: unknown, call: string): Wait {
   return wait(options ?? {}, call)
+}
+
+/** Checks the options of a call that waits for a number of members. */
+export function checkWaitForMembers(options: unknown, call: string): Wait & { members?: number } {
+  return waitForMembers(options ?? {}, call)
 }

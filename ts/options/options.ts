@@ -113,7 +113,8 @@ export interface ClusterOptions {
         observeAllUpTo?: number | undefined
         /**
          * Members keep idle connections to each other, by which all know of a killed process within a fraction of a second
-         * (docs/protocol/failure-detection.md#killed-processes). Both members of a connection need the option. Default `true` on Linux.
+         * (docs/protocol/failure-detection.md#killed-processes). Both members of a connection need the option. Turn it off behind the
+         * sidecar of a service mesh. Default true.
          */
         lines?: boolean | undefined
         // </failureDetector>

@@ -8,7 +8,7 @@ use hearsay_proto::entry::Entry;
 use hearsay_proto::member::{Member, Tags};
 use hearsay_proto::output::{Change, Healed};
 use hearsay_proto::phi::Model;
-use hearsay_runtime::{Error, LINES_BY_DEFAULT, Options};
+use hearsay_runtime::{Error, Options};
 use napi::bindgen_prelude::Uint8Array;
 use napi_derive::napi;
 
@@ -109,7 +109,6 @@ impl StartOptions {
             other => return Err(JsError::new("ERR_HEARSAY_OPTION", format!("no profile is named {other}"))),
         };
         config.label = self.cluster;
-        config.detector.lines = LINES_BY_DEFAULT;
         for setting in self.settings.chunks_exact(2) {
             let [name, value] = setting else { continue };
             config.set(name, value).map_err(|error| refused(CallError::Config(error)))?;

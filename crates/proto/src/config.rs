@@ -181,7 +181,8 @@ options! {
         /// Up to this many living members, every pair exchanges heartbeats.
         pub observe_all_up_to: usize = 8 => "failureDetector.observeAllUpTo" in 0..=64,
         /// Members keep idle connections to each other, by which all know of a killed process within a fraction of a second
-        /// (docs/protocol/failure-detection.md#killed-processes). Both members of a connection need the option. Default `true` on Linux.
+        /// (docs/protocol/failure-detection.md#killed-processes). Both members of a connection need the option. Turn it off behind
+        /// the sidecar of a service mesh.
         pub lines: bool = true => "failureDetector.lines",
         /// Contact period, +- 10 %. With probability min(1/2, dead / (dead + living)) the contact goes to a dead member.
         pub contact_period: Duration = ms(5_000) => in 100..=3_600_000,

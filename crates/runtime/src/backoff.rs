@@ -1,8 +1,9 @@
 //! Back-off for a socket that keeps failing. After eleven pauses it is given up.
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-/// Errors in a row before a pause. Some systems report each ICMP answer as an error.
+/// Errors in a row before a pause.
 const ERRORS_MAX: u32 = 64;
 /// The first pause; each further one is twice as long, up to a second.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -25,7 +26,11 @@ impl Backoff {
     }
 
     /// Notes an error. True if the socket is to be given up.
-    pub(crate) fn fails(&mut self, now: Instant) -> bool {
+    pub(crate) fn fails(&mut self, now: Instant, error: ErrorKind) -> bool {
+        // Windows can report each datagram to a closed port this way. That says nothing about this socket.
+        if error == ErrorKind::ConnectionReset {
+            return false;
+        }
         self.errors += 1;
         if self.errors < ERRORS_MAX {
             return false;
@@ -51,7 +56,7 @@ mod tests {
     fn one_try(pause: &mut Backoff, now: Instant) -> (Duration, bool) {
         let mut is_given_up = false;
         while pause.until(now).is_none() {
-            is_given_up = pause.fails(now);
+            is_given_up = pause.fails(now, ErrorKind::Other);
         }
         (pause.until(now).unwrap() - now, is_given_up)
     }
@@ -70,6 +75,13 @@ mod tests {
     }
 
     #[test]
+    fn datagrams_to_a_closed_port_never_stop_the_socket() {
+        let (mut pause, now) = (Backoff::default(), Instant::now());
+        assert!(!(0..10 * ERRORS_MAX * TRIES_MAX).any(|_| pause.fails(now, ErrorKind::ConnectionReset)));
+        assert_eq!(pause.until(now), None);
+    }
+
+    #[test]
     fn one_datagram_makes_up_for_all_errors() {
         let (mut pause, now) = (Backoff::default(), Instant::now());
         for _ in 0..3 * TRIES_MAX {
@@ -77,7 +89,7 @@ mod tests {
             pause.works();
         }
         for _ in 0..ERRORS_MAX - 1 {
-            assert!(!pause.fails(now));
+            assert!(!pause.fails(now, ErrorKind::Other));
         }
         assert_eq!(pause.until(now), None, "answers of ICMP cost no pause");
     }

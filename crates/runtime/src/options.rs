@@ -5,8 +5,6 @@ use std::path::PathBuf;
 use hearsay_proto::config::Config;
 use hearsay_proto::member::Tags;
 
-use crate::LINES_BY_DEFAULT;
-
 /// Everything a member needs to start.
 #[derive(Clone)]
 pub struct Options {
@@ -34,10 +32,8 @@ pub struct Options {
 impl Options {
     /// Options of a member with this name and the profile `lan`, on a free port of 127.0.0.1 and without seeds.
     pub fn new(name: impl Into<String>) -> Options {
-        let mut config = Config::lan();
-        config.detector.lines = LINES_BY_DEFAULT;
         Options {
-            config,
+            config: Config::lan(),
             name: name.into(),
             bind: "127.0.0.1:0".to_owned(),
             advertise: None,

@@ -1,22 +1,28 @@
-//! How long the machine has slept. The clock of the driver stands still while it sleeps, but the locks of this member run out.
+//! How long the machine has slept. `Instant` does not advance during sleep on Linux and macOS, but leases must expire.
 
 use std::time::Duration;
 
-/// Total time for which the machine has slept since it was started. Zero where the system does not tell.
-#[cfg(target_os = "linux")]
+/// Total time for which the machine has slept since it was started.
+#[cfg(any(target_os = "linux", target_vendor = "apple"))]
 pub(crate) fn slept() -> Duration {
-    use rustix::time::{ClockId, clock_gettime};
+    use nix::libc;
+    use nix::time::ClockId;
 
-    let since_start = |clock| {
-        let time = clock_gettime(clock);
-        Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
-    };
+    #[cfg(target_os = "linux")]
+    let (with_sleep, awake) = (libc::CLOCK_BOOTTIME, libc::CLOCK_MONOTONIC);
+    #[cfg(target_vendor = "apple")]
+    let (with_sleep, awake) = (libc::CLOCK_MONOTONIC_RAW, libc::CLOCK_UPTIME_RAW);
+
+    let since_start = |clock| ClockId::from_raw(clock).now().map(Duration::from);
     // In this order a pause between the two calls never counts as sleep.
-    let with_sleep = since_start(ClockId::Boottime);
-    with_sleep.saturating_sub(since_start(ClockId::Monotonic))
+    match (since_start(with_sleep), since_start(awake)) {
+        (Ok(with_sleep), Ok(awake)) => with_sleep.saturating_sub(awake),
+        _ => Duration::ZERO,
+    }
 }
 
-#[cfg(not(target_os = "linux"))]
+/// On Windows `Instant` includes sleep.
+#[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
 pub(crate) fn slept() -> Duration {
     Duration::ZERO
 }

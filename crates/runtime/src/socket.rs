@@ -11,12 +11,16 @@ use tokio::net::{TcpSocket, TcpStream};
 use crate::error::Error;
 #[cfg(unix)]
 use crate::watch::Watched;
+#[cfg(windows)]
+use crate::winsock;
 
 /// Requested buffer size for each direction of the UDP socket. The default buffer of Linux holds 256 small datagrams, which is too few when
 /// a partition of 100 members heals.
 const BUFFER_BYTES: usize = 4 << 20;
-/// How often the system is asked for a free port: one that is free for UDP may be taken for TCP.
+/// How many ports are tried for port 0: one that is free for UDP may be taken for TCP.
 const TRIES: usize = 32;
+/// The range of dynamic ports (RFC 6335) begins here.
+const DYNAMIC_PORT_MIN: u16 = 49_152;
 const BACKLOG: i32 = 256;
 /// Longest IP packet that every path should carry: the least MTU of IPv6.
 const PACKET_BYTES: u32 = 1_280;
@@ -35,24 +39,35 @@ pub(crate) struct Sockets {
     pub(crate) send_buffer_bytes: usize,
 }
 
-/// Binds UDP and TCP to this address; port 0 picks one that is free for both. Windows keeps ranges of TCP ports for itself, and
-/// refuses them with "permission denied" though they are free for UDP.
+/// Binds UDP and TCP to this address; port 0 picks one that is free for both.
 ///
 /// # Errors
 /// [`Error::Bind`]; [`Error::System`] if no other address would help.
 pub(crate) fn bind(address: SocketAddr) -> Result<Sockets, Error> {
-    let mut tries = if address.port() == 0 { TRIES } else { 1 };
-    loop {
-        tries -= 1;
-        match bind_once(address) {
-            Ok(sockets) => return Ok(sockets),
-            Err(error) if tries > 0 && is_port_taken(error.kind()) => {}
-            Err(source) if lacks_sockets(&source) => return Err(Error::System(source)),
-            Err(source) => return Err(Error::Bind { address: address.to_string(), source }),
+    bind_free(address, bind_once).map_err(|source| {
+        if lacks_sockets(&source) {
+            Error::System(source)
+        } else {
+            Error::Bind { address: address.to_string(), source }
         }
-    }
+    })
 }
 
+/// Windows hands out ports in sequence, and Hyper-V, WSL and Docker reserve blocks of them for one protocol. So after the system's first
+/// choice has failed, the further ports are random.
+fn bind_free<T>(mut address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
+    let retries = if address.port() == 0 { TRIES - 1 } else { 0 };
+    for _ in 0..retries {
+        match bind(address) {
+            Err(error) if is_port_taken(error.kind()) => {}
+            bound => return bound,
+        }
+        address.set_port(getrandom::u32().map_or(0, |random| random as u16 | DYNAMIC_PORT_MIN));
+    }
+    bind(address)
+}
+
+/// Windows refuses a reserved port with "permission denied".
 fn is_port_taken(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::AddrInUse | ErrorKind::PermissionDenied)
 }
@@ -79,6 +94,11 @@ fn bind_once(address: SocketAddr) -> io::Result<Sockets> {
     // The system may grant less. The real sizes are read below.
     let _ = udp.set_recv_buffer_size(BUFFER_BYTES);
     let _ = udp.set_send_buffer_size(BUFFER_BYTES);
+    #[cfg(windows)]
+    {
+        winsock::bind_exclusively(&udp)?;
+        winsock::ignore_icmp_errors(&udp);
+    }
     udp.bind(&address.into())?;
     let (receive_buffer_bytes, send_buffer_bytes) = (udp.recv_buffer_size()?, udp.send_buffer_size()?);
     let udp = std::net::UdpSocket::from(udp);
@@ -111,20 +131,26 @@ pub(crate) struct Udp {
     #[cfg(not(unix))]
     watched: tokio::net::UdpSocket,
     /// The same socket, used without asking tokio whether it is ready.
+    #[cfg(unix)]
     direct: std::net::UdpSocket,
     is_v6: bool,
 }
 
 impl Udp {
     /// Must be called within the runtime.
-    pub(crate) fn new(direct: std::net::UdpSocket) -> io::Result<Udp> {
-        let is_v6 = direct.local_addr()?.is_ipv6();
-        let watched = direct.try_clone()?;
+    pub(crate) fn new(socket: std::net::UdpSocket) -> io::Result<Udp> {
+        let is_v6 = socket.local_addr()?.is_ipv6();
         #[cfg(unix)]
-        let watched = Some(Watched::new(watched)?);
+        return Ok(Udp { watched: Some(Watched::new(socket.try_clone()?)?), direct: socket, is_v6 });
         #[cfg(not(unix))]
-        let watched = tokio::net::UdpSocket::from_std(watched)?;
-        Ok(Udp { watched, direct, is_v6 })
+        Ok(Udp { watched: tokio::net::UdpSocket::from_std(socket)?, is_v6 })
+    }
+
+    fn directly<T>(&self, act: impl FnOnce(&std::net::UdpSocket) -> T) -> T {
+        #[cfg(unix)]
+        return act(&self.direct);
+        #[cfg(not(unix))]
+        winsock::directly(&self.watched, act)
     }
 
     /// From now on datagrams do not wake the thread, until [`Udp::watch`] is called. On Windows they still do, but the driver ignores it.
@@ -164,11 +190,11 @@ impl Udp {
 
     /// The next datagram. The kernel is always asked, because tokio has not polled yet after a stall (`D4`).
     pub(crate) fn receive_direct(&self, buf: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-        self.direct.recv_from(buf).map(canonical)
+        self.directly(|socket| socket.recv_from(buf)).map(canonical)
     }
 
     pub(crate) fn send(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
-        self.direct.send_to(datagram, self.fitted(to))
+        self.directly(|socket| socket.send_to(datagram, self.fitted(to)))
     }
 
     /// Datagrams that the kernel has dropped because the receive buffer was full. None where the system does not tell.
@@ -232,10 +258,27 @@ fn limit_segments(socket: &Socket, to: SocketAddr) {
 
 /// Connects a stream.
 pub(crate) async fn connect(to: SocketAddr) -> io::Result<TcpStream> {
+    TcpSocket::from_std_stream(stream_socket(to)?.into()).connect(to).await
+}
+
+/// Connects to find out whether a port is open. A refusal is reported immediately, also on Windows.
+pub(crate) async fn connect_once(to: SocketAddr) -> io::Result<TcpStream> {
+    let socket = stream_socket(to)?;
+    #[cfg(windows)]
+    winsock::send_syn_once(&socket);
+    TcpSocket::from_std_stream(socket.into()).connect(to).await
+}
+
+fn stream_socket(to: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
     limit_segments(&socket, to);
-    TcpSocket::from_std_stream(socket.into()).connect(to).await
+    Ok(socket)
+}
+
+/// Whether both ends of a connection have the same IP address, so that no network lies between them.
+pub(crate) fn is_within_machine(stream: &TcpStream) -> bool {
+    matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(peer)) if local.ip() == peer.ip())
 }
 
 /// Sets options so that small frames leave at once and dead peers are noticed.
@@ -261,6 +304,23 @@ mod tests {
     fn another_port_is_tried_when_one_is_taken_or_reserved() {
         let kinds = [ErrorKind::AddrInUse, ErrorKind::PermissionDenied, ErrorKind::AddrNotAvailable];
         assert_eq!(kinds.map(is_port_taken), [true, true, false]);
+    }
+
+    #[test]
+    fn a_reserved_block_of_ports_is_skipped() {
+        let (next, reserved) = (std::cell::Cell::new(50_000), 50_000..50_200);
+        let like_windows = |address: SocketAddr| {
+            let port = if address.port() == 0 { next.replace(next.get() + 1) } else { address.port() };
+            if reserved.contains(&port) { Err(ErrorKind::PermissionDenied.into()) } else { Ok(port) }
+        };
+        assert!(bind_free(loopback(0), like_windows).unwrap() >= DYNAMIC_PORT_MIN);
+        assert!(bind_free(loopback(50_001), like_windows).is_err(), "a fixed port is never replaced");
+    }
+
+    #[test]
+    fn a_port_of_the_wildcard_address_cannot_be_bound_again_for_loopback() {
+        let first = bind(SocketAddr::from(([0, 0, 0, 0], 0))).unwrap();
+        assert_eq!(bind(loopback(first.local.port())).err().unwrap().code(), "ERR_HEARSAY_BIND");
     }
 
     #[test]

@@ -26,7 +26,6 @@ impl Listener for Deaf {
 
 async fn member(name: &str, seeds: Vec<String>) -> Handle {
     let mut options = Options::new(name);
-    options.config.detector.lines = true;
     // So that no member is declared dead for its silence alone while this test runs.
     options.config.detector.patience = Duration::from_secs(600);
     options.keys = vec![[7; 32]];

@@ -138,7 +138,7 @@ impl Driver {
             Err(error) => {
                 self.shared.counters.receive_errors.one();
                 let now = Instant::now();
-                if self.backoff.fails(now) {
+                if self.backoff.fails(now, error.kind()) {
                     self.shared.fail(format!("the UDP socket does not work any more: {error}"));
                 }
                 self.backoff.until(now).is_none()

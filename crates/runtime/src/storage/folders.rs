@@ -6,9 +6,9 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use super::files::{Files, Folder, IN_USE, LOCK};
+use super::files::{Files, Folder, IN_USE};
 use super::{DiskStore, FILE, Failure};
 use crate::error::Error;
 
@@ -54,19 +54,6 @@ impl Folders for PathFolders<'_> {
         }
         Ok(filled)
     }
-}
-
-/// A number for this storage path. A copy of the path has another one, because its files are others. `None` if the file system does not tell
-/// when a file was created.
-pub(crate) fn identity(path: &Path) -> Option<u64> {
-    // Every process creates this file first, if it is missing, and nobody removes it.
-    let lock = fs::metadata(path.join(LOCK)).ok()?;
-    let created = lock.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
-    #[cfg(unix)]
-    let inode = std::os::unix::fs::MetadataExt::ino(&lock);
-    #[cfg(not(unix))]
-    let inode = 0_u64;
-    Some((created.as_nanos() as u64).wrapping_add(inode.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
 }
 
 /// Opens or makes the store of a member of this cluster, with all that earlier runs have saved below this path. `is_shared`: another

@@ -19,6 +19,7 @@ mod files;
 mod folders;
 #[cfg(test)]
 mod histories;
+mod identity;
 mod log;
 mod merge;
 mod rows;
@@ -35,7 +36,8 @@ use files::Files;
 use log::Log;
 use rows::{Index, Row};
 
-pub(crate) use folders::{identity, open};
+pub(crate) use folders::open;
+pub(crate) use identity::identity;
 pub(crate) use writer::Writer;
 
 /// Name of the file in the folder.
