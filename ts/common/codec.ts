@@ -115,7 +115,7 @@ function refused(what: string, verb: 'encoded' | 'decoded', cause: unknown): Hea
 }
 
 function encodeJson(what: string, value: unknown): string {
-  let cause: unknown = new Error('its toJSON returns nothing')
+  let cause: unknown
   let loss: ReturnType<typeof findLoss>
   try {
     const text: string | undefined = JSON.stringify(value)
@@ -128,7 +128,7 @@ function encodeJson(what: string, value: unknown): string {
   if (loss !== undefined) {
     cause = new Error(`JSON has no ${loss.what}${loss.path === '' ? '' : `: it is at ${loss.path}`}`)
   }
-  throw refused(what, 'encoded', cause)
+  throw refused(what, 'encoded', cause ?? new Error('its toJSON returns nothing'))
 }
 
 /** Encodes a value or payload; `what` names it in an error. Throws `ERR_HEARSAY_CODEC`. */
