@@ -2,6 +2,7 @@ import { types } from 'node:util'
 import { object, show } from './common/check.js'
 import { type Codec, codec, decode, encodeBytes } from './common/codec.js'
 import { attempt, HearsayError } from './common/errors.js'
+import { countMalformed, malformedIn } from './common/malformed.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
 import type { Claiming, ClaimOptions } from './coordination/claimhost.js'
 import type { Leading, LeadOptions } from './coordination/lead.js'
@@ -117,15 +118,25 @@ export class Namespaces {
       const remedy = 'for tenants or users, begin the keys with their names instead'
       throw new HearsayError('ERR_HEARSAY_BUSY', `${message}: ${remedy}`)
     }
-    const space = { prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec }
-    const state = this.#state(`${SPACES}${name}\0`, storageCodec(space.codec, this.#host.codec))
+    const undecodable = (): boolean => countMalformed(namespace)
+    const space = { prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec, undecodable }
+    const state = this.#state(`${SPACES}${name}\0`, storageCodec(space.codec, this.#host.codec), undecodable)
     const namespace = new Namespace(name, space, state, this.#topics, this.#cluster)
     this.#opened.set(name, { codec: space.codec, namespace })
     return namespace
   }
 
-  #state(space: string, codec: Codec): State {
-    return new State({ ...this.#host, space, codec })
+  /** The number of malformed payloads in each namespace that hearsay itself reads. */
+  malformed(): Record<string, number> {
+    const counts = [...this.#opened].map(([name, { namespace }]) => [name, malformedIn(namespace)])
+    return Object.fromEntries(counts.filter(([, count]) => count !== undefined))
+  }
+
+  #state(space: string, codec: Codec, undecodable?: () => boolean): State {
+    const failed = (error: HearsayError): void => {
+      if (!undecodable?.()) this.#host.failed(error)
+    }
+    return new State({ ...this.#host, space, codec, failed })
   }
 }
 

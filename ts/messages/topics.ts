@@ -48,6 +48,8 @@ export const SPACE_TOPICS = '\0hearsay/'
 export interface Space {
   prefix: string
   codec: Codec
+  /** Called for a payload that cannot be decoded. Returns true if it has counted the payload, which then causes no `error` event. */
+  undecodable?: (() => boolean) | undefined
 }
 
 const queryOptions = object({ timeoutMs, signal, filter: object({ tags }) }, IN_FILTER)
@@ -148,7 +150,7 @@ export interface TopicsHost {
 /** A subscriber or a responder. */
 export type Handler = (payload: unknown, sender: Sender) => unknown
 
-interface Topic {
+interface Topic extends Pick<Space, 'undecodable'> {
   /** The name by which the addon knows the topic, with the prefix of its namespace. */
   full: string
   /** The name that the user gave. */
@@ -559,7 +561,8 @@ export class Topics {
   #topic(topic: unknown, space: Space | undefined): Topic {
     const short = checkTopic(topic)
     if (short === '') throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic has 1..256 bytes, got none')
-    if (space !== undefined) return { full: space.prefix + short, short, codec: space.codec }
+    if (space !== undefined)
+      return { full: space.prefix + short, short, codec: space.codec, undecodable: space.undecodable }
     if (short.startsWith(SPACE_TOPICS) && short.includes('\0', 1)) {
       throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic of this form belongs to a namespace')
     }
@@ -576,7 +579,7 @@ export class Topics {
     try {
       payload = decodeNamed(codec, () => `the payload of '${short}' from ${from}`, bytes)
     } catch (error) {
-      this.#host.failed(fromNative(error))
+      if (!subscription.undecodable?.()) this.#host.failed(fromNative(error))
       return
     }
     subscription.order ??= [...subscription.handlers]
@@ -600,7 +603,7 @@ export class Topics {
     }
     let reply: Reply
     try {
-      const payload = decodeNamed(codec, () => `the payload of '${short}'`, bytes)
+      const payload = decodeNamed(codec, () => `the payload of '${short}'`, bytes, registered.undecodable)
       const answered = responder(payload, { from })
       // Waiting for what is there already would take a turn of the queue of promises.
       const answer = isThenable(answered) ? await answered : answered
@@ -656,10 +659,11 @@ function encodeToKeep(topic: Topic, payload: unknown): Uint8Array {
 }
 
 /** As {@link decode}, but `what` is only called after a failure: to build its text takes longer than to decode a short message. */
-function decodeNamed(codec: Codec, what: () => string, bytes: Buffer): unknown {
+function decodeNamed(codec: Codec, what: () => string, bytes: Buffer, failed?: () => unknown): unknown {
   try {
     return decode(codec, 'a message', bytes)
   } catch {
+    failed?.()
     return decode(codec, what(), bytes)
   }
 }

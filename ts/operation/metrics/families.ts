@@ -32,6 +32,7 @@ const OWN_FAMILIES: ReadonlySet<string> = new Set([
   'js',
   'caches',
   'failures',
+  'malformed',
   'healthy',
   'messagesSent',
   'messagesReceived',
@@ -209,6 +210,11 @@ export function families(metrics: Metrics, version: string): Family[] {
         // A counter that is there from the start lets alerts see its first steps.
         Object.entries({ '': 0, ...names }).map(([name, value]) => ({ labels: { kind, name }, value })),
       ),
+    ),
+    counter(
+      'malformed',
+      'Payloads of other members that failed validation and were dropped, by the namespace of the integration.',
+      Object.entries(metrics.malformed ?? {}).map(([space, value]) => ({ labels: { space }, value })),
     ),
     counter('events', 'Every other counter of cluster.metrics(), by part and name.', otherCounters(metrics)),
   ]

@@ -46,6 +46,11 @@ export interface Metrics {
    * failed longest ago is counted under the empty name.
    */
   failures: { leader: Record<string, number>; responder: Record<string, number> }
+  /**
+   * Messages, requests, answers and state values of other members that hearsay dropped because they failed validation, by the namespace of
+   * the integration. A state value counts each time it is read.
+   */
+  malformed: Record<string, number>
   /** 1 if no problem hinders this member, else 0; `health()` has the reasons. */
   healthy: number
 }
