@@ -13,9 +13,10 @@ import {
   throwIfAborted,
 } from '../common/errors.js'
 import { honest } from '../common/signal.js'
-import { clearInterval, performance, setInterval, sleep } from '../common/timers.js'
+import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
+import type { KeyLock } from '../state/round.js'
 import { Line } from './line.js'
 
 /** Longest key in bytes. */
@@ -29,6 +30,9 @@ const REQUESTS_MAX = 65_536
 
 /** Prefix of the space of tasks with a leader, so that they share no keys with locks. The name of the namespace follows. */
 export const LEAD_SPACE = '\0lead'
+
+/** The space of the locks that `state.update` takes. The state key follows. */
+const UPDATE_SPACE = '\0update'
 
 /** The locks of each cluster in this process, for operators. */
 export const locksOf: WeakMap<object, Locks> = new WeakMap()
@@ -108,6 +112,17 @@ class Holding implements Held {
     this.hasWork = hasWork
     this.#request = request
     this.token = token
+  }
+
+  /** The number by which the addon knows `lock`, if that is one of `locks`. */
+  static requestOf(lock: unknown, locks: Locks): number | undefined {
+    const isHolding = typeof lock === 'object' && lock !== null && #request in lock
+    return isHolding && lock.#locks === locks ? lock.#request : undefined
+  }
+
+  /** Whether `state.update` took it. */
+  get isInternal(): boolean {
+    return this.#space.startsWith(UPDATE_SPACE)
   }
 
   get valid(): boolean {
@@ -195,6 +210,18 @@ export class Locks {
     } finally {
       await held.release()
     }
+  }
+
+  /** Waits for the lock under which `state.update` changes a key, until `signal` is aborted. */
+  async lockStateKey(key: string, signal: AbortSignal): Promise<KeyLock> {
+    // State keys can be longer than the names of locks, and spaces have no limit.
+    const held = await this.acquire(UPDATE_SPACE + key, 'update', { timeoutMs: DELAY_MAX_MS, signal }, true)
+    return { request: this.requestOf(held) as number, release: () => held.release() }
+  }
+
+  /** The number by which the addon knows a lock that was granted here; undefined for any other value. */
+  requestOf(lock: unknown): number | undefined {
+    return Holding.requestOf(lock, this)
   }
 
   /** Whether functions run under locks. */
@@ -311,12 +338,9 @@ export class Locks {
 
   /** What this member holds: at most `max` locks, the oldest first, and how many others. */
   list(max: number): { held: HeldLock[]; more: number } {
-    const held: HeldLock[] = []
-    for (const holding of this.#held.values()) {
-      if (held.length === max) break
-      held.push(holding.shown)
-    }
-    return { held, more: this.#held.size - held.length }
+    const all = [...this.#held.values()].filter((holding) => !holding.isInternal)
+    const held = all.slice(0, max).map((holding) => holding.shown)
+    return { held, more: all.length - held.length }
   }
 
   /** Whether the lock of this request is held now. */

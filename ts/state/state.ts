@@ -1,13 +1,26 @@
+import { types } from 'node:util'
 import { readEntries, readKeys } from '../addon/packed.js'
 import type { RawChange } from '../addon/reader.js'
-import { argument, boolean, checkKey, integer, noOptions, object, string } from '../common/check.js'
+import {
+  argument,
+  boolean,
+  callable,
+  checkKey,
+  integer,
+  noOptions,
+  object,
+  string,
+  wrongArgument,
+} from '../common/check.js'
 import { type Codec, decode, encode } from '../common/codec.js'
 import { callAddon, codeOf, fromNative, HearsayError, messageOf } from '../common/errors.js'
 import type { KeyOf, KeyUnder, NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
 import { Stream } from '../common/stream.js'
-import { type LoopOptions, signal, timeoutMs, type WaitOptions } from '../common/wait.js'
+import { type LoopOptions, signal, timeoutMs, type WaitOptions, waitShape } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
+import type { CheckedFence, Fence } from './fence.js'
 import { checkSpread, type OthersOptions, type Spread, type SpreadOptions } from './spread.js'
+import type { CurrentValue, UpdateOptions, Updates } from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
 
 /** What `state.set` returns. */
@@ -61,6 +74,9 @@ export interface StateHost {
   failed(error: HearsayError): void
   /** Resolves when enough others hold a version of a key, or a newer one. Errors name the key as it was `given`. */
   spread(key: string, given: string, options: Spread): Promise<void>
+  updates: Updates
+  /** The number by which the addon knows a lock of this member; undefined for any other value. */
+  requestOf(lock: unknown): number | undefined
   /** Resolves when all that this member knows is on disk. */
   flush(options: WaitOptions | undefined): Promise<void>
 }
@@ -121,6 +137,39 @@ export class State<S extends SchemaShape = NoSchema> {
   delete(key: KeyOf<S>): boolean {
     const full = this.#full(key)
     return this.#call((native) => native.delete(full))
+  }
+
+  /**
+   * Changes a key atomically, like `INCR` or compare-and-set in Redis, and resolves with the new value once all live members have it.
+   *
+   * `change` runs at most once, in this process, on a copy of the newest value. It returns the new value, or `undefined` to delete the key.
+   * It must not be async. If it throws, the value stays and the call rejects with that error. Updates of one key are linearizable; `set` and
+   * `delete` of that key are not ordered with them. Updates need a quorum, as locks do.
+   *
+   * @throws `ERR_HEARSAY_NO_QUORUM`, `ERR_HEARSAY_TIMEOUT`, `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STOPPED` or an `AbortError`. If the error's
+   * `mayHaveRun` is false, nothing was changed; if true, the change takes effect once or not at all. Also `ERR_HEARSAY_ARGUMENT`,
+   * `ERR_HEARSAY_BUSY` above 65,536 pending calls, and the errors of `set`.
+   * @example
+   * const number = await cluster.state.update('orders', (n = 0) => n + 1)
+   */
+  async update<K extends KeyOf<S>, R extends ValueOf<S, K> | undefined>(
+    key: K,
+    change: (value: CurrentValue<S, K>) => R,
+    options?: UpdateOptions,
+  ): Promise<R> {
+    const full = this.#full(key)
+    argument(callable, change, 'change')
+    const { ttlMs, timeoutMs, signal, lock } = argument(updateOptions, options ?? {}, '')
+    const fence = this.#fence(lock)
+    this.#host.native()
+    const apply = (before: Buffer | undefined): { value: unknown; bytes: Buffer | undefined } => {
+      // Both ways are copied, because the codec `bytes` would share its arrays with the caller.
+      const current = before === undefined ? undefined : this.#decode(key, Buffer.from(before))
+      const value: unknown = change(current as CurrentValue<S, K>)
+      checkNoPromise(value)
+      return { value, bytes: value === undefined ? undefined : Buffer.from(this.#encode(key, value)) }
+    }
+    return (await this.#host.updates.run(full, { given: key, apply, ttlMs, timeoutMs, signal, fence })) as R
   }
 
   /** The keys that have a value, in key order. */
@@ -202,6 +251,13 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   async flush(options?: WaitOptions): Promise<void> {
     await this.#host.flush(options)
+  }
+
+  #fence(lock: unknown): CheckedFence | undefined {
+    if (lock === undefined) return undefined
+    const request = this.#host.requestOf(lock)
+    if (request !== undefined) return { key: (lock as Fence).key, request }
+    throw wrongArgument('lock', 'the object that `lock` or `lead` of this member provided', lock)
   }
 
   #call<T>(ask: (native: NativeCluster) => T): T {
@@ -287,7 +343,21 @@ const watchOptions = object({
   signal: (value) => signal(value, 'watch.signal'),
   timeoutMs: (value) => timeoutMs(value, 'watch.timeoutMs'),
 })
-const writeOptions = object({ ttlMs: integer(1, 31_536_000_000_000), ephemeral: boolean })
+const ttlMs = integer(1, 31_536_000_000_000)
+/** Only the member can tell its locks from other values, so `State` checks this option. */
+const lock = (value: unknown): unknown => value
+const writeOptions = object({ ttlMs, ephemeral: boolean })
+const updateOptions = object({ ...waitShape, timeoutMs: integer(1, 2_147_483_647), ttlMs, lock })
+
+function checkNoPromise(value: unknown): void {
+  if (typeof (value as { then?: unknown } | null | undefined)?.then !== 'function') return
+  // The caller gets the error below. Its promise has no other handler.
+  if (types.isPromise(value)) value.catch(() => {})
+  throw new HearsayError(
+    'ERR_HEARSAY_ARGUMENT',
+    'change must return the new value, not a promise; it cannot be async',
+  )
+}
 
 function checkWrite(options: WriteOptions | undefined): WriteOptions {
   if (options === undefined) return {}

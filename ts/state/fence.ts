@@ -1,0 +1,30 @@
+import { HearsayError } from '../common/errors.js'
+
+/** A lock that fences a write: the object that `lock` or `lead` passed to your code. */
+export interface Fence {
+  /** The name of the lock. */
+  readonly key: string
+  /** Its fencing token. */
+  readonly token: number
+}
+
+/** Options of `delete`; `set` and `update` have them too. */
+export interface FenceOptions {
+  /**
+   * Fences the write with a lock of this member. If the lock was lost or released, nothing is written and the call fails with
+   * `ERR_HEARSAY_LOCK_LOST`. The check and the write are one step, so a pause between them does no harm.
+   */
+  lock?: Fence | undefined
+}
+
+/** @internal A {@link Fence} with the number by which the addon knows its lock. */
+export interface CheckedFence {
+  key: string
+  request: number
+}
+
+/** @internal The error of a write whose lock is no longer held. */
+export function fencedOff(key: string, fence: CheckedFence): HearsayError {
+  const text = `'${key}' was not written: the lock '${fence.key}' is no longer held`
+  return new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
+}

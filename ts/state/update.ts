@@ -1,0 +1,216 @@
+import { AsyncResource } from 'node:async_hooks'
+import { offAbort, onAbort } from '../common/abort.js'
+import { beginWait, endWait } from '../common/alive.js'
+import { AbortError, codeOf, HearsayError, messageOf, throwIfAborted } from '../common/errors.js'
+import type { NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
+import { after, type Timer } from '../common/timers.js'
+import type { WaitOptions } from '../common/wait.js'
+import { type CheckedFence, type FenceOptions, fencedOff } from './fence.js'
+import type { Outcome, Round, Rounds } from './round.js'
+
+/** Default of `timeoutMs`. */
+const WAIT_MS = 30_000
+/** Most calls of one member that have not settled. */
+const CALLS_MAX = 65_536
+/** Most keys that one member updates concurrently. Calls for other keys are queued. */
+const KEYS_MAX = 256
+
+/** Options of `state.update`. */
+export interface UpdateOptions extends WaitOptions, FenceOptions {
+  /** TTL in milliseconds, 1..31536000000000, if this call creates the key. An existing key keeps its expiry time. */
+  ttlMs?: number | undefined
+  /** How long to wait in all, in milliseconds, at least 1; default 30,000. */
+  timeoutMs?: number | undefined
+}
+
+/** What the function of `state.update` receives: the value of the key or `undefined`. It is `any` for a key without a schema. */
+export type CurrentValue<S extends SchemaShape, K extends string> =
+  unknown extends ValueOf<S, K> ? NoSchema : ValueOf<S, K> | undefined
+
+/** @internal One call of `state.update`, with checked arguments. */
+export interface Update {
+  /** The key as the caller gave it, for errors. */
+  given: string
+  /** Runs the caller's function on the encoded value. Returns its result, and that result encoded. */
+  apply(bytes: Buffer | undefined): { value: unknown; bytes: Buffer | undefined }
+  ttlMs: number | undefined
+  timeoutMs: number | undefined
+  signal: AbortSignal | undefined
+  fence: CheckedFence | undefined
+}
+
+interface Call extends Update {
+  /** The caller's async context, because one round runs the functions of many callers. */
+  context: AsyncResource
+  timer: Timer
+  abort(): void
+  resolve(value: unknown): void
+  reject(error: unknown): void
+  /** What the caller's function did. It is reported only once the round is confirmed, because it may have seen an unconfirmed value. */
+  result?: { value: unknown } | { thrown: unknown }
+}
+
+/** The calls of this member for one key. */
+interface Queue {
+  /** All that have not settled, in the order of their arrival. */
+  calls: Set<Call>
+  /** Aborted when the last call has settled. */
+  idle: AbortController
+  round?: Round | undefined
+  /** Whether the current round has written, or is about to. */
+  mayHaveWritten: boolean
+}
+
+/** @internal Queues the calls of `state.update` by key, and runs all that wait for a key in one round (`U2`). */
+export class Updates {
+  readonly #rounds: Rounds
+  readonly #queues = new Map<string, Queue>()
+  /** Queues that wait because {@link KEYS_MAX} others are being served, with their keys. */
+  readonly #parked = new Map<Queue, string>()
+  #serving = 0
+  #calls = 0
+
+  constructor(rounds: Rounds) {
+    this.#rounds = rounds
+  }
+
+  /** See `State.update`. `key` includes the prefix of its namespace. */
+  run(key: string, update: Update): Promise<unknown> {
+    const { timeoutMs = WAIT_MS, signal } = update
+    throwIfAborted(signal)
+    if (this.#calls >= CALLS_MAX) {
+      const text = `'${update.given}' was not updated: ${CALLS_MAX} updates of this member are pending`
+      throw new HearsayError('ERR_HEARSAY_BUSY', text)
+    }
+    const queue = this.#queues.get(key) ?? this.#open(key)
+    return new Promise((resolve, reject) => {
+      const fail = (error: Error): void => this.#settle(key, queue, call, { thrown: error })
+      const call: Call = {
+        ...update,
+        context: new AsyncResource('hearsay.update'),
+        timer: after(timeoutMs, () => fail(this.#timedOut(queue, call, timeoutMs))),
+        abort: () => fail(new AbortError(signal?.reason, mayHaveRun(queue, call))),
+        resolve,
+        reject,
+      }
+      queue.calls.add(call)
+      this.#calls++
+      beginWait()
+      onAbort(signal, call.abort)
+      this.#advance()
+    })
+  }
+
+  #open(key: string): Queue {
+    const queue: Queue = { calls: new Set(), idle: new AbortController(), mayHaveWritten: false }
+    this.#queues.set(key, queue)
+    this.#parked.set(queue, key)
+    return queue
+  }
+
+  #advance(): void {
+    for (const [queue, key] of this.#parked) {
+      if (this.#serving >= KEYS_MAX) return
+      this.#parked.delete(queue)
+      void this.#serve(key, queue)
+    }
+  }
+
+  /** Runs one round. The queue then goes behind the parked ones, so that busy keys do not starve others. */
+  async #serve(key: string, queue: Queue): Promise<void> {
+    this.#serving++
+    let batch: Call[] | undefined
+    try {
+      const round = await this.#rounds.begin(key, queue.idle.signal)
+      queue.round = round
+      await round.prepare()
+      batch = nextBatch(queue)
+      await this.#commit(round, queue, batch)
+      for (const call of batch) if (call.result !== undefined) this.#settle(key, queue, call, call.result)
+    } catch (error) {
+      // No function has run yet, so the next round can take all calls.
+      const isRetried = batch === undefined && codeOf(error) === 'ERR_HEARSAY_LOCK_LOST'
+      for (const call of isRetried ? [] : (batch ?? [...queue.calls])) {
+        this.#settle(key, queue, call, { thrown: failure(call, error, mayHaveRun(queue, call)) })
+      }
+    } finally {
+      queue.round?.end()
+      queue.round = undefined
+      queue.mayHaveWritten = false
+      if (queue.calls.size > 0) this.#parked.set(queue, key)
+      this.#serving--
+      this.#advance()
+    }
+  }
+
+  /** Runs the functions of a batch in order, writes the last result, and waits for its confirmation. */
+  async #commit(round: Round, queue: Queue, batch: Call[]): Promise<void> {
+    const [first] = batch
+    if (first === undefined) return
+    const { fence, given } = first
+    if (fence !== undefined && !this.#rounds.holds(fence.request)) throw fencedOff(given, fence)
+    const outcome: Outcome = { bytes: round.read(), ttlMs: 'kept' }
+    queue.mayHaveWritten = true
+    for (const call of batch) {
+      if (!queue.calls.has(call)) continue
+      try {
+        const { value, bytes } = call.context.runInAsyncScope(call.apply, undefined, outcome.bytes)
+        // The function has aborted its own call.
+        if (!queue.calls.has(call)) continue
+        if (outcome.bytes === undefined) outcome.ttlMs = call.ttlMs
+        outcome.bytes = bytes
+        call.result = { value }
+      } catch (thrown) {
+        call.result = { thrown }
+      }
+    }
+    queue.mayHaveWritten = false
+    if (!round.write(outcome, fence?.request) && fence !== undefined) throw fencedOff(given, fence)
+    queue.mayHaveWritten = true
+    await round.confirm()
+  }
+
+  #settle(key: string, queue: Queue, call: Call, result: NonNullable<Call['result']>): void {
+    if (!queue.calls.delete(call)) return
+    this.#calls--
+    endWait()
+    call.timer.cancel()
+    offAbort(call.signal, call.abort)
+    if ('value' in result) call.resolve(result.value)
+    else call.reject(result.thrown)
+    if (queue.calls.size > 0) return
+    this.#queues.delete(key)
+    this.#parked.delete(queue)
+    // Aborting creates an exception with a stack, which a round that has finished need not pay for.
+    if (queue.round?.isConfirmed !== true) queue.idle.abort()
+  }
+
+  #timedOut(queue: Queue, call: Call, timeoutMs: number): HearsayError {
+    const { code, text } = this.#rounds.obstacle(queue.round)
+    const cause = new HearsayError(code, `timed out after ${timeoutMs} ms: ${text}`)
+    return failure(call, cause, mayHaveRun(queue, call))
+  }
+}
+
+/** The calls at the front of a queue that have the same fence, because one write stands for all of them. */
+function nextBatch(queue: Queue): Call[] {
+  const batch: Call[] = []
+  for (const call of queue.calls) {
+    if (batch.length > 0 && call.fence?.request !== batch[0]?.fence?.request) break
+    batch.push(call)
+  }
+  return batch
+}
+
+function mayHaveRun(queue: Queue, call: Call): boolean {
+  return queue.mayHaveWritten && call.result !== undefined && 'value' in call.result
+}
+
+function failure(call: Call, error: unknown, mayHaveRun: boolean): HearsayError {
+  const code = error instanceof HearsayError ? error.code : 'ERR_HEARSAY_INTERNAL'
+  const state = mayHaveRun
+    ? 'The change may still take effect; do not repeat it unless it is idempotent'
+    : 'Nothing was changed'
+  const text = `update of '${call.given}' failed: ${messageOf(error)}. ${state}.`
+  return new HearsayError(code, text, { cause: error, mayHaveRun })
+}
