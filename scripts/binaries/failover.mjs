@@ -42,6 +42,8 @@ async function killLeader() {
       return untilAborted(term)
     })
     await survivor.lock('both are voters', () => {}, { timeoutMs })
+    // In its first two seconds a new group of voters fails over more slowly (`L23`).
+    await sleep(3_000)
     const killedAt = performance.now()
     child.kill('SIGKILL')
     await until('the survivor leads', () => diedAt !== undefined && ledAt !== undefined)
