@@ -9,6 +9,7 @@ use crate::types::*;
 
 /// What a voter remembers of the current term.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Vote {
     pub promised: Ballot,
     /// Highest ballot number that this voter has heard of.
@@ -38,9 +39,49 @@ pub struct Vote {
     pub forgot: bool,
     /// When this voter will try to replace the keeper.
     pub campaign_at: Option<Time>,
+    /// The proposals that exited voters had accepted, as their directories report them (`L22`).
+    pub saved: BTreeMap<MemberId, (Ballot, Term)>,
+    pub poll: Option<Poll>,
+}
+
+/// A voter asks the live members for a later term, before it revives the group on an operator's word (`L15`).
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Poll {
+    /// Members that have shown since the poll began that they know no later term.
+    pub answered: BTreeSet<MemberId>,
+    /// When the last round of requests was sent.
+    pub asked: Time,
+    pub rounds: u32,
+}
+
+/// The promise of a proposed voter not to adopt a term that a revival overrules (`L15`).
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct HeirPromise {
+    /// The term whose voters revive the group.
+    pub term: Term,
+    /// The voters that have received the promise and may still rely on it.
+    pub candidates: BTreeSet<MemberId>,
+    /// Until this time only the candidates can release the promise.
+    pub firm_until: Time,
 }
 
 impl Vote {
+    /// The voters of the proposals that this voter or an exited one has accepted.
+    pub fn proposed_voters(&self) -> impl Iterator<Item = MemberId> {
+        self.accepted.iter().chain(self.saved.values()).flat_map(|(_, next)| &next.voters).copied()
+    }
+
+    /// The members outside `term` that may have become voters of the next term (`L15`).
+    pub fn heirs(&self, term: &Term) -> BTreeSet<MemberId> {
+        self.next
+            .iter()
+            .copied()
+            .chain(self.proposed_voters())
+            .filter(|id| !term.voters.contains(id))
+            .collect()
+    }
+
     /// Accepts a term that `from` proposes.
     pub fn accept(&mut self, now: Time, from: MemberId, ballot: Ballot, term: Term) {
         self.keeper_asked = if from == term.keeper { Some(now) } else { self.asked_for(&term) };
@@ -68,6 +109,7 @@ impl Vote {
 pub type Promised = (Option<(Ballot, Term)>, Option<(u64, Holders)>, bool);
 
 /// The first phase of Paxos: this member asks the voters for promises.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Campaign {
     pub ballot: Ballot,
     /// Voters that have ended for certain, without which the others decide (`L15`). Empty in an ordinary campaign.
@@ -80,6 +122,7 @@ pub struct Campaign {
 }
 
 /// The second phase of Paxos: this member asks the voters to accept a term.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Proposal {
     pub ballot: Ballot,
     pub term: Term,
@@ -92,6 +135,7 @@ pub struct Proposal {
 }
 
 /// A keeper that leaves tells the next one who may hold locks, until that one speaks as keeper.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Handover {
     pub to: MemberId,
     pub holders: Holders,
@@ -99,6 +143,7 @@ pub struct Handover {
 }
 
 /// What a new keeper knows when its term begins.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Start {
     /// When this member proposed the term. If it is the new keeper, its first lease counts from then. If this is 0, it has no lease yet,
     /// because the term may have begun earlier.

@@ -18,6 +18,7 @@ pub const GROUPS_MAX: usize = 8;
 
 /// What a member knows of the others at its seeds.
 #[derive(Clone, Default, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Joined {
     /// This member has finished joining, so it would know of other members. Before that it founds no group (`L17`).
     pub ready: bool,
@@ -32,6 +33,7 @@ pub struct Joined {
 }
 
 /// That this member lets another one found the group.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Agreement {
     pub to: MemberId,
     /// When this member agreed.
@@ -48,6 +50,7 @@ impl Agreement {
 }
 
 /// The first term of a group that this member joins once those that it sees have said that they know no other group.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Offer {
     pub term: Term,
     /// When it last asked them.
@@ -58,6 +61,7 @@ pub struct Offer {
 
 /// What a voter of a group's first term knows, until a keeper of the group knows who may hold locks (`L23`).
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Probation {
     /// Members that have sent something under a term of this group: how often, with a pause in between, and when last.
     pub answers: BTreeMap<MemberId, (u32, Time)>,
@@ -77,6 +81,7 @@ impl Probation {
 }
 
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Founding {
     pub joined: Joined,
     /// At how many seeds somebody may run whom this member has never met.
@@ -103,9 +108,12 @@ pub struct Founding {
     /// Of the members that want to found the group, the one with the smallest id, and until when this counts. This member agrees to no
     /// other, so that one of many founders soon has all agreements.
     pub first: Option<(MemberId, Time)>,
-    /// Group, term and time: a voter revives the group without the voters that have ended (`L15`). Until that time this member takes over
-    /// no earlier term of the group.
-    pub promised: Option<(u64, u64, Time)>,
+    /// When this member adopted its first term.
+    pub first_term_at: Option<Time>,
+    /// Voters that the group already had when this member joined. Those that it does not know had exited before (`L17`).
+    pub early_voters: BTreeSet<MemberId>,
+    /// A group that this member founds begins above this token, which storage directories have reported (`L11`).
+    pub token_floor: u64,
     /// The voters that the keeper of this term has named when it asked whether this member could become one, and when this member first
     /// answered that.
     pub named: Option<(u64, Vec<MemberId>, Time)>,
@@ -126,10 +134,11 @@ impl Founding {
         self.agreed.as_ref().filter(|agreement| agreement.to == founder).map(|agreement| agreement.at)
     }
 
-    /// Whether this term may no longer begin, because a voter is reviving the group without those that decided it (`L15`).
-    pub fn refuses(&self, now: Time, term: &Term) -> bool {
-        self.promised
-            .is_some_and(|(group, number, until)| term.group == group && term.number < number && now < until)
+    /// Notes the voters of a term that another member has reported. Only terms heard just after the first one count as older than the join.
+    pub fn note_early_voters(&mut self, now: Time, term: &Term) {
+        if now < *self.first_term_at.get_or_insert(now) + NEWER {
+            self.early_voters.extend(&term.heir.as_deref().unwrap_or(term).voters);
+        }
     }
 
     /// A founder has given way to another one, to which this member can now agree.

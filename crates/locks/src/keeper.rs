@@ -29,6 +29,7 @@ const PAUSE: (Time, Time) = (20, 100 * MS);
 
 /// Another member, as the gossip reports it.
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Peer {
     pub presence: Presence,
     /// When `presence` last changed.
@@ -56,6 +57,8 @@ pub struct Context<'a> {
     pub config: &'a LocksConfig,
     pub term: &'a Term,
     pub peers: &'a BTreeMap<MemberId, Peer>,
+    /// Members whose exit could not be witnessed yet (`L12`).
+    pub unwatched: &'a BTreeSet<MemberId>,
     /// This member has proposed the next term, and the voters have not decided yet.
     pub proposes: bool,
     /// That term ends the group (`L18`), so nothing may be granted any more.
@@ -79,6 +82,7 @@ impl Context<'_> {
 }
 
 /// What a new keeper waits for before it grants anything new.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Collect {
     /// Members that may hold locks and have not said yet which; `None` if nobody knows who these members are.
     pub missing: Option<BTreeSet<MemberId>>,
@@ -103,6 +107,7 @@ impl Collect {
 
 /// What the keeper knows of a voter's support.
 #[derive(Clone, Copy, Default)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Support {
     /// When the newest RENEW was sent that the voter has answered.
     pub sent: Time,
@@ -124,6 +129,7 @@ pub struct Support {
 }
 
 /// A change of the voters, while the current and the future ones are asked whether they agree.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Change {
     pub since: Time,
     /// The future voters. If the group is to end, the keeper names only itself, so that no voter that has agreed revives it later (`L15`).
@@ -132,6 +138,7 @@ pub struct Change {
 }
 
 /// State of a keeper whose group gives way to another one.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Closing {
     rival: Term,
     /// The keeper of the other group has confirmed that it grants only tokens above those of this group.
@@ -141,6 +148,7 @@ pub struct Closing {
 }
 
 /// Another group gives way to this one. Once this keeper's tokens are above `above`, it confirms that to the other keeper, `from`.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Absorbing {
     pub above: u64,
     from: MemberId,
@@ -148,6 +156,7 @@ pub struct Absorbing {
 
 /// The requests of one member, as the keeper knows them.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Session {
     /// `at`: newest timestamp in the member's messages, by its clock. `heard`: when its last message came.
     at: Time,
@@ -164,6 +173,7 @@ pub struct Session {
     owed: Option<Time>,
 }
 
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Holder {
     pub member: MemberId,
     pub request: u64,
@@ -179,6 +189,7 @@ impl Holder {
 }
 
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Lock {
     pub holder: Option<Holder>,
     queue: VecDeque<(MemberId, u64)>,
@@ -187,6 +198,7 @@ pub struct Lock {
 }
 
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Keeper {
     pub first_until: Time,
     pub supports: BTreeMap<MemberId, Support>,

@@ -4,6 +4,7 @@
 //! - `voter.rs`, `campaign.rs`, `succession.rs`: a few voters choose the keeper, term after term; `ballots.rs` has their votes
 //! - `client.rs`: what each member holds and waits for, in `requests.rs`. This is the only lasting record of it
 //! - `founding.rs`: how a group of voters begins, with `founder.rs`; `probation.rs`: when it may grant its first lock; `meeting.rs`: how two groups that meet become one
+//! - `revival.rs`: when the remaining voters may continue without a quorum
 //! - `former.rs`: what voters keep on disk, in `runs.rs`
 //!
 //! `keeper.rs` grants locks, from its memory alone: `keeper/lease.rs` says whether it may, `keeper/change.rs` which term follows,

@@ -2,20 +2,23 @@
 
 mod campaign;
 mod client;
+#[cfg(feature = "explore")]
+mod explore;
 mod former;
 mod founding;
 mod meeting;
 mod probation;
+mod revival;
 mod succession;
 mod voter;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 
-use crate::ballots::{Campaign, Handover, Proposal, Start, Vote};
+use crate::ballots::{Campaign, Handover, HeirPromise, Proposal, Start, Vote};
 use crate::founder::{Founding, GREET_FOR, GROUPS_MAX, Joined};
 use crate::keeper::{Collect, Context, Keeper, Peer};
 use crate::message::{Body, Holders, LockMessage};
@@ -33,6 +36,7 @@ const ENDED_MAX: usize = 1_024;
 const ROUNDS_MAX: u32 = 10_000;
 
 /// The locks of one member: what it holds, and what it does as voter and keeper.
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct Locks {
     id: MemberId,
     config: LocksConfig,
@@ -42,8 +46,11 @@ pub struct Locks {
     worked: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
+    /// Members whose exit could not be witnessed yet (`L12`).
+    unwatched: BTreeSet<MemberId>,
     term: Option<Term>,
     vote: Vote,
+    promise: Option<HeirPromise>,
     campaign: Option<Campaign>,
     proposal: Option<Proposal>,
     keeper: Option<Keeper>,
@@ -91,8 +98,10 @@ impl Locks {
             worked: 0,
             wall_ms: 0,
             peers: BTreeMap::new(),
+            unwatched: BTreeSet::new(),
             term: None,
             vote: Vote::default(),
+            promise: None,
             campaign: None,
             proposal: None,
             keeper: None,
@@ -122,6 +131,7 @@ impl Locks {
         self.wall_ms = before.wall_ms;
         self.client = Client::new(before.client.next);
         self.peers = before.peers;
+        self.unwatched = before.unwatched;
         self.founding.joined = before.founding.joined;
         self.keep_former(before.former);
         self.events = before.events;
@@ -157,6 +167,17 @@ impl Locks {
         self.begin(now);
         if self.note_peer(id, presence) && !self.is_idle() {
             self.work();
+        }
+    }
+
+    /// Reports whether a liveness connection to this member is expected and not open. Without one, its exit would have no witness, so
+    /// a newcomer does not become a voter yet (`L12`). Call it before [`Locks::handle_peer`] reports the newcomer.
+    pub fn set_unwatched(&mut self, id: MemberId, is_unwatched: bool) {
+        if is_unwatched {
+            self.unwatched.insert(id);
+        } else if self.unwatched.remove(&id) && self.keeper.is_some() {
+            // Makes the next timeout due, at which the keeper may propose the member.
+            self.worked = 0;
         }
     }
 
@@ -200,37 +221,9 @@ impl Locks {
         }
     }
 
-    /// Takes up what is certain now of voters that ended earlier (`L15`).
-    fn confirm_ends(&mut self) {
-        let Some(term) = self.term.as_ref().filter(|_| self.votes()) else { return };
-        let known = |id: &MemberId| *id == self.id || self.peers.contains_key(id);
-        let vouched = term.voters.iter().any(|id| self.peers.get(id).is_some_and(|p| p.given_up))
-            && self.peers.values().all(|p| p.presence != Presence::Dead);
-        if !vouched && !self.is_fresh() && !self.is_vouched_by_disks(term) {
-            return;
-        }
-        // A voter of which this member has never heard may live out of its sight. After the last known end it may go on by itself for this long
-        // (`L13`), and later only if others speak for the lost ones. If it lives, it must not be able to decide alone.
-        let ended = |id| self.peers.get(id).filter(|p| p.presence == Presence::Ended).map_or(0, |p| p.since);
-        let worked = term.voters.iter().map(ended).max().unwrap_or(0).max(self.founding.works);
-        let alone_until = worked + stretch(self.config.lease + self.config.hold);
-        let is_late = self.founding.joined.ready && self.now >= alone_until;
-        let mut unknown: Vec<MemberId> =
-            term.voters.iter().filter(|id| is_late && !known(id)).copied().collect();
-        if term.decides(&Default::default(), |id| unknown.contains(&id)) {
-            unknown.clear();
-        }
-        let ended = Peer { fresh: true, ..Peer::new(Presence::Ended, self.now) };
-        self.peers.extend(unknown.into_iter().map(|id| (id, ended)));
-        for id in &term.voters {
-            if let Some(peer) = self.peers.get_mut(id) {
-                peer.fresh = peer.presence == Presence::Ended;
-            }
-        }
-    }
-
     /// The gossip has forgotten a member that was dead or has left.
     pub fn forget(&mut self, id: MemberId) {
+        self.unwatched.remove(&id);
         if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id)) && !self.vote.next.contains(&id) {
             self.peers.remove(&id);
         }
@@ -364,6 +357,7 @@ impl Locks {
             self.leave_deadline(),
             self.presume_deadline(),
             self.former_deadline(),
+            self.poll_deadline(),
         ]
         .into_iter()
         .min()
@@ -410,6 +404,7 @@ impl Locks {
     fn dispatch(&mut self, from: MemberId, message: LockMessage) {
         let LockMessage { group, term, body } = message;
         self.probation_hear(from, group);
+        self.poll_hear(from, group, term);
         match body {
             Body::Known => return self.handle_known(from, group, term),
             Body::Former(vote) => return self.handle_former(vote),
@@ -446,6 +441,9 @@ impl Locks {
                 keeper.handle_renewed(context.now, from, (sent, at), steady, list);
             }),
             Body::Prepare { ballot, gone } => self.handle_prepare(from, ballot, &gone),
+            Body::Promise { ballot: Ballot(0, voter), accepted: Some(accepted), .. } => {
+                self.handle_saved_proposal(voter, accepted);
+            }
             Body::Promise { ballot, accepted, holders, forgot } => {
                 self.handle_promise(from, ballot, (accepted, holders, forgot));
             }
@@ -472,6 +470,7 @@ impl Locks {
             config: &self.config,
             term,
             peers: &self.peers,
+            unwatched: &self.unwatched,
             proposes: self.proposal.is_some(),
             ends: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
             leaves: self.leaving.is_some(),
@@ -495,13 +494,15 @@ impl Locks {
 
     /// Another member has told a term. `group` is the group to which that member belongs.
     fn learn(&mut self, from: MemberId, group: u64, term: Term, holders: Option<Holders>) {
-        if self.puts_off(from, &term) {
+        if self.puts_off(from, &term) || self.is_bound_against(from, group, &term) {
             return;
+        }
+        if from != self.id {
+            self.founding.note_early_voters(self.now, &term);
         }
         match &self.term {
             Some(mine) if mine.group != term.group => self.meet(from, group, term),
             Some(mine) if mine.number > term.number => {}
-            Some(mine) if mine.number < term.number && self.founding.refuses(self.now, &term) => {}
             Some(mine) if mine.number == term.number => match (&mut self.keeper, holders) {
                 (Some(keeper), Some(holders)) => keeper.learn_holders(holders),
                 (None, Some(Holders::These(holders))) => self.vote.inherited = Some(holders),
@@ -552,12 +553,15 @@ impl Locks {
         if is_other_group {
             self.client.tells_past = !self.config.lacks(LockRule::NewTokens);
         }
+        self.founding.first_term_at.get_or_insert(self.now);
+        self.founding.early_voters.retain(|id| begun.voters.contains(id));
+        self.promise = None;
         self.term = Some(begun);
         self.probation_adopt(is_other_group, start.holders.is_some());
         // Nobody has been told of earlier runs under this term.
         self.former.told = 0;
         if self.votes() {
-            self.note_vote(false);
+            self.note_vote();
         }
         if term.keeper == self.id && heir.is_none() && self.votes() && !self.has_left {
             let first_until = if start.first > 0 { start.first + self.config.lease } else { 0 };

@@ -10,11 +10,12 @@ use crate::types::*;
 const NUMBER_MAX: u64 = (1 << 62) - 1;
 type Number = Max<NUMBER_MAX>;
 /// The largest fencing token. JavaScript numbers are exact up to here.
-const TOKEN_MAX: u64 = (1 << 53) - 1;
+pub(crate) const TOKEN_MAX: u64 = (1 << 53) - 1;
 type Token = Max<TOKEN_MAX>;
 
 /// A message between two members, with the term that the sender knows; group and number are 0 if it knows none.
 #[derive(Clone, PartialEq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct LockMessage {
     pub group: u64,
     pub term: u64,
@@ -24,7 +25,8 @@ pub struct LockMessage {
 messages! {
     /// What a message says. The comments name sender and receiver.
     #[derive(Clone, PartialEq, Debug)]
-    pub enum Body {
+    #[cfg_attr(feature = "explore", derive(Hash))]
+pub enum Body {
         /// Any member to any: asks for the current term.
         1 Ask {
             /// The sender misses the keeper.
@@ -68,6 +70,7 @@ messages! {
         },
         /// Voter to candidate: promises its vote.
         10 Promise {
+            /// Ballot 0 of another voter, with `accepted`: that voter has exited, and the sender reports from its directory (`L22`).
             ballot: Ballot,
             accepted: Option<(Ballot, Term)> as Maybe,
             holders: Option<(u64, Holders)> as Maybe<(Number, Plain)>,
@@ -137,7 +140,8 @@ messages! {
 messages! {
     /// Members that may hold locks.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub enum Holders {
+    #[cfg_attr(feature = "explore", derive(Hash))]
+pub enum Holders {
         0 These(ids: Vec<MemberId> as U8<HOLDERS_MAX>),
         /// More than [`HOLDERS_MAX`]: nobody remembers who they are.
         1 TooMany,
@@ -148,6 +152,7 @@ layout! {
     struct LockMessage { group: u64, term: u64 as Number, body: Body };
     struct Live { request: u64 as Number, key: LockKey, token: u64 as Token };
     struct LastVote { id: MemberId, group: u64, number: u64 as Number, accepted: bool };
+    struct VotedTerms { current: Term, accepted: Option<(Ballot, Term)> as Maybe };
     struct Ballot(number: u32, proposer: MemberId as OrZero) if *number < u32::MAX / 2 => Number;
 }
 

@@ -12,6 +12,7 @@ const FOREIGN_MAX: usize = 65_536;
 
 /// The keys that this member has held, each with its largest token.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Past {
     tokens: BTreeMap<LockKey, u64>,
     /// The same in the order of the tokens. Groups that were founded apart may have granted two keys with the same token.
@@ -44,6 +45,7 @@ impl Past {
 
 /// Largest tokens that members of other groups had for each key, until the keeper knows the holders of its own group.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Foreign(BTreeMap<LockKey, u64>);
 
 impl Foreign {

@@ -8,6 +8,7 @@ use crate::past::Past;
 use crate::types::*;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub enum State {
     /// `queued`: the keeper knows of the request.
     Waits {
@@ -20,6 +21,7 @@ pub enum State {
     Over,
 }
 
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Request {
     pub key: LockKey,
     pub state: State,
@@ -54,6 +56,7 @@ impl Request {
 
 /// The requests of a member, with an index for each question that comes up at every input.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Requests {
     pub all: BTreeMap<u64, Request>,
     pub held: BTreeSet<u64>,
@@ -109,6 +112,7 @@ impl Requests {
 }
 
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Client {
     pub next: u64,
     pub requests: Requests,

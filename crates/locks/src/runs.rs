@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use hearsay_base::MemberId;
 
-use crate::message::LockMessage;
+use crate::message::{LockMessage, TOKEN_MAX};
 use crate::types::*;
 
 /// Earlier runs of one folder to remember.
@@ -12,13 +12,14 @@ const RUNS_MAX: usize = 8;
 
 /// The votes of this run and of earlier ones in the same folder.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Former {
     /// Whether this member has a disk.
     pub keeps: bool,
     /// Earlier runs.
-    pub runs: Vec<LastVote>,
+    pub runs: Vec<SavedVote>,
     /// The last vote of this run; `None` if it has no disk.
-    pub mine: Option<LastVote>,
+    pub mine: Option<SavedVote>,
     pub unsaved: Vec<VoteRow>,
     /// How many changes were noted, and how many of them are on the disk.
     pub noted: u64,
@@ -30,26 +31,46 @@ pub struct Former {
 
 impl Former {
     /// Notes how this run has voted last, so that it is saved.
-    pub fn note(&mut self, vote: LastVote) {
-        if self.mine.replace(vote) == Some(vote) {
+    pub fn note(&mut self, saved: SavedVote) {
+        if self.mine.as_ref() == Some(&saved) {
             return;
         }
-        self.unsaved.retain(|row| !matches!(row, VoteRow::Put(known) if known.id == vote.id));
-        self.unsaved.push(VoteRow::Put(vote));
+        self.unsaved.retain(|row| !matches!(row, VoteRow::Put(known) if known.vote.id == saved.vote.id));
+        self.unsaved.push(VoteRow::Put(saved.clone()));
+        self.mine = Some(saved);
         self.noted += 1;
     }
 
-    pub fn add(&mut self, vote: LastVote) {
-        self.runs.retain(|known| known.id != vote.id);
-        self.runs.push(vote);
+    pub fn add(&mut self, saved: SavedVote) {
+        self.runs.retain(|known| known.vote.id != saved.vote.id);
+        self.runs.push(saved);
     }
 
     /// Forgets the runs beyond [`RUNS_MAX`] that have voted longest ago, but never the `last` one.
     pub fn trim(&mut self, last: MemberId) {
-        self.runs.sort_by_key(|vote| (vote.id == last, vote.group, vote.number));
+        self.runs.sort_by_key(|run| (run.vote.id == last, token_bound(run), run.vote.group, run.vote.number));
         for oldest in self.runs.drain(..self.runs.len().saturating_sub(RUNS_MAX)) {
-            self.unsaved.push(VoteRow::Remove(oldest.id));
+            self.unsaved.push(VoteRow::Remove(oldest.vote.id));
             self.noted += 1;
         }
     }
+
+    /// The newest term of the same group that an earlier run saved, if it is newer than `known`.
+    pub fn term_after(&self, known: &Term) -> Option<&Term> {
+        let saved = self.runs.iter().filter_map(|run| Some(&run.terms.as_ref()?.current));
+        saved
+            .filter(|term| term.group == known.group && term.number > known.number)
+            .max_by_key(|term| term.number)
+    }
+
+    /// No term that an earlier run voted in or accepted has a token above this one; 0 if there is no such term (`L11`).
+    pub fn token_bound(&self) -> u64 {
+        self.runs.iter().map(token_bound).max().unwrap_or(0)
+    }
+}
+
+fn token_bound(run: &SavedVote) -> u64 {
+    let Some(terms) = &run.terms else { return 0 };
+    let accepted = terms.accepted.as_ref().map_or(0, |(_, next)| next.base);
+    (terms.current.base.max(accepted) + TOKENS).min(TOKEN_MAX)
 }

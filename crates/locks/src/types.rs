@@ -41,6 +41,7 @@ pub(crate) fn stretch(time: Time) -> Time {
 
 /// Times of the lock protocol, in microseconds. See `docs/protocol/locks.md`.
 #[derive(Clone, PartialEq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct LocksConfig {
     /// Time after a member's last message until the keeper frees its locks; default 5 s (`L6`).
     pub session: Time,
@@ -117,6 +118,7 @@ impl LocksConfig {
 
 /// Rules that experiments switch off, to see that the checks of the simulator notice it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub enum LockRule {
     /// Voters choose no other keeper while the lease of the old one runs (`L3`).
     Lease,
@@ -158,10 +160,20 @@ pub enum LockRule {
     Probation,
     /// A keeper that proposes a term which was accepted before has no lease by that (`L3`).
     FirstLease,
+    /// A proposed voter that has exited counts for a revival only if it cannot have had successors (`L15`).
+    FreshHeirs,
+    /// The promise of a proposed voter to a revival does not expire (`L15`).
+    LastingPromise,
+    /// A restarted member reports the term and the accepted proposal that its directory holds (`L22`).
+    SavedTerms,
+    /// A voter asks the live members for a later term before it revives the group on an operator's word (`L15`).
+    Poll,
+    /// An unknown voter counts as exited only if it was a voter when this member joined (`L17`).
+    UnknownVoters,
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 20] = [
+    pub const ALL: [(LockRule, &str); 25] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -182,11 +194,17 @@ impl LockRule {
         (LockRule::Newcomers, "newcomers"),
         (LockRule::Probation, "probation"),
         (LockRule::FirstLease, "first-lease"),
+        (LockRule::FreshHeirs, "fresh-heirs"),
+        (LockRule::LastingPromise, "lasting-promise"),
+        (LockRule::SavedTerms, "saved-terms"),
+        (LockRule::Poll, "poll"),
+        (LockRule::UnknownVoters, "unknown-voters"),
     ];
 }
 
 /// A term: which member grants locks, and which ones choose the next keeper (`L1`).
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Term {
     /// Number of the group, from the wall clock when it was founded. Where two groups meet, the one with the smaller number stays (`L18`).
     pub group: u64,
@@ -212,10 +230,12 @@ impl Term {
 
 /// Paxos ballot: number and proposer of an attempt to decide on the next term. Number 0 belongs to the keeper.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Ballot(pub u32, pub MemberId);
 
 /// A request as its member tells it to a keeper. `token` is 0 while the request waits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Live {
     pub request: u64,
     pub key: LockKey,
@@ -224,6 +244,7 @@ pub struct Live {
 
 /// How a run with a disk voted last (`L22`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct LastVote {
     pub id: MemberId,
     /// The newest term in which the run voted. Both are 0 if there is none.
@@ -241,15 +262,36 @@ impl LastVote {
     }
 }
 
+/// The terms that a [`LastVote`] refers to (`L22`).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
+pub struct VotedTerms {
+    /// The newest term in which the run voted.
+    pub current: Term,
+    /// The proposal for the next term that it accepted last.
+    pub accepted: Option<(Ballot, Term)>,
+}
+
+/// What a storage directory holds about one run (`L22`).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
+pub struct SavedVote {
+    pub vote: LastVote,
+    /// `None` if the run has never voted, or if its release did not save terms.
+    pub terms: Option<VotedTerms>,
+}
+
 /// A change of the rows on disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub enum VoteRow {
-    Put(LastVote),
+    Put(SavedVote),
     Remove(MemberId),
 }
 
 /// Why a request ended without a grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Refusal {
     /// Somebody else has the lock: the member that the keeper last named as its holder.
     Held(Option<MemberId>),
@@ -261,6 +303,7 @@ pub enum Refusal {
 
 /// What the locks tell the user of a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub enum LockEvent {
     Granted {
         request: u64,
@@ -282,6 +325,7 @@ pub enum LockEvent {
 
 /// Whether another member runs, as the gossip knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Presence {
     Alive,
     Dead,

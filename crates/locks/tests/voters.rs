@@ -7,7 +7,7 @@ mod network;
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
-use hearsay_locks::types::{LocksConfig, MS, Presence, Term};
+use hearsay_locks::types::{LockEvent, LocksConfig, MS, Presence, Term, Time};
 use hearsay_locks::{Body, Joined, LockMessage, Locks};
 
 use network::{DELAY, Net, SECOND, TICK};
@@ -65,4 +65,98 @@ fn a_voter_that_was_never_in_sight_has_not_ended() {
     member.give_up(now, keeper);
     wait(&mut member);
     assert_eq!(member.term().map(|term| term.voters.clone()), Some(vec![MemberId(3)]));
+}
+
+/// The first member is the only voter. The other two have exited.
+fn lone_keeper() -> Net {
+    let mut net = Net::new();
+    net.members.truncate(1);
+    [2, 3].into_iter().for_each(|id| net.members[0].handle_peer(net.now, MemberId(id), Presence::Ended));
+    net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    net.run(2 * SECOND);
+    net
+}
+
+/// Starts another member, to which the keeper has no liveness connection yet if `is_unwatched`.
+fn join(net: &mut Net, is_unwatched: bool) -> MemberId {
+    let id = MemberId(net.members.len() as u64 + 1);
+    let mut newcomer = Locks::new(id, LocksConfig::lan(), Rng::from_number(id.0));
+    (1..id.0).for_each(|other| newcomer.handle_peer(net.now, MemberId(other), Presence::Alive));
+    net.members[0].set_unwatched(id, is_unwatched);
+    net.members[0].handle_peer(net.now, id, Presence::Alive);
+    net.members.push(newcomer);
+    id
+}
+
+fn voters(net: &Net) -> usize {
+    net.members[0].term().unwrap().voters.len()
+}
+
+#[test]
+fn a_newcomer_becomes_a_voter_once_its_exit_could_be_witnessed() {
+    let mut net = lone_keeper();
+    let newcomer = join(&mut net, true);
+    net.run(SECOND);
+    assert_eq!(voters(&net), 1);
+    net.members[0].set_unwatched(newcomer, false);
+    assert!(net.members[0].deadline() <= net.now, "the keeper proposes it immediately");
+    net.run(SECOND / 2);
+    assert_eq!(voters(&net), 2);
+}
+
+#[test]
+fn a_newcomer_whose_liveness_connection_never_opens_still_becomes_a_voter() {
+    let mut net = lone_keeper();
+    join(&mut net, true);
+    net.run(3 * SECOND);
+    assert_eq!(voters(&net), 2);
+}
+
+#[test]
+fn a_founder_does_not_choose_an_unwatched_member_as_the_second_of_two_voters() {
+    let mut net = Net::new();
+    net.members.truncate(2);
+    net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Ended));
+    net.members[0].set_unwatched(MemberId(2), true);
+    net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    net.run(SECOND);
+    assert!(net.members[0].holds_any());
+    assert_eq!(voters(&net), 1);
+}
+
+/// The second member vanishes 1 s after it has joined. Returns how long the keeper and a third member then wait for a free lock.
+fn waits_after_second_member_vanishes(is_unwatched: bool) -> [Time; 2] {
+    let mut net = lone_keeper();
+    let second = join(&mut net, is_unwatched);
+    net.run(SECOND);
+    net.still = Some(1);
+    join(&mut net, false);
+    net.run(SECOND / 2);
+    let began = net.now;
+    [0, 2].map(|at| {
+        net.members[at].lock(net.now, 5 + at as u128, 60 * SECOND).unwrap();
+        while !std::iter::from_fn(|| net.members[at].poll_event())
+            .any(|event| matches!(event, LockEvent::Granted { .. }))
+        {
+            assert!(net.now < began + 30 * SECOND, "no lock");
+            if net.now == began + 5 * SECOND {
+                net.members[0].handle_peer(net.now, second, Presence::Dead);
+            }
+            net.run(TICK);
+        }
+        net.now - began
+    })
+}
+
+#[test]
+fn a_newcomer_that_exits_without_a_witness_delays_no_lock() {
+    let [keeper, third] = waits_after_second_member_vanishes(true);
+    assert!(keeper == 0 && third < SECOND, "{keeper} us, {third} us");
+}
+
+/// The other voter may still trust its list of holders, so the keeper cannot add a holder until it may replace that voter (`L8`).
+#[test]
+fn the_second_of_two_voters_delays_new_holders_when_its_host_vanishes() {
+    let [keeper, third] = waits_after_second_member_vanishes(false);
+    assert!(keeper == 0 && (14 * SECOND..16 * SECOND).contains(&third), "{keeper} us, {third} us");
 }

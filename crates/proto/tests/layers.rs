@@ -228,6 +228,7 @@ fn crates_depend_downward_only() {
     let allowed: BTreeMap<&str, &[&str]> = BTreeMap::from([
         ("base", &[][..]),
         ("locks", &["hearsay-base"][..]),
+        ("explore", &["hearsay-base", "hearsay-locks"][..]),
         ("proto", &["hearsay-base", "hearsay-locks"][..]),
         ("messages", &["hearsay-base", "hearsay-proto"][..]),
         ("runtime", &["hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),

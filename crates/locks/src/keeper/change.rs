@@ -7,7 +7,8 @@ use crate::types::*;
 
 /// Time for which a member must have been alive before it can become a voter (`L12`).
 const SETTLED: Time = 2 * SECOND;
-/// With fewer voters than this, the end of one may leave too few to choose another keeper. Then nobody has to wait.
+/// With fewer voters than this, the end of one may leave too few to choose another keeper. Then a newcomer only waits until its exit
+/// could be witnessed.
 const FEW: usize = 3;
 /// Time in which all must agree to a change of the voters. After that the keeper gives it up, and tries again later.
 const CHANGE: Time = 1_500 * MS;
@@ -23,15 +24,16 @@ impl Keeper {
             context.term.voters.iter().copied().filter(|v| context.lives(*v)).collect();
         wanted.truncate(VOTERS_MAX);
         if wanted.len() < VOTERS_MAX {
-            let settled = |p: &Peer| {
-                let has_waited = wanted.len() < FEW || p.since + SETTLED <= context.now;
+            let settled = |id: &MemberId, p: &Peer| {
+                let is_urgent = wanted.len() < FEW && !context.unwatched.contains(id);
+                let has_waited = is_urgent || p.since + SETTLED <= context.now;
                 p.presence == Presence::Alive && !p.leaves && has_waited
             };
             let fit = |id: &MemberId| {
                 !context.term.voters.contains(id)
                     && self.unfit.get(id).is_none_or(|until| context.now >= *until)
             };
-            let others = context.peers.iter().filter(|(id, p)| settled(p) && fit(id));
+            let others = context.peers.iter().filter(|(id, p)| settled(id, p) && fit(id));
             let mut others: Vec<(Time, MemberId)> = others.map(|(id, p)| (p.since, *id)).collect();
             others.sort_unstable();
             let room = VOTERS_MAX - wanted.len();

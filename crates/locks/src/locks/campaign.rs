@@ -61,9 +61,7 @@ impl Locks {
 
     fn begin_campaign(&mut self, term: &Term) {
         let gone = self.lost_voters();
-        let accepted = self.vote.accepted.iter().flat_map(|(_, next)| &next.voters);
-        let heirs = self.vote.next.iter().chain(accepted).copied();
-        let heirs = heirs.filter(|id| !gone.is_empty() && !term.voters.contains(id)).collect();
+        let heirs = if gone.is_empty() { BTreeSet::new() } else { self.possible_heirs(term) };
         // Ballot 0 only asks whether the voters would promise, because others may still hear the keeper (`L4`).
         let ballot = Ballot(0, self.id);
         let until = self.now + CAMPAIGN;
@@ -105,23 +103,24 @@ impl Locks {
     }
 
     pub(super) fn handle_promise(&mut self, from: MemberId, ballot: Ballot, promised: Promised) {
-        let (Some(campaign), Some(term)) = (&mut self.campaign, &self.term) else { return };
-        if campaign.ballot != ballot {
+        let Some(campaign) = self.campaign.as_mut().filter(|campaign| campaign.ballot == ballot) else {
             return;
-        }
+        };
         campaign.promises.insert(from, promised);
-        let has_ended = |id: MemberId| self.peers.get(&id).is_some_and(|p| p.presence == Presence::Ended);
+        let (Some(campaign), Some(term)) = (&self.campaign, &self.term) else { return };
         let asked = |v: MemberId| campaign.promises.contains_key(&v);
         let half = self.config.lacks(LockRule::Majority) && campaign.promises.len() * 2 >= term.voters.len();
-        let heirs_know = campaign.heirs.iter().all(|id| asked(*id) || has_ended(*id));
+        let heirs_know = campaign.heirs.iter().all(|id| asked(*id) || self.had_no_successors(*id, term));
         if !(heirs_know && term.decides(&campaign.gone, asked) || half) {
             return;
         }
         if ballot.0 == 0 {
             let number = self.vote.seen.max(self.vote.promised.0) + 1;
             self.vote.seen = number;
-            campaign.ballot = Ballot(number, self.id);
-            campaign.promises.clear();
+            if let Some(campaign) = &mut self.campaign {
+                campaign.ballot = Ballot(number, self.id);
+                campaign.promises.clear();
+            }
             return self.ask_for_promises();
         }
         let revived = !campaign.gone.is_empty();
@@ -131,8 +130,11 @@ impl Locks {
             return;
         }
         let Some(campaign) = self.campaign.take() else { return };
-        let earlier =
-            campaign.promises.values().filter_map(|(a, ..)| a.as_ref()).max_by_key(|(b, t)| (*b, t.number));
+        // A revival in a directory may have been decided, so no proposal with a lower number may replace it (`L22`).
+        let saved = || self.vote.saved.values().filter(|_| revived);
+        let least = saved().map(|(_, next)| next.number).max().unwrap_or(0);
+        let accepted = campaign.promises.values().filter_map(|(accepted, ..)| accepted.as_ref());
+        let earlier = accepted.chain(saved()).max_by_key(|(b, t)| (t.number >= least, *b, t.number));
         let mut next = match earlier {
             Some((_, next)) => next.clone(),
             None => {

@@ -18,13 +18,15 @@ impl Locks {
     pub fn keep_votes(&mut self) {
         self.former.keeps = true;
         // Others may make it a voter without its hearing of that, and then need to know that it has accepted nothing.
-        self.former.note(LastVote { id: self.id, group: 0, number: 0, accepted: false });
+        let vote = LastVote { id: self.id, group: 0, number: 0, accepted: false };
+        self.former.note(SavedVote { vote, terms: None });
     }
 
     /// An earlier run in the folder of this one, which has therefore ended. They may come in any order.
-    pub fn restore_vote(&mut self, vote: LastVote) {
-        if vote.id != self.id {
-            self.former.add(vote);
+    pub fn restore_vote(&mut self, mut saved: SavedVote) {
+        saved.terms.take_if(|_| self.config.lacks(LockRule::SavedTerms));
+        if saved.vote.id != self.id {
+            self.former.add(saved);
         }
     }
 
@@ -54,10 +56,13 @@ impl Locks {
         }
     }
 
-    /// This member votes in its term. `accepted`: for the next term.
-    pub(super) fn note_vote(&mut self, accepted: bool) {
+    /// Saves the term in which this member votes, and the proposal that it has accepted.
+    pub(super) fn note_vote(&mut self) {
         let Some(term) = self.term.as_ref().filter(|_| self.former.keeps) else { return };
-        self.former.note(LastVote { id: self.id, group: term.group, number: term.number, accepted });
+        let accepted = self.vote.accepted.clone();
+        let vote =
+            LastVote { id: self.id, group: term.group, number: term.number, accepted: accepted.is_some() };
+        self.former.note(SavedVote { vote, terms: Some(VotedTerms { current: term.clone(), accepted }) });
     }
 
     /// Says that this member has accepted a term, once its disk says so too.
@@ -79,9 +84,10 @@ impl Locks {
     /// Takes over the votes of `before`, this member under its former id.
     pub(super) fn keep_former(&mut self, mut before: Former) {
         before.held.clear();
-        if let Some(vote) = before.mine.take() {
-            before.add(vote);
-            before.trim(vote.id);
+        if let Some(saved) = before.mine.take() {
+            let id = saved.vote.id;
+            before.add(saved);
+            before.trim(id);
         }
         self.former = before;
         if self.former.keeps {
@@ -89,18 +95,51 @@ impl Locks {
         }
     }
 
+    /// Whether the live voters of this term are too few to decide.
+    fn lacks_quorum(&self, term: &Term) -> bool {
+        !term.decides(&BTreeSet::new(), |id| self.lives(id))
+    }
+
     /// Whether this voter needs to know how voters that have ended voted last.
-    fn lacks_voters(&self) -> bool {
-        self.votes() && self.term.as_ref().is_some_and(|t| !t.decides(&BTreeSet::new(), |id| self.lives(id)))
+    pub(super) fn lacks_voters(&self) -> bool {
+        self.votes() && self.term.as_ref().is_some_and(|term| self.lacks_quorum(term))
+    }
+
+    /// Earlier runs that the voters of this term need to hear of: those among them and, without a quorum, any that may have been proposed
+    /// as a voter of the next term.
+    fn needed_runs<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = &'a SavedVote> {
+        let can_revive = || self.lacks_quorum(term) && term.voters.iter().any(|id| self.lives(*id));
+        let is_needed = move |run: &&SavedVote| {
+            term.voters.contains(&run.vote.id) || run.vote.is_silent_after(term) && can_revive()
+        };
+        self.former.runs.iter().filter(is_needed)
+    }
+
+    /// Adopts and announces a later term that an earlier run saved, because no running member may know that term any more.
+    fn recall_term(&mut self) {
+        let Some(saved) = self.term.as_ref().and_then(|term| self.former.term_after(term)).cloned() else {
+            return;
+        };
+        self.learn(self.id, saved.group, saved.clone(), None);
+        if self.term == Some(saved) {
+            self.announce();
+        }
     }
 
     /// Tells those who need it that voters of their term were earlier runs of this member, or asks others for that.
     pub(super) fn former_tend(&mut self) {
-        let Some(term) = self.term.as_ref().filter(|_| self.now >= self.former.told) else { return };
-        let votes = self.former.runs.iter().filter(|vote| term.voters.contains(&vote.id));
-        let votes: Vec<LastVote> = votes.copied().collect();
+        if self.now < self.former.told {
+            return;
+        }
+        self.recall_term();
+        let Some(term) = &self.term else { return };
+        let report = |run: &SavedVote| {
+            let accepted = run.terms.as_ref().and_then(|terms| terms.accepted.clone());
+            (run.vote, accepted.filter(|(_, next)| next.group == term.group && next.number > term.number))
+        };
+        let reports: Vec<_> = self.needed_runs(term).map(report).collect();
         let lacks_voters = self.lacks_voters();
-        if votes.is_empty() && !lacks_voters {
+        if reports.is_empty() && !lacks_voters {
             return;
         }
         let voters = term.voters.iter().copied().filter(|id| *id != self.id && self.lives(*id));
@@ -117,8 +156,17 @@ impl Locks {
             self.post_all(others.clone(), &Body::Known);
         }
         // If no voter is left, all others must learn that.
-        let told = if voters.is_empty() { others } else { voters };
-        for vote in votes {
+        let told = if voters.is_empty() { others } else { voters.clone() };
+        for (vote, accepted) in reports {
+            if let Some(accepted) = accepted {
+                self.handle_saved_proposal(vote.id, accepted.clone());
+                // An exited voter accepts nothing more, so its directory is as good as its promise. Older releases ignore this message.
+                let (ballot, accepted) = (Ballot(0, vote.id), Some(accepted));
+                self.post_all(
+                    voters.clone(),
+                    &Body::Promise { ballot, accepted, holders: None, forgot: false },
+                );
+            }
             self.handle_former(vote);
             self.post_all(told.clone(), &Body::Former(vote));
         }
@@ -128,15 +176,15 @@ impl Locks {
         if !self.inbox.is_empty() {
             return self.now;
         }
-        let needed = |term: &Term| self.former.runs.iter().any(|vote| term.voters.contains(&vote.id));
-        let is_due = self.term.as_ref().is_some_and(needed) || self.lacks_voters();
-        if is_due { self.former.told } else { Time::MAX }
+        let is_needed = self.term.as_ref().is_some_and(|term| self.needed_runs(term).next().is_some());
+        if is_needed || self.lacks_voters() { self.former.told } else { Time::MAX }
     }
 
     /// A member has the folder of another one, which has therefore ended (`L14`).
     pub(super) fn handle_former(&mut self, vote: LastVote) {
-        let is_needed = self.term.as_ref().is_some_and(|term| term.voters.contains(&vote.id));
-        if vote.id == self.id || !is_needed || self.peers.contains_key(&vote.id) && self.lives(vote.id) {
+        let is_needed =
+            |term: &Term| term.voters.contains(&vote.id) || self.vote.heirs(term).contains(&vote.id);
+        if !self.term.as_ref().is_some_and(is_needed) || self.lives(vote.id) {
             return;
         }
         self.note_peer(vote.id, Presence::Ended);
@@ -145,15 +193,30 @@ impl Locks {
         }
     }
 
-    /// Whether each other voter of this term is alive, or has ended without a vote for the next term. Then there is no later term, unless
-    /// one of those alive knows it.
-    pub(super) fn is_vouched_by_disks(&self, term: &Term) -> bool {
-        let clean = |id: &MemberId| {
-            let Some(peer) = self.peers.get(id) else { return false };
-            peer.presence == Presence::Alive
-                || peer.presence == Presence::Ended
-                    && peer.last_vote.is_some_and(|vote| vote.is_silent_after(term))
+    /// The directory of an exited voter holds this accepted proposal.
+    pub(super) fn handle_saved_proposal(&mut self, voter: MemberId, (ballot, next): (Ballot, Term)) {
+        let follows = |term: &Term| {
+            term.voters.contains(&voter) && next.group == term.group && next.number > term.number
         };
-        self.vote.accepted.is_none() && term.voters.iter().all(|id| *id == self.id || clean(id))
+        if self.votes()
+            && self.term.as_ref().is_some_and(follows)
+            && self.vote.saved.insert(voter, (ballot, next)).is_none()
+        {
+            // A revival that has begun does not ask the voters of this proposal.
+            self.campaign.take_if(|campaign| !campaign.gone.is_empty());
+        }
+    }
+
+    /// Whether each other voter of this term is alive, or has exited and its directory shows which next term it accepted, if any. Then only
+    /// the live voters and the voters of those proposals can know a later term.
+    pub(super) fn is_vouched_by_disks(&self, term: &Term) -> bool {
+        let is_reported = |vote: LastVote| {
+            let is_same = (vote.group, vote.number) == (term.group, term.number);
+            vote.is_silent_after(term) || is_same && self.vote.saved.contains_key(&vote.id)
+        };
+        let has_reported = |id: &MemberId| {
+            self.has_ended(*id) && self.peers.get(id).and_then(|peer| peer.last_vote).is_some_and(is_reported)
+        };
+        term.voters.iter().all(|id| self.lives(*id) || has_reported(id))
     }
 }

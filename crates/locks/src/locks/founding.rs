@@ -70,9 +70,18 @@ impl Locks {
         })
     }
 
-    /// Whether every voter of the term that this member knows has ended.
+    /// Whether every voter of the term that this member knows has ended. An unknown voter that was chosen after this member joined may run
+    /// behind a partition, so only an operator can give it up.
     pub(super) fn is_abandoned(&self) -> bool {
-        self.term.as_ref().is_some_and(|term| self.is_over(term))
+        let Some(term) = self.term.as_ref().filter(|term| self.is_over(term)) else { return false };
+        let is_accounted_for = |id: &MemberId| {
+            *id == self.id || self.peers.contains_key(id) || self.founding.early_voters.contains(id)
+        };
+        let is_presumed = |after: Time| self.now >= self.founding.works.saturating_add(after);
+        term.voters.iter().all(is_accounted_for)
+            || self.config.presume_dead_after.is_some_and(is_presumed)
+            || self.is_given_up(term)
+            || self.config.lacks(LockRule::UnknownVoters)
     }
 
     /// Whether this member knows no group that can still decide, so that it may found one. Groups also end by the passing of time.
@@ -131,6 +140,10 @@ impl Locks {
         if let Some(asked) = agrees {
             self.founding.agreed = Some(Agreement { to: from, at: self.now, asked });
             self.withdraw();
+            let above = self.former.token_bound();
+            if above > 0 {
+                self.post(from, Body::Absorb { above });
+            }
         }
         self.post(from, Body::Nothing { agrees });
     }
@@ -296,6 +309,10 @@ impl Locks {
         // Those who have been known for longest, and this member.
         voters.sort_unstable_by_key(|id| (self.peers.get(id).map_or(0, |p| p.since), *id));
         voters.truncate(VOTERS_MAX - 1);
+        // The second of two voters would delay new holders if it exited without a witness (`L8`), so it joins by a change of the voters.
+        if matches!(voters[..], [only] if self.unwatched.contains(&only)) {
+            voters.clear();
+        }
         voters.push(self.id);
         voters.sort_unstable();
         // Locks that the last keeper granted may still be held, also by members that nobody here sees. That keeper, out of sight as well, may
@@ -303,6 +320,7 @@ impl Locks {
         let nobody_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
         let founded = (self.term.is_none() && nobody_dead).then_some(self.now);
         let base = self.term.as_ref().map_or(self.first_token(), |last| self.fresh_token(last));
+        let base = base.max(self.founding.token_floor).max(self.former.token_bound());
         let (holders, until) = match founded {
             Some(now) if self.founding.joined.sees_all => (Some(Vec::new()), now),
             _ => (None, self.now + stretch(self.config.session)),

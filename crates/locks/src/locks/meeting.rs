@@ -74,6 +74,9 @@ impl Locks {
     pub(super) fn handle_absorb(&mut self, from: MemberId, above: u64) {
         if self.keeper.is_some() {
             self.with_keeper(|keeper, context| keeper.absorb(context, from, above));
+        } else if self.founding.proposed > 0 {
+            // A member that agrees to this founder reports the tokens that its directory knows (`L11`).
+            self.founding.token_floor = self.founding.token_floor.max(above);
         } else if let Some(mine) = self.term.clone() {
             self.post(from, Body::Term(mine));
         }

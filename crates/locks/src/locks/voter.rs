@@ -121,10 +121,9 @@ impl Locks {
     }
 
     pub(super) fn handle_prepare(&mut self, from: MemberId, ballot: Ballot, gone: &[MemberId]) {
-        if let Some(term) = self.term.as_ref().filter(|_| !self.votes() && !gone.is_empty()) {
+        if !self.votes() && !gone.is_empty() {
             // A voter that revives the group asks whether this member knows a later term. One that is still on its way must not begin.
-            let until = self.now + self.config.hold;
-            self.founding.promised = Some((term.group, term.number + TERMS_SKIPPED, until));
+            self.promise_as_heir(from);
             return self.post(from, Body::Promise { ballot, accepted: None, holders: None, forgot: false });
         }
         let Some(keeper) = self.term.as_ref().filter(|_| self.votes()).map(|t| t.keeper) else { return };
@@ -164,7 +163,7 @@ impl Locks {
             self.step_down();
         }
         self.vote.accept(self.now, from, ballot, term);
-        self.note_vote(true);
+        self.note_vote();
         self.post_accepted(from, ballot);
     }
 

@@ -1,35 +1,59 @@
-//! The rows in which a folder keeps the votes of its runs (`L22`). They are saved as members with names that no member may have, so that
-//! older versions can read the file.
+//! The rows in which a storage directory keeps the votes of its runs (`L22`). They are saved as members with names that no member may have, so
+//! that older versions can read the file.
+//!
+//! A run has one row with its [`LastVote`], and further rows with its encoded [`VotedTerms`], 16 bytes in each. Older versions neither write nor
+//! read the further rows. All rows of a vote are in one batch, so they are saved together.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use hearsay_locks::types::{LastVote, VoteRow};
+use hearsay_base::codec::{Field, Limits, Reader};
+use hearsay_locks::types::{LastVote, SavedVote, VoteRow, VotedTerms};
 
 use super::rows::{Acquaintance, Write};
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 
 /// First character of the names of these rows.
 const MARK: char = '\u{2}';
+/// Bytes of the terms in one row.
+const PART_BYTES: usize = 16;
+/// Most rows for the terms of one run: two terms of five voters, each with the term of another group, and a ballot.
+const PARTS_MAX: usize = 20;
 
 /// `folder` is part of the name, so that a copy of a folder does not speak for the process that uses the original.
 fn name(id: MemberId, folder: u64) -> Arc<str> {
     format!("{MARK}{:016x}{folder:016x}", id.0).into()
 }
 
-pub fn write(row: VoteRow, folder: u64, own: SocketAddr) -> Write {
-    match row {
-        VoteRow::Remove(id) => Write::NoMember(name(id, folder)),
-        VoteRow::Put(vote) => Write::Member(Acquaintance {
-            name: name(vote.id, folder),
-            generation: Generation(vote.number),
-            id: vote.id,
-            incarnation: Incarnation(vote.group),
-            liveness: if vote.accepted { Liveness::Suspect } else { Liveness::Left },
-            // Older versions take the row for that of a member. With their own address in it they look for nobody.
-            address: own,
-        }),
+fn part_name(id: MemberId, folder: u64, part: usize) -> Arc<str> {
+    format!("{}{part:02x}", name(id, folder)).into()
+}
+
+/// The writes that save this change.
+pub fn write(row: VoteRow, folder: u64, own: SocketAddr) -> Vec<Write> {
+    let SavedVote { vote, terms } = match row {
+        VoteRow::Put(saved) => saved,
+        VoteRow::Remove(id) => {
+            let parts = (0..PARTS_MAX).map(|part| part_name(id, folder, part));
+            return parts.chain([name(id, folder)]).map(Write::NoMember).collect();
+        }
+    };
+    let row = |name, first, second, liveness| {
+        let (generation, incarnation) = (Generation(first), Incarnation(second));
+        // Older versions take the row for that of a member. With their own address in it they look for nobody.
+        Write::Member(Acquaintance { name, generation, id: vote.id, incarnation, liveness, address: own })
+    };
+    let liveness = if vote.accepted { Liveness::Suspect } else { Liveness::Left };
+    let mut writes = vec![row(name(vote.id, folder), vote.number, vote.group, liveness)];
+    let mut bytes = Vec::new();
+    terms.iter().for_each(|terms| terms.put(&mut bytes));
+    bytes.resize(bytes.len().next_multiple_of(PART_BYTES), 0);
+    for (part, bytes) in bytes.as_chunks().0.iter().enumerate() {
+        let bits = u128::from_le_bytes(*bytes);
+        writes.push(row(part_name(vote.id, folder, part), bits as u64, (bits >> 64) as u64, Liveness::Left));
     }
+    writes
 }
 
 /// Whether this is the row of a vote.
@@ -37,27 +61,116 @@ pub fn is_vote(row: &Acquaintance) -> bool {
     row.name.starts_with(MARK)
 }
 
-/// The vote in a row of this folder.
-pub fn read(row: &Acquaintance, folder: u64) -> Option<LastVote> {
-    let accepted = row.liveness == Liveness::Suspect;
-    let vote = LastVote { id: row.id, group: row.incarnation.0, number: row.generation.0, accepted };
-    (row.name == name(row.id, folder)).then_some(vote)
+/// Collects the rows of votes at a start, which come in any order.
+#[derive(Default)]
+pub struct Restored {
+    votes: Vec<LastVote>,
+    parts: BTreeMap<(MemberId, usize), u128>,
+}
+
+impl Restored {
+    /// Adds a row, unless it was written in another directory.
+    pub fn add(&mut self, row: &Acquaintance, folder: u64) {
+        let Some(suffix) = row.name.strip_prefix(&*name(row.id, folder)) else { return };
+        let (id, first, second) = (row.id, row.generation.0, row.incarnation.0);
+        if suffix.is_empty() {
+            self.votes.push(LastVote {
+                id,
+                group: second,
+                number: first,
+                accepted: row.liveness == Liveness::Suspect,
+            });
+        } else if let Ok(part) = usize::from_str_radix(suffix, 16) {
+            self.parts.insert((id, part), u128::from(second) << 64 | u128::from(first));
+        }
+    }
+
+    /// Returns the votes, and forgets all rows.
+    pub fn take(&mut self) -> Vec<SavedVote> {
+        let rows = std::mem::take(self);
+        rows.votes.iter().map(|vote| SavedVote { vote: *vote, terms: rows.terms(vote) }).collect()
+    }
+
+    /// Decodes the terms of a vote. Rows of a longer, earlier vote of the same run may follow them.
+    fn terms(&self, vote: &LastVote) -> Option<VotedTerms> {
+        let parts = (0..PARTS_MAX).map_while(|part| self.parts.get(&(vote.id, part)));
+        let bytes: Vec<u8> = parts.flat_map(|bits| bits.to_le_bytes()).collect();
+        let terms = VotedTerms::read(&mut Reader::new(&bytes)).ok()?;
+        terms.check(&Limits { value_bytes_max: 0 }).ok()?;
+        let found = (terms.current.group, terms.current.number, terms.accepted.is_some());
+        (found == (vote.group, vote.number, vote.accepted)).then_some(terms)
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use hearsay_locks::types::{Ballot, Term};
+
     use super::*;
+
+    const ID: MemberId = MemberId(5);
+
+    fn own() -> SocketAddr {
+        "127.0.0.1:7946".parse().unwrap()
+    }
+
+    /// A vote in term 7. `is_largest`: it has accepted a proposal, and both terms are as long as terms can be.
+    fn saved(is_largest: bool) -> SavedVote {
+        let voters = (1..=5).map(MemberId).collect();
+        let mut current = Term { group: 6, number: 7, keeper: ID, voters, base: 99, heir: None };
+        current.heir = is_largest.then(|| Box::new(current.clone()));
+        let accepted = is_largest.then(|| (Ballot(3, ID), Term { number: 8, ..current.clone() }));
+        let vote = LastVote { id: ID, group: 6, number: 7, accepted: is_largest };
+        SavedVote { vote, terms: Some(VotedTerms { current, accepted }) }
+    }
+
+    /// The rows of directory 1 after these changes.
+    fn rows_after(changes: impl IntoIterator<Item = VoteRow>) -> Vec<Acquaintance> {
+        let mut rows = BTreeMap::new();
+        for write in changes.into_iter().flat_map(|row| write(row, 1, own())) {
+            match write {
+                Write::Member(row) => rows.insert(row.name.clone(), row),
+                Write::NoMember(name) => rows.remove(&name),
+                other => panic!("{other:?} is no row of a member"),
+            };
+        }
+        rows.into_values().collect()
+    }
+
+    fn restore(rows: &[Acquaintance], folder: u64) -> Vec<SavedVote> {
+        let mut restored = Restored::default();
+        rows.iter().rev().for_each(|row| restored.add(row, folder));
+        restored.take()
+    }
 
     #[test]
     fn a_vote_is_read_in_its_own_folder_only() {
-        let own = "127.0.0.1:7946".parse().unwrap();
-        for accepted in [false, true] {
-            let vote = LastVote { id: MemberId(5), group: 6, number: 7, accepted };
-            let Write::Member(row) = write(VoteRow::Put(vote), 1, own) else { panic!("no row of a member") };
-            assert!(is_vote(&row) && row.address == own);
-            assert_eq!(read(&row, 1), Some(vote));
-            assert_eq!(read(&row, 2), None, "a copy of the folder");
-            assert_eq!(write(VoteRow::Remove(vote.id), 1, own), Write::NoMember(row.name));
+        for is_largest in [false, true] {
+            let rows = rows_after([VoteRow::Put(saved(is_largest))]);
+            assert!(rows.iter().all(|row| is_vote(row) && row.address == own()));
+            assert_eq!(restore(&rows, 1), [saved(is_largest)]);
+            assert_eq!(restore(&rows, 2), [], "a copy of the folder");
+            assert_eq!(rows_after([VoteRow::Put(saved(is_largest)), VoteRow::Remove(ID)]), []);
         }
+    }
+
+    #[test]
+    fn a_shorter_vote_replaces_a_longer_one() {
+        let rows = rows_after([true, false].map(|is_largest| VoteRow::Put(saved(is_largest))));
+        assert_eq!(restore(&rows, 1), [saved(false)]);
+    }
+
+    #[test]
+    fn the_row_of_a_release_that_saved_no_terms_keeps_its_meaning() {
+        let row = Acquaintance {
+            name: "\u{2}00000000000000050000000000000001".into(),
+            generation: Generation(7),
+            id: ID,
+            incarnation: Incarnation(6),
+            liveness: Liveness::Suspect,
+            address: own(),
+        };
+        assert!(rows_after([VoteRow::Put(saved(true))]).contains(&row), "that release still finds its row");
+        assert_eq!(restore(&[row], 1), [SavedVote { terms: None, ..saved(true) }]);
     }
 }

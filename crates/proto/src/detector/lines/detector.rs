@@ -66,6 +66,11 @@ impl Detector {
         }
     }
 
+    /// Whether a line to this member is open.
+    pub fn has_line(&self, id: MemberId) -> bool {
+        self.lines.is_open(id)
+    }
+
     /// A single witness has accused a member, perhaps because its other lines went to members that ended with it. So some other members
     /// check its ports too.
     pub fn look_too(&mut self, id: MemberId, roster: &Roster, rng: &mut Rng) {

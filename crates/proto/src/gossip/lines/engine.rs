@@ -48,6 +48,15 @@ impl Gossip {
     /// A line to this member was opened or has ended.
     pub fn handle_line(&mut self, now: Now, id: MemberId, is_open: bool) {
         self.detector.handle_line(now, id, is_open);
+        self.tell_locks_of_line(id);
+    }
+
+    /// Tells the locks whether this member still lacks the line by which it would witness the exit of another one (`L12`).
+    pub(crate) fn tell_locks_of_line(&mut self, id: MemberId) {
+        let can_witness = self.roster.profile(self.roster.my_id()).is_some_and(|p| p.has_lines())
+            && self.roster.profile(id).is_some_and(|p| p.has_lines() && !p.is_forwarded());
+        let is_unwatched = can_witness && self.roster.is_living(id) && !self.detector.has_line(id);
+        self.locking.locks.set_unwatched(id, is_unwatched);
     }
 
     /// A line has ended, and the member's ports do not show whether its process has ended, too. The failure detector will ask the member.

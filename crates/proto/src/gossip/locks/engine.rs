@@ -36,20 +36,21 @@ impl Gossip {
     }
 
     pub(crate) fn locks_restore(&mut self, row: &Acquaintance) {
-        if let Some(vote) = self.locking.folder.and_then(|folder| votes::read(row, folder)) {
-            self.locking.locks.restore_vote(vote);
+        if let Some(folder) = self.locking.folder {
+            self.locking.restored.add(row, folder);
         }
     }
 
     /// Adds the votes that have changed to a batch. As the first one is made, all rows have been restored.
     pub(crate) fn locks_save(&mut self, writes: &mut Vec<Write>) {
         let Some(folder) = self.locking.folder else { return };
+        self.locking.restored.take().into_iter().for_each(|vote| self.locking.locks.restore_vote(vote));
         if let Some(id) = self.locking.last_run.take() {
             self.locking.locks.end_restore(id);
         }
         let own = self.roster.me().address();
         let rows = self.locking.locks.take_unsaved_votes();
-        writes.extend(rows.into_iter().map(|row| votes::write(row, folder, own)));
+        writes.extend(rows.into_iter().flat_map(|row| votes::write(row, folder, own)));
         self.locking.saving = self.locking.locks.unsaved_votes().1;
     }
 
@@ -252,6 +253,7 @@ impl Gossip {
 
     /// Tells the locks that the liveness of a member has changed, or that the member is new.
     pub(crate) fn locks_member(&mut self, now: Now, id: MemberId, is_new: bool) {
+        self.tell_locks_of_line(id);
         let Some(profile) = self.roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else { return };
         let Some((incarnation, liveness)) = self.roster.live(id) else { return };
         let known = self.locking.incarnations.remove(&id);

@@ -1,0 +1,265 @@
+//! Scripted runs that need more faults or members than a search can cover. Each safety case also runs with its rule switched off.
+
+#![allow(clippy::unwrap_used)]
+
+use hearsay_base::MemberId;
+use hearsay_explore::{SECOND, World};
+use hearsay_locks::Body;
+use hearsay_locks::types::{LockRule, MS, Time};
+
+const NEVER: Time = Time::MAX;
+
+fn voters(world: &World, at: usize) -> usize {
+    world.term(at).map_or(0, |term| term.voters.len())
+}
+
+fn await_voters(world: &mut World, at: usize, count: usize) {
+    assert!(
+        world.run_until(30 * SECOND, |world| voters(world, at) == count),
+        "machine {at} never has {count} voters"
+    );
+}
+
+fn holders(world: &World) -> usize {
+    world.holders().count()
+}
+
+fn assert_recovers(world: &mut World, limit: Time) {
+    assert!(world.run_until(limit, World::has_recovered), "locks are unavailable");
+    assert!(!world.two_holders && !world.token_decreased);
+}
+
+/// The keeper decides on five voters. The voter on machine 1 misses that term, and sees the keeper exit while it is certain of the voters.
+fn miss_new_voters(has_storage: bool, without: Option<LockRule>) -> World {
+    let mut world = World::new(3, has_storage, without);
+    (3..6).for_each(|at| world.start(at, NEVER));
+    world.run_for(SECOND);
+    world.kill(2);
+    await_voters(&mut world, 0, 5);
+    world.machines[1].side = 1;
+    world.step();
+    world.kill(0);
+    world.machines[0].side = 1;
+    world
+}
+
+#[test]
+fn heirs_that_exited_late_do_not_rule_out_a_later_term() {
+    let heirs_ended = |without| {
+        let mut world = miss_new_voters(false, without);
+        world.want(3, 0);
+        world.run_for(25 * SECOND);
+        // A rolling update replaces the three new voters on other machines. Only then does the outdated voter learn of their exits.
+        for old in 3..6 {
+            world.start(old + 3, 0);
+            world.run_for(4 * SECOND);
+            world.leave(old);
+            world.run_for(4 * SECOND);
+        }
+        (3..6).for_each(|at| world.machines[at].side = 1);
+        world.want(1, 0);
+        world.run_for(30 * SECOND);
+        world
+    };
+    assert!(heirs_ended(Some(LockRule::FreshHeirs)).two_holders);
+    let mut world = heirs_ended(None);
+    world.heal();
+    assert_recovers(&mut world, 10 * SECOND);
+}
+
+/// The keeper and one voter exit after they accepted a term with two more voters. No member has heard that it was decided. Those two exit
+/// as well, and the voter on machine 2 sees all of it a minute later.
+fn lose_voters_and_heirs(has_storage: bool, without: Option<LockRule>) -> World {
+    let mut world = World::new(3, has_storage, without);
+    (3..5).for_each(|at| world.start(at, NEVER));
+    world.loses = |_, _, body| matches!(body, Body::Accepted { .. });
+    world.run_for(4 * SECOND);
+    assert_eq!(voters(&world, 0), 3);
+    world.machines[2].side = 1;
+    [0, 1, 3, 4].into_iter().for_each(|at| world.kill(at));
+    world.run_for(60 * SECOND);
+    world.heal();
+    world.want(2, 0);
+    world
+}
+
+#[test]
+fn restarted_voters_and_heirs_report_the_proposal_that_was_accepted() {
+    let restart = |without| {
+        let mut world = lose_voters_and_heirs(true, without);
+        (0..2).for_each(|at| world.start(at, NEVER));
+        assert!(
+            !world.run_until(20 * SECOND, |world| holders(world) > 0),
+            "the heirs may have had successors"
+        );
+        (3..5).for_each(|at| world.start(at, NEVER));
+        world
+    };
+    assert_recovers(&mut restart(None), 12 * SECOND);
+    assert!(!restart(Some(LockRule::SavedTerms)).run_until(60 * SECOND, World::has_recovered));
+}
+
+#[test]
+fn an_operator_can_give_up_an_heir() {
+    let mut world = lose_voters_and_heirs(false, None);
+    assert!(!world.run_until(20 * SECOND, |world| holders(world) > 0));
+    world.input(2, |locks, now| locks.give_up(now, MemberId(4)));
+    assert_recovers(&mut world, 12 * SECOND);
+}
+
+/// The keeper decides on five voters and exits. Only the member on machine 5, which does not vote, hears of that term and is then
+/// partitioned. The other old voter, on machine 1, is about to revive the group.
+fn hide_new_voters(without: Option<LockRule>) -> World {
+    let mut world = World::new(2, false, without);
+    (2..6).for_each(|at| world.start(at, NEVER));
+    // The first attempt, with one newcomer, times out.
+    world.loses = |from, _, body| from == 1 && matches!(body, Body::Renewed { .. });
+    world.run_for(2 * SECOND);
+    world.loses =
+        |from, to, body| from == 0 && to != 5 && matches!(body, Body::Accept { .. } | Body::Term(_));
+    await_voters(&mut world, 0, 5);
+    world.step();
+    world.kill(0);
+    world.machines[5].side = 2;
+    world
+}
+
+#[test]
+fn the_promise_of_an_heir_does_not_expire() {
+    let promise_expires = |without| {
+        let mut world = hide_new_voters(without);
+        await_voters(&mut world, 1, 1);
+        // The heirs miss the result of the revival, and hear of the term that it overruled.
+        world.heal();
+        world.machines[1].side = 1;
+        [1, 3].into_iter().for_each(|at| world.want(at, 0));
+        world.run_for(40 * SECOND);
+        world
+    };
+    assert!(promise_expires(Some(LockRule::LastingPromise)).two_holders);
+    let mut world = promise_expires(None);
+    world.heal();
+    assert_recovers(&mut world, 10 * SECOND);
+}
+
+/// As [`hide_new_voters`], but the revival gets no further than the promises of the heirs.
+fn bind_heirs(loses: fn(usize, usize, &Body) -> bool) -> World {
+    let mut world = hide_new_voters(None);
+    world.loses = loses;
+    world.run_for(2 * SECOND);
+    assert!((1..5).all(|at| voters(&world, at) == 2));
+    world.want(3, 0);
+    world
+}
+
+#[test]
+fn a_candidate_that_abandons_its_revival_releases_the_heirs() {
+    let mut world = bind_heirs(|_, _, body| matches!(body, Body::Promise { .. }));
+    world.machines[5].side = 0;
+    assert!(world.run_until(10 * SECOND, |world| voters(world, 1) != 2));
+    world.heal();
+    assert_recovers(&mut world, 12 * SECOND);
+}
+
+#[test]
+fn a_candidate_that_crashes_releases_the_heirs() {
+    let mut world = bind_heirs(|_, _, body| matches!(body, Body::Promise { .. }));
+    world.kill(1);
+    world.heal();
+    assert_recovers(&mut world, 40 * SECOND);
+}
+
+#[test]
+fn an_heir_that_never_promised_releases_the_others() {
+    let mut world = bind_heirs(|from, to, _| (from, to) == (1, 4));
+    world.heal();
+    world.machines[1].side = 1;
+    assert!(world.run_until(40 * SECOND, |world| holders(world) == 1));
+    world.heal();
+    assert_recovers(&mut world, 10 * SECOND);
+}
+
+#[test]
+fn restarted_voters_report_a_term_that_the_survivor_has_missed() {
+    let restart = |without| {
+        let mut world = World::new(3, true, without);
+        world.machines[2].side = 1;
+        await_voters(&mut world, 1, 2);
+        (0..2).for_each(|at| world.start(at, 0));
+        world.heal();
+        world
+    };
+    assert_recovers(&mut restart(None), 12 * SECOND);
+    assert!(!restart(Some(LockRule::SavedTerms)).run_until(60 * SECOND, World::has_recovered));
+}
+
+/// The voter on machine 2 is partitioned. The other two elect two newcomers that it has never heard of, and are killed. One of the newcomers
+/// holds the lock.
+fn replace_voters_unseen(has_storage: bool, without: Option<LockRule>) -> World {
+    let mut world = World::new(3, has_storage, without);
+    world.machines[2].side = 1;
+    world.start(3, 0);
+    world.start(4, NEVER);
+    await_voters(&mut world, 3, 4);
+    world.run_for(SECOND);
+    (0..2).for_each(|at| world.kill(at));
+    world.run_for(20 * SECOND);
+    assert_eq!(holders(&world), 1);
+    world.want(2, 0);
+    world
+}
+
+#[test]
+fn an_outdated_voter_asks_the_live_members_before_it_acts_on_force_leave() {
+    let two_holders = |without| {
+        let mut world = replace_voters_unseen(false, without);
+        // The partition heals just long enough for the membership records to arrive.
+        world.machines[2].side = 0;
+        world.loses = |from, to, _| from == 2 || to == 2;
+        world.run_for(500 * MS);
+        world.input(2, |locks, now| locks.give_up(now, MemberId(1)));
+        world.machines[2].side = 1;
+        world.run_for(40 * SECOND);
+        world.two_holders
+    };
+    assert!(two_holders(Some(LockRule::Poll)));
+    assert!(!two_holders(None));
+}
+
+#[test]
+fn voters_that_a_member_has_never_heard_of_do_not_count_as_exited() {
+    let restart_beside_outdated = |without| {
+        let mut world = replace_voters_unseen(true, without);
+        for at in 0..2 {
+            world.machines[at].side = 1;
+            world.start(at, 0);
+        }
+        world.run_for(40 * SECOND);
+        world
+    };
+    assert_eq!(holders(&restart_beside_outdated(Some(LockRule::UnknownVoters))), 2);
+    let mut world = restart_beside_outdated(None);
+    assert_eq!(holders(&world), 1);
+    world.heal();
+    assert_recovers(&mut world, 10 * SECOND);
+}
+
+#[test]
+fn tokens_increase_across_a_restart_of_all_members_with_storage_although_the_clock_went_back() {
+    // `founder` is the only member that wants the lock afterwards. The directory on machine 3 is new.
+    let increases = |founder: usize, without| {
+        let mut world = World::new(3, true, without);
+        world.run_for(120 * SECOND);
+        // The revival takes its first token from the wall clock.
+        (0..2).for_each(|at| world.kill(at));
+        world.want(2, 0);
+        assert_recovers(&mut world, 12 * SECOND);
+        let (_, before) = world.tokens.pop_first().unwrap();
+        world.wall_ms -= 60_000;
+        (0..4).for_each(|at| world.start(at, if at == founder { world.now + SECOND } else { NEVER }));
+        assert_recovers(&mut world, 12 * SECOND);
+        world.tokens.pop_first().unwrap().1 > before
+    };
+    assert!(increases(2, None) && increases(3, None));
+    assert!(!increases(2, Some(LockRule::SavedTerms)));
+}

@@ -1,0 +1,39 @@
+//! The hash by which the model checker identifies the state of a member.
+
+use std::hash::{Hash, Hasher};
+
+use super::Locks;
+
+/// Not derived, because the random generator has no hash. Its next number stands for its state.
+impl Hash for Locks {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Locks {
+            id,
+            config,
+            rng,
+            now,
+            worked,
+            wall_ms,
+            peers,
+            unwatched,
+            term,
+            vote,
+            promise,
+            campaign,
+            proposal,
+            keeper,
+            client,
+            founding,
+            former,
+            leaving,
+            has_left,
+            handover,
+            inbox,
+            out,
+            events,
+        } = self;
+        (id, config, rng.clone().u64(), now, worked, wall_ms, peers, unwatched).hash(state);
+        (term, vote, promise, campaign, proposal, keeper, client, founding, former).hash(state);
+        (leaving, has_left, handover, inbox, out, events).hash(state);
+    }
+}

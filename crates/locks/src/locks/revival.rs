@@ -1,0 +1,156 @@
+//! When the remaining voters may revive a group that has lost its quorum (`L15`). They must rule out a later term, whose voters could still
+//! grant locks. An *heir* is a member that may have become a voter of such a term.
+
+use std::collections::BTreeSet;
+
+use hearsay_base::MemberId;
+
+use super::{ANNOUNCED_MAX, Locks};
+use crate::ballots::{HeirPromise, Poll};
+use crate::keeper::Peer;
+use crate::message::Body;
+use crate::types::*;
+
+/// Time between two rounds of a poll.
+const POLL_EVERY: Time = 150 * MS;
+/// Rounds after which a poll stops waiting for members that do not answer. That is longer than the failure detector needs to declare them
+/// dead. Rounds are counted because time also passes during a pause.
+const POLL_ROUNDS: u32 = 100;
+
+impl Locks {
+    /// Marks the exited voters and heirs that a revival may leave out.
+    pub(super) fn confirm_ends(&mut self) {
+        if !self.lacks_voters() || !self.term.as_ref().is_some_and(|term| self.is_given_up(term)) {
+            self.vote.poll = None;
+        } else {
+            self.poll_tend();
+        }
+        let Some(term) = self.term.as_ref().filter(|_| self.votes()) else { return };
+        let is_polled = self.vote.poll.as_ref().is_some_and(|poll| self.unpolled(poll).next().is_none());
+        let is_certain = is_polled || self.is_fresh();
+        if !is_certain && !self.is_vouched_by_disks(term) {
+            return;
+        }
+        // The directories of the voters say nothing about what the heirs did later.
+        let heirs = if is_certain { self.vote.heirs(term) } else { BTreeSet::new() };
+        // A voter of which this member has never heard may live out of its sight. After the last known end it may go on by itself for this long
+        // (`L13`), and later only if others speak for the lost ones. If it lives, it must not be able to decide alone.
+        let ended = |id| self.peers.get(id).filter(|p| p.presence == Presence::Ended).map_or(0, |p| p.since);
+        let worked = term.voters.iter().map(ended).max().unwrap_or(0).max(self.founding.works);
+        let alone_until = worked + stretch(self.config.lease + self.config.hold);
+        let is_late = self.founding.joined.ready && self.now >= alone_until;
+        let is_unknown = |id: &&MemberId| is_late && **id != self.id && !self.peers.contains_key(id);
+        let candidates = term.voters.iter().chain(heirs.iter().filter(|_| is_polled));
+        let mut unknown: Vec<MemberId> = candidates.filter(is_unknown).copied().collect();
+        if term.decides(&BTreeSet::new(), |id| unknown.contains(&id)) {
+            unknown.clear();
+        }
+        self.peers.extend(unknown.into_iter().map(|id| (id, Peer::new(Presence::Ended, self.now))));
+        for id in term.voters.iter().chain(&heirs) {
+            if let Some(peer) = self.peers.get_mut(id) {
+                peer.fresh = peer.presence == Presence::Ended;
+            }
+        }
+    }
+
+    /// Whether an operator has given up a voter or an heir of this term, and no member is left that is merely unreachable.
+    pub(super) fn is_given_up(&self, term: &Term) -> bool {
+        let is_given_up = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.given_up);
+        term.voters.iter().chain(&self.vote.heirs(term)).any(is_given_up) && !self.knows_dead()
+    }
+
+    fn knows_dead(&self) -> bool {
+        self.peers.values().any(|peer| peer.presence == Presence::Dead)
+    }
+
+    /// Asks the live members for their term. An operator's word shows that a voter has exited, but not that it had no successors.
+    fn poll_tend(&mut self) {
+        let mut poll = self.vote.poll.take().unwrap_or_default();
+        if self.now >= poll.asked + POLL_EVERY {
+            let mut asked: Vec<MemberId> = self.unpolled(&poll).collect();
+            if !asked.is_empty() {
+                (poll.asked, poll.rounds) = (self.now, poll.rounds + 1);
+                // Silent members must not take the place of the others in every round.
+                let first = self.rng.below(asked.len());
+                asked.rotate_left(first);
+                asked.truncate(ANNOUNCED_MAX);
+                self.post_all(asked, &Body::Ask { urgent: false, founds: None });
+            }
+        }
+        self.vote.poll = Some(poll);
+    }
+
+    /// The live members that the poll still waits for.
+    fn unpolled<'a>(&'a self, poll: &'a Poll) -> impl Iterator<Item = MemberId> {
+        let waits = poll.rounds < POLL_ROUNDS && !self.config.lacks(LockRule::Poll);
+        let live = self.peers.iter().filter(move |(_, peer)| waits && peer.presence == Presence::Alive);
+        live.map(|(id, _)| *id).filter(|id| !poll.answered.contains(id))
+    }
+
+    /// Counts a message whose header names this group and term number as an answer to the poll, unless that term is a later one.
+    pub(super) fn poll_hear(&mut self, from: MemberId, group: u64, number: u64) {
+        if let (Some(poll), Some(term)) = (&mut self.vote.poll, &self.term)
+            && (group != term.group || number <= term.number)
+            && self.peers.contains_key(&from)
+        {
+            poll.answered.insert(from);
+        }
+    }
+
+    pub(super) fn poll_deadline(&self) -> Time {
+        let open = self.vote.poll.as_ref().filter(|poll| self.unpolled(poll).next().is_some());
+        open.map_or(Time::MAX, |poll| poll.asked + POLL_EVERY)
+    }
+
+    /// The heirs that a revival must ask. If the directories show all accepted proposals, a member that was only named is none.
+    pub(super) fn possible_heirs(&self, term: &Term) -> BTreeSet<MemberId> {
+        let mut heirs = self.vote.heirs(term);
+        if self.is_vouched_by_disks(term) {
+            heirs.retain(|id| self.vote.proposed_voters().any(|proposed| proposed == *id));
+        }
+        heirs
+    }
+
+    /// Whether this heir has exited before it could elect successors: while this voter was certain of the voters, or without a vote in a
+    /// later term according to its directory.
+    pub(super) fn had_no_successors(&self, heir: MemberId, term: &Term) -> bool {
+        let Some(peer) = self.peers.get(&heir).filter(|peer| peer.presence == Presence::Ended) else {
+            return false;
+        };
+        peer.fresh
+            || peer.last_vote.is_some_and(|vote| vote.is_silent_after(term))
+            || self.config.lacks(LockRule::FreshHeirs)
+    }
+
+    /// Promises a voter that revives the group to adopt no term that the revival overrules.
+    pub(super) fn promise_as_heir(&mut self, candidate: MemberId) {
+        let Some(term) = self.term.clone().filter(|term| term.voters.contains(&candidate)) else { return };
+        let mut candidates = self.promise.take().map_or_else(BTreeSet::new, |promise| promise.candidates);
+        candidates.insert(candidate);
+        self.promise = Some(HeirPromise { term, candidates, firm_until: self.now + self.config.hold });
+    }
+
+    /// Whether this member's promise as an heir forbids it to adopt `term`, which `from`, a member of `group`, has reported. Time alone
+    /// does not release the promise: the revival may have succeeded behind a partition.
+    pub(super) fn is_bound_against(&mut self, from: MemberId, group: u64, term: &Term) -> bool {
+        let Some(promise) = self.promise.as_mut().filter(|promise| promise.term.group == term.group) else {
+            return false;
+        };
+        if !(promise.term.number + 1..promise.term.number + TERMS_SKIPPED).contains(&term.number) {
+            return false;
+        }
+        // A candidate that has adopted the term has abandoned its revival.
+        let has_adopted = group == term.group;
+        promise.candidates.retain(|candidate| !(has_adopted && *candidate == from));
+        let Some(promise) = self.promise.as_ref().filter(|promise| !promise.candidates.is_empty()) else {
+            return false;
+        };
+        // A revival needs the promise of every live heir, so it has failed if one of them has adopted the term.
+        let is_heir = term.voters.contains(&from) && !promise.term.voters.contains(&from);
+        let has_failed = has_adopted && is_heir && self.lives(from);
+        // Without this release, a candidate that crashes during its revival would block the heirs permanently.
+        let is_orphaned = promise.candidates.iter().all(|id| self.has_ended(*id)) && !self.knows_dead();
+        self.now < promise.firm_until
+            || !(has_failed || is_orphaned || self.config.lacks(LockRule::LastingPromise))
+    }
+}
