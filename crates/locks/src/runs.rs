@@ -24,6 +24,8 @@ pub struct Former {
     /// How many changes were noted, and how many of them are on the disk.
     pub noted: u64,
     pub saved: u64,
+    /// How many changes must be on the disk before this run reports that it has accepted a term.
+    pub required: u64,
     /// Answers that must not be sent before so many changes are on the disk.
     pub held: VecDeque<(u64, MemberId, LockMessage)>,
     pub told: Time,
@@ -37,8 +39,13 @@ impl Former {
         }
         self.unsaved.retain(|row| !matches!(row, VoteRow::Put(known) if known.vote.id == saved.vote.id));
         self.unsaved.push(VoteRow::Put(saved.clone()));
-        self.mine = Some(saved);
         self.noted += 1;
+        // Each retry of a proposal has a new ballot. If that had to be saved first, a disk slower than an election would fail every one.
+        let is_retry = |mine: &SavedVote| mine.vote == saved.vote && proposal(mine) == proposal(&saved);
+        if !self.mine.as_ref().is_some_and(is_retry) {
+            self.required = self.noted;
+        }
+        self.mine = Some(saved);
     }
 
     pub fn add(&mut self, saved: SavedVote) {
@@ -69,8 +76,12 @@ impl Former {
     }
 }
 
+fn proposal(run: &SavedVote) -> Option<&Term> {
+    run.terms.as_ref()?.accepted.as_ref().map(|(_, next)| next)
+}
+
 fn token_bound(run: &SavedVote) -> u64 {
     let Some(terms) = &run.terms else { return 0 };
-    let accepted = terms.accepted.as_ref().map_or(0, |(_, next)| next.base);
+    let accepted = proposal(run).map_or(0, |next| next.base);
     (terms.current.base.max(accepted) + TOKENS).min(TOKEN_MAX)
 }

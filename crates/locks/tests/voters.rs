@@ -160,3 +160,20 @@ fn the_second_of_two_voters_delays_new_holders_when_its_host_vanishes() {
     let [keeper, third] = waits_after_second_member_vanishes(false);
     assert!(keeper == 0 && (14 * SECOND..16 * SECOND).contains(&third), "{keeper} us, {third} us");
 }
+
+#[test]
+fn voters_whose_disks_are_slower_than_an_election_still_elect_a_keeper() {
+    let mut net = Net::new();
+    net.members.iter_mut().for_each(Locks::keep_votes);
+    net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    net.run(SECOND);
+    net.still = Some(0);
+    net.members[1].lock(net.now, 2, 60 * SECOND).unwrap();
+    // Each write takes 2 s.
+    for _ in 0..10 {
+        let writing: Vec<u64> = net.members.iter().map(|member| member.unsaved_votes().1).collect();
+        net.run(2 * SECOND);
+        net.members.iter_mut().zip(writing).for_each(|(member, noted)| member.handle_saved(noted));
+    }
+    assert!(net.members[1].holds_any());
+}

@@ -151,7 +151,8 @@ impl Locks {
         if revived && next.number < term.number + TERMS_SKIPPED {
             // The keeper may have begun a term without the ended voters as well, and ended before this voter heard of it.
             next.number += TERMS_SKIPPED + self.rng.below(TERMS_SKIPPED as usize / 2) as u64;
-            next.base = self.fresh_token(&next);
+            next.base =
+                saved().map(|(_, other)| self.fresh_token(other)).fold(self.fresh_token(&next), u64::max);
             if next.heir.is_none() {
                 if !next.voters.contains(&self.id) {
                     next.voters.clone_from(&term.voters);

@@ -69,7 +69,7 @@ impl Locks {
     pub(super) fn post_accepted(&mut self, to: MemberId, ballot: Ballot) {
         let body = Body::Accepted { ballot };
         if !self.former.keeps
-            || self.former.saved >= self.former.noted
+            || self.former.saved >= self.former.required
             || self.config.lacks(LockRule::SaveFirst)
         {
             return self.post(to, body);
@@ -77,7 +77,7 @@ impl Locks {
         let Some((group, term)) = self.term.as_ref().map(|t| (t.group, t.number)) else { return };
         let message = LockMessage { group, term, body };
         if !self.former.held.iter().any(|(_, other, held)| *other == to && *held == message) {
-            self.former.held.push_back((self.former.noted, to, message));
+            self.former.held.push_back((self.former.required, to, message));
         }
     }
 
