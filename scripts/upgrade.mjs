@@ -9,6 +9,7 @@ import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import { until as wait } from './demo/until.mjs'
 import { setup } from './setup.mjs'
+import { checkSavedVotes } from './upgrade/votes.mjs'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -156,6 +157,7 @@ try {
     members.splice(i, 0, await start(newer, `m${i}`, true))
     await exchange(i + 1)
   }
+  await checkSavedVotes(folder, older, newer)
 } catch (error) {
   failed = true
   console.error(`FAILED: ${error.message}`)

@@ -55,6 +55,14 @@ fn the_second_of_two_voters_trusts_its_list_of_holders_only_while_the_keeper_can
         let mut member = voter(&term(7, &[1, 9]));
         member.handle_peer(START + silence, MemberId(1), Presence::Ended);
         member.give_up(START + silence, MemberId(1));
+        // The other members answer its poll.
+        for id in [2, 3] {
+            member.handle(
+                START + silence,
+                MemberId(id),
+                LockMessage { group: 7, term: 2, body: Body::Known },
+            );
+        }
         lock(&mut member, START + silence).unwrap()
     };
     let (soon, late) = (waited(5 * SECOND), waited(16 * SECOND));
