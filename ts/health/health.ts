@@ -37,6 +37,7 @@ export type ProblemCode =
   | 'udp-closed'
   | 'tcp-closed'
   | 'tcp-unreachable'
+  | 'idle-connections'
   | 'key-differs'
   | 'key-missing-here'
   | 'key-missing-there'
@@ -162,6 +163,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'tcp-unreachable': ({ member, address }) => [
     `no TCP connection to ${member} at ${address} can be opened, though its datagrams arrive`,
     'Open the port of that member for TCP: what is larger than a datagram needs it.',
+  ],
+  'idle-connections': ({ address, facts }) => [
+    `${facts.connections} TCP connections were held open without authenticating, for example from ${address}`,
+    'Stop the program at that address, or restrict the cluster port to members in the firewall. The oldest of these connections are closed to make room for members.',
   ],
   'key-differs': ({ own, address, facts }) => [
     own

@@ -50,6 +50,13 @@ pub struct Announced {
     pub(crate) head: ChunkHead,
 }
 
+impl Announced {
+    /// Which chunk follows.
+    pub fn name(&self) -> ChunkName {
+        self.head.name
+    }
+}
+
 layout! {
     struct ChunkName { sender: MemberId, first: u64, count: u32 }
         if *count > 0 && first.checked_add(u64::from(*count)).is_some() => Number;

@@ -19,6 +19,7 @@ use crate::process::Process;
 use crate::seal::Sealer;
 use crate::signal::Signal;
 use crate::sleep::slept;
+use crate::unproven::Unproven;
 
 /// The stages of a member's life, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -60,6 +61,7 @@ pub(crate) struct Shared {
     pub(crate) sealer: Sealer,
     pub(crate) counters: Counters,
     pub(crate) evidence: Evidence,
+    pub(crate) unproven: Unproven,
     /// The bound address.
     pub(crate) local: SocketAddr,
     /// Keeps the thread `hearsay` running until the member has stopped.
@@ -118,6 +120,7 @@ impl Shared {
             sealer: parts.sealer,
             counters: Counters::default(),
             evidence: Evidence::default(),
+            unproven: Unproven::default(),
             local: parts.local,
             process: Mutex::new(Some(parts.process)),
             saved: watch::Sender::new(saved),

@@ -391,6 +391,9 @@ impl Gossip {
         origin: Option<MemberId>,
     ) {
         let from = sender.id;
+        if self.handshakes.handle_ack(from, seq) {
+            return;
+        }
         if self.observed_addresses.handle_ack(now.mono, from, seq) || self.sizes.handle_ack(now.mono, seq) {
             return;
         }

@@ -10,7 +10,7 @@
 //! entries, `ephemeral.rs` values that live as long as their writer, `staleness.rs` long absences, `persistence.rs` the disk, `messages.rs`
 //! messages between members, `acks.rs` who holds a version, `locks.rs` locks, `unseen.rs` who must be met before the first of them, `lines.rs`
 //! lines, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
-//! `heal.rs` how a partition heals, `address.rs` and `sizes.rs` the way to others, `beats.rs` and `told.rs` what
+//! `handshakes.rs` the handshakes of streams, `heal.rs` how a partition heals, `address.rs` and `sizes.rs` the way to others, `beats.rs` and `told.rs` what
 //! they were told, `clock.rs` and `signs.rs` what health reports and events tell, `notes.rs` what the user's logger hears of decisions. Where a
 //! subject has state of its own, only the file itself can touch it; what connects it with the rest stands in `engine.rs` in its folder.
 
@@ -23,6 +23,7 @@ mod clock;
 mod commands;
 mod ephemeral;
 mod handover;
+mod handshakes;
 mod heal;
 mod inbound;
 mod leave;
@@ -80,6 +81,7 @@ use crate::wire;
 
 use beats::Beats;
 pub use clock::ClockOff;
+pub use handshakes::{SaltedVerdict, StreamReceiver};
 use heal::Heal;
 use leave::Leave;
 pub use lines::LineEnd;
@@ -175,6 +177,7 @@ pub struct Gossip {
     heal: Heal,
     leave: Leave,
     handover: handover::Handover,
+    handshakes: handshakes::Handshakes,
     locking: locks::Locking,
     /// Whether this member has stopped because another one has its name.
     conflicted: bool,
@@ -248,6 +251,7 @@ impl Gossip {
             heal: Heal::new(),
             leave: Leave::No,
             handover: handover::Handover::default(),
+            handshakes: handshakes::Handshakes::default(),
             locking: locks::Locking::new(locks),
             conflicted: false,
             rng,

@@ -9,20 +9,21 @@ use std::time::Duration;
 use hearsay_messages::{Chunk, Malformed, hello};
 use hearsay_proto::border::Peer;
 use hearsay_proto::member::MemberId;
-use hearsay_proto::wire::{HEADER_BYTES, peek_header};
+use hearsay_proto::wire::{HEADER_BYTES, Header};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::incoming::{Frames, Piece as Received};
-use super::{MAGIC, Messages};
+use super::Messages;
+use super::frames::{Frames, HAS_DIGEST, Piece as Received};
 use crate::faults::Way;
 use crate::lock::lock;
 use crate::metrics::Count;
-use crate::seal::{FrameOpener, FrameSealer, PREAMBLE_BYTES, Preamble};
+use crate::seal::{FrameSealer, Purpose, StreamKeys};
 use crate::socket::{self, tune_stream};
 use crate::stream::Open;
+use crate::stream::handshake::{self, Opened};
 
 /// Time to connect, and time for the other end to prove itself.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,6 +70,7 @@ pub(super) struct Outgoing {
     me: MemberId,
     pub(super) stream: u64,
     socket: TcpStream,
+    keys: StreamKeys,
     writer: Mutex<Writer>,
     /// Asks the stream's task to write or to close.
     kick: Notify,
@@ -80,7 +82,8 @@ impl Writer {
     fn fill(&mut self, messages: &Messages, out: &Outgoing) -> io::Result<()> {
         let mut bytes: usize = self.ready.iter().map(Piece::len).sum();
         let mut pieces = self.ready.len();
-        if pieces >= READY_MAX || bytes >= READY_BYTES {
+        // After a rotation, further frames wait for the stream that replaces this one.
+        if pieces >= READY_MAX || bytes >= READY_BYTES || out.keys.is_outdated() {
             return Ok(());
         }
         let mut frames = Vec::new();
@@ -98,6 +101,8 @@ impl Writer {
             }
         }
         let header = messages.header(out.me);
+        let has_chunks = frames.iter().any(|frame| frame.chunk.is_some());
+        let needs_digests = has_chunks && self.sealer.is_noise() && messages.seal.needs_digests();
         for frame in frames {
             let fits = |last: &Piece| last.chunk.is_none() && last.frames.len() < PIECE_BYTES;
             if !self.ready.back().is_some_and(fits) {
@@ -105,7 +110,18 @@ impl Writer {
             }
             let Some(piece) = self.ready.back_mut() else { continue };
             let sealer = &messages.shared.sealer;
-            let sealed = sealer.append_frame(&mut self.sealer, &[&header, &frame.head], &mut piece.frames);
+            let sealed = match frame.chunk.as_ref().filter(|_| needs_digests) {
+                None => sealer.append_frame(&mut self.sealer, &[&header, &frame.head], &mut piece.frames),
+                Some(chunk) => {
+                    let header = Header { flags: HAS_DIGEST, ..Header::new(messages.label, out.me) }.encode();
+                    let digest = blake3::hash(&chunk.sealed);
+                    sealer.append_frame(
+                        &mut self.sealer,
+                        &[&header, &frame.head, digest.as_bytes()],
+                        &mut piece.frames,
+                    )
+                }
+            };
             sealed.map_err(|_| io::Error::other("a frame cannot be sealed"))?;
             piece.count += 1;
             piece.chunk = frame.chunk;
@@ -183,15 +199,19 @@ impl Outgoing {
     /// Writes and reads until one end closes the stream.
     async fn serve(&self, messages: &Messages, mut frames: Frames) -> io::Result<()> {
         let mut bytes = vec![0; 4_096];
+        let mut rotations = messages.shared.sealer.rotations();
         loop {
             messages.shared.faults.hold_frame(Way::Out).await;
+            if self.keys.is_removed() {
+                return Ok(());
+            }
             let is_full = {
                 let mut writer = lock(&self.writer);
                 writer.is_full = false;
                 writer.push(messages, self)?;
                 writer.is_full
             };
-            if !is_full && self.closing.load(Ordering::Acquire) {
+            if !is_full && (self.closing.load(Ordering::Acquire) || self.keys.is_outdated()) {
                 return Ok(());
             }
             let writable = async {
@@ -203,6 +223,7 @@ impl Outgoing {
             };
             tokio::select! {
                 () = self.kick.notified() => {}
+                _ = rotations.changed() => {}
                 done = writable => done?,
                 done = self.socket.readable() => {
                     done?;
@@ -211,11 +232,11 @@ impl Outgoing {
                         Ok(length) => {
                             let read = bytes.get(..length).unwrap_or_default();
                             let taken = messages.with_logs(|logs, now| {
-                                frames.take(messages, read, |piece| match piece {
+                                messages.split(&mut frames, read, |piece| match piece {
                                     Received::Frame(frame) => {
                                         logs.handle_back(now, self.to, self.stream, frame).map(|()| None)
                                     }
-                                    Received::Chunk(..) => Err(Malformed),
+                                    Received::Chunk { .. } => Err(Malformed),
                                 })
                             });
                             taken.map_err(io::Error::other)??;
@@ -236,18 +257,27 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
         if messages.shared.faults.is_cut(peer.address) {
             return None;
         }
-        timeout(CONNECT_TIMEOUT, connect(&messages, &peer)).await.ok()?.ok()
+        timeout(CONNECT_TIMEOUT, Box::pin(connect(&messages, &peer))).await.ok()?
     };
-    let Some((me, socket, sealer, frames, answer)) = opened.await else {
+    let Some(Connected { socket, sealer, keys, frames, answer }) = opened.await else {
         messages.shared.counters.streams_failed.one();
         let _ = messages.with_logs(|logs, now| logs.handle_closed(now, peer.id, stream));
         return;
     };
     let _open = Open::new(&messages.shared);
+    let me = MemberId(sealer.id);
     let writer = Writer { sealer, ready: VecDeque::new(), gone: 0, is_full: false };
     let (kick, closing) = (Notify::new(), AtomicBool::new(false));
-    let out =
-        Arc::new(Outgoing { to: peer.id, me, stream, socket, writer: Mutex::new(writer), kick, closing });
+    let out = Arc::new(Outgoing {
+        to: peer.id,
+        me,
+        stream,
+        socket,
+        keys,
+        writer: Mutex::new(writer),
+        kick,
+        closing,
+    });
     let opened = messages.with_logs(|logs, now| {
         logs.handle_opened(now, peer.id, stream, &answer)?;
         // This stream is entered only now, because a newer one may have been opened meanwhile, which it must not replace.
@@ -269,48 +299,35 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     let _ = messages.with_logs(|logs, now| logs.handle_closed(now, peer.id, stream));
 }
 
-/// Connects and proves who this member is. The other end must prove that it is the run `to`, and none that has followed at its address.
-/// Returns the id of this member, the socket, what seals and opens the frames, and the answer.
-async fn connect(
-    messages: &Messages,
-    to: &Peer,
-) -> io::Result<(MemberId, TcpStream, FrameSealer, Frames, Vec<u8>)> {
-    let mut socket = socket::connect(to.address).await?;
-    tune_stream(&socket);
-    let me = lock(&messages.logs).id();
-    let (sealer, mut bytes) = messages.begin_stream(me, &hello(), None)?;
-    if let Some(version) = bytes.first_mut() {
-        *version = MAGIC;
-    }
-    socket.write_all(&bytes).await?;
-    let (opener, answer) = read_answer(messages, &mut socket, to.id, sealer.opener_salt).await?;
-    Ok((me, socket, sealer, Frames::new(opener), answer))
+/// A stream whose receiver has answered.
+struct Connected {
+    socket: TcpStream,
+    sealer: FrameSealer,
+    keys: StreamKeys,
+    frames: Frames,
+    /// The WELCOME frame, without its header.
+    answer: Vec<u8>,
 }
 
-async fn read_answer(
-    messages: &Messages,
-    socket: &mut TcpStream,
-    from: MemberId,
-    salt: [u8; 16],
-) -> io::Result<(FrameOpener, Vec<u8>)> {
-    use tokio::io::AsyncReadExt;
-    let unproved = || io::Error::other("the other end does not prove itself");
-    let mut preamble = [0; PREAMBLE_BYTES];
-    socket.read_exact(&mut preamble).await?;
-    let preamble = Preamble::decode(&preamble).ok_or_else(unproved)?;
-    let mut opener = messages.shared.sealer.frame_opener(preamble, Some(salt)).map_err(|_| unproved())?;
-    let length = socket.read_u32_le().await? as usize;
-    if length > messages.frame_bytes_max + messages.shared.sealer.frame_overhead() {
-        return Err(unproved());
+/// Connects and runs the handshake. None unless the other end proves that it is the process `to`, and not a later one at its address.
+async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
+    let shared = &*messages.shared;
+    let mut socket = socket::connect(to.address).await.ok()?;
+    tune_stream(&socket);
+    let me = lock(&messages.logs).id();
+    let receiver = shared.with(|gossip, _| gossip.stream_receiver(to.id)).ok()?;
+    let Opened { mut sealer, inbound, mut unsent } =
+        handshake::open(shared, &mut socket, Purpose::Messages, me, receiver).await.ok()?;
+    if !sealer.is_noise() {
+        shared.sealer.append_frame(&mut sealer, &[&messages.header(me), &hello()], &mut unsent).ok()?;
+        socket.write_all(&unsent).await.ok()?;
     }
-    let mut frame = Vec::new();
-    socket.take(length as u64).read_to_end(&mut frame).await?;
-    if frame.len() != length {
-        return Err(ErrorKind::UnexpectedEof.into());
-    }
-    messages.shared.sealer.open_frame(&mut opener, &mut frame).map_err(|_| unproved())?;
-    if !peek_header(&frame).is_ok_and(|header| header.sender == from) {
-        return Err(io::Error::other("another run of the member answers"));
-    }
-    Ok((opener, frame.split_off(HEADER_BYTES.min(frame.len()))))
+    let (opener, mut frame) = inbound.read_first(shared, &mut socket, messages.frame_bytes_max).await.ok()?;
+    (opener.id == to.id.0).then(|| Connected {
+        socket,
+        keys: StreamKeys::new(&sealer, Some(&opener)),
+        sealer,
+        frames: Frames::new(opener, messages.frame_bytes_max),
+        answer: frame.split_off(HEADER_BYTES.min(frame.len())),
+    })
 }

@@ -3,6 +3,9 @@
 //!
 //! Key of a sender = BLAKE3 key derivation of (cluster key, sender id); nonce = number of the chunk's first message, which no sender
 //! uses twice under one id; additional data = BLAKE3 of the label, and the chunk's name. Without keys a checksum.
+//!
+//! A chunk travels outside the frames of its stream, so the stream's key does not protect it. A removed key therefore opens a chunk only if the
+//! frame before it has the chunk's digest (`H4`).
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -32,8 +35,10 @@ struct ChunkKeys {
     dropped: Vec<(Instant, [u8; 32])>,
     /// Id of this member, and the cipher for its chunks.
     own: Option<(u64, Cipher)>,
-    /// The cipher that opened a sender's last chunk.
+    /// The cipher that opened a sender's last chunk, if it is that of the primary key.
     others: HashMap<u64, Cipher>,
+    /// When this member last got a chunk under another key than its primary one, or replaced the primary key.
+    mixed_at: Option<Instant>,
 }
 
 fn cipher(key: &[u8; 32], sender: u64) -> Cipher {
@@ -45,7 +50,13 @@ fn cipher(key: &[u8; 32], sender: u64) -> Cipher {
 impl ChunkSealer {
     /// `keys`: those of the cluster, checked already. `retention`: how long chunks are kept.
     pub(crate) fn new(label: &str, keys: &[[u8; 32]], retention: Duration) -> ChunkSealer {
-        let ring = ChunkKeys { keys: keys.to_vec(), dropped: Vec::new(), own: None, others: HashMap::new() };
+        let ring = ChunkKeys {
+            keys: keys.to_vec(),
+            dropped: Vec::new(),
+            own: None,
+            others: HashMap::new(),
+            mixed_at: None,
+        };
         ChunkSealer {
             label: blake3::derive_key("hearsay v1 message log label", label.as_bytes()),
             ring: (!keys.is_empty()).then(|| Mutex::new(ring)),
@@ -63,9 +74,24 @@ impl ChunkSealer {
         ring.dropped.extend(removed.into_iter().map(|key| (now, key)));
         let excess = ring.dropped.len().saturating_sub(KEYS_MAX);
         ring.dropped.drain(..excess);
+        if ring.keys.first() != keys.first() {
+            ring.mixed_at = Some(now);
+        }
         ring.keys = keys.to_vec();
         ring.own = None;
         ring.others.clear();
+    }
+
+    /// Whether this member may still send chunks under a key that their receiver has removed. A chunk can wait in a queue after its
+    /// retention, hence twice that time.
+    pub(crate) fn needs_digests(&self) -> bool {
+        let mixed_at = self.ring.as_ref().and_then(|ring| lock(ring).mixed_at);
+        mixed_at.is_some_and(|at| at.elapsed() < self.retention.saturating_mul(2))
+    }
+
+    /// A seal that opens the chunk `unverified` with current keys only. Other chunks were checked when they arrived.
+    pub(crate) fn distrusting(&self, unverified: Option<ChunkName>) -> impl Seal {
+        Distrusting { sealer: self, unverified }
     }
 
     fn aad(&self, name: &ChunkName) -> [u8; 32 + NAME_BYTES] {
@@ -109,6 +135,35 @@ impl Seal for ChunkSealer {
     }
 
     fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], space: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+        self.open_within(self.retention, name, sealed, space)
+    }
+}
+
+struct Distrusting<'a> {
+    sealer: &'a ChunkSealer,
+    unverified: Option<ChunkName>,
+}
+
+impl Seal for Distrusting<'_> {
+    fn seal(&self, name: &ChunkName, text: &mut Vec<u8>) {
+        self.sealer.seal(name, text);
+    }
+
+    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], space: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+        let grace = if self.unverified == Some(*name) { Duration::ZERO } else { self.sealer.retention };
+        self.sealer.open_within(grace, name, sealed, space)
+    }
+}
+
+impl ChunkSealer {
+    /// Opens a chunk with a current key, or with one that was removed less than `grace` ago.
+    fn open_within<'a>(
+        &self,
+        grace: Duration,
+        name: &ChunkName,
+        sealed: &'a [u8],
+        space: &'a mut Vec<u8>,
+    ) -> Option<&'a [u8]> {
         let Some(ring) = &self.ring else {
             let (text, sum) = sealed.split_last_chunk::<CHECKSUM_BYTES>()?;
             return (*sum == self.checksum(name, text)).then_some(text);
@@ -126,16 +181,20 @@ impl Seal for ChunkSealer {
         }
         let keys: Vec<[u8; 32]> = {
             let ring = lock(ring);
-            let dropped =
-                ring.dropped.iter().filter(|(at, _)| at.elapsed() < self.retention).map(|(_, key)| key);
+            let dropped = ring.dropped.iter().filter(|(at, _)| at.elapsed() < grace).map(|(_, key)| key);
             ring.keys.iter().chain(dropped).copied().collect()
         };
-        let found = keys.iter().map(|key| cipher(key, name.sender.0)).find(|cipher| open(cipher))?;
+        let (key, found) =
+            keys.iter().map(|key| (key, cipher(key, name.sender.0))).find(|(_, cipher)| open(cipher))?;
         let mut ring = lock(ring);
-        if ring.others.len() >= CIPHERS_MAX {
-            ring.others.clear();
+        if ring.keys.first() == Some(key) {
+            if ring.others.len() >= CIPHERS_MAX {
+                ring.others.clear();
+            }
+            ring.others.insert(name.sender.0, found);
+        } else {
+            ring.mixed_at = Some(Instant::now());
         }
-        ring.others.insert(name.sender.0, found);
         drop(ring);
         Some(space)
     }
@@ -197,5 +256,25 @@ mod tests {
         let strict = ChunkSealer::new("x", &[A, B], Duration::ZERO);
         strict.set_keys(&[B]);
         assert!(!opens(&strict, &name(1), &before));
+    }
+
+    #[test]
+    fn a_removed_key_opens_no_chunk_after_the_retention_even_if_it_opened_one_before() {
+        let (old, mut new) = (ChunkSealer::new("x", &[A], HOUR), ChunkSealer::new("x", &[A], HOUR));
+        assert!(opens(&new, &name(1), &sealed(&old, 1)));
+        new.set_keys(&[B]);
+        assert!(opens(&new, &name(3), &sealed(&old, 3)));
+        new.retention = Duration::ZERO;
+        assert!(!opens(&new, &name(5), &sealed(&old, 5)));
+    }
+
+    #[test]
+    fn digests_are_needed_once_a_member_holds_chunks_of_another_key_than_its_primary_one() {
+        let (sender, relay) = (ChunkSealer::new("x", &[A], HOUR), ChunkSealer::new("x", &[B, A], HOUR));
+        sender.set_keys(&[A, B]);
+        assert!(!sender.needs_digests() && !relay.needs_digests());
+        assert!(opens(&relay, &name(1), &sealed(&sender, 1)));
+        sender.set_keys(&[B, A]);
+        assert!(sender.needs_digests() && relay.needs_digests());
     }
 }

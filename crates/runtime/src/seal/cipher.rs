@@ -8,25 +8,39 @@ pub(super) const TAG_BYTES: usize = 16;
 /// Encrypts texts with one key, and decrypts them. It keeps only the key: ring prepares one quickly, and what it makes of it is larger than
 /// the key, for each member.
 #[derive(Clone)]
-pub(super) struct Cipher([u8; 32]);
+pub(super) struct Cipher {
+    key: [u8; 32],
+    /// Whether the counter is at the end of the nonce, as Noise has it, or at its start.
+    is_noise: bool,
+}
 
 impl Cipher {
     pub(super) fn new(key: &[u8; 32]) -> Cipher {
-        Cipher(*key)
+        Cipher { key: *key, is_noise: false }
+    }
+
+    /// A cipher with the nonce format of the Noise Protocol Framework.
+    pub(super) fn noise(key: &[u8; 32]) -> Cipher {
+        Cipher { key: *key, is_noise: true }
+    }
+
+    pub(super) fn is_noise(&self) -> bool {
+        self.is_noise
     }
 
     /// Encrypts a text in place and returns its tag, which also covers `about`. No counter may be used twice with one key. None if the text
     /// has more than 256 GiB.
     pub(super) fn encrypt(&self, counter: u64, about: &[u8], text: &mut [u8]) -> Option<[u8; TAG_BYTES]> {
-        let tag = self.key()?.seal_in_place_separate_tag(nonce(counter), Aad::from(about), text).ok()?;
+        let tag = self.key()?.seal_in_place_separate_tag(self.nonce(counter), Aad::from(about), text).ok()?;
         tag.as_ref().try_into().ok()
     }
 
     /// Decrypts a text in place. If the tag is wrong, it returns false, and the text is lost.
     pub(super) fn decrypt(&self, counter: u64, about: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool {
         let (about, tag) = (Aad::from(about), (*tag).into());
-        self.key()
-            .is_some_and(|key| key.open_in_place_separate_tag(nonce(counter), about, tag, text, 0..).is_ok())
+        self.key().is_some_and(|key| {
+            key.open_in_place_separate_tag(self.nonce(counter), about, tag, text, 0..).is_ok()
+        })
     }
 
     /// Decrypts a text in place as [`Cipher::decrypt`] does. If the tag is wrong, the text stays as it was.
@@ -46,13 +60,17 @@ impl Cipher {
     }
 
     fn key(&self) -> Option<LessSafeKey> {
-        UnboundKey::new(&CHACHA20_POLY1305, &self.0).ok().map(LessSafeKey::new)
+        UnboundKey::new(&CHACHA20_POLY1305, &self.key).ok().map(LessSafeKey::new)
     }
-}
 
-fn nonce(counter: u64) -> Nonce {
-    let [a, b, c, d, e, f, g, h] = counter.to_le_bytes();
-    Nonce::assume_unique_for_key([a, b, c, d, e, f, g, h, 0, 0, 0, 0])
+    fn nonce(&self, counter: u64) -> Nonce {
+        let [a, b, c, d, e, f, g, h] = counter.to_le_bytes();
+        Nonce::assume_unique_for_key(if self.is_noise {
+            [0, 0, 0, 0, a, b, c, d, e, f, g, h]
+        } else {
+            [a, b, c, d, e, f, g, h, 0, 0, 0, 0]
+        })
+    }
 }
 
 #[cfg(test)]

@@ -13,19 +13,29 @@
 
 mod chunk;
 mod cipher;
+mod handshake;
+mod key;
+mod noise;
+mod preamble;
+mod salted;
 mod stream;
 mod window;
 
 use std::collections::HashMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use hearsay_proto::wire::{self, HEADER_BYTES};
+use tokio::sync::watch;
 
 use crate::error::Error;
 use crate::lock::lock;
 pub(crate) use chunk::ChunkSealer;
 use cipher::{Cipher, TAG_BYTES};
-pub(crate) use stream::{FrameOpener, FrameSealer, PREAMBLE_BYTES, Preamble};
+pub(crate) use handshake::{OFFER_BYTES, REPLY, REPLY_BYTES};
+pub(crate) use key::Key;
+pub(crate) use preamble::{Handshake, PREAMBLE_BYTES, Preamble, Purpose};
+pub(crate) use salted::Salt;
+pub(crate) use stream::{FrameOpener, FrameSealer, Session, StreamKeys};
 use window::Window;
 
 /// Most cluster keys in a ring: three would do for any rotation.
@@ -72,16 +82,21 @@ pub(crate) struct Sealer {
     label: [u8; 32],
     label_hash: u16,
     ring: Option<Mutex<KeyRing>>,
+    rotations: watch::Sender<()>,
 }
 
 struct KeyRing {
-    keys: Vec<[u8; 32]>,
+    keys: Vec<Arc<Key>>,
     /// Counter of the next datagram. It never goes back, not even when the key or this member's id changes, so no nonce is used twice.
     counter: u64,
     /// Id of this member, and the cipher for what it sends.
     own: Option<(u64, Cipher)>,
     peers: Peers,
-    salts: stream::Salts,
+    /// Number of the latest Noise handshake that this member began.
+    offers: u64,
+    /// The replay windows for the Noise handshakes of other members.
+    openers: Peers,
+    salts: salted::Salts,
 }
 
 impl Sealer {
@@ -98,16 +113,18 @@ impl Sealer {
         } else {
             check(keys)?;
             Some(Mutex::new(KeyRing {
-                keys: keys.to_vec(),
+                keys: key::replace(&[], keys),
                 counter,
                 own: None,
                 peers: Peers::new(peers_max),
-                salts: stream::Salts::default(),
+                offers: counter,
+                openers: Peers::new(peers_max),
+                salts: salted::Salts::default(),
             }))
         };
         let label_hash = wire::label_hash(label);
         let label = blake3::derive_key("hearsay v1 cluster label", label.as_bytes());
-        Ok(Sealer { label, label_hash, ring })
+        Ok(Sealer { label, label_hash, ring, rotations: watch::Sender::new(()) })
     }
 
     /// Whether the cluster has keys.
@@ -120,17 +137,28 @@ impl Sealer {
         if self.ring.is_some() { SEALED_BYTES } else { CHECKSUM_BYTES }
     }
 
-    /// Replaces the keys, and keeps the replay windows.
+    /// Replaces the keys, and keeps the replay windows. Once this returns, no frame of a removed key is sealed or opened.
     pub(crate) fn set_keys(&self, keys: &[[u8; 32]]) -> Result<(), Error> {
         check(keys)?;
         let Some(ring) = &self.ring else {
             return Err(Error::Keys("the cluster was started without keys"));
         };
         let mut ring = lock(ring);
-        ring.keys = keys.to_vec();
+        ring.keys = key::replace(&ring.keys, keys);
         ring.own = None;
         ring.peers.forget_ciphers();
+        self.rotations.send_replace(());
         Ok(())
+    }
+
+    /// Notifies of each later call of [`Sealer::set_keys`].
+    pub(crate) fn rotations(&self) -> watch::Receiver<()> {
+        self.rotations.subscribe()
+    }
+
+    /// Resolves when this condition on keys holds, now or after a rotation.
+    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+        let _ = self.rotations().wait_for(|()| holds()).await;
     }
 
     /// Replaces `out` by the sealed datagram.
@@ -163,13 +191,21 @@ impl Sealer {
 
     /// Decrypts a datagram in place, and returns the plain one.
     pub(crate) fn open<'a>(&self, datagram: &'a mut [u8]) -> Result<&'a [u8], Cause> {
+        self.open_with_key(datagram).map(|(plain, _)| plain)
+    }
+
+    /// As [`Sealer::open`], and also returns the key that authenticated the datagram, if the cluster has keys.
+    pub(crate) fn open_with_key<'a>(
+        &self,
+        datagram: &'a mut [u8],
+    ) -> Result<(&'a [u8], Option<Arc<Key>>), Cause> {
         let length = datagram.len();
         if length < HEADER_BYTES + self.overhead() {
             return Err(Cause::Size);
         }
         let Some(ring) = &self.ring else {
             let (plain, sum) = datagram.split_at_checked(length - CHECKSUM_BYTES).ok_or(Cause::Size)?;
-            return if sum == self.checksum(plain) { Ok(plain) } else { Err(self.refuse(plain)) };
+            return if sum == self.checksum(plain) { Ok((plain, None)) } else { Err(self.refuse(plain)) };
         };
         let (front, rest) = datagram.split_at_mut_checked(HEADER_BYTES + COUNTER_BYTES).ok_or(Cause::Size)?;
         let (header, counter_bytes) = front.split_at_mut_checked(HEADER_BYTES).ok_or(Cause::Size)?;
@@ -178,12 +214,13 @@ impl Sealer {
         let tag = (&*tag).try_into().map_err(|_| Cause::Size)?;
         let aad = self.aad(header);
         let id = sender(header);
-        if id == 0 || !lock(ring).open(id, counter, &aad, text, tag)? {
+        let key = if id == 0 { None } else { lock(ring).open(id, counter, &aad, text, tag)? };
+        if key.is_none() {
             return Err(self.refuse(header));
         }
         // Moves the header next to the body, so that the plain datagram is one piece again.
         datagram.copy_within(..HEADER_BYTES, COUNTER_BYTES);
-        datagram.get(COUNTER_BYTES..length - TAG_BYTES).ok_or(Cause::Size)
+        Ok((datagram.get(COUNTER_BYTES..length - TAG_BYTES).ok_or(Cause::Size)?, key))
     }
 
     /// How the sender of a datagram that [`Sealer::open`] has refused for this cause is configured differently. None if it is no datagram
@@ -201,7 +238,11 @@ impl Sealer {
     }
 
     fn refuse(&self, header: &[u8]) -> Cause {
-        if self.label_hash == label_hash(header) { Cause::Unauthentic } else { Cause::Label }
+        self.refuse_label(label_hash(header))
+    }
+
+    fn refuse_label(&self, label_hash: u16) -> Cause {
+        if self.label_hash == label_hash { Cause::Unauthentic } else { Cause::Label }
     }
 
     fn checksum(&self, plain: &[u8]) -> [u8; CHECKSUM_BYTES] {
@@ -221,12 +262,12 @@ impl KeyRing {
     fn own_cipher(&mut self, id: u64) -> Option<&Cipher> {
         if self.own.as_ref().is_none_or(|(known, _)| *known != id) {
             let key = self.keys.first()?;
-            self.own = Some((id, subkey(key, id)));
+            self.own = Some((id, subkey(&key.bytes, id)));
         }
         self.own.as_ref().map(|(_, cipher)| cipher)
     }
 
-    /// Decrypts in place and marks the counter as seen; false if no key fits.
+    /// Decrypts in place and marks the counter as seen. Returns the key that fits, if any.
     fn open(
         &mut self,
         id: u64,
@@ -234,35 +275,35 @@ impl KeyRing {
         aad: &[u8],
         text: &mut [u8],
         tag: &[u8; TAG_BYTES],
-    ) -> Result<bool, Cause> {
+    ) -> Result<Option<Arc<Key>>, Cause> {
         if let Some(peer) = self.peers.get(id) {
             if peer.window.has(counter) {
                 return Err(Cause::Replay);
             }
-            if let Some(cipher) = &peer.cipher
+            if let Some((key, cipher)) = &peer.cipher
                 && cipher.try_decrypt(counter, aad, text, tag)
             {
                 peer.window.mark(counter);
-                return Ok(true);
+                return Ok(Some(Arc::clone(key)));
             }
         }
         for key in &self.keys {
-            let cipher = subkey(key, id);
+            let cipher = subkey(&key.bytes, id);
             if cipher.try_decrypt(counter, aad, text, tag) {
                 let peer = self.peers.get_or_insert(id);
-                peer.cipher = Some(cipher);
+                peer.cipher = Some((Arc::clone(key), cipher));
                 peer.window.mark(counter);
-                return Ok(true);
+                return Ok(Some(Arc::clone(key)));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 }
 
 /// What is kept of each sender that has sent an authentic datagram.
 #[derive(Default)]
 struct Peer {
-    cipher: Option<Cipher>,
+    cipher: Option<(Arc<Key>, Cipher)>,
     window: Window,
 }
 

@@ -196,15 +196,6 @@ fn the_table_of_senders_is_bounded_and_keeps_those_heard() {
     assert_eq!(opened(&b, &first), Err(Cause::Replay), "outsiders push nobody out");
 }
 
-struct Ends {
-    opener: Sealer,
-    acceptor: Sealer,
-}
-
-fn ends(a: &[[u8; 32]], b: &[[u8; 32]]) -> Ends {
-    Ends { opener: sealer("x", a), acceptor: sealer("x", b) }
-}
-
 /// A frame without its length.
 fn frame(by: &Sealer, with: &mut FrameSealer, plain: &[u8]) -> Vec<u8> {
     let bytes = by.seal_frame(with, plain).unwrap();
@@ -214,84 +205,143 @@ fn frame(by: &Sealer, with: &mut FrameSealer, plain: &[u8]) -> Vec<u8> {
     bytes[4..].to_vec()
 }
 
-#[test]
-fn frames_go_both_ways() {
-    for (a, b) in [(&[][..], &[][..]), (&[KEY], &[OTHER, KEY])] {
-        let ends = ends(a, b);
-        let mut out = ends.opener.frame_sealer(&plain(1, b""), 7, [1; 16], None).unwrap();
-        let there = Preamble::decode(&out.preamble.encode()).unwrap();
-        assert_eq!((there, there.port), (out.preamble, 7));
-        let mut into = ends.acceptor.frame_opener(there, None).unwrap();
-        let mut answer =
-            ends.acceptor.frame_sealer(&plain(2, b""), 8, [2; 16], Some(into.opener_salt)).unwrap();
-        // The acceptor seals with its first key, which the opener of the second case does not have yet.
-        let back = ends.opener.set_keys(b);
-        assert_eq!(back.is_ok(), !a.is_empty());
-        let mut from = ends.opener.frame_opener(answer.preamble, Some(out.opener_salt)).unwrap();
-        for size in [0, 1, 70_000] {
-            let text = plain(1, &vec![3; size]);
-            let mut wire = frame(&ends.opener, &mut out, &text);
-            ends.acceptor.open_frame(&mut into, &mut wire).unwrap();
-            assert_eq!(wire, text);
-            let text = plain(2, &vec![4; size]);
-            let mut wire = frame(&ends.acceptor, &mut answer, &text);
-            ends.opener.open_frame(&mut from, &mut wire).unwrap();
-            assert_eq!(wire, text);
-        }
-    }
+fn reply(by: &Sealer, offer: &[u8], me: u64) -> Result<(Session, Vec<u8>), Cause> {
+    let (preamble, rest) = offer.split_first_chunk().unwrap();
+    by.reply(&Preamble::decode(preamble).ok_or(Cause::Unauthentic)?, rest.try_into().unwrap(), me)
+}
+
+/// The sessions of the opener 1 and the acceptor 2.
+fn sessions(opener: &Sealer, acceptor: &Sealer) -> (Session, Session) {
+    let (offer, bytes) = opener.offer(Purpose::Gossip, (1, 7), 2).unwrap();
+    let (accepted, answer) = reply(acceptor, &bytes, 2).unwrap();
+    (offer.finish(answer[..].try_into().unwrap()).unwrap(), accepted)
 }
 
 #[test]
-fn frames_repeated_left_out_swapped_or_damaged_are_refused() {
-    let ends = ends(&[KEY], &[KEY]);
-    let mut out = ends.opener.frame_sealer(&plain(1, b""), 7, [1; 16], None).unwrap();
-    let wires: Vec<_> = (0..3u8).map(|i| frame(&ends.opener, &mut out, &plain(1, &[i]))).collect();
-    let mut into = ends.acceptor.frame_opener(out.preamble, None).unwrap();
-    assert_eq!(ends.acceptor.open_frame(&mut into, &mut wires[1].clone()), Err(Cause::Unauthentic));
-    ends.acceptor.open_frame(&mut into, &mut wires[0].clone()).unwrap();
+fn frames_go_both_ways_under_any_key_of_the_acceptor() {
+    let (a, b) = (sealer("x", &[KEY]), sealer("x", &[OTHER, KEY]));
+    let (mut one, mut two) = sessions(&a, &b);
+    assert_eq!((one.opener.id, two.opener.id), (2, 1));
+    for size in [0, 1, 70_000] {
+        let text = plain(1, &vec![3; size]);
+        let mut wire = frame(&a, &mut one.sealer, &text);
+        b.open_frame(&mut two.opener, &mut wire).unwrap();
+        assert_eq!(wire, text);
+        let text = plain(2, &vec![4; size]);
+        let mut wire = frame(&b, &mut two.sealer, &text);
+        a.open_frame(&mut one.opener, &mut wire).unwrap();
+        assert_eq!(wire, text);
+    }
+    assert!(a.seal_frame(&mut one.sealer, &plain(2, b"")).is_err(), "one stream, one sender");
+}
+
+#[test]
+fn frames_repeated_left_out_reflected_or_damaged_are_refused() {
+    let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
+    let (mut one, Session { opener: mut into, .. }) = sessions(&a, &b);
+    let wires: Vec<_> = (0..3u8).map(|i| frame(&a, &mut one.sealer, &plain(1, &[i]))).collect();
+    assert_eq!(a.open_frame(&mut one.opener, &mut wires[0].clone()), Err(Cause::Unauthentic));
+    assert_eq!(b.open_frame(&mut sessions(&a, &b).1.opener, &mut wires[0].clone()), Err(Cause::Unauthentic));
+    assert_eq!(b.open_frame(&mut into, &mut wires[1].clone()), Err(Cause::Unauthentic));
+    b.open_frame(&mut into, &mut wires[0].clone()).unwrap();
     for bad in [&wires[0], &wires[2]] {
-        assert_eq!(ends.acceptor.open_frame(&mut into, &mut bad.clone()), Err(Cause::Unauthentic));
+        assert_eq!(b.open_frame(&mut into, &mut bad.clone()), Err(Cause::Unauthentic));
     }
     for byte in 0..wires[1].len() {
         let mut bad = wires[1].clone();
         bad[byte] ^= 0x80;
-        assert_eq!(ends.acceptor.open_frame(&mut into, &mut bad), Err(Cause::Unauthentic));
+        assert_eq!(b.open_frame(&mut into, &mut bad), Err(Cause::Unauthentic));
     }
-    assert_eq!(ends.acceptor.open_frame(&mut into, &mut wires[1][..27].to_vec()), Err(Cause::Size));
-    ends.acceptor.open_frame(&mut into, &mut wires[1].clone()).unwrap();
+    assert_eq!(b.open_frame(&mut into, &mut wires[1][..27].to_vec()), Err(Cause::Size));
+    b.open_frame(&mut into, &mut wires[1].clone()).unwrap();
 }
 
 #[test]
-fn a_recorded_stream_is_taken_once_and_its_answers_by_nobody_else() {
-    let ends = ends(&[KEY], &[KEY]);
-    let mut out = ends.opener.frame_sealer(&plain(1, b""), 7, [1; 16], None).unwrap();
-    let wire = frame(&ends.opener, &mut out, &plain(1, b"hi"));
-    let take = || {
-        let mut into = ends.acceptor.frame_opener(out.preamble, None).unwrap();
-        ends.acceptor.open_frame(&mut into, &mut wire.clone())
-    };
-    assert_eq!(take(), Ok(()));
-    assert_eq!(take(), Err(Cause::Replay));
-
-    let mut answer = ends.acceptor.frame_sealer(&plain(2, b""), 8, [2; 16], Some([1; 16])).unwrap();
-    let wire = frame(&ends.acceptor, &mut answer, &plain(2, b"yes"));
-    let mut other = ends.opener.frame_opener(answer.preamble, Some([9; 16])).unwrap();
-    assert_eq!(ends.opener.open_frame(&mut other, &mut wire.clone()), Err(Cause::Unauthentic));
-    let mut reflected = ends.acceptor.frame_opener(answer.preamble, None).unwrap();
-    assert_eq!(ends.acceptor.open_frame(&mut reflected, &mut wire.clone()), Err(Cause::Unauthentic));
+fn an_offer_is_accepted_once_and_only_by_its_receiver() {
+    let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
+    let (_, offer) = a.offer(Purpose::Messages, (1, 7), 2).unwrap();
+    assert_eq!(reply(&sealer("x", &[KEY]), &offer, 3).err(), Some(Cause::Replay), "another process");
+    assert!(reply(&b, &offer, 2).is_ok());
+    assert_eq!(reply(&b, &offer, 2).err(), Some(Cause::Replay));
+    b.set_keys(&[OTHER, KEY]).unwrap();
+    assert_eq!(reply(&b, &offer, 2).err(), Some(Cause::Replay), "after a rotation");
+    for (purpose, is_accepted) in [(Purpose::Gossip, true), (Purpose::Messages, false)] {
+        let (_, to_anyone) = a.offer(purpose, (1, 7), 0).unwrap();
+        assert_eq!(reply(&b, &to_anyone, 2).is_ok(), is_accepted);
+    }
 }
 
 #[test]
-fn streams_of_outsiders_and_other_ids_are_refused() {
-    let ends = ends(&[KEY], &[OTHER]);
-    let mut out = ends.opener.frame_sealer(&plain(1, b""), 7, [1; 16], None).unwrap();
-    let mut wire = frame(&ends.opener, &mut out, &plain(1, b"hi"));
-    let mut into = ends.acceptor.frame_opener(out.preamble, None).unwrap();
-    assert_eq!(ends.acceptor.open_frame(&mut into, &mut wire), Err(Cause::Unauthentic));
-    assert!(sealer("x", &[]).frame_opener(out.preamble, None).is_err());
-    assert!(ends.opener.seal_frame(&mut out, &plain(2, b"")).is_err(), "one stream, one sender");
-    assert!(ends.opener.frame_sealer(&plain(0, b""), 7, [1; 16], None).is_err());
-    let mut bytes = out.preamble.encode();
-    bytes[0] = 9;
-    assert_eq!(Preamble::decode(&bytes), None);
+fn session_keys_depend_on_the_randomness_of_the_acceptor() {
+    let a = sealer("x", &[KEY]);
+    let (offer, bytes) = a.offer(Purpose::Gossip, (1, 7), 2).unwrap();
+    let (_, answer) = reply(&sealer("x", &[KEY]), &bytes, 2).unwrap();
+    let mut wire =
+        frame(&a, &mut offer.finish(answer[..].try_into().unwrap()).unwrap().sealer, &plain(1, b"pay"));
+    // The same key and id, and no memory of the offer: all that a later holder of the key has.
+    let again = sealer("x", &[KEY]);
+    let (mut session, _) = reply(&again, &bytes, 2).unwrap();
+    assert_eq!(again.open_frame(&mut session.opener, &mut wire), Err(Cause::Unauthentic));
+    let (other_offer, _) = a.offer(Purpose::Gossip, (1, 7), 2).unwrap();
+    assert!(other_offer.finish(answer[..].try_into().unwrap()).is_err(), "a recorded reply");
+}
+
+#[test]
+fn every_byte_of_a_handshake_is_authenticated() {
+    let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
+    let (_, offer) = a.offer(Purpose::Gossip, (1, 7), 2).unwrap();
+    for bit in 0..offer.len() * 8 {
+        let mut bad = offer.clone();
+        bad[bit / 8] ^= 1 << (bit % 8);
+        assert!(reply(&b, &bad, 2).is_err(), "bit {bit}");
+    }
+    for kind in (0..=255).filter(|kind| *kind != offer[0]) {
+        assert!(reply(&b, &[&[kind], &offer[1..]].concat(), 2).is_err(), "kind {kind}");
+    }
+    for outsider in [sealer("x", &[OTHER]), sealer("y", &[KEY]), sealer("x", &[])] {
+        assert!(reply(&outsider, &offer, 2).is_err());
+    }
+    assert!(reply(&b, &offer, 2).is_ok(), "a forgery does not use up the counter");
+    for byte in 0..REPLY_BYTES {
+        let (offer, bytes) = a.offer(Purpose::Gossip, (1, 7), 2).unwrap();
+        let (_, mut answer) = reply(&b, &bytes, 2).unwrap();
+        answer[byte] ^= 0x80;
+        assert!(offer.finish(answer[..].try_into().unwrap()).is_err(), "byte {byte}");
+    }
+}
+
+#[test]
+fn a_stream_stops_with_the_removal_of_its_key_and_stays_closed() {
+    let (a, b) = (sealer("x", &[KEY]), sealer("x", &[KEY]));
+    let (mut one, mut two) = sessions(&a, &b);
+    let keys = StreamKeys::new(&two.sealer, Some(&two.opener));
+    b.set_keys(&[KEY, OTHER, KEY]).unwrap();
+    assert!(!keys.is_outdated());
+    b.set_keys(&[OTHER, KEY]).unwrap();
+    assert!(keys.is_outdated() && !keys.is_removed());
+    b.open_frame(&mut two.opener, &mut frame(&a, &mut one.sealer, &plain(1, b""))).unwrap();
+    let wire = frame(&a, &mut one.sealer, &plain(1, b""));
+    for ring in [&[OTHER][..], &[KEY, OTHER]] {
+        b.set_keys(ring).unwrap();
+        assert!(keys.is_removed());
+        assert_eq!(b.open_frame(&mut two.opener, &mut wire.clone()), Err(Cause::Unauthentic));
+        assert!(b.seal_frame(&mut two.sealer, &plain(2, b"")).is_err());
+    }
+}
+
+#[test]
+fn a_salted_stream_is_taken_once_and_its_answers_only_by_its_opener() {
+    let (a, b) = (sealer("x", &[KEY]), sealer("x", &[OTHER, KEY]));
+    let (mut out, preamble) = a.begin_salted(Purpose::Messages, (1, 7), [1; 16], None).unwrap();
+    let (preamble, wire) = (Preamble::decode(&preamble).unwrap(), frame(&a, &mut out, &plain(1, b"hi")));
+    let take = |by: &Sealer| by.open_salted(&preamble, None, &mut wire.clone()).err();
+    assert_eq!([take(&b), take(&b)], [None, Some(Cause::Replay)]);
+    assert_eq!([take(&sealer("x", &[OTHER])), take(&sealer("x", &[]))], [Some(Cause::Unauthentic); 2]);
+
+    let (mut back, preamble) = b.begin_salted(Purpose::Gossip, (2, 8), [2; 16], Some([1; 16])).unwrap();
+    let (preamble, wire) = (Preamble::decode(&preamble).unwrap(), frame(&b, &mut back, &plain(2, b"yes")));
+    a.set_keys(&[KEY, OTHER]).unwrap();
+    let opens = |answers| a.open_salted(&preamble, answers, &mut wire.clone()).is_ok();
+    assert_eq!([opens(Some([1; 16])), opens(Some([9; 16])), opens(None)], [true, false, false]);
+    assert!(a.begin_salted(Purpose::Gossip, (0, 7), [1; 16], None).is_err());
 }

@@ -4,13 +4,15 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::io::AsyncReadExt;
+use hearsay_proto::gossip::StreamReceiver;
+use hearsay_proto::member::MemberId;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Reader, SaltCell, Streams};
+use super::handshake::{self, Failure, Opened};
+use super::{Streams, Writer};
 use crate::evidence::Answerer;
-use crate::seal::{PREAMBLE_BYTES, Preamble};
+use crate::seal::Purpose;
 use crate::socket::connect;
 
 /// Time to connect, and then to answer.
@@ -41,31 +43,31 @@ impl Streams {
             }
             Err(_) => {}
         }
-        match timeout(TIMEOUT, self.answer_of(socket)).await {
-            Ok(answer) => answer.unwrap_or(Answerer::Silent),
+        match timeout(TIMEOUT, self.answer_of(socket, to)).await {
+            Ok(Ok(())) => Answerer::Member,
+            Ok(Err(Failure::Refused)) => Answerer::Silent,
+            Ok(Err(Failure::Mismatch(mismatch))) => Answerer::Other(mismatch),
+            Ok(Err(Failure::Foreign)) => Answerer::Unreachable(OTHER_PROGRAM.to_owned()),
             // The system accepts connections for a process that is stopped; a member with other keys closes them at once.
             Err(_) => Answerer::Still,
         }
     }
 
-    async fn answer_of(&self, socket: TcpStream) -> Option<Answerer> {
-        let plain = self.shared.with(|gossip, _| gossip.inquiry()).ok()?;
-        let (half, mut write) = socket.into_split();
-        let (salt, mut sealer) = (SaltCell::new(), None);
-        self.write_frame(&mut write, &mut sealer, &plain, None, &salt).await.ok()?;
-        let mut reader = Reader { half, opener: None };
-        let mut bytes = [0; PREAMBLE_BYTES];
-        reader.half.read_exact(&mut bytes).await.ok()?;
-        let Some(preamble) = Preamble::decode(&bytes) else {
-            return Some(Answerer::Unreachable(OTHER_PROGRAM.to_owned()));
-        };
-        let answers = salt.get().copied();
-        if let Some(mismatch) = self.shared.sealer.mismatch_of(&preamble) {
-            return Some(Answerer::Other(mismatch));
-        }
-        reader.opener = self.shared.sealer.frame_opener(preamble, answers).ok();
-        let answer = self.read_frame(&mut reader).await?;
-        let noted = self.shared.with(|gossip, _| gossip.is_noted(&answer)).ok()?;
-        noted.then_some(Answerer::Member)
+    /// Sends INQUIRY, and succeeds if NOTED comes back.
+    async fn answer_of(&self, mut socket: TcpStream, to: SocketAddr) -> Result<(), Failure> {
+        let known =
+            self.shared.with(|gossip, _| (gossip.id(), gossip.inquiry(), gossip.stream_receiver_at(to)));
+        let (me, plain, recorded) = known.map_err(|_| Failure::Refused)?;
+        // The question is for whichever process has the address now.
+        let anyone = StreamReceiver { id: MemberId::NONE, ..recorded };
+        let Opened { sealer, inbound, unsent } =
+            handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, anyone).await?;
+        let (mut read, half) = socket.into_split();
+        let mut writer = Writer { half, sealer, unsent };
+        self.write_frame(&mut writer, &plain).await.map_err(|_| Failure::Refused)?;
+        let (_, answer) = inbound.read_first(&self.shared, &mut read, self.frame_bytes_max).await?;
+        self.count_received(&answer);
+        let is_noted = self.shared.with(|gossip, _| gossip.is_noted(&answer));
+        if matches!(is_noted, Ok(true)) { Ok(()) } else { Err(Failure::Refused) }
     }
 }

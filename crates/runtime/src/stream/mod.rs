@@ -4,12 +4,14 @@
 //! is slow. The driver gives it one frame at a time, and the next one after the event `Writable`. When the driver drops its end of the
 //! channel, the task sends what it was given, and closes the stream.
 
+pub(crate) mod handshake;
 mod inquiry;
+mod read;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hearsay_proto::output::StreamId;
@@ -23,20 +25,18 @@ use tokio::time::timeout;
 use crate::faults::Way;
 use crate::lock::lock;
 use crate::metrics::Count;
-use crate::seal::{Cause, FrameOpener, FrameSealer, PREAMBLE_BYTES, Preamble};
+use crate::seal::{FrameOpener, FrameSealer, Purpose, Session, StreamKeys};
 use crate::shared::Shared;
 use crate::socket::{PROOF_TIMEOUT, connect, tune_stream};
+use handshake::{Accepted, Inbound, Opened};
+use read::{PIECE_BYTES, STALL_TIMEOUT, read_sealed};
 
 /// Time to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time without progress in the middle of a frame, either way.
-const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A stream is closed when no frame was read or written for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the other end has to close the stream after this one has closed it.
 const LINGER: Duration = Duration::from_secs(2);
-/// Most bytes read or written at once. So memory grows with the bytes that have arrived, not with the length that a frame claims.
-const PIECE_BYTES: usize = 64 * 1024;
 /// Most events that wait for the driver.
 pub(crate) const EVENTS_MAX: usize = 16;
 
@@ -62,14 +62,13 @@ pub(crate) struct Streams {
     pub(crate) frame_bytes_max: usize,
 }
 
-/// The reading half and what opens its frames.
-struct Reader {
-    half: OwnedReadHalf,
-    opener: Option<FrameOpener>,
+/// The writing half and what seals its frames.
+struct Writer {
+    half: OwnedWriteHalf,
+    sealer: FrameSealer,
+    /// The rest of the handshake, written before the first frame.
+    unsent: Vec<u8>,
 }
-
-/// Salt of the opening end, once it is known. The writing half of a stream tells it to the reading half.
-type SaltCell = OnceLock<[u8; 16]>;
 
 /// When a frame was last read or written on a stream.
 type LastUse = Mutex<tokio::time::Instant>;
@@ -108,103 +107,112 @@ impl Streams {
                 let _open = Open::new(&self.shared);
                 tune_stream(&socket);
                 if self.tell(StreamEvent::Opened(stream)).await {
-                    let (half, write) = socket.into_split();
-                    let reader = Reader { half, opener: None };
-                    self.serve(stream, to, reader, write, orders, None).await;
+                    self.serve_opened(stream, to, socket, orders).await;
                 }
             }
         }
         self.tell(StreamEvent::Closed(stream)).await;
     }
 
+    async fn serve_opened(
+        &self,
+        stream: StreamId,
+        to: SocketAddr,
+        mut socket: TcpStream,
+        orders: mpsc::Receiver<Vec<u8>>,
+    ) {
+        let ends = self.shared.with(|gossip, _| (gossip.id(), gossip.stream_receiver_at(to)));
+        let Ok((me, receiver)) = ends else { return };
+        let opening = Box::pin(handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, receiver));
+        let Ok(Ok(Opened { sealer, inbound, unsent })) = timeout(STALL_TIMEOUT, opening).await else {
+            return self.shared.counters.streams_failed.one();
+        };
+        let keys = StreamKeys::new(&sealer, None);
+        let (read, half) = socket.into_split();
+        tokio::select! {
+            () = self.serve(stream, to, (read, inbound), Writer { half, sealer, unsent }, orders) => {}
+            () = self.shared.sealer.until(|| keys.is_outdated()) => {}
+        }
+    }
+
     /// Tells the driver of an accepted stream once its first frame has proved authentic. An outsider costs a task for at most
-    /// five seconds; it gets no answer, or only the greeting of a member without keys. `pending` is dropped with the proof.
+    /// five seconds; it gets no answer, or only the greeting of a member without keys. `pending` is dropped after the handshake.
     pub(crate) async fn accept(
         self,
         stream: StreamId,
-        socket: TcpStream,
+        mut socket: TcpStream,
         from: SocketAddr,
         pending: impl Send,
     ) {
-        let (half, mut write) = socket.into_split();
-        let mut reader = Reader { half, opener: None };
-        let proof = timeout(PROOF_TIMEOUT, async {
-            let preamble = self.read_preamble(&mut reader.half).await?;
-            let from = SocketAddr::new(from.ip(), preamble.port);
-            if self.shared.faults.is_cut(from) {
-                return None;
-            }
-            if let Some(mismatch) = self.shared.sealer.mismatch_of(&preamble) {
-                self.shared.evidence.stranger(Instant::now(), from, mismatch);
-                if let Some(greeting) = self.shared.sealer.greeting(self.shared.local.port()) {
-                    write_piece(&mut write, &greeting).await.ok()?;
-                }
-            }
-            reader.opener = Some(
-                self.shared.sealer.frame_opener(preamble, None).map_err(|cause| self.count(cause)).ok()?,
-            );
-            Some((from, self.read_frame(&mut reader).await?))
-        });
-        let Ok(Some((from, frame))) = proof.await else {
-            self.shared.counters.streams_refused.one();
-            return;
+        let refuse = || self.shared.counters.streams_refused.one();
+        let accepting = Box::pin(handshake::accept(&self.shared, &mut socket, from, self.frame_bytes_max));
+        let Ok(Some(Accepted { from, session, mut unsent, first })) = timeout(PROOF_TIMEOUT, accepting).await
+        else {
+            return refuse();
         };
         drop(pending);
+        let Session { sealer, mut opener } = session;
+        let keys = StreamKeys::new(&sealer, Some(&opener));
+        let (mut read, mut half) = socket.into_split();
+        let first = async {
+            if first.is_some() {
+                return first;
+            }
+            half.write_all(&std::mem::take(&mut unsent)).await.ok()?;
+            self.read_frame(&mut read, &mut opener).await
+        };
+        let Ok(Some(frame)) = timeout(STALL_TIMEOUT, first).await else { return refuse() };
+        self.count_received(&frame);
         let _open = Open::new(&self.shared);
         let (frames, orders) = mpsc::channel(FRAMES_MAX);
         if self.tell(StreamEvent::Accepted { stream, from, frames }).await
             && self.deliver(stream, frame).await
         {
-            let answers = reader.opener.as_ref().map(|opener| opener.opener_salt);
-            self.serve(stream, from, reader, write, orders, answers).await;
+            let (reader, writer) = ((read, Inbound::Ready(opener)), Writer { half, sealer, unsent });
+            tokio::select! {
+                () = self.serve(stream, from, reader, writer, orders) => {}
+                () = self.shared.sealer.until(|| keys.is_removed()) => {}
+            }
         }
         self.tell(StreamEvent::Closed(stream)).await;
     }
 
-    /// Reads and writes until either end closes, a fault cuts, or time runs out. `answers` is the opener's salt on the
-    /// accepting side.
+    /// Reads and writes until either end closes, a fault cuts, or time runs out.
     async fn serve(
         &self,
         stream: StreamId,
         peer: SocketAddr,
-        mut reader: Reader,
-        mut write: OwnedWriteHalf,
+        (mut read, inbound): (OwnedReadHalf, Inbound),
+        mut writer: Writer,
         orders: mpsc::Receiver<Vec<u8>>,
-        answers: Option<[u8; 16]>,
     ) {
-        let salt = answers.map_or_else(SaltCell::new, SaltCell::from);
         let used = LastUse::new(tokio::time::Instant::now());
         let closed_by_us = tokio::select! {
-            () = self.read_all(stream, &mut reader, &salt, &used) => false,
-            done = self.write_all(stream, &mut write, orders, answers, &salt, &used) => done,
+            () = self.read_all(stream, &mut read, inbound, &used) => false,
+            done = self.write_all(stream, &mut writer, orders, &used) => done,
             () = self.shared.faults.cut_off(peer) => false,
             () = idled(&used) => false,
         };
-        if closed_by_us && write.shutdown().await.is_ok() {
+        if closed_by_us && writer.half.shutdown().await.is_ok() {
             // What the other end still sends is read and dropped: closing over unread bytes would reset the connection
             // and could take the last frame with it.
             let mut rest = vec![0; 4_096];
-            let drain = async { while matches!(reader.half.read(&mut rest).await, Ok(1..)) {} };
+            let drain = async { while matches!(read.read(&mut rest).await, Ok(1..)) {} };
             let _ = timeout(LINGER, drain).await;
         }
     }
 
-    async fn read_all(&self, stream: StreamId, reader: &mut Reader, salt: &SaltCell, used: &LastUse) {
-        if reader.opener.is_none() {
-            let Some(preamble) = self.read_preamble(&mut reader.half).await else { return };
-            // The other end only answers frames of this one, so the salt of this end is known by now.
-            let answers = salt.get().copied();
-            match self.shared.sealer.frame_opener(preamble, answers) {
-                Ok(opener) if answers.is_some() => reader.opener = Some(opener),
-                Ok(_) => return self.count(Cause::Unauthentic),
-                Err(cause) => return self.count(cause),
-            }
-        }
-        while let Some(frame) = self.read_frame(reader).await {
+    async fn read_all(&self, stream: StreamId, read: &mut OwnedReadHalf, inbound: Inbound, used: &LastUse) {
+        let first = Box::pin(inbound.read_first(&self.shared, read, self.frame_bytes_max));
+        let Ok((mut opener, mut frame)) = first.await else { return };
+        loop {
+            self.count_received(&frame);
             *lock(used) = tokio::time::Instant::now();
             if !self.deliver(stream, frame).await {
                 return;
             }
+            let Some(next) = self.read_frame(read, &mut opener).await else { return };
+            frame = next;
         }
     }
 
@@ -213,65 +221,30 @@ impl Streams {
         self.tell(StreamEvent::Frame(stream, frame)).await
     }
 
-    async fn read_preamble(&self, half: &mut OwnedReadHalf) -> Option<Preamble> {
-        let mut bytes = [0; PREAMBLE_BYTES];
-        half.read_exact(&mut bytes).await.ok()?;
-        let preamble = Preamble::decode(&bytes);
-        if preamble.is_none() {
-            self.count(Cause::Unauthentic);
-        }
-        preamble
+    /// The next frame, decrypted. None at the end of the stream, or if the frame is too long or not authentic.
+    async fn read_frame(&self, read: &mut OwnedReadHalf, opener: &mut FrameOpener) -> Option<Vec<u8>> {
+        let mut frame = read_sealed(&self.shared, read, self.frame_bytes_max).await?;
+        let opened = self.shared.sealer.open_frame(opener, &mut frame);
+        opened.map_err(|cause| self.shared.counters.dropped(cause)).ok().map(|()| frame)
     }
 
-    /// The next frame, decrypted. None at the end of the stream, or if the frame is too long or not authentic.
-    async fn read_frame(&self, reader: &mut Reader) -> Option<Vec<u8>> {
-        let mut length = [0; 4];
-        reader.half.read_exact(&mut length).await.ok()?;
-        let length = usize::try_from(u32::from_le_bytes(length)).ok()?;
-        if length > self.frame_bytes_max + self.shared.sealer.frame_overhead() {
-            self.count(Cause::Size);
-            return None;
-        }
-        let mut frame = Vec::with_capacity(length.min(PIECE_BYTES));
-        while frame.len() < length {
-            let missing = (length - frame.len()).min(PIECE_BYTES);
-            frame.reserve(missing);
-            let mut piece = (&mut reader.half).take(missing as u64);
-            match timeout(STALL_TIMEOUT, piece.read_buf(&mut frame)).await {
-                Ok(Ok(1..)) => {}
-                _ => return None,
-            }
-        }
-        let counters = &self.shared.counters;
-        match self.shared.sealer.open_frame(reader.opener.as_mut()?, &mut frame) {
-            Ok(()) => {
-                counters.frames_received.one();
-                counters.frame_bytes_received.add(4 + length);
-                Some(frame)
-            }
-            Err(cause) => {
-                self.count(cause);
-                None
-            }
-        }
+    fn count_received(&self, plain: &[u8]) {
+        self.shared.counters.frames_received.one();
+        self.shared.counters.frame_bytes_received.add(4 + plain.len() + self.shared.sealer.frame_overhead());
     }
 
     /// Writes all frames that the driver hands over. True once the driver has closed its end; false if the stream broke.
     async fn write_all(
         &self,
         stream: StreamId,
-        write: &mut OwnedWriteHalf,
+        writer: &mut Writer,
         mut orders: mpsc::Receiver<Vec<u8>>,
-        answers: Option<[u8; 16]>,
-        salt: &SaltCell,
         used: &LastUse,
     ) -> bool {
-        let mut sealer: Option<FrameSealer> = None;
         while let Some(plain) = orders.recv().await {
             self.shared.faults.hold_frame(Way::Out).await;
             // Boxed, because many streams only wait, and a task keeps memory for every future that it may await.
-            let written = Box::pin(self.write_frame(write, &mut sealer, &plain, answers, salt));
-            if written.await.is_err() {
+            if Box::pin(self.write_frame(writer, &plain)).await.is_err() {
                 return false;
             }
             *lock(used) = tokio::time::Instant::now();
@@ -282,33 +255,16 @@ impl Streams {
         true
     }
 
-    async fn write_frame(
-        &self,
-        write: &mut OwnedWriteHalf,
-        sealer: &mut Option<FrameSealer>,
-        plain: &[u8],
-        answers: Option<[u8; 16]>,
-        salt: &SaltCell,
-    ) -> io::Result<()> {
-        let unsealable = |_| io::Error::other("no sender id");
-        let by = match sealer {
-            Some(by) => by,
-            None => {
-                let mut own = [0; 16];
-                getrandom::fill(&mut own).map_err(io::Error::other)?;
-                let port = self.shared.local.port();
-                let by = self.shared.sealer.frame_sealer(plain, port, own, answers).map_err(unsealable)?;
-                salt.get_or_init(|| by.opener_salt);
-                write_piece(write, &by.preamble.encode()).await?;
-                sealer.insert(by)
-            }
-        };
-        let bytes = self.shared.sealer.seal_frame(by, plain).map_err(unsealable)?;
+    async fn write_frame(&self, writer: &mut Writer, plain: &[u8]) -> io::Result<()> {
+        let mut bytes = std::mem::take(&mut writer.unsent);
+        let start = bytes.len();
+        let sealed = self.shared.sealer.append_frame(&mut writer.sealer, &[plain], &mut bytes);
+        sealed.map_err(|_| io::Error::other("a frame cannot be sealed"))?;
         for piece in bytes.chunks(PIECE_BYTES) {
-            write_piece(write, piece).await?;
+            timeout(STALL_TIMEOUT, writer.half.write_all(piece)).await??;
         }
         self.shared.counters.frames_sent.one();
-        self.shared.counters.frame_bytes_sent.add(bytes.len());
+        self.shared.counters.frame_bytes_sent.add(bytes.len() - start);
         Ok(())
     }
 
@@ -318,10 +274,6 @@ impl Streams {
             Err(TrySendError::Full(event)) => Box::pin(self.events.send(event)).await.is_ok(),
             Err(TrySendError::Closed(_)) => false,
         }
-    }
-
-    fn count(&self, cause: Cause) {
-        self.shared.counters.dropped(cause);
     }
 }
 
@@ -334,10 +286,6 @@ async fn idled(used: &LastUse) {
         }
         tokio::time::sleep_until(end).await;
     }
-}
-
-async fn write_piece(write: &mut OwnedWriteHalf, bytes: &[u8]) -> io::Result<()> {
-    timeout(STALL_TIMEOUT, write.write_all(bytes)).await?
 }
 
 #[cfg(test)]

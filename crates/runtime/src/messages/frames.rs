@@ -1,0 +1,124 @@
+//! Splits the bytes of a message stream into frames and the chunks behind them, without I/O.
+
+use std::borrow::Cow;
+use std::mem::take;
+
+use hearsay_messages::{Announced, Malformed};
+use hearsay_proto::wire::{HEADER_BYTES, peek_header};
+
+use crate::seal::{Cause, FrameOpener, Sealer};
+
+/// Header flag of a frame that ends with the BLAKE3 digest of the chunk behind it (`H4`). Only streams with the Noise handshake have it.
+pub(super) const HAS_DIGEST: u8 = 0x80;
+/// Bytes of the field before a frame that says how long it is.
+const LENGTH_BYTES: usize = 4;
+/// Room is made for this many times as many bytes as have come of a frame or chunk.
+const GROWTH: usize = 3;
+
+/// Splits the bytes of a stream into frames and the chunks behind them.
+pub(crate) struct Frames {
+    opener: FrameOpener,
+    /// Longest plain frame, header included.
+    frame_bytes_max: usize,
+    /// The part that has come of a frame or chunk that is not whole yet.
+    rest: Vec<u8>,
+    frame: Vec<u8>,
+    chunk: Option<Announced>,
+    /// The digest in the latest frame.
+    digest: Option<[u8; blake3::OUT_LEN]>,
+}
+
+/// A whole frame or chunk.
+pub enum Piece<'a> {
+    /// An authentic frame, without its header.
+    Frame(&'a [u8]),
+    /// A chunk that is still sealed. `needs_current_key`: its frame had no digest although the stream can carry one.
+    Chunk { announced: Announced, sealed: Cow<'a, [u8]>, needs_current_key: bool },
+}
+
+impl Frames {
+    pub(crate) fn new(opener: FrameOpener, frame_bytes_max: usize) -> Frames {
+        Frames { opener, frame_bytes_max, rest: Vec::new(), frame: Vec::new(), chunk: None, digest: None }
+    }
+
+    /// Splits what was read. `each` says whether a chunk follows its frame. Only what comes in parts is copied together.
+    ///
+    /// # Errors
+    /// Close the stream. The cause is none if `each` has failed.
+    pub(crate) fn take(
+        &mut self,
+        sealer: &Sealer,
+        bytes: &[u8],
+        mut each: impl FnMut(Piece<'_>) -> Result<Option<Announced>, Malformed>,
+    ) -> Result<(), Option<Cause>> {
+        let mut left = bytes;
+        loop {
+            let piece = if self.rest.is_empty() {
+                let Some(length) = self.length(sealer, left)? else { break };
+                let Some((piece, behind)) = left.split_at_checked(length) else { break };
+                left = behind;
+                Cow::Borrowed(piece)
+            } else {
+                let length = self.length(sealer, &self.rest)?.unwrap_or(LENGTH_BYTES);
+                let lacking = length.saturating_sub(self.rest.len());
+                let Some((more, behind)) = left.split_at_checked(lacking) else { break };
+                self.rest.extend_from_slice(more);
+                left = behind;
+                if self.length(sealer, &self.rest)?.is_none_or(|length| length > self.rest.len()) {
+                    continue;
+                }
+                Cow::Owned(take(&mut self.rest))
+            };
+            let handled = if let Some(announced) = self.chunk.take() {
+                let digest = self.digest.take();
+                if self.opener.is_removed() || digest.is_some_and(|digest| blake3::hash(&piece) != digest) {
+                    return Err(Some(Cause::Unauthentic));
+                }
+                let needs_current_key = digest.is_none() && self.opener.is_noise();
+                each(Piece::Chunk { announced, sealed: piece, needs_current_key })
+            } else {
+                each(Piece::Frame(self.open(sealer, piece.get(LENGTH_BYTES..).unwrap_or_default())?))
+            };
+            self.chunk = handled.map_err(|Malformed| None)?;
+        }
+        if !left.is_empty() {
+            let length = self.length(sealer, if self.rest.is_empty() { left } else { &self.rest })?;
+            let come = self.rest.len() + left.len();
+            // Memory grows with what has come, not with what is announced.
+            let room = length.unwrap_or(0).saturating_sub(come).min(come * GROWTH);
+            self.rest.reserve_exact(left.len() + room);
+            self.rest.extend_from_slice(left);
+        }
+        Ok(())
+    }
+
+    /// Decrypts a frame, and returns it without its header and digest.
+    fn open(&mut self, sealer: &Sealer, sealed: &[u8]) -> Result<&[u8], Cause> {
+        self.frame.clear();
+        self.frame.extend_from_slice(sealed);
+        sealer.open_frame(&mut self.opener, &mut self.frame)?;
+        let body = self.frame.get(HEADER_BYTES..).unwrap_or_default();
+        self.digest = None;
+        if !self.opener.is_noise()
+            || !peek_header(&self.frame).is_ok_and(|header| header.flags & HAS_DIGEST != 0)
+        {
+            return Ok(body);
+        }
+        let (body, digest) = body.split_last_chunk().ok_or(Cause::Size)?;
+        self.digest = Some(*digest);
+        Ok(body)
+    }
+
+    /// Length of the frame or chunk that begins here, with the field that says the length of a frame. `None` if that has not come yet.
+    fn length(&self, sealer: &Sealer, bytes: &[u8]) -> Result<Option<usize>, Cause> {
+        if let Some(announced) = self.chunk {
+            return Ok(Some(announced.bytes));
+        }
+        let Some(length) = bytes.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
+        let length = u32::from_le_bytes(*length) as usize;
+        if length > self.frame_bytes_max + sealer.frame_overhead() {
+            return Err(Cause::Size);
+        }
+        Ok(Some(LENGTH_BYTES + length))
+    }
+}

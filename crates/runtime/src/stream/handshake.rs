@@ -1,0 +1,207 @@
+//! Runs the handshake of a gossip or message stream on its socket, and decides which handshake a peer may use (`H1` to `H3`).
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use hearsay_proto::gossip::{SaltedVerdict, StreamReceiver};
+use hearsay_proto::member::MemberId;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::read::read_sealed;
+use crate::metrics::Count;
+use crate::seal::{
+    Cause, FrameOpener, FrameSealer, Handshake, Mismatch, OFFER_BYTES, PREAMBLE_BYTES, Preamble, Purpose,
+    REPLY, REPLY_BYTES, Salt, Session,
+};
+use crate::shared::Shared;
+
+/// Longest first frame of a salted stream that is read before its sender has answered a challenge. An INQUIRY fits.
+const UNCHALLENGED_BYTES_MAX: usize = 512;
+/// Longest pause between two checks for the answer to a challenge.
+const CHECK_EVERY_MAX: Duration = Duration::from_millis(50);
+
+/// Why the handshake of an opener failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Failure {
+    /// The connection ended, or the answer is not authentic.
+    Refused,
+    /// A member without keys has shown how it is configured.
+    Mismatch(Mismatch),
+    /// The answer is not one of hearsay.
+    Foreign,
+}
+
+/// What opens the frames of the other end.
+pub(crate) enum Inbound {
+    Ready(FrameOpener),
+    /// The acceptor of a salted stream has yet to send its preamble. This is the opener's salt.
+    AfterPreamble(Salt),
+}
+
+/// A stream that this member has opened, ready for its first frame.
+pub(crate) struct Opened {
+    pub(crate) sealer: FrameSealer,
+    pub(crate) inbound: Inbound,
+    /// Bytes to write before the first frame.
+    pub(crate) unsent: Vec<u8>,
+}
+
+/// A stream whose opener has authenticated.
+pub(crate) struct Accepted {
+    /// The address that the opener listens on.
+    pub(crate) from: SocketAddr,
+    pub(crate) session: Session,
+    /// Bytes to write before the first frame.
+    pub(crate) unsent: Vec<u8>,
+    /// The opener's first frame, if the handshake was salted.
+    pub(crate) first: Option<Vec<u8>>,
+}
+
+/// Runs the opener's handshake. The receiver's record alone selects it, so no failure leads to the weaker one.
+pub(crate) async fn open(
+    shared: &Shared,
+    socket: &mut TcpStream,
+    purpose: Purpose,
+    me: MemberId,
+    to: StreamReceiver,
+) -> Result<Opened, Failure> {
+    let sender = (me.0, shared.local.port());
+    if !shared.sealer.has_keys() || !to.has_noise {
+        let salt = random_salt().ok_or(Failure::Refused)?;
+        let (sealer, preamble) =
+            shared.sealer.begin_salted(purpose, sender, salt, None).map_err(|_| Failure::Refused)?;
+        return Ok(Opened { sealer, inbound: Inbound::AfterPreamble(salt), unsent: preamble.to_vec() });
+    }
+    let (offer, bytes) = shared.sealer.offer(purpose, sender, to.id.0).map_err(|_| Failure::Refused)?;
+    socket.write_all(&bytes).await.map_err(|_| Failure::Refused)?;
+    let mut reply = [0; REPLY_BYTES];
+    let (start, rest) = reply.split_first_chunk_mut::<PREAMBLE_BYTES>().ok_or(Failure::Refused)?;
+    socket.read_exact(start).await.map_err(|_| Failure::Refused)?;
+    if start[0] != REPLY {
+        return Err(check_answer(shared, start).err().unwrap_or(Failure::Refused));
+    }
+    socket.read_exact(rest).await.map_err(|_| Failure::Refused)?;
+    let Session { sealer, opener } = offer.finish(&reply).map_err(|cause| refused(shared, cause))?;
+    Ok(Opened { sealer, inbound: Inbound::Ready(opener), unsent: Vec::new() })
+}
+
+impl Inbound {
+    /// Reads the first frame of the other end, and returns it with what opens the following ones.
+    pub(crate) async fn read_first(
+        self,
+        shared: &Shared,
+        socket: &mut (impl AsyncRead + Unpin),
+        frame_bytes_max: usize,
+    ) -> Result<(FrameOpener, Vec<u8>), Failure> {
+        match self {
+            Inbound::Ready(mut opener) => {
+                let mut frame = read_sealed(shared, socket, frame_bytes_max).await.ok_or(Failure::Refused)?;
+                shared.sealer.open_frame(&mut opener, &mut frame).map_err(|cause| refused(shared, cause))?;
+                Ok((opener, frame))
+            }
+            Inbound::AfterPreamble(salt) => {
+                let mut bytes = [0; PREAMBLE_BYTES];
+                socket.read_exact(&mut bytes).await.map_err(|_| Failure::Refused)?;
+                let preamble = check_answer(shared, &bytes)?;
+                let mut frame = read_sealed(shared, socket, frame_bytes_max).await.ok_or(Failure::Refused)?;
+                let opener = shared.sealer.open_salted(&preamble, Some(salt), &mut frame);
+                Ok((opener.map_err(|cause| refused(shared, cause))?, frame))
+            }
+        }
+    }
+}
+
+/// Decodes the preamble of an acceptor.
+fn check_answer(shared: &Shared, bytes: &[u8; PREAMBLE_BYTES]) -> Result<Preamble, Failure> {
+    let preamble = Preamble::decode(bytes).ok_or(Failure::Foreign)?;
+    shared.sealer.mismatch_of(&preamble).map_or(Ok(preamble), |mismatch| Err(Failure::Mismatch(mismatch)))
+}
+
+fn refused(shared: &Shared, cause: Cause) -> Failure {
+    shared.counters.dropped(cause);
+    Failure::Refused
+}
+
+/// Runs the acceptor's handshake. None if the connection is to be closed. The caller limits the time.
+pub(crate) async fn accept(
+    shared: &Shared,
+    socket: &mut TcpStream,
+    from: SocketAddr,
+    frame_bytes_max: usize,
+) -> Option<Accepted> {
+    let count = |cause| shared.counters.dropped(cause);
+    let mut bytes = [0; PREAMBLE_BYTES];
+    socket.read_exact(&mut bytes).await.ok()?;
+    let preamble = Preamble::decode(&bytes).ok_or(Cause::Unauthentic).map_err(count).ok()?;
+    let from = SocketAddr::new(from.ip(), preamble.port);
+    if shared.faults.is_cut(from) {
+        return None;
+    }
+    let mut offer = [0; OFFER_BYTES];
+    if matches!(preamble.handshake, Handshake::Noise { .. }) {
+        socket.read_exact(&mut offer).await.ok()?;
+    }
+    if let Some(mismatch) = shared.sealer.mismatch_of(&preamble) {
+        shared.evidence.stranger(Instant::now(), from, mismatch);
+        if let Some(greeting) = shared.sealer.greeting(shared.local.port()) {
+            socket.write_all(&greeting).await.ok()?;
+        }
+        if preamble.is_sealed() != shared.sealer.has_keys() {
+            count(Cause::Unauthentic);
+            return None;
+        }
+    }
+    let me = shared.with(|gossip, _| gossip.id()).ok()?;
+    let Handshake::Salted { salt, sealed } = preamble.handshake else {
+        let (session, unsent) = shared.sealer.reply(&preamble, &offer, me.0).map_err(count).ok()?;
+        return Some(Accepted { from, session, unsent, first: None });
+    };
+
+    let sender = MemberId(preamble.id);
+    let length = socket.read_u32_le().await.ok()?;
+    if sealed && length as usize > UNCHALLENGED_BYTES_MAX {
+        challenge(shared, sender).await?;
+    }
+    let length = length.to_le_bytes();
+    let mut first = read_sealed(shared, &mut length.chain(&mut *socket), frame_bytes_max).await?;
+    let opener = shared.sealer.open_salted(&preamble, None, &mut first).map_err(count).ok()?;
+    let own = (me.0, shared.local.port());
+    let (mut sealer, unsent) =
+        shared.sealer.begin_salted(Purpose::Gossip, own, random_salt()?, Some(salt)).ok()?;
+    if sealed {
+        if let Some(noted) = shared.with(|gossip, now| gossip.answer_inquiry(now, &first)).ok()? {
+            let frame = shared.sealer.seal_frame(&mut sealer, &noted).ok()?;
+            let _ = socket.write_all(&[&unsent[..], &frame].concat()).await;
+            return None;
+        }
+        challenge(shared, sender).await?;
+        if opener.is_removed() {
+            return None;
+        }
+    }
+    Some(Accepted { from, session: Session { sealer, opener }, unsent: unsent.to_vec(), first: Some(first) })
+}
+
+/// Waits until this process has shown that it is running and lacks the Noise handshake. None if it has that handshake.
+async fn challenge(shared: &Shared, sender: MemberId) -> Option<()> {
+    let mut pause = Duration::from_millis(1);
+    loop {
+        match shared.with(|gossip, now| gossip.check_salted(now, sender)).ok()? {
+            SaltedVerdict::Accept => return Some(()),
+            SaltedVerdict::Reject => {
+                shared.counters.dropped_replay.one();
+                return None;
+            }
+            SaltedVerdict::Challenged => shared.wake.set(),
+            SaltedVerdict::Wait => {}
+        }
+        tokio::time::sleep(pause).await;
+        pause = (2 * pause).min(CHECK_EVERY_MAX);
+    }
+}
+
+fn random_salt() -> Option<Salt> {
+    let mut salt = [0; 16];
+    getrandom::fill(&mut salt).ok().map(|()| salt)
+}

@@ -1,0 +1,38 @@
+//! Reads one frame from a socket.
+
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::time::timeout;
+
+use crate::seal::Cause;
+use crate::shared::Shared;
+
+/// Longest time without progress in the middle of a frame, either way.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Most bytes read or written at once. So memory grows with the bytes that have arrived, not with the length that a frame claims.
+pub(super) const PIECE_BYTES: usize = 64 * 1024;
+
+/// The next frame, still sealed and without its length. None at the end of the stream, or if its plain form is over `frame_bytes_max`.
+pub(super) async fn read_sealed(
+    shared: &Shared,
+    socket: &mut (impl AsyncRead + Unpin),
+    frame_bytes_max: usize,
+) -> Option<Vec<u8>> {
+    let length = usize::try_from(socket.read_u32_le().await.ok()?).ok()?;
+    if length > frame_bytes_max + shared.sealer.frame_overhead() {
+        shared.counters.dropped(Cause::Size);
+        return None;
+    }
+    let mut frame = Vec::with_capacity(length.min(PIECE_BYTES));
+    while frame.len() < length {
+        let missing = (length - frame.len()).min(PIECE_BYTES);
+        frame.reserve(missing);
+        let mut piece = (&mut *socket).take(missing as u64);
+        match timeout(STALL_TIMEOUT, piece.read_buf(&mut frame)).await {
+            Ok(Ok(1..)) => {}
+            _ => return None,
+        }
+    }
+    Some(frame)
+}

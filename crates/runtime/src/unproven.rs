@@ -1,0 +1,195 @@
+//! Accepted connections that have not authenticated yet (`H5`). When there are too many, the oldest one of the address with the most is
+//! closed, so idle connections cannot keep members out.
+
+use std::collections::{HashMap, VecDeque};
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+
+use crate::lock::lock;
+use crate::socket::PROOF_TIMEOUT;
+
+/// Most unauthenticated connections in all, and from one address. A member authenticates with its first bytes, so even a thousand members
+/// behind one address hold few of these slots at a time.
+const TOTAL_MAX: usize = 256;
+pub(crate) const PER_ADDRESS_MAX: usize = 128;
+/// A connection counts as idle when it has not authenticated for this long.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// Idle and evicted connections are reported from this number on, until none was closed for [`REPORTED_FOR`].
+const REPORTED_MIN: u64 = 32;
+const REPORTED_FOR: Duration = Duration::from_secs(60);
+
+struct Connection {
+    number: u64,
+    source: IpAddr,
+    since: Instant,
+    evict: oneshot::Sender<()>,
+}
+
+/// Connections that were evicted or timed out.
+#[derive(Clone, Copy)]
+struct Closed {
+    count: u64,
+    first_at: Instant,
+    last_at: Instant,
+    last_source: IpAddr,
+}
+
+#[derive(Default)]
+struct Table {
+    oldest_first: VecDeque<Connection>,
+    next: u64,
+    closed: Option<Closed>,
+}
+
+/// The unauthenticated connections of one member.
+#[derive(Clone, Default)]
+pub(crate) struct Unproven(Arc<Mutex<Table>>);
+
+/// The slot of one connection. Drop it when the connection has authenticated or is closed.
+pub(crate) struct Slot {
+    table: Unproven,
+    number: u64,
+}
+
+/// The address by which connections are counted. One IPv6 host usually has a whole /64.
+fn source(ip: IpAddr) -> IpAddr {
+    match ip {
+        IpAddr::V6(v6) if !v6.is_loopback() => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),
+        _ => ip,
+    }
+}
+
+impl Table {
+    /// Index of the connection to close before one from `source` is added; none if there is room.
+    fn victim(&self, source: IpAddr) -> Option<usize> {
+        let all = &self.oldest_first;
+        if all.iter().filter(|c| c.source == source).count() >= PER_ADDRESS_MAX {
+            return all.iter().position(|c| c.source == source);
+        }
+        if all.len() < TOTAL_MAX {
+            return None;
+        }
+        let mut counts = HashMap::<IpAddr, usize>::new();
+        all.iter().for_each(|c| *counts.entry(c.source).or_default() += 1);
+        let most = counts.values().max();
+        all.iter().position(|c| counts.get(&c.source) == most)
+    }
+
+    /// The count that still matters. One that stays below the threshold for a minute starts again, so that rare timeouts do not add up.
+    fn recently_closed(&self, now: Instant) -> Option<Closed> {
+        let since =
+            |closed: &Closed| if closed.count < REPORTED_MIN { closed.first_at } else { closed.last_at };
+        self.closed.filter(|closed| now <= since(closed) + REPORTED_FOR)
+    }
+
+    fn note_closed(&mut self, now: Instant, last_source: IpAddr) {
+        let (count, first_at) = self.recently_closed(now).map_or((0, now), |c| (c.count, c.first_at));
+        self.closed = Some(Closed { count: count + 1, first_at, last_at: now, last_source });
+    }
+}
+
+impl Unproven {
+    pub(crate) fn len(&self) -> usize {
+        lock(&self.0).oldest_first.len()
+    }
+
+    /// Whether a connection from this address would evict another one.
+    pub(crate) fn is_full_for(&self, ip: IpAddr) -> bool {
+        lock(&self.0).victim(source(ip)).is_some()
+    }
+
+    /// Adds a connection. The receiver yields `Ok` if the connection is evicted.
+    pub(crate) fn add(&self, now: Instant, ip: IpAddr) -> (Slot, oneshot::Receiver<()>) {
+        let (mut table, source) = (lock(&self.0), source(ip));
+        if let Some(victim) = table.victim(source).and_then(|at| table.oldest_first.remove(at)) {
+            table.note_closed(now, victim.source);
+            let _ = victim.evict.send(());
+        }
+        let (number, (evict, evicted)) = (table.next, oneshot::channel());
+        table.next += 1;
+        table.oldest_first.push_back(Connection { number, source, since: now, evict });
+        (Slot { table: self.clone(), number }, evicted)
+    }
+
+    /// How many connections are idle or were closed recently for not authenticating, and the address of one. None if they are few.
+    pub(crate) fn problem(&self, now: Instant) -> Option<(u64, IpAddr)> {
+        let table = lock(&self.0);
+        let idle = table.oldest_first.iter().take_while(|c| c.since + IDLE_AFTER <= now);
+        let closed = table.recently_closed(now);
+        let count = idle.count() as u64 + closed.map_or(0, |closed| closed.count);
+        let source =
+            closed.map(|closed| closed.last_source).or(table.oldest_first.front().map(|c| c.source))?;
+        (count >= REPORTED_MIN).then_some((count, source))
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut table = lock(&self.table.0);
+        let at = table.oldest_first.binary_search_by_key(&self.number, |c| c.number);
+        if let Some(connection) = at.ok().and_then(|at| table.oldest_first.remove(at))
+            && connection.since.elapsed() >= PROOF_TIMEOUT
+        {
+            table.note_closed(Instant::now(), connection.source);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ip(host: u8) -> IpAddr {
+        [192, 0, 2, host].into()
+    }
+
+    fn evicted(all: &mut [(Slot, oneshot::Receiver<()>)]) -> Vec<usize> {
+        all.iter_mut()
+            .enumerate()
+            .filter_map(|(at, (_, signal))| signal.try_recv().ok().map(|()| at))
+            .collect()
+    }
+
+    #[test]
+    fn an_address_at_its_limit_loses_its_own_oldest_connection() {
+        let (table, now) = (Unproven::default(), Instant::now());
+        let mut all = vec![table.add(now, ip(1))];
+        all.extend((0..PER_ADDRESS_MAX + 2).map(|_| table.add(now, ip(2))));
+        assert_eq!(evicted(&mut all), [1, 2]);
+        assert_eq!(table.len(), PER_ADDRESS_MAX + 1);
+        drop(all);
+        assert_eq!(table.len(), 0);
+    }
+
+    #[test]
+    fn a_full_table_evicts_from_the_address_with_the_most_connections() {
+        let (table, now) = (Unproven::default(), Instant::now());
+        let mut all = vec![table.add(now, ip(1))];
+        all.extend((0..TOTAL_MAX).map(|n| table.add(now, ip(2 + (n % 3) as u8))));
+        assert_eq!(evicted(&mut all), [1]);
+        assert_eq!(table.len(), TOTAL_MAX);
+    }
+
+    #[test]
+    fn an_ipv6_prefix_counts_as_one_address() {
+        let (table, now) = (Unproven::default(), Instant::now());
+        let host = |n: usize| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, n as u16]);
+        let mut all: Vec<_> = (0..=PER_ADDRESS_MAX).map(|n| table.add(now, host(n))).collect();
+        assert_eq!(evicted(&mut all), [0]);
+    }
+
+    #[test]
+    fn many_idle_or_evicted_connections_are_reported_for_a_minute() {
+        let (table, now) = (Unproven::default(), Instant::now());
+        let mut all: Vec<_> = (0..64).map(|_| table.add(now, ip(1))).collect();
+        assert_eq!(table.problem(now), None, "a burst of members is no problem");
+        assert_eq!(table.problem(now + IDLE_AFTER), Some((64, ip(1))));
+        all.extend((0..PER_ADDRESS_MAX).map(|_| table.add(now, ip(1))));
+        lock(&table.0).oldest_first.clear();
+        assert_eq!(table.problem(now + REPORTED_FOR), Some((64, ip(1))));
+        assert_eq!(table.problem(now + REPORTED_FOR + IDLE_AFTER), None);
+    }
+}
