@@ -77,6 +77,129 @@ test('three rounds under traffic lose nothing: rotateKeys', async (t) => {
   t.true(late.state.size > 100)
 })
 
+const timeoutMs = 60_000
+
+test('a rotation under load loses no request and no broadcast, and runs none twice', async (t) => {
+  await using tc = await createTestCluster(3, { keys: [OLD], profile: 'lan' })
+  const padding = 'x'.repeat(5_000)
+  const logs = tc.clusters.map((cluster) => {
+    const log = { heard: tc.clusters.map((): number[] => []), ran: [] as number[], sent: 0 }
+    cluster.subscribe('all', (payload) => {
+      const [from, n] = payload as [number, number]
+      log.heard[from]?.push(n)
+    })
+    cluster.respond('echo', (payload) => {
+      log.ran.push((payload as [number])[0])
+      return payload
+    })
+    return log
+  })
+  let [running, answered] = [true, 0]
+  const callers = logs.flatMap((log, at) => {
+    const [cluster, next] = [tc.clusters[at] as Cluster, `m${(at + 1) % 3}`]
+    return Array.from({ length: 8 }, async () => {
+      while (running) {
+        const n = log.sent++
+        cluster.broadcast('all', [at, n, padding])
+        await cluster.request(next, 'echo', [n, padding], { timeoutMs })
+        answered++
+      }
+    })
+  })
+  const more = async () => {
+    const until = answered + 100
+    while (answered < until) await Promise.race([sleep(5), ...callers])
+  }
+  for (const keys of [[OLD, NEW], [NEW, OLD], [NEW]]) {
+    for (const cluster of tc.clusters) {
+      await more()
+      await cluster.rotateKeys(keys)
+    }
+  }
+  await more()
+  running = false
+  await Promise.all(callers)
+  const sent = logs.map((log) => Array.from({ length: log.sent }, (_, n) => n))
+  const hasAll = () => logs.every(({ heard }) => heard.flat().length >= answered)
+  for (let n = 0; n < 3_000 && !hasAll(); n++) await sleep(20)
+  for (const [at, { heard, ran }] of logs.entries()) {
+    t.deepEqual(heard, sent)
+    t.deepEqual(
+      ran.sort((a, b) => a - b),
+      sent[(at + 2) % 3],
+    )
+  }
+})
+
+test('a member that was unreachable during a rotation gets the broadcasts of the removed key', async (t) => {
+  await using tc = await createTestCluster(2, { keys: [OLD], profile: 'lan' })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const heard: unknown[] = []
+  b.subscribe('all', (payload) => void heard.push(payload))
+  a.broadcast('all', 'before')
+  while (heard.length < 1) await sleep(5)
+  tc.cut(0, 1)
+  a.broadcast('all', 'under the old key')
+  await sleep(0)
+  for (const cluster of [a, b]) await cluster.rotateKeys([NEW])
+  a.broadcast('all', 'under the new key')
+  tc.heal()
+  for (let n = 0; n < 3_000 && heard.length < 3; n++) await sleep(20)
+  t.deepEqual(heard, ['before', 'under the old key', 'under the new key'])
+})
+
+test('after the procedure for a leaked key, its holder can no longer send, read or change anything', async (t) => {
+  await using tc = await createTestCluster(3, { keys: [OLD], profile: 'lan' })
+  const [a, b, holder] = tc.clusters as [Cluster, Cluster, Cluster]
+  const seen: string[] = []
+  for (const cluster of tc.clusters) {
+    const note = (payload: unknown) => seen.push(`${cluster.self.name} got ${payload}`)
+    cluster.respond('ask', note)
+    cluster.subscribe('tell', (payload) => void note(payload))
+  }
+  /** Uses every way from one member to another. */
+  const reach = (from: Cluster, to: Cluster, text: string, timeoutMs: number) => {
+    from.broadcast('tell', text)
+    from.state.set(`${text}/small`, 1)
+    from.state.set(`${text}/large`, 'x'.repeat(50_000))
+    return Promise.allSettled([
+      from.request(to.self.name, 'ask', text, { timeoutMs }),
+      from.send(to.self.name, 'tell', text, { timeoutMs }),
+    ])
+  }
+  // Streams of both kinds are open in both directions, and the holder has installed a key of its own.
+  await Promise.all([reach(holder, a, 'in', timeoutMs), reach(a, holder, 'out', timeoutMs)])
+  await tc.converged({ timeoutMs })
+  const planted = new Uint8Array(32).fill(3)
+  t.true((await changeKeys(holder, { change: 'install', key: planted })).complete)
+
+  for (const keys of [[OLD, NEW], [NEW, OLD], [NEW]])
+    for (const member of [a, b]) await member.rotateKeys(keys)
+
+  const [sent, read] = await Promise.all([
+    reach(holder, a, 'forged', 2_000),
+    reach(a, holder, 'secret', 2_000),
+    changeKeys(holder, { change: 'install', key: OLD }),
+  ])
+  t.deepEqual(
+    [...sent, ...read].map(({ status }) => status),
+    Array(4).fill('rejected'),
+  )
+  while (!seen.includes('m1 got secret') || !b.state.has('secret/large')) await sleep(20)
+  t.deepEqual(
+    seen.filter((line) => /m[01] got forged|m2 got secret/.test(line)),
+    [],
+  )
+  for (const size of ['small', 'large']) {
+    t.false(
+      a.state.has(`forged/${size}`) || b.state.has(`forged/${size}`) || holder.state.has(`secret/${size}`),
+    )
+  }
+  while (a.members().length > 2) await sleep(20)
+  t.like(await listKeys(a), { complete: true, of: 2 })
+  t.deepEqual((await listKeys(a)).keys, [{ id: keyId(NEW), members: 2, sealing: 2 }])
+})
+
 test('the same for the whole cluster, with any codec; who missed a round is named', async (t) => {
   await using tc = await createTestCluster(3, { keys: [OLD], codec: 'bytes' })
   const [a, , c] = tc.clusters as [Cluster, Cluster, Cluster]

@@ -9,6 +9,7 @@ import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import { until as wait } from './demo/until.mjs'
 import { setup } from './setup.mjs'
+import { checkKeys } from './upgrade/keys.mjs'
 import { checkSavedVotes } from './upgrade/votes.mjs'
 
 const { values, positionals } = parseArgs({
@@ -142,6 +143,7 @@ async function exchange(step) {
 
 let failed = false
 try {
+  await checkKeys(older, newer)
   for (let i = 0; i < count; i++) members.push(await start(older, `m${i}`, false))
   await exchange(0)
   for (let i = 0; i < count; i++) {

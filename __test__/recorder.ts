@@ -1,0 +1,59 @@
+import { createSocket, type Socket as UdpSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+
+/** A port on loopback that forwards UDP and TCP to `target`, and records what is sent to it. */
+export interface Recorder extends Disposable {
+  readonly address: string
+  target: number
+  /** What the opener of each connection has written. */
+  readonly streams: Buffer[][]
+  readonly datagrams: Buffer[]
+}
+
+export const portOf = (address: string): number => Number(address.split(':')[1])
+
+/** Starts a recorder. Set its `target` once the member behind it runs. */
+export async function startRecorder(): Promise<Recorder> {
+  const sockets: Socket[] = []
+  const backs = new Map<number, UdpSocket>()
+  const server = createServer((from) => {
+    const written: Buffer[] = []
+    const to = connect(recorder.target, '127.0.0.1')
+    recorder.streams.push(written)
+    sockets.push(from, to)
+    from.on('data', (bytes: Buffer) => written.push(bytes))
+    from.pipe(to).pipe(from)
+    from.on('error', () => to.destroy())
+    to.on('error', () => from.destroy())
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const { port } = server.address() as AddressInfo
+  const front = createSocket('udp4').on('message', (bytes, sender) => {
+    const back =
+      backs.get(sender.port) ??
+      createSocket('udp4').on('message', (answer) => front.send(answer, sender.port, '127.0.0.1'))
+    backs.set(sender.port, back)
+    recorder.datagrams.push(bytes)
+    if (recorder.target !== 0) back.send(bytes, recorder.target, '127.0.0.1')
+  })
+  const recorder: Recorder = {
+    address: `127.0.0.1:${port}`,
+    target: 0,
+    streams: [],
+    datagrams: [],
+    [Symbol.dispose]() {
+      server.close()
+      for (const socket of sockets) socket.destroy()
+      for (const socket of [front, ...backs.values()]) socket.close()
+    },
+  }
+  try {
+    await once(front.bind(port, '127.0.0.1'), 'listening')
+    return recorder
+  } catch {
+    // The port is free for TCP only.
+    recorder[Symbol.dispose]()
+    return await startRecorder()
+  }
+}
