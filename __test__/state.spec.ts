@@ -324,7 +324,8 @@ test('spread resolves when so many others hold this version or a newer one', asy
   await a.state.spread('k', { members: 1 })
   await t.throwsAsync(a.state.spread('k', { members: 2, timeoutMs: 700 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
-    message: "1 of 2 others confirmed 'k' within 700 ms",
+    message:
+      "1 of 2 others confirmed 'k' within 700 ms: no acknowledgement from m2. The write was applied and will keep replicating; do not repeat it.",
   })
   tc.heal()
   await a.state.spread('k', { members: 2, timeoutMs: 20_000 })
@@ -340,7 +341,7 @@ test('spread without a number waits for all that live, who may come and go meanw
   a.state.set('k', 2)
   await t.throwsAsync(a.state.spread('k', { timeoutMs: 300 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
-    message: "2 of 3 others confirmed 'k' within 300 ms",
+    message: /^2 of 3 others confirmed 'k' within 300 ms: no acknowledgement from m3\./,
   })
   const spread = a.state.spread('k', { timeoutMs: 60_000 }).then(() => a.members().map(({ name }) => name))
   await tc.add({ name: 'new' })

@@ -47,7 +47,7 @@ export type PlainEvent =
   | { type: 'query'; query: number; message: RawMessage }
   | { type: 'answer'; query: number; answer: RawAnswer }
   | { type: 'queryEnded'; query: number; silent: string[]; gone: string[] }
-  | { type: 'confirmed'; waiter: number; count: number; of: number }
+  | { type: 'confirmed'; waiter: number; count: number; of: number; missing: string[] }
   | { type: 'storage'; failure: string }
   | { type: 'flushed'; number: number; code: string; message: string }
   | { type: 'ready'; member: Member }
@@ -61,6 +61,7 @@ export type PlainEvent =
   | { type: 'lockGranted'; request: number; token: number }
   | { type: 'lockLost'; request: number }
   | { type: 'lockRefused'; request: number; code: string; message: string }
+  | { type: 'updateAdvanced'; request: number }
 
 /** Reads an event of this kind; undefined for one that is unknown. */
 export function readEvent(kind: number, reader: Reader): PlainEvent | undefined {
@@ -106,7 +107,13 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
     case 27:
       return { type: 'queryEnded', query: reader.number(), silent: reader.names(), gone: reader.names() }
     case 28:
-      return { type: 'confirmed', waiter: reader.number(), count: reader.number(), of: reader.number() }
+      return {
+        type: 'confirmed',
+        waiter: reader.number(),
+        count: reader.number(),
+        of: reader.number(),
+        missing: reader.names(),
+      }
     case 29:
       return { type: 'storage', failure: reader.text() }
     case 30:
@@ -133,6 +140,8 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
       return { type: 'lockLost', request: reader.number() }
     case 62:
       return { type: 'lockRefused', request: reader.number(), code: reader.text(), message: reader.text() }
+    case 63:
+      return { type: 'updateAdvanced', request: reader.number() }
     default:
       return undefined
   }

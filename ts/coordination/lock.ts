@@ -7,6 +7,8 @@ import {
   attempt,
   callAddon,
   codeOf,
+  type Deferred,
+  deferred,
   fromNative,
   HearsayError,
   stoppedError,
@@ -16,7 +18,7 @@ import { honest } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
-import type { KeyLock } from '../state/round.js'
+import { type KeyLock, keyLockLost } from '../state/round.js'
 import { Line } from './line.js'
 
 /** Longest key in bytes. */
@@ -47,7 +49,10 @@ export interface LockOptions extends WaitOptions {
 export interface Held extends AsyncDisposable {
   /** The key, as it was given. */
   readonly key: string
-  /** Larger than that of every earlier holder of the key: a database that refuses smaller ones is safe from a holder that was paused. */
+  /**
+   * Fencing token: increases with each grant of this lock. Send it with every write, and have your database reject lower tokens. For
+   * `cluster.state`, pass this whole object as the option `lock`.
+   */
   readonly token: number
   /**
    * Aborted when the lock is lost, before anybody else can get it, and when this member begins to leave. Its reason has the code
@@ -104,6 +109,8 @@ class Holding implements Held {
   readonly #controller = new AbortController()
   readonly signal: AbortSignal = honest(this.#controller, () => this.#look())
   #ended = false
+  /** For a lock of `state.update`: its round's wait for the addon. */
+  step: Deferred<void> | undefined
 
   constructor(locks: Locks, { space, key, hasWork }: Pending, request: number, token: number) {
     this.#locks = locks
@@ -141,6 +148,7 @@ class Holding implements Held {
     if (this.#ended) return
     this.#ended = true
     this.#locks.release(this.#request)
+    this.step?.reject(keyLockLost())
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -156,6 +164,7 @@ class Holding implements Held {
   lose(why: Error): void {
     this.#ended = true
     this.#controller.abort(why)
+    this.step?.reject(codeOf(why.cause) === 'ERR_HEARSAY_STOPPED' ? why.cause : keyLockLost())
   }
 
   /** The lock is to end soon: aborts its signal, though it is still held. */
@@ -216,7 +225,14 @@ export class Locks {
   async lockStateKey(key: string, signal: AbortSignal): Promise<KeyLock> {
     // State keys can be longer than the names of locks, and spaces have no limit.
     const held = await this.acquire(UPDATE_SPACE + key, 'update', { timeoutMs: DELAY_MAX_MS, signal }, true)
-    return { request: this.requestOf(held) as number, release: () => held.release() }
+    const request = this.requestOf(held) as number
+    const advanced = async (): Promise<void> => {
+      const holding = this.#held.get(request)
+      if (holding === undefined) throw this.#ended ?? keyLockLost()
+      holding.step = deferred()
+      await holding.step.promise
+    }
+    return { request, advanced, release: () => held.release() }
   }
 
   /** The number by which the addon knows a lock that was granted here; undefined for any other value. */
@@ -362,6 +378,10 @@ export class Locks {
       const held = this.#held.get(event.request)
       this.#forget(event.request)
       held?.lose(lost(held.key))
+    } else if (event.type === 'updateAdvanced') {
+      const held = this.#held.get(event.request)
+      held?.step?.resolve()
+      if (held !== undefined) held.step = undefined
     } else if (event.type === 'lockRefused') {
       const pending = this.#pending.get(event.request)
       const isOwn = event.message === `${this.#host.name()} holds it`

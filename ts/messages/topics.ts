@@ -24,7 +24,7 @@ import { after, performance } from '../common/timers.js'
 import { checkWait, signal, timeoutMs, type WaitOptions } from '../common/wait.js'
 import { IN_FILTER } from '../members/filter.js'
 import type { NativeCluster } from '../native.js'
-import type { Spread } from '../state/spread.js'
+import { type Acknowledged, type Spread, spreadTimedOut } from '../state/spread.js'
 import { Broadcasts } from './broadcasts.js'
 import { Early } from './early.js'
 import {
@@ -398,14 +398,13 @@ export class Topics {
    */
   async spread(key: string, given: string, options: Spread): Promise<void> {
     const { version, others, timeoutMs = WAIT_MS, signal } = options
-    const { count, of } =
+    const acknowledged =
       others === undefined
         ? await this.#spreadToAll(key, version, timeoutMs, signal)
         : await this.#confirmed((n) => n.spread(key, version, others, timeoutMs), signal)
-    if (count < of) {
+    if (acknowledged.count < acknowledged.of) {
       if (this.#hasLeft()) throw stoppedError()
-      const message = `${count} of ${of} others confirmed '${given}' within ${timeoutMs} ms`
-      throw new HearsayError('ERR_HEARSAY_TIMEOUT', message)
+      throw spreadTimedOut(given, timeoutMs, acknowledged)
     }
   }
 
@@ -425,7 +424,7 @@ export class Topics {
     version: string | undefined,
     timeoutMs: number,
     signal: AbortSignal | undefined,
-  ): Promise<{ count: number; of: number }> {
+  ): Promise<Acknowledged> {
     const until = performance.now() + timeoutMs
     for (;;) {
       const { ending, unlink } = linkedTo(signal)
@@ -530,11 +529,11 @@ export class Topics {
   async #confirmed(
     begin: (native: NativeCluster) => number,
     signal: AbortSignal | undefined,
-  ): Promise<{ count: number; of: number }> {
+  ): Promise<Acknowledged> {
     throwIfAborted(signal)
     const waiter = callAddon(this.#host.native(), begin)
     const ended = await this.#wait(`confirm ${waiter}`, (n) => n.cancelConfirm(waiter), signal)
-    return ended.type === 'confirmed' ? ended : { count: 0, of: 0 }
+    return ended.type === 'confirmed' ? ended : { count: 0, of: 0, missing: [] }
   }
 
   /** Waits for the event that belongs to `key`. An aborted signal rejects and calls `cancel`. */

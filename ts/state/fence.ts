@@ -23,8 +23,8 @@ export interface CheckedFence {
   request: number
 }
 
-/** @internal The error of a write whose lock is no longer held. */
-export function fencedOff(key: string, fence: CheckedFence): HearsayError {
+/** @internal Throws the error of a write whose lock is no longer held. */
+export function fencedOff(key: string, fence: CheckedFence): never {
   const text = `'${key}' was not written: the lock '${fence.key}' is no longer held`
-  return new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
+  throw new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
 }

@@ -1,11 +1,16 @@
-import { callAddon, HearsayError, type HearsayErrorCode } from '../common/errors.js'
+import { attempt, callAddon, HearsayError, type HearsayErrorCode } from '../common/errors.js'
 import type { NativeCluster } from '../native.js'
-import type { Spread } from './spread.js'
+import type { CheckedFence } from './fence.js'
+
+/** Most members that an error names. */
+const NAMED_MAX = 10
 
 /** @internal The lock of a state key, which a round holds. */
 export interface KeyLock {
   /** The number by which the addon knows the lock. */
   readonly request: number
+  /** Resolves with the next event `updateAdvanced` of this lock. Rejects if the lock ends first. */
+  advanced(): Promise<void>
   release(): Promise<void>
 }
 
@@ -18,7 +23,6 @@ export interface RoundHost {
     lockStateKey(key: string, signal: AbortSignal): Promise<KeyLock>
     holds(request: number): boolean
   }
-  spread(key: string, given: string, options: Spread): Promise<void>
 }
 
 /** @internal What a round writes. */
@@ -29,7 +33,7 @@ export interface Outcome {
   ttlMs: number | undefined | 'kept'
 }
 
-/** @internal Begins the rounds of `state.update`. */
+/** @internal Begins the rounds of `state.update`. The protocol is in `crates/proto/src/gossip/updates`. */
 export class Rounds {
   readonly #host: RoundHost
 
@@ -37,75 +41,100 @@ export class Rounds {
     this.#host = host
   }
 
-  /** Resolves when this member has the lock of the key. Aborting `signal` cancels the round at any stage. */
+  /** Resolves when this member has the lock of the key. */
   async begin(key: string, signal: AbortSignal): Promise<Round> {
-    return new Round(this.#host, key, await this.#host.locks.lockStateKey(key, signal), signal)
+    return new Round(this.#host, key, await this.#host.locks.lockStateKey(key, signal))
   }
 
-  /** Whether this member holds the lock of this request now. */
-  holds(request: number): boolean {
-    return this.#host.locks.holds(request)
+  /** Throws `ERR_HEARSAY_LOCK_LOST` unless the caller's lock is held. */
+  checkFence(fence: CheckedFence | undefined): void {
+    if (fence !== undefined && !this.#host.locks.holds(fence.request)) throw notHeld(fence)
   }
 
   /** What a call is waiting for. `round` is undefined until this member has the lock of the key. */
   obstacle(round: Round | undefined): { code: HearsayErrorCode; text: string } {
-    const text = round === undefined ? 'the lock of the key was not granted' : 'a member has not answered'
-    return { code: 'ERR_HEARSAY_TIMEOUT', text }
+    const voters = attempt(() => this.#host.native().missingQuorum())
+    if (typeof voters === 'string') return { code: 'ERR_HEARSAY_NO_QUORUM', text: `no quorum: ${voters}` }
+    const code = 'ERR_HEARSAY_TIMEOUT'
+    if (round === undefined) return { code, text: 'this member did not get the lock of the key' }
+    const names = round.awaited()
+    if (names.length === 0) return { code, text: 'too few voters have answered' }
+    const more = names.length > NAMED_MAX ? ` and ${names.length - NAMED_MAX} more` : ''
+    return { code, text: `no answer from ${names.slice(0, NAMED_MAX).join(', ')}${more}` }
   }
 }
 
-/** @internal One read and one write of a key under its lock. */
+/** @internal One read and one write of a key under its lock. Its waits reject with `ERR_HEARSAY_LOCK_LOST` or `ERR_HEARSAY_STOPPED`. */
 export class Round {
-  /** Whether all live members have the write. */
-  isConfirmed = false
   readonly #host: RoundHost
   readonly #key: string
   readonly #lock: KeyLock
-  readonly #signal: AbortSignal
-  #hasWritten = false
+  #isConfirmed = false
 
-  constructor(host: RoundHost, key: string, lock: KeyLock, signal: AbortSignal) {
+  constructor(host: RoundHost, key: string, lock: KeyLock) {
     this.#host = host
     this.#key = key
     this.#lock = lock
-    this.#signal = signal
   }
 
-  /** Resolves when the value can be read. Rejects with `ERR_HEARSAY_LOCK_LOST`. */
+  /** Resolves when this member has the newest value, and a stamp above that of every earlier round (`U5`, `U6`). */
   async prepare(): Promise<void> {
-    this.#checkLock()
+    this.#call((native) => native.beginUpdate(this.#lock.request, this.#key))
+    await this.#lock.advanced()
   }
 
+  /** The encoded value. */
   read(): Buffer | undefined {
-    return callAddon(this.#host.native(), (native) => native.getBytes(this.#key)) ?? undefined
+    const bytes = this.#call((native) => native.readUpdate(this.#lock.request, this.#key))
+    // The addon drops the round with its lock, and that must not look like a missing key.
+    if (!this.#host.locks.holds(this.#lock.request)) throw keyLockLost()
+    return bytes ?? undefined
   }
 
-  /** Returns false, and writes nothing, if the lock `fence` is not held. Throws `ERR_HEARSAY_LOCK_LOST` for the lock of the key. */
-  write({ bytes, ttlMs }: Outcome, fence: number | undefined): boolean {
-    if (fence !== undefined && !this.#host.locks.holds(fence)) return false
-    this.#checkLock()
-    this.#hasWritten = callAddon(this.#host.native(), (native) =>
-      bytes === undefined
-        ? native.delete(this.#key)
-        : native.setBytes(this.#key, bytes, ttlMs === 'kept' ? undefined : ttlMs) !== '',
+  /** Throws `ERR_HEARSAY_LOCK_LOST`, and writes nothing, unless the lock of the key and `fence` are held (`U3`). */
+  write({ bytes, ttlMs }: Outcome, fence: CheckedFence | undefined): void {
+    const isKept = ttlMs === 'kept'
+    const written = this.#call((native) =>
+      native.writeUpdate(
+        this.#lock.request,
+        this.#key,
+        bytes,
+        isKept,
+        isKept ? undefined : ttlMs,
+        fence?.request,
+      ),
     )
-    return true
+    if (written === 'fenced' && fence !== undefined) throw notHeld(fence)
+    if (written !== 'written') throw keyLockLost()
   }
 
-  /** Resolves when all live members have the write. Rejects with `ERR_HEARSAY_LOCK_LOST`. */
+  /** Resolves when all live members have the write (`U4`). */
   async confirm(): Promise<void> {
-    const options = { others: undefined, timeoutMs: 2_147_483_647, signal: this.#signal }
-    if (this.#hasWritten) await this.#host.spread(this.#key, this.#key, options)
-    this.#checkLock()
-    this.isConfirmed = true
+    await this.#lock.advanced()
+    this.#isConfirmed = true
   }
 
+  /** Names of the live members that have not answered. */
+  awaited(): string[] {
+    return attempt(() => this.#host.native().updateAwaits(this.#lock.request, this.#key)) ?? []
+  }
+
+  /** Releases the lock, which also cancels a wait. */
   end(): void {
+    if (!this.#isConfirmed) attempt(() => this.#host.native().endUpdate(this.#lock.request, this.#key))
     void this.#lock.release()
   }
 
-  #checkLock(): void {
-    if (this.#host.locks.holds(this.#lock.request)) return
-    throw new HearsayError('ERR_HEARSAY_LOCK_LOST', 'this member lost the lock of the key')
+  #call<T>(act: (native: NativeCluster) => T): T {
+    return callAddon(this.#host.native(), act)
   }
+}
+
+/** @internal The error of a round whose lock has ended. */
+export function keyLockLost(): HearsayError {
+  return new HearsayError('ERR_HEARSAY_LOCK_LOST', 'this member lost the lock of the key')
+}
+
+function notHeld(fence: CheckedFence): HearsayError {
+  return new HearsayError('ERR_HEARSAY_LOCK_LOST', `the lock '${fence.key}' is no longer held`)
 }

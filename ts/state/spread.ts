@@ -1,8 +1,11 @@
 import { object, only } from '../common/check.js'
+import { HearsayError } from '../common/errors.js'
 import { type Wait, type WaitOptions, waitShape } from '../common/wait.js'
 
 /** Which version of a key `spread` waits for, and how many other members must have it. */
 export interface SpreadOptions extends WaitOptions {
+  /** How long to wait, in milliseconds. The default outlasts failure detection: twice `failureDetector.patienceMs` plus 10 s. */
+  timeoutMs?: number | undefined
   /** As `set` returned it; default: the newest that this member knows, which may be a delete. */
   version?: string | undefined
   /** How many other members must have it. Unlike elsewhere, this member does not count, so {@link OthersOptions} is clearer. */
@@ -33,4 +36,24 @@ export interface Spread extends Omit<Wait, 'members'> {
 export function checkSpread(options: unknown, call: string): Spread {
   const { members, others = members, ...rest } = spreadOptions(options ?? {}, call)
   return { ...rest, others }
+}
+
+/** @internal How many other members have acknowledged a version, how many were to, and some live ones that have not. */
+export interface Acknowledged {
+  count: number
+  of: number
+  missing: readonly string[]
+}
+
+/** @internal The error of a `spread` that has timed out. */
+export function spreadTimedOut(
+  key: string,
+  timeoutMs: number,
+  { count, of, missing }: Acknowledged,
+): HearsayError {
+  const why =
+    missing.length > 0 ? `no acknowledgement from ${missing.join(', ')}` : 'no more members are alive'
+  const text = `${count} of ${of} others confirmed '${key}' within ${timeoutMs} ms: ${why}`
+  const state = 'The write was applied and will keep replicating; do not repeat it.'
+  return new HearsayError('ERR_HEARSAY_TIMEOUT', `${text}. ${state}`, { mayHaveRun: true })
 }

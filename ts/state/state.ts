@@ -18,7 +18,7 @@ import type { KeyOf, KeyUnder, NoSchema, SchemaShape, ValueOf } from '../common/
 import { Stream } from '../common/stream.js'
 import { type LoopOptions, signal, timeoutMs, type WaitOptions, waitShape } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
-import type { CheckedFence, Fence } from './fence.js'
+import { type CheckedFence, type Fence, type FenceOptions, fencedOff } from './fence.js'
 import { checkSpread, type OthersOptions, type Spread, type SpreadOptions } from './spread.js'
 import type { CurrentValue, UpdateOptions, Updates } from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
@@ -40,7 +40,7 @@ const WATCH_MAX = 1_024
 const MORE = 1
 
 /** Options of a write. */
-export interface WriteOptions {
+export interface WriteOptions extends FenceOptions {
   /** Lifetime in milliseconds, 1..31536000000000; without, the key stays until it is deleted. */
   ttlMs?: number | undefined
   /**
@@ -92,18 +92,25 @@ export class State<S extends SchemaShape = NoSchema> {
 
   /**
    * Writes a key on the local replica, from which it spreads at once. Throws `ERR_HEARSAY_KEY`, `ERR_HEARSAY_VALUE`,
-   * `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STORE_FULL`.
+   * `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STORE_FULL`, and with the option `lock` also `ERR_HEARSAY_LOCK_LOST`.
    */
   set<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>, options?: WriteOptions): Written {
     const full = this.#full(key)
-    const { ttlMs, ephemeral } = checkWrite(options)
+    const { ttlMs, ephemeral, lock } = checkWrite(options)
+    const fence = this.#fence(lock)
     const encoded = this.#encode(key, value)
     /** 32 hex digits of the version, and another character if writes are backlogged. */
-    const written = this.#call((native) =>
-      typeof encoded === 'string'
+    const written = this.#call((native) => {
+      if (fence !== undefined) {
+        return (
+          native.setFenced(fence.request, full, Buffer.from(encoded), ttlMs, ephemeral) ??
+          fencedOff(key, fence)
+        )
+      }
+      return typeof encoded === 'string'
         ? native.setText(full, encoded, ttlMs, ephemeral)
-        : native.setBytes(full, encoded, ttlMs, ephemeral),
-    )
+        : native.setBytes(full, encoded, ttlMs, ephemeral)
+    })
     return { version: written.slice(0, 32), backlogged: written.length > 32 }
   }
 
@@ -133,10 +140,14 @@ export class State<S extends SchemaShape = NoSchema> {
     return this.#call((native) => native.has(full))
   }
 
-  /** Deletes a key; returns whether it was there. Throws `ERR_HEARSAY_KEY`. */
-  delete(key: KeyOf<S>): boolean {
+  /** Deletes a key; returns whether it was there. Throws `ERR_HEARSAY_KEY`, and with the option `lock` also `ERR_HEARSAY_LOCK_LOST`. */
+  delete(key: KeyOf<S>, options?: FenceOptions): boolean {
     const full = this.#full(key)
-    return this.#call((native) => native.delete(full))
+    // As a callback of `forEach`, this gets an index in the place of the options.
+    const hasOptions = typeof options === 'object' && options !== null
+    const fence = hasOptions ? this.#fence(argument(deleteOptions, options, '').lock) : undefined
+    if (fence === undefined) return this.#call((native) => native.delete(full))
+    return this.#call((native) => native.deleteFenced(fence.request, full)) ?? fencedOff(key, fence)
   }
 
   /**
@@ -161,13 +172,16 @@ export class State<S extends SchemaShape = NoSchema> {
     argument(callable, change, 'change')
     const { ttlMs, timeoutMs, signal, lock } = argument(updateOptions, options ?? {}, '')
     const fence = this.#fence(lock)
-    this.#host.native()
+    this.#call((native) => native.checkWrite(full, 0))
     const apply = (before: Buffer | undefined): { value: unknown; bytes: Buffer | undefined } => {
       // Both ways are copied, because the codec `bytes` would share its arrays with the caller.
       const current = before === undefined ? undefined : this.#decode(key, Buffer.from(before))
       const value: unknown = change(current as CurrentValue<S, K>)
       checkNoPromise(value)
-      return { value, bytes: value === undefined ? undefined : Buffer.from(this.#encode(key, value)) }
+      const bytes = value === undefined ? undefined : Buffer.from(this.#encode(key, value))
+      // A value that is too long must fail its own call, not the whole round.
+      this.#call((native) => native.checkWrite(full, bytes?.length ?? 0))
+      return { value, bytes }
     }
     return (await this.#host.updates.run(full, { given: key, apply, ttlMs, timeoutMs, signal, fence })) as R
   }
@@ -233,15 +247,20 @@ export class State<S extends SchemaShape = NoSchema> {
 
   /**
    * Resolves when `others` other members have confirmed that they hold this version of a key or a newer one; without `others`, when all have
-   * that live. Without `version`, it is the newest that this member knows, which may be a delete. Rejects with `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (5,000), `ERR_HEARSAY_KEY`
-   * if no version is known, `ERR_HEARSAY_STOPPED`, or an `AbortError`.
+   * that live. Without `version`, it is the newest that this member knows, which may be a delete.
+   *
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs`, with the members that are missing. The write still stands and keeps replicating. The
+   * default outlasts failure detection: twice `failureDetector.patienceMs` plus 10 s. Also `ERR_HEARSAY_KEY` if no version is known,
+   * `ERR_HEARSAY_STOPPED`, or an `AbortError`.
    */
   async spread(
     key: KeyOf<S>,
     options?: SpreadOptions | OthersOptions | Omit<OthersOptions, 'others'>,
   ): Promise<void> {
     const full = this.#full(key)
-    await this.#host.spread(full, key, checkSpread(options, 'spread'))
+    const checked = checkSpread(options, 'spread')
+    const timeoutMs = checked.timeoutMs ?? this.#call((native) => native.detectionMs())
+    await this.#host.spread(full, key, { ...checked, timeoutMs })
   }
 
   /**
@@ -346,7 +365,8 @@ const watchOptions = object({
 const ttlMs = integer(1, 31_536_000_000_000)
 /** Only the member can tell its locks from other values, so `State` checks this option. */
 const lock = (value: unknown): unknown => value
-const writeOptions = object({ ttlMs, ephemeral: boolean })
+const writeOptions = object({ ttlMs, ephemeral: boolean, lock })
+const deleteOptions = object({ lock })
 const updateOptions = object({ ...waitShape, timeoutMs: integer(1, 2_147_483_647), ttlMs, lock })
 
 function checkNoPromise(value: unknown): void {
@@ -359,7 +379,7 @@ function checkNoPromise(value: unknown): void {
   )
 }
 
-function checkWrite(options: WriteOptions | undefined): WriteOptions {
+function checkWrite(options: WriteOptions | undefined): Omit<WriteOptions, 'lock'> & { lock?: unknown } {
   if (options === undefined) return {}
   const checked = argument(writeOptions, options, '')
   if (checked.ttlMs === undefined || checked.ephemeral !== true) return checked

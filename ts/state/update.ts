@@ -5,7 +5,7 @@ import { AbortError, codeOf, HearsayError, messageOf, throwIfAborted } from '../
 import type { NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
 import { after, type Timer } from '../common/timers.js'
 import type { WaitOptions } from '../common/wait.js'
-import { type CheckedFence, type FenceOptions, fencedOff } from './fence.js'
+import type { CheckedFence, FenceOptions } from './fence.js'
 import type { Outcome, Round, Rounds } from './round.js'
 
 /** Default of `timeoutMs`. */
@@ -54,8 +54,8 @@ interface Call extends Update {
 interface Queue {
   /** All that have not settled, in the order of their arrival. */
   calls: Set<Call>
-  /** Aborted when the last call has settled. */
-  idle: AbortController
+  /** Cancels the wait for the lock of the key. */
+  locking?: AbortController | undefined
   round?: Round | undefined
   /** Whether the current round has written, or is about to. */
   mayHaveWritten: boolean
@@ -102,7 +102,7 @@ export class Updates {
   }
 
   #open(key: string): Queue {
-    const queue: Queue = { calls: new Set(), idle: new AbortController(), mayHaveWritten: false }
+    const queue: Queue = { calls: new Set(), mayHaveWritten: false }
     this.#queues.set(key, queue)
     this.#parked.set(queue, key)
     return queue
@@ -121,11 +121,15 @@ export class Updates {
     this.#serving++
     let batch: Call[] | undefined
     try {
-      const round = await this.#rounds.begin(key, queue.idle.signal)
+      queue.locking = new AbortController()
+      const round = await this.#rounds.begin(key, queue.locking.signal)
+      queue.locking = undefined
       queue.round = round
+      if (queue.calls.size === 0) return
       await round.prepare()
+      const bytes = round.read()
       batch = nextBatch(queue)
-      await this.#commit(round, queue, batch)
+      await this.#commit(round, queue, batch, bytes)
       for (const call of batch) if (call.result !== undefined) this.#settle(key, queue, call, call.result)
     } catch (error) {
       // No function has run yet, so the next round can take all calls.
@@ -144,12 +148,11 @@ export class Updates {
   }
 
   /** Runs the functions of a batch in order, writes the last result, and waits for its confirmation. */
-  async #commit(round: Round, queue: Queue, batch: Call[]): Promise<void> {
+  async #commit(round: Round, queue: Queue, batch: Call[], read: Buffer | undefined): Promise<void> {
     const [first] = batch
     if (first === undefined) return
-    const { fence, given } = first
-    if (fence !== undefined && !this.#rounds.holds(fence.request)) throw fencedOff(given, fence)
-    const outcome: Outcome = { bytes: round.read(), ttlMs: 'kept' }
+    this.#rounds.checkFence(first.fence)
+    const outcome: Outcome = { bytes: read, ttlMs: 'kept' }
     queue.mayHaveWritten = true
     for (const call of batch) {
       if (!queue.calls.has(call)) continue
@@ -165,7 +168,7 @@ export class Updates {
       }
     }
     queue.mayHaveWritten = false
-    if (!round.write(outcome, fence?.request) && fence !== undefined) throw fencedOff(given, fence)
+    round.write(outcome, first.fence)
     queue.mayHaveWritten = true
     await round.confirm()
   }
@@ -181,8 +184,8 @@ export class Updates {
     if (queue.calls.size > 0) return
     this.#queues.delete(key)
     this.#parked.delete(queue)
-    // Aborting creates an exception with a stack, which a round that has finished need not pay for.
-    if (queue.round?.isConfirmed !== true) queue.idle.abort()
+    queue.locking?.abort()
+    queue.round?.end()
   }
 
   #timedOut(queue: Queue, call: Call, timeoutMs: number): HearsayError {

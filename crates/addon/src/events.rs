@@ -86,7 +86,7 @@ kinds! {
     /// The members that did not answer, and those that left or died before they could.
     27 QueryEnded(query: number, silent: names, gone: names) control;
     /// The end of a wait for acknowledgements: how many members acknowledged, and how many were to.
-    28 Confirmed(waiter: number, count: number, of: number) control;
+    28 Confirmed(waiter: number, count: number, of: number, missing: names) control;
     /// Why the store on disk fails, or an empty text if it works again.
     29 Storage(failure: text) control;
     /// `code` and `message` are those of the error, both empty if there is none.
@@ -111,6 +111,8 @@ kinds! {
     60 LockGranted(request: number, token: number) control;
     61 LockLost(request: number) control;
     62 LockRefused(request: number, code: text, message: text) control;
+    /// The round under this lock can read its value or, the second time, its write is confirmed.
+    63 UpdateAdvanced(request: number) control;
 }
 
 /// Status of an answer whose payload was dropped because the ring was full.
@@ -254,11 +256,14 @@ impl EventQueue {
             Event::QueryEnded { query, silent, gone } => {
                 self.pack(Kind::QueryEnded, |w| w.number(f64::from(query)).names(&silent).names(&gone))
             }
-            Event::Confirmed { waiter, count, of } => {
-                self.pack(Kind::Confirmed, |w| w.number(waiter as f64).number(count as f64).number(of as f64))
-            }
+            Event::Confirmed { waiter, count, of, missing } => self.pack(Kind::Confirmed, |w| {
+                w.number(waiter as f64).number(count as f64).number(of as f64).names(&missing)
+            }),
             Event::LockGranted { request, token } => {
                 self.pack(Kind::LockGranted, |w| w.number(request as f64).number(token as f64))
+            }
+            Event::UpdateAdvanced { request } => {
+                self.pack(Kind::UpdateAdvanced, |w| w.number(request as f64))
             }
             Event::LockLost { request } => self.pack(Kind::LockLost, |w| w.number(request as f64)),
             Event::LockRefused { request, why } => self.pack(Kind::LockRefused, |w| {

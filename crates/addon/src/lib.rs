@@ -15,6 +15,7 @@ mod messaging;
 mod metrics;
 mod simulate;
 mod tools;
+mod updates;
 
 use napi_derive::napi;
 

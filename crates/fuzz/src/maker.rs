@@ -180,7 +180,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 36] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 38] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -201,6 +201,8 @@ const MESSAGES: [fn(&mut Maker) -> Message; 36] = [
     |m| Message::Busy { tree: m.any(), id: m.any() },
     |m| Message::Poll(m.any()),
     |m| Message::Seen(m.any()),
+    |m| Message::Reserve { place: m.any(), stamp: m.any(), held: m.any() },
+    |m| Message::Reserved { place: m.any(), highest: m.any(), held: m.any() },
     |m| Message::Direct { seq: m.any(), topic: m.any(), payload: m.any() },
     |m| Message::DirectTo { to: m.any(), seq: m.any(), topic: m.any(), payload: m.any() },
     |m| Message::Done { seq: m.any() },

@@ -308,7 +308,12 @@ impl Messenger {
             self.note(id, &DatagramMessage::AskHeld);
         }
         for (waiter, count, of) in self.reached.ended(now) {
-            self.actions.push_back(MessengerAction::Tell(Event::Confirmed { waiter, count, of }));
+            self.actions.push_back(MessengerAction::Tell(Event::Confirmed {
+                waiter,
+                count,
+                of,
+                missing: Vec::new(),
+            }));
         }
     }
 

@@ -2,6 +2,7 @@
 //! or a newer one answer with SEEN. Nothing is sent while nobody waits. `docs/protocol/queries.md` has the rules.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::entry::Key;
@@ -33,6 +34,8 @@ const SPREAD_STEP: Duration = Duration::from_millis(25);
 const QUESTIONS_MAX: usize = 1_024;
 /// How long this member owes such an answer.
 const QUESTIONS_FOR: Duration = Duration::from_secs(1);
+/// Most members that a wait names when it times out.
+const NAMED_MAX: usize = 10;
 /// Most ids in one POLL.
 const POLL_IDS_MAX: usize = 200;
 
@@ -67,6 +70,13 @@ struct Waiter {
 }
 
 impl Waiter {
+    /// Names of the first live members that have not confirmed.
+    fn missing(&self, roster: &Roster) -> Vec<Arc<str>> {
+        let is_missing = |id: MemberId| id != roster.my_id() && !self.confirmed.contains(&id);
+        let missing = roster.living_profiles().filter(|profile| is_missing(profile.id));
+        missing.take(NAMED_MAX).map(|profile| profile.name.clone()).collect()
+    }
+
     fn deadline(&self, send_at: Mono) -> Mono {
         self.until.min(if self.still_to_ask.is_empty() { self.next_round } else { send_at })
     }
@@ -151,7 +161,7 @@ impl ReplicationAcks {
 
     fn end_if_done(&mut self, number: u64) {
         if self.waiters.get(&number).is_some_and(|w| w.confirmed.len() >= w.wanted) {
-            self.end(number);
+            self.end(number, Vec::new());
         }
     }
 
@@ -162,10 +172,10 @@ impl ReplicationAcks {
         }
     }
 
-    fn end(&mut self, number: u64) {
+    fn end(&mut self, number: u64, missing: Vec<Arc<str>>) {
         if let Some(waiter) = self.remove(number) {
             let (count, of) = (waiter.confirmed.len() as u64, waiter.wanted as u64);
-            self.actions.push_back(AckAction::Tell(Event::Confirmed { waiter: number, count, of }));
+            self.actions.push_back(AckAction::Tell(Event::Confirmed { waiter: number, count, of, missing }));
         }
     }
 
@@ -243,7 +253,8 @@ impl ReplicationAcks {
         let over: Vec<u64> =
             self.waiters.iter().filter(|(_, w)| w.until <= now.mono).map(|(number, _)| *number).collect();
         for number in over {
-            self.end(number);
+            let missing = self.waiters.get(&number).map_or(Vec::new(), |waiter| waiter.missing(roster));
+            self.end(number, missing);
         }
         for waiter in self.waiters.values_mut() {
             if !waiter.still_to_ask.is_empty() || waiter.next_round > now.mono {

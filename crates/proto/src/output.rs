@@ -241,6 +241,13 @@ pub enum Event {
         count: u64,
         /// How many members were to have it.
         of: u64,
+        /// If a `spread` has timed out: names of some live members that have not acknowledged.
+        missing: Vec<Arc<str>>,
+    },
+    /// A round of an atomic update can read its value now or, the second time, its write is confirmed.
+    UpdateAdvanced {
+        /// The request for the lock of the key.
+        request: u64,
     },
     /// This member holds a lock from now on.
     LockGranted {

@@ -6,6 +6,8 @@
 #[cfg(feature = "experiments")]
 pub mod ablation;
 pub mod acceptance;
+#[cfg(feature = "experiments")]
+pub mod atomic;
 pub mod baseline;
 pub mod deletes;
 pub mod fault;

@@ -34,6 +34,7 @@ const USAGE: &str = "hearsay-sim <command> [options]
   locks               random histories of locks [--without RULE; --only deployments: ordinary deployments, whose locks must go on within
                       the documented times; --only foundings: faults just as a group is founded; --only terms: faults just as the
                       voters decide on a term; --trace 0: prints each step]
+  atomic              randomized tests of state.update, checked for linearizability [--without RULE; --trace 0: prints each step]
   leaves              random histories of members that write and leave: no write is lost silently [--without handover]
   deletes             --histories N random histories of deletes, splits and absences: no value comes back [--without-s7; --rough: more
                       members and faults]
@@ -185,6 +186,12 @@ fn locks(args: &Arguments) -> Result<bool, String> {
     Ok(args.sum_up(&summary, without.is_some()))
 }
 
+fn atomic(args: &Arguments) -> Result<bool, String> {
+    let without = args.without(&hearsay_sim::atomic::RULES)?;
+    let summary = hearsay_sim::atomic::run_many(args.seeds(), args.threads(), without, args.has("--trace"));
+    Ok(args.sum_up(&summary, without.is_some()))
+}
+
 fn leaves(args: &Arguments) -> Result<bool, String> {
     let without = args.without(&[("handover", RepairRule::Handover)])?;
     let run = |seed| hearsay_sim::leaves::run(seed, without, args.count("--trace"));
@@ -290,6 +297,7 @@ fn run(args: &Arguments) -> Result<bool, String> {
         ["swarm"] => swarm(args)?,
         ["starts"] => starts(args)?,
         ["messages"] => messages(args)?,
+        ["atomic"] => atomic(args)?,
         ["locks"] => locks(args)?,
         ["leaves"] => leaves(args)?,
         ["topics"] => {

@@ -13,6 +13,9 @@ use crate::record::RumorId;
 use crate::time::Now;
 use crate::wire::Message;
 
+/// A generous bound of the time until a silent member is suspected, which usually takes about 1.5 s.
+const SUSPECTED_WITHIN: Duration = Duration::from_secs(10);
+
 impl Gossip {
     /// Waits until `members` other members hold this version of a key or a newer one. Without a version it is the newest known, even a
     /// delete. `Event::Confirmed` with the returned number follows, at the latest after `timeout`.
@@ -35,6 +38,12 @@ impl Gossip {
         ids.extend(newest.filter(|newest| *newest > asked).map(|newest| self.rumor_of(key, newest)));
         let latest = newest.unwrap_or(asked).max(asked);
         self.acks.wait(now, Arc::from(key), ids, members, age(now, latest), timeout, &self.roster)
+    }
+
+    /// The time within which a member whose host has vanished is declared dead, with a margin.
+    pub fn detection_time(&self) -> Duration {
+        // With a single accuser the suspect has twice the patience to refute.
+        self.config.detector.patience * 2 + SUSPECTED_WITHIN
     }
 
     /// Ends a wait of [`Gossip::spread`] without an event.
@@ -78,6 +87,7 @@ impl Gossip {
     pub(super) fn handle_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         self.rumors.handle_seen(now, ids);
         self.acks.handle_seen(from, ids);
+        self.updates_seen(now, from, ids);
         self.handover_seen(now, from, ids);
     }
 

@@ -282,6 +282,10 @@ impl Gossip {
             Message::Busy { .. } => {}
             Message::Poll(ids) => self.handle_poll(now, from.id, ids),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
+            Message::Reserve { place, stamp, held } => self.handle_reserve(now, from.id, place, stamp, held),
+            Message::Reserved { place, highest, held } => {
+                self.handle_reserved(now, from.id, place, highest, held);
+            }
             Message::Direct { .. }
             | Message::DirectTo { .. }
             | Message::Done { .. }

@@ -9,7 +9,7 @@
 //! Each of the other files has one subject, and connects it with the rest of the member: `claims.rs` liveness, `records.rs` member records and
 //! entries, `ephemeral.rs` values that live as long as their writer, `staleness.rs` long absences, `persistence.rs` the disk, `messages.rs`
 //! messages between members, `acks.rs` who holds a version, `locks.rs` locks, `unseen.rs` who must be met before the first of them, `lines.rs`
-//! lines, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
+//! lines, `updates.rs` atomic updates, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
 //! `handshakes.rs` the handshakes of streams, `heal.rs` how a partition heals, `address.rs` and `sizes.rs` the way to others, `beats.rs` and `told.rs` what
 //! they were told, `clock.rs` and `signs.rs` what health reports and events tell, `notes.rs` what the user's logger hears of decisions. Where a
 //! subject has state of its own, only the file itself can touch it; what connects it with the rest stands in `engine.rs` in its folder.
@@ -43,6 +43,7 @@ mod staleness;
 mod tests;
 mod told;
 mod unseen;
+mod updates;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -60,7 +61,7 @@ use crate::entry::{Key, Version};
 use crate::join::Join;
 use crate::member::{
     CHECKS_RECEIVER, Generation, HAS_LOGS, Incarnation, Liveness, Member, MemberId, Profile, QUERIES_BY_LOG,
-    SERVES_MANY, TAGS_BYTES_MAX, Tags, tags_bytes,
+    RESERVES_STAMPS, SERVES_MANY, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::output::{CallError, Event, Output, StreamId};
@@ -89,6 +90,7 @@ use outbound::{Outbox, ReadyOutput};
 pub use signs::Signs;
 use told::Told;
 pub use unseen::SeedLook;
+pub use updates::{UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
 
 /// Name, address and tags of a new member.
 #[derive(Clone, PartialEq, Debug)]
@@ -151,6 +153,7 @@ pub struct Gossip {
     sizes: Sizes,
     transfer: Transfer,
     acks: ReplicationAcks,
+    updates: updates::Updates,
     persistence: Persistence,
     for_messages: messages::ForMessages,
     ephemerals: ephemeral::Ephemerals,
@@ -201,7 +204,7 @@ impl Gossip {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
             id: MemberId(rng.u64().max(1)),
-            revision: HAS_LOGS | QUERIES_BY_LOG | CHECKS_RECEIVER | SERVES_MANY,
+            revision: HAS_LOGS | QUERIES_BY_LOG | CHECKS_RECEIVER | SERVES_MANY | RESERVES_STAMPS,
             address: identity.address,
             tags: identity.tags,
         };
@@ -230,6 +233,7 @@ impl Gossip {
             sizes: Sizes::new(limits.datagram_bytes_max, config.bytes_per_second_max),
             transfer: Transfer::new(&config, now),
             acks: ReplicationAcks::new(now),
+            updates: updates::Updates::default(),
             persistence: Persistence::new(now, &config),
             for_messages: messages::ForMessages::default(),
             ephemerals: ephemeral::Ephemerals::default(),
@@ -272,6 +276,7 @@ impl Gossip {
         self.ready_deadline() => self.ready_timeout(now),
         self.transfer.deadline() => self.transfer.handle_timeout(now, &self.roster),
         self.acks.deadline() => self.acks.handle_timeout(now, &self.roster, &mut self.rng),
+        self.updates.deadline() => self.updates_timeout(now),
         self.rumors.deadline() => self.rumors_timeout(now),
         self.sync.deadline() => self.sync_timeout(now),
         self.store.deadline() => self.expire(now),

@@ -28,6 +28,16 @@ impl Store {
         row.tombstone || self.end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= now.wall.0)
     }
 
+    /// The version of the key with this place, even if it is a tombstone.
+    pub fn version_at(&self, place: u64) -> Option<Version> {
+        self.pages.get(place).map(|row| row.version)
+    }
+
+    /// The entry of the key with this place, even if it is a tombstone.
+    pub fn entry_at(&self, place: u64) -> Option<Arc<Entry>> {
+        self.pages.get(place).map(|row| row.entry())
+    }
+
     /// The live entry of a key.
     pub fn get(&self, now: Now, key: &[u8]) -> Option<Arc<Entry>> {
         self.live_row(now, key).map(|row| row.entry())

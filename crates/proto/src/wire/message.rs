@@ -8,7 +8,7 @@ use hearsay_base::messages;
 use hearsay_locks::LockMessage;
 
 use super::forms::{Padded, Zeros, name_is_valid};
-use crate::entry::Entry;
+use crate::entry::{Entry, Version};
 use crate::member::{Claim, Member, MemberId};
 use crate::record::{Record, RecordHasher, RumorId, Tree};
 use crate::time::{Second, Stamp};
@@ -447,6 +447,23 @@ messages! {
             seq: u32,
             topic: Arc<str> as Varint<TOPIC_BYTES_MAX>,
             payload: Arc<[u8]> as Payload,
+        },
+        /// Reserves the stamp of an atomic update (`U6`); answered by RESERVED, and by the entry if the receiver has a newer one. 19 or 35 B.
+        51 "reserve" Reserve {
+            /// Hash of the key.
+            place: u64,
+            stamp: Stamp,
+            /// The sender's version of the key; absent if it has none.
+            held: Option<Version> as Last<16>,
+        },
+        /// Answers RESERVE. 27 or 43 B.
+        52 "reserved" Reserved {
+            /// Hash of the key.
+            place: u64,
+            /// The highest reservation of the key. The request was granted if this is the requested one.
+            highest: Version,
+            /// The sender's version of the key; absent if it has none.
+            held: Option<Version> as Last<16>,
         },
     }
 }

@@ -84,6 +84,7 @@ pub(super) fn is_about_locks(event: &Event) -> bool {
             | Event::LockLost { .. }
             | Event::LockRefused { .. }
             | Event::LockTerm(_)
+            | Event::UpdateAdvanced { .. }
             | Event::LeaveEnded
     )
 }

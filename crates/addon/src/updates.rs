@@ -1,0 +1,117 @@
+//! The calls of [`NativeCluster`] for `state.update` and for writes that a lock fences.
+
+use std::sync::Arc;
+
+use hearsay_proto::gossip::{UpdateTtl, UpdateWrite, UpdateWritten};
+use napi_derive::napi;
+
+use crate::calls::Copied;
+use crate::cluster::{NativeCluster, check_memory, version_text};
+use crate::convert::{JsError, refused};
+
+#[napi]
+impl NativeCluster {
+    /// Throws if the key or the length of a value is over its limit.
+    #[napi]
+    pub fn check_write(&self, key: String, bytes: f64) -> Result<(), JsError> {
+        self.read(|gossip, _| gossip.check_write(key.as_bytes(), bytes as usize))?.map_err(refused)
+    }
+
+    /// Begins a round under the lock of this request. The event `UpdateAdvanced` follows when the value can be read.
+    #[napi]
+    pub fn begin_update(&self, request: f64, key: String) -> Result<(), JsError> {
+        self.update(|gossip, now| gossip.begin_update(now, request as u64, key.as_bytes()))?.map_err(refused)
+    }
+
+    /// The value that a round is to change.
+    #[napi(ts_return_type = "Buffer | null")]
+    pub fn read_update(&self, request: f64, key: String) -> Result<Option<Copied<Arc<[u8]>>>, JsError> {
+        let value =
+            self.handle()?.write(|gossip, now| gossip.read_update(now, request as u64, key.as_bytes()));
+        Ok(value.map_err(refused)?.map(Copied))
+    }
+
+    /// Writes the result of a round, or deletes the key, if the lock of the key and the lock `fence` are held. After `written` the event
+    /// `UpdateAdvanced` follows once all live members have the write.
+    #[napi(ts_return_type = "'written' | 'lockLost' | 'fenced'")]
+    pub fn write_update(
+        &self,
+        request: f64,
+        key: String,
+        value: Option<&[u8]>,
+        keeps_ttl: bool,
+        ttl_ms: Option<f64>,
+        fence: Option<f64>,
+    ) -> Result<&'static str, JsError> {
+        if let Some(value) = value {
+            check_memory(&*self.handle()?, &key, value)?;
+        }
+        let ttl = if keeps_ttl { UpdateTtl::Kept } else { UpdateTtl::New(ttl_ms.map(|ms| ms as u64)) };
+        let write = UpdateWrite { value: value.map(Arc::from), ttl, fence: fence.map(|fence| fence as u64) };
+        let written =
+            self.update(|gossip, now| gossip.write_update(now, request as u64, key.as_bytes(), write))?;
+        Ok(match written.map_err(refused)? {
+            UpdateWritten::Yes => "written",
+            UpdateWritten::LockLost => "lockLost",
+            UpdateWritten::Fenced => "fenced",
+        })
+    }
+
+    /// Forgets a round that has not finished.
+    #[napi]
+    pub fn end_update(&self, request: f64, key: String) -> Result<(), JsError> {
+        self.update(|gossip, _| gossip.end_update(request as u64, key.as_bytes()))
+    }
+
+    /// Names of the live members that a round is waiting for.
+    #[napi]
+    pub fn update_awaits(&self, request: f64, key: String) -> Result<Vec<String>, JsError> {
+        let names = self.read(|gossip, _| gossip.update_awaits(request as u64, key.as_bytes()))?;
+        Ok(names.iter().map(|name| name.to_string()).collect())
+    }
+
+    /// As `setBytes`, if the lock of the request `fence` is held; otherwise null.
+    #[napi]
+    pub fn set_fenced(
+        &self,
+        fence: f64,
+        key: String,
+        value: &[u8],
+        ttl_ms: Option<f64>,
+        ephemeral: Option<bool>,
+    ) -> Result<Option<String>, JsError> {
+        check_memory(&*self.handle()?, &key, value)?;
+        let (key, value) = (key.as_bytes(), Arc::from(value));
+        let written = self.update(|gossip, now| {
+            gossip.holds_lock(now, fence as u64).then(|| match ephemeral {
+                Some(true) => gossip.set_ephemeral(now, key, value),
+                _ => gossip.set(now, key, value, ttl_ms.map(|ms| ms as u64)),
+            })
+        })?;
+        Ok(written.transpose().map_err(refused)?.map(|written| version_text(&written)))
+    }
+
+    /// As `delete`, if the lock of the request `fence` is held; otherwise null.
+    #[napi]
+    pub fn delete_fenced(&self, fence: f64, key: String) -> Result<Option<bool>, JsError> {
+        let deleted = self.update(|gossip, now| {
+            gossip.holds_lock(now, fence as u64).then(|| gossip.delete(now, key.as_bytes()))
+        })?;
+        Ok(deleted.transpose().map_err(refused)?.map(|written| written.is_some()))
+    }
+
+    /// Which voters are missing, if too many are for a quorum.
+    #[napi]
+    pub fn missing_quorum(&self) -> Result<Option<String>, JsError> {
+        self.read(|gossip, _| match gossip.locks_state() {
+            Some(_) => gossip.locks_problem(),
+            None => gossip.locks_missing(),
+        })
+    }
+
+    /// Milliseconds within which a member whose host has vanished is declared dead, with a margin.
+    #[napi]
+    pub fn detection_ms(&self) -> Result<f64, JsError> {
+        self.read(|gossip, _| gossip.detection_time().as_secs_f64() * 1e3)
+    }
+}

@@ -1,0 +1,78 @@
+//! The highest version that a round has reserved for each key (`U6`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::entry::Version;
+use crate::time::Wall;
+
+/// Most keys with a reservation of their own. Beyond that, the lowest reservation becomes the floor of all keys.
+const KEYS_MAX: usize = 16_384;
+
+#[derive(Default)]
+pub(super) struct Reservations {
+    by_place: BTreeMap<u64, Version>,
+    by_version: BTreeSet<(Version, u64)>,
+    /// At least as high as every evicted reservation.
+    floor: Version,
+}
+
+impl Reservations {
+    /// Reserves `version` unless a higher one is reserved, and returns the highest reservation of the key.
+    pub(super) fn reserve(&mut self, wall: Wall, place: u64, version: Version) -> Version {
+        // What was reserved while this member's clock was far ahead would block the key until that time. No member accepts such a write.
+        let is_valid = |version: &Version| !version.stamp.is_ahead(wall);
+        let before = self.by_place.get(&place).copied();
+        let highest = before.into_iter().chain([self.floor]).filter(is_valid).fold(version, Version::max);
+        if let Some(before) = before {
+            self.by_version.remove(&(before, place));
+        }
+        self.by_place.insert(place, highest);
+        self.by_version.insert((highest, place));
+        if self.by_place.len() > KEYS_MAX
+            && let Some((lowest, place)) = self.by_version.pop_first()
+        {
+            self.by_place.remove(&place);
+            self.floor = if is_valid(&self.floor) { self.floor.max(lowest) } else { lowest };
+        }
+        highest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::MemberId;
+    use crate::time::Stamp;
+
+    const NOW: Wall = Wall(100_000);
+
+    fn at(ms: u64) -> Version {
+        Version { stamp: Stamp::at(Wall(ms)), writer: MemberId(1) }
+    }
+
+    #[test]
+    fn a_reservation_refuses_lower_ones_of_its_key_only() {
+        let mut table = Reservations::default();
+        assert_eq!(table.reserve(NOW, 1, at(50)), at(50));
+        assert_eq!(table.reserve(NOW, 1, at(40)), at(50));
+        assert_eq!(table.reserve(NOW, 2, at(40)), at(40));
+        assert_eq!(table.reserve(NOW, 1, at(60)), at(60));
+    }
+
+    #[test]
+    fn an_evicted_reservation_still_refuses_lower_ones() {
+        let mut table = Reservations::default();
+        for place in 0..=KEYS_MAX as u64 {
+            table.reserve(NOW, place, at(1_000 + place));
+        }
+        assert_eq!((table.by_place.len(), table.by_version.len()), (KEYS_MAX, KEYS_MAX));
+        assert_eq!(table.reserve(NOW, 0, at(999)), at(1_000));
+    }
+
+    #[test]
+    fn a_reservation_made_with_a_wrong_clock_is_void_once_the_clock_is_corrected() {
+        let mut table = Reservations::default();
+        table.reserve(Wall(3_600_000), 1, at(3_600_000));
+        assert_eq!(table.reserve(NOW, 1, at(NOW.0)), at(NOW.0));
+    }
+}

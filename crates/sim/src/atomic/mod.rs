@@ -1,0 +1,30 @@
+//! Randomized tests of `state.update` over the real locks, failure detector and store, checked for linearizability.
+
+mod check;
+mod history;
+#[cfg(test)]
+mod tests;
+mod users;
+
+use std::ops::Range;
+
+use hearsay_proto::gossip::UpdateRule;
+
+use crate::histories::{Summary, play};
+
+/// The rules that can be switched off, by their names on the command line.
+pub const RULES: [(&str, UpdateRule); 8] = [
+    ("held-write", UpdateRule::HeldWrite),
+    ("fence", UpdateRule::Fence),
+    ("all-live", UpdateRule::AllLive),
+    ("quorum", UpdateRule::Quorum),
+    ("held-confirm", UpdateRule::HeldConfirm),
+    ("read", UpdateRule::Read),
+    ("reserve", UpdateRule::Reserve),
+    ("write-back", UpdateRule::WriteBack),
+];
+
+/// Runs the histories of these seeds on `threads` threads. With `without`, it stops at the first violation.
+pub fn run_many(seeds: Range<u64>, threads: usize, without: Option<UpdateRule>, trace: bool) -> Summary {
+    play(seeds, threads, without.is_some(), |seed| history::run(seed, without, trace))
+}

@@ -1,0 +1,154 @@
+use std::time::Duration;
+
+use hearsay_proto::Config;
+use hearsay_proto::gossip::UpdateRule;
+
+use super::check::Register;
+use super::users::{KEYS, Kind, Step, Users};
+use super::{RULES, run_many};
+
+fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// A cluster whose voters are chosen, and in which one call has resolved.
+fn settled(hosts: usize, members: usize, config: Config, without: Option<UpdateRule>) -> Users {
+    let mut users = Users::new(1, hosts, members, config);
+    users.without = without;
+    users.run_for(secs(5));
+    users.call(0, 0, Kind::Change);
+    users.run_for(secs(15));
+    assert_eq!(users.figures.of("resolved"), 1);
+    users
+}
+
+/// Invokes a call and runs until it is about to write.
+fn about_to_write(users: &mut Users, host: usize) -> u64 {
+    users.call(host, 0, Kind::Change);
+    users.run_to(users.world.now + secs(30), Some(Step::Write)).unwrap()
+}
+
+#[test]
+fn updates_are_linearizable_under_random_faults() {
+    let summary = run_many(0..30, 1, None, false);
+    assert_eq!(summary.failures, [], "{summary}");
+    let seen =
+        ["resolved", "rejected", "in doubt", "kills", "leaves", "pauses", "replacements of all members"];
+    assert!(seen.iter().all(|name| summary.figures.of(name) > 0), "{summary}");
+}
+
+#[test]
+fn the_checker_notices_each_rule_of_updates_that_is_switched_off() {
+    for (name, rule) in RULES {
+        let summary = run_many(0..300, 1, Some(rule), false);
+        let is_unsafe = |(_, why): &(u64, String)| !why.contains("after all faults");
+        assert!(summary.failures.iter().any(is_unsafe), "{name}: {summary}");
+    }
+}
+
+#[test]
+fn the_checker_refuses_stale_reads_forks_and_falling_tokens() {
+    let mut register = Register::new();
+    let (first, rival) = (register.change(0, Some(5)), register.change(0, None));
+    assert_eq!(register.resolve(0, 0, first), Ok(()));
+    assert_eq!(register.resolve(0, 0, 0), Ok(()), "a concurrent read may come first");
+    assert!(register.resolve(first, 0, 0).unwrap_err().starts_with("stale read"));
+    assert!(register.resolve(0, 0, rival).unwrap_err().starts_with("lost update"));
+    let late = register.change(first, Some(4));
+    assert!(register.resolve(first, first, late).unwrap_err().starts_with("fence"));
+}
+
+#[test]
+fn a_member_that_joins_during_a_round_reads_its_write() {
+    let outcome = |without| {
+        let mut users = settled(4, 3, Config::lan(), without);
+        let keeper = users.keeper().unwrap();
+        let (writer, seed) = ((keeper + 1) % 3, (keeper + 2) % 3);
+        let call = about_to_write(&mut users, writer);
+        // The writer hears nothing of the join until its round is over, and never reaches the newcomer.
+        users.world.pause(writer);
+        users.world.network.partition(|host| u32::from(host == writer));
+        users.world.start(3, &[seed]);
+        users.run_for(Duration::from_millis(400));
+        users.world.network.heal();
+        users.world.network.cut(3, writer);
+        users.world.resume(writer);
+        users.take_step(call);
+        users.call(3, 0, Kind::Change);
+        users.run_to(users.world.now + secs(1), Some(Step::Resolve)).unwrap();
+        assert_eq!(users.world.gossip(writer).unwrap().living(), 3);
+        let version = |host: usize| users.world.gossip(host).unwrap().version_of(KEYS[0]);
+        assert!(version(3) < version(writer));
+        users.world.network.heal();
+        users.run_for(secs(30));
+        (users.figures.of("resolved"), users.failure)
+    };
+    assert_eq!(outcome(None), (3, None));
+    assert!(outcome(Some(UpdateRule::Read)).1.is_some());
+}
+
+#[test]
+fn a_keeper_that_is_partitioned_in_its_own_round_confirms_nothing() {
+    for patience_ms in [100, 500, 1_000, 2_000, 4_000] {
+        let mut config = Config::lan();
+        config.detector.patience = Duration::from_millis(patience_ms);
+        let mut users = settled(5, 5, config, None);
+        let keeper = users.keeper().unwrap();
+        about_to_write(&mut users, keeper);
+        // With a companion, the keeper does not count as isolated and declares the others dead.
+        users.world.network.partition(|host| u32::from(host == keeper || host == (keeper + 1) % 5));
+        users.call((keeper + 2) % 5, 0, Kind::Change);
+        users.run_for(secs(40));
+        users.world.network.heal();
+        users.run_for(secs(40));
+        users.call(keeper, 0, Kind::Read);
+        users.run_for(secs(30));
+        let outcome = (users.figures.of("resolved"), users.figures.of("in doubt"), users.failure);
+        assert_eq!(outcome, (3, 1, None), "{patience_ms}");
+    }
+}
+
+#[test]
+fn a_partitioned_writer_whose_clock_is_8_s_ahead_undoes_nothing() {
+    let outcome = |without| {
+        let mut users = settled(3, 3, Config::local(), without);
+        let keeper = users.keeper().unwrap();
+        let writer = (keeper + 1) % 3;
+        users.world.hosts[writer].clock_offset_ms = 8_000;
+        let call = about_to_write(&mut users, writer);
+        users.delay(call, secs(1));
+        users.world.network.partition(|host| u32::from(host == writer));
+        (0..5).for_each(|_| _ = users.call(keeper, 0, Kind::Change));
+        users.run_for(secs(7));
+        assert_eq!(users.figures.of("resolved"), 6);
+        users.world.network.heal();
+        users.run_for(secs(40));
+        users.call(keeper, 0, Kind::Read);
+        users.run_for(secs(30));
+        (users.figures.of("resolved"), users.failure)
+    };
+    assert_eq!(outcome(None), (7, None));
+    assert!(outcome(Some(UpdateRule::Reserve)).1.is_some());
+}
+
+#[test]
+fn consecutive_updates_take_at_most_twice_as_long_as_a_single_one() {
+    for members in [3, 10, 30] {
+        let mut users = settled(members, members, Config::lan(), None);
+        let host = (users.keeper().unwrap() + 1) % members;
+        let mut mean = |calls: u32, gap: Duration| {
+            let mut spent = Duration::ZERO;
+            for _ in 0..calls {
+                users.run_for(gap);
+                let began = users.world.now;
+                users.call(host, 0, Kind::Change);
+                let call = users.run_to(began + secs(30), Some(Step::Resolve)).unwrap();
+                users.take_step(call);
+                spent += users.world.now - began;
+            }
+            spent / calls
+        };
+        let (single, consecutive) = (mean(10, Duration::from_millis(300)), mean(300, Duration::ZERO));
+        assert!(consecutive <= single * 2, "{members} members: {consecutive:?} against {single:?}");
+    }
+}

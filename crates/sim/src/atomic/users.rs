@@ -1,0 +1,349 @@
+//! Callers of `state.update`: they take the steps of `ts/state/round.ts`, with delays between them, and report to the checker.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_locks::types::key_of;
+use hearsay_proto::entry::Version;
+use hearsay_proto::gossip::{UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
+use hearsay_proto::rng::Rng;
+use hearsay_proto::time::Mono;
+use hearsay_proto::{Config, Event, Gossip};
+
+use super::check::{Register, State};
+use crate::histories::Figures;
+use crate::world::World;
+
+pub const KEYS: [&[u8]; 2] = [b"a", b"b"];
+/// The default timeout of a call.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    Change,
+    /// Deletes the key if it has a value.
+    Delete,
+    /// A function that throws, as a failed compare-and-set does.
+    Read,
+    /// A change under another lock, after work that takes this long.
+    Fenced(Duration),
+}
+
+/// What a call does next, or waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Step {
+    AwaitFence,
+    Lock,
+    AwaitLock,
+    Begin,
+    AwaitPrepared,
+    Read,
+    Write,
+    AwaitConfirmed,
+    Resolve,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Call {
+    pub host: usize,
+    run: u64,
+    key: usize,
+    kind: Kind,
+    pub step: Step,
+    /// When the caller takes `step`; its deadline while it waits.
+    at: Mono,
+    until: Mono,
+    request: u64,
+    /// Request and token of the caller's own lock.
+    fence: Option<(u64, u64)>,
+    head: State,
+    read: State,
+    had_value: bool,
+    result: State,
+}
+
+pub struct Users {
+    pub world: World,
+    pub rng: Rng,
+    pub calls: BTreeMap<u64, Call>,
+    next_call: u64,
+    registers: [Register; KEYS.len()],
+    /// The state of each version that was written, because a tombstone does not tell it.
+    states: BTreeMap<(usize, Version), State>,
+    /// For each key the newest version of a call that has resolved.
+    confirmed: [Option<Version>; KEYS.len()],
+    /// The groups of voters that have granted a lock.
+    pub groups: BTreeSet<u64>,
+    pub figures: Figures,
+    pub failure: Option<String>,
+    pub without: Option<UpdateRule>,
+    pub trace: bool,
+}
+
+impl Users {
+    /// Starts `members` of `hosts` hosts, each with all of them as seeds.
+    pub fn new(seed: u64, hosts: usize, members: usize, config: Config) -> Users {
+        let mut world = World::new(seed, hosts, config);
+        world.locks = true;
+        let seeds: Vec<usize> = (0..members).collect();
+        seeds.iter().for_each(|host| world.start(*host, &seeds));
+        Users {
+            world,
+            rng: Rng::from_number(seed ^ 0x7570_6461),
+            calls: BTreeMap::new(),
+            next_call: 0,
+            registers: [Register::new(), Register::new()],
+            states: BTreeMap::new(),
+            confirmed: [None; KEYS.len()],
+            groups: BTreeSet::new(),
+            figures: Figures::default(),
+            failure: None,
+            without: None,
+            trace: false,
+        }
+    }
+
+    pub fn note(&self, what: impl FnOnce() -> String) {
+        if self.trace {
+            println!("{:?} {}", self.world.now, what());
+        }
+    }
+
+    pub fn runs(&self, host: usize) -> bool {
+        self.world.is_up(host) && !self.world.hosts[host].is_stalled()
+    }
+
+    pub fn keeper(&self) -> Option<usize> {
+        let keeps = |gossip: &Gossip| gossip.locks_term().is_some_and(|term| term.keeper == gossip.id());
+        self.world.members().find(|(_, gossip)| keeps(gossip)).map(|(host, _)| host)
+    }
+
+    /// Whether this host has every write that was confirmed.
+    pub fn has_all(&self, host: usize) -> bool {
+        let has =
+            |gossip: &Gossip| (0..KEYS.len()).all(|key| gossip.version_of(KEYS[key]) >= self.confirmed[key]);
+        self.world.gossip(host).is_some_and(has)
+    }
+
+    /// Invokes a call, and returns its number.
+    pub fn call(&mut self, host: usize, key: usize, kind: Kind) -> u64 {
+        let (now, head, run) = (self.world.now, self.registers[key].head, self.world.runs(host));
+        let until = now + TIMEOUT;
+        let mut call = Call {
+            host,
+            run,
+            key,
+            kind,
+            step: Step::Lock,
+            at: now,
+            until,
+            request: 0,
+            fence: None,
+            head,
+            read: 0,
+            had_value: false,
+            result: 0,
+        };
+        if matches!(kind, Kind::Fenced(_))
+            && let Some(request) = self.lock(host, b"job")
+        {
+            call = Call { step: Step::AwaitFence, at: until, fence: Some((request, 0)), ..call };
+        }
+        self.next_call += 1;
+        self.calls.insert(self.next_call, call);
+        self.next_call
+    }
+
+    fn lock(&mut self, host: usize, name: &[u8]) -> Option<u64> {
+        let lock = |gossip: &mut Gossip, now| {
+            gossip.attend_locks(now);
+            gossip.lock(now, key_of(name), TIMEOUT).ok()
+        };
+        self.world.command(host, lock).flatten()
+    }
+
+    /// Delays the next step of a call, as a slow function or a blocked event loop does.
+    pub fn delay(&mut self, number: u64, by: Duration) {
+        self.calls.entry(number).and_modify(|call| call.at = self.world.now + by);
+    }
+
+    pub fn run_for(&mut self, time: Duration) {
+        self.run_to(self.world.now + time, None);
+    }
+
+    /// Runs until `until`, or until a call is about to take the step `trap`. Returns the number of that call.
+    pub fn run_to(&mut self, until: Mono, trap: Option<Step>) -> Option<u64> {
+        while self.failure.is_none() {
+            self.hear();
+            let world = &self.world;
+            self.calls.retain(|_, call| world.is_up(call.host) && world.runs(call.host) == call.run);
+            let ready = self.calls.iter().filter(|(_, call)| self.runs(call.host));
+            let next = ready.map(|(number, call)| (call.at, *number, call.step)).min_by_key(|next| next.0);
+            match next {
+                Some((at, number, step)) if at <= self.world.now => {
+                    if Some(step) == trap {
+                        return Some(number);
+                    }
+                    self.take_step(number);
+                }
+                _ if self.world.now >= until => break,
+                _ => {
+                    let stop = next.map_or(until, |(at, ..)| at.min(until));
+                    while self.world.step(stop) && self.world.lock_events.is_empty() {}
+                }
+            }
+        }
+        None
+    }
+
+    fn hear(&mut self) {
+        for (_, host, event) in std::mem::take(&mut self.world.lock_events) {
+            self.note(|| format!("{host} hears {event:?}"));
+            let (request, token) = match event {
+                Event::LockGranted { request, token } => (request, token),
+                Event::UpdateAdvanced { request }
+                | Event::LockLost { request }
+                | Event::LockRefused { request, .. } => (request, 0),
+                Event::LeaveEnded => {
+                    self.world.crash(host);
+                    continue;
+                }
+                _ => continue,
+            };
+            let awaits = |call: &Call| match call.step {
+                Step::AwaitFence => call.fence.is_some_and(|(fence, _)| fence == request),
+                _ => call.request == request,
+            };
+            let run = self.world.runs(host);
+            let found =
+                self.calls.values_mut().find(|call| (call.host, call.run) == (host, run) && awaits(call));
+            let Some(call) = found else { continue };
+            let now = self.world.now;
+            (call.step, call.at) = match (call.step, &event, call.kind) {
+                (Step::AwaitFence, Event::LockGranted { .. }, Kind::Fenced(work)) => {
+                    call.fence = Some((request, token));
+                    (Step::Lock, now + work)
+                }
+                (Step::AwaitLock, Event::LockGranted { .. }, _) => (Step::Begin, now),
+                (Step::AwaitPrepared, Event::UpdateAdvanced { .. }, _) => (Step::Read, now),
+                (Step::AwaitConfirmed, Event::UpdateAdvanced { .. }, _) => (Step::Resolve, now),
+                (Step::AwaitPrepared, Event::LockLost { .. }, _) => (Step::Lock, now),
+                (Step::AwaitFence | Step::AwaitLock, Event::LockRefused { .. }, _) => (call.step, now),
+                // A caller may learn of a lost lock late, so safety must not depend on that event.
+                _ => (call.step, call.at),
+            };
+            if token > 0 {
+                self.groups
+                    .extend(self.world.gossip(host).and_then(Gossip::locks_term).map(|term| term.group));
+            }
+        }
+    }
+
+    /// Lets a call take its next step, even if its process is paused: user code can be the first to run when a process resumes.
+    pub fn take_step(&mut self, number: u64) {
+        let Some(mut call) = self.calls.remove(&number) else { return };
+        self.note(|| format!("call {number}: {call:?}"));
+        match self.next_step(&mut call) {
+            Ok((step, at)) => {
+                self.calls.insert(number, Call { step, at, ..call });
+            }
+            Err(outcome) => {
+                self.figures.count(outcome, 1);
+                self.world.command(call.host, |gossip, now| {
+                    gossip.end_update(call.request, KEYS[call.key]);
+                    gossip.unlock(now, call.request);
+                    call.fence.into_iter().for_each(|(fence, _)| gossip.unlock(now, fence));
+                });
+            }
+        }
+    }
+
+    /// The step after this one and its time, or the outcome of the call.
+    fn next_step(&mut self, call: &mut Call) -> Result<(Step, Mono), &'static str> {
+        const REJECTED: &str = "rejected";
+        let Call { host, request, until, .. } = *call;
+        let (key, now, without) = (KEYS[call.key], self.world.now, self.without);
+        match call.step {
+            Step::Lock => {
+                call.request = (now < until).then(|| self.lock(host, key)).flatten().ok_or(REJECTED)?;
+                Ok((Step::AwaitLock, until))
+            }
+            Step::Begin => {
+                let begin = |gossip: &mut Gossip, now| {
+                    gossip.update_without(without);
+                    if gossip.may_lock(now) {
+                        return gossip.begin_update(now, request, key).is_ok();
+                    }
+                    gossip.unlock(now, request);
+                    false
+                };
+                let has_begun = self.world.command(host, begin) == Some(true);
+                Ok(if has_begun {
+                    (Step::AwaitPrepared, until)
+                } else {
+                    (Step::Lock, now + Duration::from_millis(250))
+                })
+            }
+            Step::Read => {
+                let read = |gossip: &mut Gossip, now| {
+                    let value = gossip.read_update(now, request, key);
+                    gossip.holds_lock(now, request).then(|| (value.is_some(), gossip.version_of(key)))
+                };
+                let (had_value, version) = self.world.command(host, read).flatten().ok_or(REJECTED)?;
+                call.had_value = had_value;
+                call.read = version.map_or(0, |version| self.states[&(call.key, version)]);
+                Ok((Step::Write, now))
+            }
+            Step::Write => self
+                .write(call)
+                .then_some((Step::AwaitConfirmed, until.max(now + TIMEOUT / 3)))
+                .ok_or(REJECTED),
+            Step::Resolve => {
+                self.resolve(call);
+                Err("resolved")
+            }
+            Step::AwaitConfirmed => Err("in doubt"),
+            Step::AwaitFence | Step::AwaitLock | Step::AwaitPrepared => Err(REJECTED),
+        }
+    }
+
+    fn write(&mut self, call: &mut Call) -> bool {
+        let keeps = call.kind == Kind::Read || call.kind == Kind::Delete && !call.had_value;
+        let token = call.fence.map(|(_, token)| token);
+        call.result = if keeps { call.read } else { self.registers[call.key].change(call.read, token) };
+        let has_value = if keeps { call.had_value } else { call.kind != Kind::Delete };
+        let value = has_value.then(|| Arc::from(call.result.to_le_bytes()));
+        let write = UpdateWrite { value, ttl: UpdateTtl::Kept, fence: call.fence.map(|(fence, _)| fence) };
+        let written = self.world.command(call.host, |gossip, now| {
+            let written = gossip.write_update(now, call.request, KEYS[call.key], write);
+            (written == Ok(UpdateWritten::Yes)).then(|| gossip.version_of(KEYS[call.key]))
+        });
+        let Some(version) = written.flatten() else { return false };
+        if let Some(version) = version {
+            self.states.entry((call.key, version)).or_insert(call.result);
+        }
+        true
+    }
+
+    fn resolve(&mut self, call: &Call) {
+        let key = KEYS[call.key];
+        let mut verdict = self.registers[call.key].resolve(call.head, call.read, call.result);
+        let Some(writer) = self.world.gossip(call.host) else { return };
+        let of_key = self.states.range((call.key, Version::default())..).rev();
+        let mut own = of_key.filter(|((of, version), _)| *of == call.key && version.writer == writer.id());
+        let version = own.find(|(_, state)| **state == call.result).map(|((_, version), _)| *version);
+        self.confirmed[call.key] = self.confirmed[call.key].max(version);
+        // A caller that was paused resolves late, and its member may have met others since.
+        let is_prompt = call.at == self.world.now;
+        for (host, other) in self.world.members().filter(|_| is_prompt) {
+            let known = writer.member(&World::name(host)).filter(|member| member.id() == other.id());
+            if known.is_some_and(|member| member.liveness.is_living()) && other.version_of(key) < version {
+                verdict = Err(format!("the live host {host} lacks state {} after its call", call.result));
+            }
+        }
+        if let Err(why) = verdict {
+            self.failure = Some(format!("{why} (host {} at {:?})", call.host, self.world.now));
+        }
+    }
+}
