@@ -66,6 +66,41 @@ test('prometheus() has every family with help and type, and counts what happens'
   t.regex(text, /^hearsay_events_total\{part="detector",event="probes"\} \d+$/m)
 })
 
+test('byte counters include broadcasts and requests', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  await a.waitFor({ members: 2 })
+  const payload = 'x'.repeat(100_000)
+  const heard = new Promise((resolve) => b.subscribe('news', resolve))
+  b.respond('ask', () => 1)
+  a.broadcast('news', payload)
+  await Promise.all([heard, a.request('b', 'ask', payload)])
+  t.true(sampleOf(a.prometheus(), 'hearsay_bytes_total{channel="stream",direction="sent"}') > 200_000)
+  t.true(sampleOf(b.prometheus(), 'hearsay_bytes_total{channel="stream",direction="received"}') > 200_000)
+})
+
+test('requests have a latency histogram with a bounded number of topics, also in prom-client', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  a.respond('slow', () => sleep(30))
+  await a.request('a', 'slow')
+  await a.request({ tags: {} }, 'slow')
+  await t.throwsAsync(a.namespace('library').request('a', 'user/7'))
+  await a.claim('internal requests do not count')
+  for (let n = 0; n < 100; n++) await t.throwsAsync(a.request('a', `order/${n}`))
+  const registry = new Registry()
+  a.registerMetrics(registry)
+  for (const text of [a.prometheus(), await registry.metrics()]) {
+    const of = (series: string): number => sampleOf(text, `hearsay_request_duration_seconds_${series}`)
+    t.regex(text, /^# TYPE hearsay_request_duration_seconds histogram$/m)
+    t.is(of('bucket{topic="slow",outcome="ok",le="0.025"}'), 0)
+    t.is(of('bucket{topic="slow",outcome="ok",le="+Inf"}'), 2)
+    t.true(of('sum{topic="slow",outcome="ok"}') > 0.05)
+    t.is(of('count{topic="library",outcome="error"}'), 1)
+    t.is(of('count{topic="",outcome="error"}'), 70)
+    t.is(text.match(/^hearsay_request_duration_seconds_count/gm)?.length, 66)
+  }
+})
+
 test('text of a label or of a help stays text', (t) => {
   const samples = [{ labels: { l: 'a"b\\c\nd' }, value: 1 }]
   const text = exposition([{ name: 'm', help: 'x\ny\\z', type: 'gauge', samples }])
@@ -78,6 +113,7 @@ test('promtool check metrics has nothing to say', async (t) => {
     return
   }
   await using tc = await createTestCluster(2)
+  tc.clusters[0]?.lead('task', () => {})
   const checked = spawnSync('promtool', ['check', 'metrics'], { input: tc.clusters[0]?.prometheus() })
   t.is(`${checked.stdout}${checked.stderr}`, '')
   t.is(checked.status, 0)
@@ -195,6 +231,12 @@ test('a real Prometheus scrapes /metrics with a token', async (t) => {
   }
 })
 
+const LOCK_AND_LATENCY_ALERTS = [
+  'HearsayNoLeader',
+  'HearsayLocksLost',
+  'HearsayLockWaitsSlow',
+  'HearsayRequestsSlow',
+]
 const docs = new URL('../docs/', import.meta.url)
 const expressions = (): string[] => {
   const { panels } = JSON.parse(readFileSync(new URL('grafana/hearsay.json', docs), 'utf8'))
@@ -203,11 +245,12 @@ const expressions = (): string[] => {
 
 test('alert rules and dashboard name only metrics and labels that exist', async (t) => {
   await using tc = await createTestCluster(1)
+  tc.clusters[0]?.lead('task', () => {})
   const text = tc.clusters[0]?.prometheus() ?? ''
   const used = readFileSync(new URL('prometheus/hearsay.rules.yml', docs), 'utf8') + expressions().join('\n')
   const names = new Set(used.match(/hearsay_[a-z_]+/g))
   t.true(names.size >= 12)
-  for (const name of names) t.regex(text, new RegExp(`^# TYPE ${name} `, 'm'), name)
+  for (const name of names) t.regex(text, new RegExp(`^${name}[{ ]`, 'm'), name)
   for (const [, label, value] of used.matchAll(/(liveness|direction|cause)="([a-z_]+)"/g)) {
     t.true(text.includes(`${label}="${value}"`), `${label}="${value}"`)
   }
@@ -248,7 +291,22 @@ test('promtool takes the alert rules, the queries of the dashboard, and rings fo
           members('b', '5x20'),
           ...['d', 'e', 'f', 'g'].map((instance) => members(instance, '4x10 2x10', 'halves')),
           { series: 'hearsay_failures_total{kind="leader",name="bill",instance="a"}', values: '0x5 1+1x15' },
+          { series: 'hearsay_leader{cluster="c",task="bill",instance="a"}', values: '1x8 0x12' },
+          { series: 'hearsay_leader{cluster="c",task="bill",instance="b"}', values: '0x20' },
+          { series: 'hearsay_locks_lost_total{instance="a"}', values: '0x10 1x10' },
+          ...['hearsay_lock_wait_seconds', 'hearsay_request_duration_seconds'].flatMap((name) => [
+            { series: `${name}_bucket{cluster="c",topic="t",le="1"}`, values: '0+10x3 30x17' },
+            { series: `${name}_bucket{cluster="c",topic="t",le="30"}`, values: '0+10x20' },
+            { series: `${name}_bucket{cluster="c",topic="t",le="+Inf"}`, values: '0+10x20' },
+          ]),
         ],
+        promql_expr_test: Object.entries({ '3m': [], '18m': LOCK_AND_LATENCY_ALERTS }).map(
+          ([eval_time, names]) => ({
+            eval_time,
+            expr: `count by (alertname) (ALERTS{alertstate="firing",alertname=~"${LOCK_AND_LATENCY_ALERTS.join('|')}"})`,
+            exp_samples: names.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
+          }),
+        ),
         alert_rule_test: [
           { eval_time: '5m', alertname: 'HearsayLeaderFails', exp_alerts: [] },
           {

@@ -7,6 +7,7 @@
 export type { MemberEventName } from './addon/events.js'
 export type { PartitionHealed } from './addon/reader.js'
 export { Cluster } from './cluster.js'
+export type { Carrier } from './common/carrier.js'
 export type { Codec, ValueCodec } from './common/codec.js'
 export { HearsayError, type HearsayErrorCode } from './common/errors.js'
 export type { Logger } from './common/log.js'
@@ -29,10 +30,12 @@ export type {
   TopicsOf,
   ValueOf,
 } from './common/schema.js'
+export type { Operation, TraceEvent } from './common/tracing.js'
 export type { LoopOptions, WaitOptions } from './common/wait.js'
 export type { ClaimOptions } from './coordination/claimhost.js'
 export type { Leading, LeadOptions } from './coordination/lead.js'
 export type { Held, LockOptions } from './coordination/lock.js'
+export type { LockMetrics } from './coordination/observer.js'
 export { ClusterRing, type ClusterRingEvents, HashRing } from './coordination/ring.js'
 export type { HashRingOptions, RingChange, RingMember, RingOptions } from './coordination/ringoptions.js'
 export type { Health, Problem, ProblemCode } from './health/health.js'

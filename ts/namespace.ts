@@ -119,7 +119,7 @@ export class Namespaces {
       throw new HearsayError('ERR_HEARSAY_BUSY', `${message}: ${remedy}`)
     }
     const undecodable = (): boolean => countMalformed(namespace)
-    const space = { prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec, undecodable }
+    const space = { name, prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec, undecodable }
     const state = this.#state(`${SPACES}${name}\0`, storageCodec(space.codec, this.#host.codec), undecodable)
     const namespace = new Namespace(name, space, state, this.#topics, this.#cluster)
     this.#opened.set(name, { codec: space.codec, namespace })

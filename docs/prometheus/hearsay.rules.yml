@@ -45,6 +45,39 @@ groups:
         annotations:
           summary: The leader of {{ $labels.name }} on {{ $labels.instance }} fails again and again
           description: "Its work is not done. The last error: hearsay health --http {{ $labels.instance }}"
+      - alert: HearsayNoLeader
+        # Work that returns is elected again after a second, so one scrape without a leader is normal.
+        expr: sum by (cluster, task) (max_over_time(hearsay_leader{task!=""}[2m])) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No member of {{ $labels.cluster }} leads {{ $labels.task }}
+          description: The candidates have no quorum, none matches the filter, or the work exits immediately.
+      - alert: HearsayLocksLost
+        expr: increase(hearsay_locks_lost_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} lost a lock that it held"
+          description: The process was paused, blocked or partitioned for longer than its lease. Search its log for "lock lost".
+      - alert: HearsayLockWaitsSlow
+        expr: >-
+          histogram_quantile(0.9, sum by (cluster, le) (rate(hearsay_lock_wait_seconds_bucket[5m]))) > 5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: One in ten calls of lock in {{ $labels.cluster }} waits for over 5 s
+          description: A lock is contended or held for long, or voters are missing.
+      - alert: HearsayRequestsSlow
+        expr: >-
+          histogram_quantile(0.99, sum by (cluster, topic, le) (rate(hearsay_request_duration_seconds_bucket[5m]))) > 2.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The p99 latency of requests for {{ $labels.topic }} is over 2.5 s, half of the default timeout
       - alert: HearsayResponderFails
         expr: increase(hearsay_failures_total{kind="responder"}[10m]) > 60
         labels:

@@ -7,6 +7,7 @@ import { clearInterval, DELAY_MAX_MS, setInterval, sleep } from '../common/timer
 import { signal } from '../common/wait.js'
 import { IN_FILTER } from '../members/filter.js'
 import { checkKey, type Held, LEAD_SPACE, type Locks } from './lock.js'
+import type { StepDown } from './observer.js'
 
 const leadOptions = object({ filter: object({ tags }), signal }, IN_FILTER)
 
@@ -62,6 +63,9 @@ export function lead(
   /** The lock of the task, while this member leads. */
   let leading: Held | undefined
 
+  // The work may have given the lock back.
+  const leads = (): boolean => leading?.valid === true
+  const candidacy = host.locks.observer?.candidate(space, name, leads)
   const fits = (): boolean => hasTags(host.self(), filter?.tags)
 
   /** Waits for the task and works on it, until this member stands down, loses a tag of the filter or loses the lock. */
@@ -71,14 +75,15 @@ export function lead(
     // `AbortSignal.any` would keep something of each term for as long as this member stands for the task.
     const ending = new AbortController()
     const signal = honest(ending, () => void held?.signal.aborted)
-    const end = (why: unknown): void => {
+    const end = (why: unknown, reason: StepDown): void => {
       leading = undefined
+      candidacy?.steppedDown(reason)
       ending.abort(why)
     }
-    const standDown = (): void => end(stopping.signal.reason)
-    const lose = (): void => end(held?.signal.reason)
+    const standDown = (): void => end(stopping.signal.reason, 'stopped')
+    const lose = (): void => end(held?.signal.reason, whyEnded(held))
     const check = (): void => {
-      if (!fits()) end(noLonger(name))
+      if (!fits()) end(noLonger(name), 'tags-changed')
     }
     const look = filter?.tags && setInterval(check, TAGS_MS).unref()
     onAbort(stopping.signal, standDown)
@@ -92,6 +97,7 @@ export function lead(
       check()
       // Work that waits for the signal would never hear of an end that came before it.
       for (const source of [lock.signal, signal]) source.throwIfAborted()
+      candidacy?.elected(lock.token)
       await work({
         key: lock.key,
         token: lock.token,
@@ -102,7 +108,9 @@ export function lead(
         release: () => lock.release(),
         [Symbol.asyncDispose]: () => lock.release(),
       })
+      candidacy?.steppedDown('returned')
     } catch (error) {
+      candidacy?.steppedDown('threw')
       // The wait for the task, and calls to which the work gave its signal, end with errors of their own.
       if (!(signal.aborted && isAbort(error))) throw error
     } finally {
@@ -127,19 +135,27 @@ export function lead(
     }
   }
 
-  const ended = run().finally(unlink)
+  const ended = run().finally(() => {
+    unlink()
+    candidacy?.end()
+  })
   const stop = async (): Promise<void> => {
     stopping.abort(noLonger(name))
     await ended
   }
   return {
     get leads() {
-      // The work may have given the lock back.
-      return leading?.valid === true
+      return leads()
     },
     stop,
     [Symbol.asyncDispose]: stop,
   }
+}
+
+/** Why the signal of a leader's lock was aborted. */
+function whyEnded(held: Held | undefined): StepDown {
+  if (held?.valid) return 'leaving'
+  return codeOf(held?.signal.reason?.cause) === 'ERR_HEARSAY_STOPPED' ? 'stopped' : 'lock-lost'
 }
 
 const noLonger = (name: string): HearsayError =>

@@ -20,6 +20,7 @@ import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
 import { type KeyLock, keyLockLost } from '../state/round.js'
 import { Line } from './line.js'
+import type { LockObserver } from './observer.js'
 
 /** Longest key in bytes. */
 const KEY_BYTES_MAX = 256
@@ -75,6 +76,8 @@ export interface LockHost {
   isWhole(): boolean
   /** Waits until it is. Rejects as `Cluster.ready` does. */
   whole(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
+  /** Hears of waits and losses. */
+  observer?: LockObserver
 }
 
 /** A lock that a member holds, as operators see it. */
@@ -146,9 +149,11 @@ class Holding implements Held {
 
   async release(): Promise<void> {
     if (this.#ended) return
+    const wasLost = !this.valid
     this.#ended = true
     this.#locks.release(this.#request)
     this.step?.reject(keyLockLost())
+    if (wasLost) this.#locks.observer?.lost(this.shown)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -157,7 +162,15 @@ class Holding implements Held {
 
   /** Notices a loss of which no event has told yet. */
   #look(): void {
-    if (!this.#ended && !this.#locks.holds(this.#request)) this.lose(lost(this.key))
+    if (!this.#ended && !this.#locks.holds(this.#request)) this.expire()
+  }
+
+  /** The lease of the lock has expired. */
+  expire(): void {
+    if (this.#ended) return
+    this.#ended = true
+    this.#locks.observer?.lost(this.shown)
+    this.lose(lost(this.key))
   }
 
   /** The lock has ended though nobody gave it back: aborts its signal. */
@@ -190,6 +203,10 @@ export class Locks {
     this.#host = host
   }
 
+  get observer(): LockObserver | undefined {
+    return this.#host.observer
+  }
+
   /** See `Cluster.lock`; `space` tells keys of namespaces and of leaders apart. */
   async lock<T>(
     space: string,
@@ -203,9 +220,9 @@ export class Locks {
         const message = `lock takes the function before the options, got ${show(work)} in its place`
         throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
       }
-      return this.acquire(space, key, checkWait(work, 'lock'))
+      return this.#observed(space, key, checkWait(work, 'lock'), false)
     }
-    const held = await this.acquire(space, key, checkWait(options, 'lock'), false, true)
+    const held = await this.#observed(space, key, checkWait(options, 'lock'), true)
     try {
       // Work that waits for the signal would never hear of a loss that came before it.
       held.signal.throwIfAborted()
@@ -238,6 +255,16 @@ export class Locks {
   /** The number by which the addon knows a lock that was granted here; undefined for any other value. */
   requestOf(lock: unknown): number | undefined {
     return Holding.requestOf(lock, this)
+  }
+
+  #observed(
+    space: string,
+    key: string,
+    wait: Parameters<Locks['acquire']>[2],
+    hasWork: boolean,
+  ): Promise<Held> {
+    const acquire = (): Promise<Held> => this.acquire(space, key, wait, false, hasWork)
+    return this.observer?.wait(space, acquire) ?? acquire()
   }
 
   /** Whether functions run under locks. */
@@ -377,7 +404,7 @@ export class Locks {
     if (event.type === 'lockLost') {
       const held = this.#held.get(event.request)
       this.#forget(event.request)
-      held?.lose(lost(held.key))
+      held?.expire()
     } else if (event.type === 'updateAdvanced') {
       const held = this.#held.get(event.request)
       held?.step?.resolve()

@@ -1,9 +1,10 @@
 import { Socket } from 'node:net'
 import { isMainThread } from 'node:worker_threads'
-import { type RawMessage, Reader } from '../addon/reader.js'
+import { Reader } from '../addon/reader.js'
 import { attempt, throwLater } from '../common/errors.js'
 import { nextTick, setImmediate } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
+import type { Incoming } from './envelope.js'
 
 /** When so many requests and answers wait in one turn, they leave before its end. */
 const TOGETHER = 16
@@ -29,6 +30,10 @@ const REQUEST = 4
 const ANSWER = 8
 /** The payload is left out because it is long: `takeLong` returns it, in memory of its own. */
 const LONG = 16
+/** The message has a trace context. */
+const TRACED = 32
+/** The context is left out, as it is that of the last message that had one. */
+const SAME_CONTEXT = 64
 
 /**
  * Whether Node.js reads the streams of messages itself, which saves a change of threads for each message. On Windows, in other runtimes and
@@ -41,7 +46,7 @@ export const READS_STREAMS: boolean =
   !('deno' in process.versions)
 
 /** A request of another member. */
-export interface RequestMessage extends RawMessage {
+export interface RequestMessage extends Incoming {
   /** The number for the answer. */
   run: number
 }
@@ -57,7 +62,7 @@ export interface AnswerMessage {
   bytes: Buffer
 }
 
-type Message = RawMessage | RequestMessage | AnswerMessage
+type Message = Incoming | RequestMessage | AnswerMessage
 
 /** What {@link Broadcasts} needs of its cluster. */
 export interface BroadcastsHost {
@@ -66,7 +71,7 @@ export interface BroadcastsHost {
   /** Name of this member. */
   name: string
   /** Handles a broadcast of a topic that this member subscribes to. Errors that handlers throw are added to `thrown`. */
-  broadcast(message: RawMessage, thrown: unknown[]): void
+  broadcast(message: Incoming, thrown: unknown[]): void
   /** Handles a request of another member. */
   request(message: RequestMessage): void
   /** Handles an answer to a request of this member. */
@@ -83,10 +88,11 @@ export class Broadcasts {
   /** Requests and answers that have not left yet. */
   #waiting = 0
   /** Broadcasts of this member that its own subscribers get in the next turn of the event loop. */
-  #own: RawMessage[] = []
+  #own: Incoming[] = []
   /** Sender and topic of the message that was read last. */
   #from = ''
   #topic = ''
+  #context = ''
   /** How many broadcasts of this member its own subscribers have got. */
   ownDelivered = 0
 
@@ -98,12 +104,18 @@ export class Broadcasts {
    * Broadcasts to all others and, with `isSubscribed`, to the subscribers of this member. Returns twice the number of the message, and 1
    * more if over 4 MB wait to be sent to the slowest member. Throws what the addon throws.
    */
-  publish(native: NativeCluster, topic: string, bytes: Uint8Array, isSubscribed: boolean): number {
-    const published = native.publish(topic, bytes)
+  publish(
+    native: NativeCluster,
+    topic: string,
+    bytes: Uint8Array,
+    isSubscribed: boolean,
+    context: string | undefined,
+  ): number {
+    const published = native.publish(topic, bytes, context)
     this.flushSoon()
     if (isSubscribed) {
       if (this.#own.length === 0) setImmediate(this.#handOwn)
-      this.#own.push({ from: this.#host.name, topic, bytes: Buffer.from(bytes) })
+      this.#own.push({ from: this.#host.name, topic, bytes: Buffer.from(bytes), context })
     }
     return published
   }
@@ -203,6 +215,7 @@ export class Broadcasts {
       const flags = reader.byte()
       if ((flags & SAME_SENDER) === 0) this.#from = reader.text()
       if ((flags & SAME_TOPIC) === 0) this.#topic = reader.text()
+      if ((flags & (TRACED | SAME_CONTEXT)) === TRACED) this.#context = reader.text()
       const [from, topic] = [this.#from, this.#topic]
       if ((flags & REQUEST) !== 0) {
         const run = reader.number()
@@ -211,7 +224,8 @@ export class Broadcasts {
         const [number, status, load] = [reader.number(), reader.byte(), reader.number()]
         messages.push({ number, status, load, bytes: payload(flags, end) })
       } else {
-        messages.push({ from, topic, bytes: payload(flags, end) })
+        const context = (flags & TRACED) === 0 ? undefined : this.#context
+        messages.push({ from, topic, bytes: payload(flags, end), context })
       }
       reader.at = end
     }

@@ -1,5 +1,5 @@
-import type { RawMessage } from '../addon/reader.js'
 import { HearsayError } from '../common/errors.js'
+import type { Incoming } from './envelope.js'
 
 /** What early messages may take in all, in bytes: their payloads, and {@link MESSAGE_BYTES} for each. */
 const BYTES_MAX = 16 << 20
@@ -14,7 +14,7 @@ const OWN_TOPICS = '\0hearsay/hearsay/'
  */
 export class Early {
   readonly #failed: (error: HearsayError) => void
-  #kept: RawMessage[] | undefined = []
+  #kept: Incoming[] | undefined = []
   #bytes = 0
 
   /** `failed` reports that there are too many. */
@@ -23,11 +23,11 @@ export class Early {
   }
 
   /** Whether a message must wait. One that has a subscriber waits only behind others, so that all keep their order. */
-  keeps(message: RawMessage, isSubscribed: boolean): boolean {
+  keeps(message: Incoming, isSubscribed: boolean): boolean {
     const kept = this.#kept
     if (kept === undefined || (isSubscribed && kept.length === 0)) return false
     if (message.topic.startsWith(OWN_TOPICS)) return false
-    const bytes = this.#bytes + message.bytes.length + MESSAGE_BYTES
+    const bytes = this.#bytes + message.bytes.length + (message.context?.length ?? 0) + MESSAGE_BYTES
     if (bytes <= BYTES_MAX) {
       this.#bytes = bytes
       kept.push(message)
@@ -40,7 +40,7 @@ export class Early {
   }
 
   /** The messages that have waited. From now on none does. */
-  release(): readonly RawMessage[] {
+  release(): readonly Incoming[] {
     const kept = this.#kept ?? []
     this.#kept = undefined
     return kept

@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { noOptions } from '../common/check.js'
+import { deferred } from '../common/errors.js'
 import type {
   AnswerOf,
   BareQueryOf,
@@ -85,7 +86,8 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
    * Asks one member, which may be this one, and resolves with what its responder of the topic returns. The responder runs at most once.
    * Rejects with `ERR_HEARSAY_RESPONDER` if it threw, `ERR_HEARSAY_NO_ANSWER` if there is none, `ERR_HEARSAY_TIMEOUT` after `timeoutMs`
    * (5,000), `ERR_HEARSAY_UNKNOWN_MEMBER` if the member is unknown, dies or leaves, `ERR_HEARSAY_BUSY`, `ERR_HEARSAY_STOPPED`, an
-   * `AbortError`, and as `broadcast` throws. `mayHaveRun` of the error says whether the responder may have run.
+   * `AbortError`, and as `broadcast` throws. `mayHaveRun` of the error says whether the responder may have run. The `cause` of
+   * `ERR_HEARSAY_RESPONDER` has the `name`, `code` and `message` of the responder's error.
    *
    * With `{ tags }` instead of a name, one member that has these tags is asked: of two random ones the one with less work. If it refuses
    * the request, is leaving or has no responder, another one is asked. While all refuse, the request waits here. If no member takes it in
@@ -128,7 +130,10 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
     broadcast(topic: string, payload?: unknown, options?: unknown): Sent {
       noOptions('broadcast', options)
       const { topics, space } = this.#target()
-      return topics.broadcast(topic, payload, space)
+      if (!topics.tracing.tracesCalls) return topics.broadcast(topic, payload, space)
+      return topics.tracing.call(topics.describe('broadcast', topic, space), (context) =>
+        topics.broadcast(topic, payload, space, context),
+      )
     }
 
     subscribe(topic: string, handler: Handler, options?: unknown): () => void {
@@ -139,12 +144,26 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
 
     async send(member: string, topic: string, payload?: unknown, options?: WaitOptions): Promise<void> {
       const { topics, space } = this.#target()
-      await topics.send(member, topic, payload, options, space)
+      if (!topics.tracing.tracesCalls) return await topics.send(member, topic, payload, options, space)
+      await topics.tracing.call(topics.describe('send', topic, space, member), (context) =>
+        topics.send(member, topic, payload, options, space, context),
+      )
     }
 
     query(topic: string, payload?: unknown, options?: QueryOptions): Answers {
       const { topics, space } = this.#target()
-      return topics.query(topic, payload, options, space)
+      if (!topics.tracing.tracesCalls) return topics.query(topic, payload, options, space)
+      let answers: Answers | undefined
+      const call = topics.tracing.call(topics.describe('query', topic, space), (context) => {
+        const ended = deferred<void>()
+        // If the call throws, this promise is never returned.
+        ended.promise.catch(() => {})
+        answers = topics.query(topic, payload, options, space, context, ended)
+        return ended.promise
+      })
+      // The caller reads errors from the answers.
+      call.catch(() => {})
+      return answers as Answers
     }
 
     request(
@@ -154,7 +173,10 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
       options?: AnyOptions,
     ): Promise<unknown> {
       const { topics, space } = this.#target()
-      return topics.request(member, topic, payload, options, space)
+      if (!topics.tracing.tracesCalls) return topics.request(member, topic, payload, options, space)
+      return topics.tracing.call(topics.describe('request', topic, space, member), (context) =>
+        topics.request(member, topic, payload, options, space, context),
+      )
     }
 
     respond(topic: string, responder: Handler, options?: RespondOptions): () => void {

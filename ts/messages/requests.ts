@@ -1,18 +1,18 @@
 import type { MemberEvent } from '../addon/packed.js'
-import type { RawMessage } from '../addon/reader.js'
 import { offAbort, onAbort } from '../common/abort.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { AbortError, attempt, callAddon, fromNative, HearsayError, stoppedError } from '../common/errors.js'
 import { performance, setImmediate } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { AnswerMessage, RequestMessage } from './broadcasts.js'
+import type { Incoming } from './envelope.js'
 
 /** What became of a request, as `crates/proto/src/messages/exchange/mod.rs` numbers it. The first three are those of answers to queries. */
 export const Status = {
   ok: 0,
   /** Nobody responds to this topic there. */
   none: 1,
-  /** The responder threw; the bytes are its message. */
+  /** The responder threw; `cause.ts` describes the bytes. */
   failed: 2,
   /** Too many requests run there. */
   busy: 3,
@@ -53,8 +53,8 @@ export interface RequestsHost {
   name: string
   /** Sends a request or an answer, at the latest at the end of this turn of the event loop. */
   flushOne(): void
-  /** Runs the responder of a topic. Never rejects. */
-  respond(message: RawMessage): Promise<Reply>
+  /** Runs the responder of a topic. Never rejects. `run` is undefined for a request of this member. */
+  respond(message: Incoming, run?: number): Promise<Reply>
   /** Logs and counts that an answer cannot be sent, and returns the reply that says so. */
   refuse(topic: string, error: unknown): Reply
 }
@@ -105,9 +105,10 @@ export class Requests {
     bytes: Uint8Array,
     timeoutMs: number,
     signal: AbortSignal | undefined,
+    context?: string,
   ): Promise<Reply> {
     if (signal?.aborted) throw new AbortError(signal.reason)
-    const number = callAddon(this.#host.native(), (n) => n.request(member, topic, bytes, timeoutMs))
+    const number = callAddon(this.#host.native(), (n) => n.request(member, topic, bytes, timeoutMs, context))
     const peer = this.#peers.get(member) ?? { name: member, open: 0, load: 0, loadUntil: 0, isGone: false }
     if (peer.open++ === 0) this.#peers.set(member, peer)
     beginWait()
@@ -124,7 +125,7 @@ export class Requests {
         this.#host.flushOne()
         return
       }
-      void this.#host.respond({ from: member, topic, bytes: Buffer.from(bytes) }).then((reply) => {
+      void this.#host.respond({ from: member, topic, bytes: Buffer.from(bytes), context }).then((reply) => {
         // A copy, as the responder may go on to use the memory of its answer.
         const copy = { ...reply, bytes: Buffer.from(reply.bytes) }
         const asked = this.#end(number)
@@ -198,7 +199,7 @@ export class Requests {
 
   /** Runs the responder for a request of another member. */
   take(message: RequestMessage): void {
-    void this.#host.respond(message).then((reply) => this.#answer(message, reply))
+    void this.#host.respond(message, message.run).then((reply) => this.#answer(message, reply))
   }
 
   #answer(message: RequestMessage, { status, bytes, load = 0 }: Reply): void {

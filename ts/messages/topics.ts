@@ -1,32 +1,35 @@
 import { MemberEvent, type NativeEvent, readMembers } from '../addon/packed.js'
-import type { RawAnswer, RawMessage } from '../addon/reader.js'
+import type { RawAnswer } from '../addon/reader.js'
 import { linkedTo, offAbort, onAbort } from '../common/abort.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { checkName, object, wrongArgument } from '../common/check.js'
-import { type Codec, decode, encodePayload } from '../common/codec.js'
-import { bound } from '../common/context.js'
+import { type Codec, encodePayload } from '../common/codec.js'
 import {
   AbortError,
   attempt,
   callAddon,
+  type Deferred,
   fromNative,
   HearsayError,
-  messageOf,
   retraced,
   stoppedError,
   throwIfAborted,
   traced,
 } from '../common/errors.js'
+import type { Outcome } from '../common/latencies.js'
 import { getOrMake } from '../common/maps.js'
 import { tags } from '../common/member.js'
 import { Stream } from '../common/stream.js'
+import type { Telemetry } from '../common/telemetry.js'
 import { after, performance } from '../common/timers.js'
+import { isInternal, type Operation, type Tracing } from '../common/tracing.js'
 import { checkWait, signal, timeoutMs, type WaitOptions } from '../common/wait.js'
 import { IN_FILTER } from '../members/filter.js'
 import type { NativeCluster } from '../native.js'
 import { type Acknowledged, type Spread, spreadTimedOut } from '../state/spread.js'
 import { Broadcasts } from './broadcasts.js'
 import { Early } from './early.js'
+import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import {
   type AnyMember,
   type AnyOptions,
@@ -36,16 +39,32 @@ import {
   Places,
   type RespondOptions,
 } from './groups.js'
+import {
+  type BoundHandler,
+  bindHandler,
+  checkHandler,
+  decodeNamed,
+  type Handler,
+  type Topic,
+} from './handlers.js'
+import { type Answer, QUERY_GONE, QUERY_LOST, readAnswer, readReply } from './replies.js'
 import { type Reply, Requests, Status } from './requests.js'
+import { Responders, type RespondersHost } from './responders.js'
+
+export type { Handler, Sender } from './handlers.js'
+export type { Answer } from './replies.js'
 
 /** Topic of the queries and messages by which the command line and the live page reach all members. Payloads are JSON with any codec. */
 export const OPERATOR_TOPIC = '\0hearsay/operator'
+/** The namespace that tracing and metrics see for that topic, which marks it as internal. */
+const OPERATOR_SPACE = 'hearsay/operator'
 
 /** @internal What the topics of namespaces begin with; the name and U+0000 follow. */
 export const SPACE_TOPICS = '\0hearsay/'
 
-/** @internal The prefix of a namespace's topics, and the codec of its payloads. */
+/** @internal The name of a namespace, the prefix of its topics, and the codec of its payloads. */
 export interface Space {
+  name: string
   prefix: string
   codec: Codec
   /** Called for a payload that cannot be decoded. Returns true if it has counted the payload, which then causes no `error` event. */
@@ -61,21 +80,6 @@ const COUNTED: ReadonlySet<string> = new Set(['memberJoined', 'memberRevived', '
 const WAIT_MS = 5_000
 /** Answers of one query that wait for their reader, at most. Each member gives one. */
 const ANSWERS_MAX = 131_072
-/** Longest message of a responder's error that is sent, in characters. */
-const ERROR_MAX = 4_096
-
-// Answers to queries have the first three statuses of {@link Status}, and these two in place of its others.
-
-/** The answer was lost or did not come in time. The same number is in `crates/addon/src/events.rs`. */
-const QUERY_LOST = 3
-/** The member left or died before it answered. */
-const QUERY_GONE = 4
-
-/**
- * The text of the error by which a query learns that the queue of a responder is full. The zero keeps it apart from what a responder
- * throws.
- */
-const QUERY_BUSY = 'too many requests run here\0'
 
 /** Whom a query asks, and how long it waits. */
 export interface QueryOptions extends WaitOptions {
@@ -110,17 +114,6 @@ export interface Sent {
   reached(options?: WaitOptions): Promise<Reached>
 }
 
-/** Who sent a message. */
-export interface Sender {
-  /** Name of the sending member. */
-  from: string
-}
-
-/** What one member answered to a query, or why it did not. */
-export type Answer<V = unknown> =
-  | { from: string; value: V; error?: undefined }
-  | { from: string; error: HearsayError; value?: undefined }
-
 /**
  * The answers of a query as they come, in a loop or one by one. The methods are written out because `AsyncIterableIterator` of TypeScript
  * below 5.6 has no type for the end.
@@ -135,38 +128,17 @@ export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
 }
 
 /** @internal What {@link Topics} needs of its cluster. */
-export interface TopicsHost {
-  /** The running member; throws `ERR_HEARSAY_STOPPED`. */
-  native(): NativeCluster
-  /** Name of this member. */
-  name: string
+export interface TopicsHost extends RespondersHost {
   codec: Codec
+  telemetry: Telemetry
   /** Reports an error that no call can throw. */
   failed(error: HearsayError): void
-  /** Logs what a responder threw. */
-  responderFailed(topic: string, error: unknown): void
-}
-
-/** A subscriber or a responder. */
-export type Handler = (payload: unknown, sender: Sender) => unknown
-
-interface Topic extends Pick<Space, 'undecodable'> {
-  /** The name by which the addon knows the topic, with the prefix of its namespace. */
-  full: string
-  /** The name that the user gave. */
-  short: string
-  codec: Codec
 }
 
 interface Subscription extends Topic {
-  handlers: Set<{ handler: Handler }>
+  handlers: Set<{ handler: BoundHandler }>
   /** The same as a list, made anew after each change: a message goes to those that were there when it came. */
-  order: readonly { handler: Handler }[] | undefined
-}
-
-interface Responder extends Topic {
-  places: Places
-  responder: Handler
+  order: readonly { handler: BoundHandler }[] | undefined
 }
 
 /** The events that settle a call that waits. */
@@ -184,18 +156,18 @@ export class Topics {
   readonly #host: TopicsHost
   /** The topics that this member subscribes to, by their full names. */
   readonly #subscriptions = new Map<string, Subscription>()
-  /** The responders of this member, by the full names of their topics. */
-  readonly #responders = new Map<string, Responder>()
+  readonly #responders: Responders
   /** The calls that wait, each by its kind and its number, such as `mail 7`. */
   readonly #pending = new Map<string, Pending>()
   /** Answers of the queries of this member that still run, by the number of the query. */
-  readonly #queries = new Map<number, Stream<RawAnswer, Answer>>()
+  readonly #queries = new Map<number, Pick<Stream<RawAnswer, Answer>, 'push' | 'end'>>()
   /** The calls of `spread` that wait for all members. Each counts anew when members come or go. */
   readonly #spreads = new Set<AbortController>()
   /** The streams by which members get broadcasts. */
   readonly broadcasts: Broadcasts
   /** Requests of this member to others, and of others to it. */
   readonly requests: Requests
+  readonly tracing: Tracing
   readonly #groups: Groups
   readonly #early: Early
   #backlogged = false
@@ -204,20 +176,22 @@ export class Topics {
 
   constructor(host: TopicsHost) {
     this.#host = host
+    this.tracing = host.telemetry.tracing
+    this.#responders = new Responders(host, this.tracing)
     this.#early = new Early(host.failed)
     this.broadcasts = new Broadcasts({
       native: () => host.native(),
       name: host.name,
       broadcast: (message, thrown) => this.#notify(message, thrown),
-      request: (message) => this.requests.take(message),
+      request: (message) => this.requests.take(this.#open(message)),
       answer: (message) => this.requests.answered(message),
     })
     this.requests = new Requests({
       native: () => host.native(),
       name: host.name,
       flushOne: () => this.broadcasts.flushOne(),
-      respond: (message) => this.#runResponder(message),
-      refuse: (topic, error) => this.#refusedReply(topic, error),
+      respond: (message, run) => this.#responders.run(message, 'request', run),
+      refuse: (topic, error) => this.#responders.refusedReply(topic, error),
     })
     this.#groups = new Groups({
       name: host.name,
@@ -227,12 +201,26 @@ export class Topics {
     })
   }
 
-  broadcast(topic: string, payload: unknown, space?: Space): Sent {
+  /** Describes a call for tracing. Its arguments are not checked yet. */
+  describe(operation: Operation['operation'], topic: unknown, space?: Space, member?: unknown): Operation {
+    const peer = typeof member === 'string' ? member : undefined
+    const namespace = space?.name ?? (topic === OPERATOR_TOPIC ? OPERATOR_SPACE : undefined)
+    return {
+      operation,
+      self: this.#host.name,
+      namespace,
+      topic: typeof topic === 'string' ? topic : '',
+      peer,
+    }
+  }
+
+  /** In this call and those below, `context` is the encoded trace context to send. */
+  broadcast(topic: string, payload: unknown, space?: Space, context?: string): Sent {
     const { full, short, codec } = this.#topic(topic, space)
     const bytes = encodePayload(codec, `the payload of '${short}'`, payload)
     const isSubscribed = this.#subscriptions.has(full)
     const published = callAddon(this.#host.native(), (n) =>
-      this.broadcasts.publish(n, full, bytes, isSubscribed),
+      this.broadcasts.publish(n, full, bytes, isSubscribed, context),
     )
     const backlogged = published % 2 === 1
     this.#backlogged ||= backlogged
@@ -274,7 +262,7 @@ export class Topics {
       return { ...resolved, handlers: new Set(), order: undefined }
     })
     // An object of its own, because one function may be given twice.
-    const added = { handler: bound(handler) }
+    const added = { handler: bindHandler(handler, this.tracing) }
     subscription.handlers.add(added)
     subscription.order = undefined
     return () => {
@@ -293,13 +281,14 @@ export class Topics {
     payload: unknown,
     options?: WaitOptions,
     space?: Space,
+    context?: string,
   ): Promise<void> {
     const { timeoutMs = WAIT_MS, signal } = checkWait(options, 'send')
     checkName(member)
     const { full, short, codec } = this.#topic(topic, space)
     const bytes = encodePayload(codec, `the payload of '${short}'`, payload)
     throwIfAborted(signal)
-    const number = callAddon(this.#host.native(), (n) => n.send(member, full, bytes, timeoutMs))
+    const number = callAddon(this.#host.native(), (n) => n.send(member, full, bytes, timeoutMs, context))
     this.broadcasts.flushSoon()
     const ended = await this.#wait(`mail ${number}`, (n) => n.cancelSend(number), signal)
     if (ended.type === 'mailEnded' && !ended.delivered) {
@@ -316,36 +305,56 @@ export class Topics {
     payload: unknown,
     options?: AnyOptions,
     space?: Space,
+    context?: string,
   ): Promise<unknown> {
     const resolved = this.#topic(topic, space)
-    const { full } = resolved
-    // An object with a name is a member of `members()`, which has tags too.
-    if (typeof member === 'object' && member !== null && !('name' in member)) {
-      const bytes = encodeToKeep(resolved, payload)
-      this.#host.native()
-      const ask: Ask = async (name, timeoutMs, signal) =>
-        readReply(name, resolved, await this.requests.ask(name, full, bytes, timeoutMs, signal))
-      return await traced(this.#groups.ask(member, full, options, ask))
-    }
-    const { timeoutMs = WAIT_MS, signal } = options === undefined ? {} : checkWait(options, 'request')
-    checkName(member)
-    const bytes = encodePayload(resolved.codec, `the payload of '${resolved.short}'`, payload)
-    let reply: Reply
+    const { full, short, namespace } = resolved
+    const since = performance.now()
+    let outcome: Outcome = 'error'
     try {
-      reply = await this.requests.ask(member, full, bytes, timeoutMs, signal)
-    } catch (error) {
-      throw retraced(error)
+      let answer: unknown
+      // An object with a name is a member of `members()`, which has tags too.
+      if (typeof member === 'object' && member !== null && !('name' in member)) {
+        const bytes = encodeToKeep(resolved, payload)
+        this.#host.native()
+        const ask: Ask = async (name, timeoutMs, signal) =>
+          readReply(name, resolved, await this.requests.ask(name, full, bytes, timeoutMs, signal, context))
+        answer = await traced(this.#groups.ask(member, full, options, ask))
+      } else {
+        const { timeoutMs = WAIT_MS, signal } = options === undefined ? {} : checkWait(options, 'request')
+        checkName(member)
+        const bytes = encodePayload(resolved.codec, `the payload of '${short}'`, payload)
+        let reply: Reply
+        try {
+          reply = await this.requests.ask(member, full, bytes, timeoutMs, signal, context)
+        } catch (error) {
+          throw retraced(error)
+        }
+        answer = readReply(member, resolved, reply)
+      }
+      outcome = 'ok'
+      return answer
+    } finally {
+      if (!isInternal(namespace)) this.#host.telemetry.requests.record(namespace ?? short, outcome, since)
     }
-    return readReply(member, resolved, reply)
   }
 
-  query(topic: string, payload: unknown, options?: QueryOptions, space?: Space): Answers {
+  /** `ended` settles when the query ends: it rejects if the query was aborted, or with the error of the first answer that has one. */
+  query(
+    topic: string,
+    payload: unknown,
+    options?: QueryOptions,
+    space?: Space,
+    context?: string,
+    ended?: Deferred<void>,
+  ): Answers {
     const { timeoutMs = WAIT_MS, signal, filter } = queryOptions(options ?? {}, 'query')
     const resolved = this.#topic(topic, space)
     const bytes = encodePayload(resolved.codec, `the payload of '${resolved.short}'`, payload)
     const native = this.#host.native()
     let number: number | undefined
     let closed = false
+    let failed: RawAnswer | undefined
     const stream: Stream<RawAnswer, Answer> = new Stream({
       max: ANSWERS_MAX,
       signal,
@@ -354,6 +363,9 @@ export class Topics {
       onDropped: () => {},
       onClosed: () => {
         closed = true
+        if (signal?.aborted) ended?.reject(new AbortError(signal.reason, number !== undefined))
+        else if (failed !== undefined) ended?.reject(readAnswer(resolved, timeoutMs, failed).error)
+        else ended?.resolve()
         const query = number
         if (query === undefined) return
         endWait()
@@ -363,12 +375,16 @@ export class Topics {
     if (!closed) {
       const tags = Object.entries(filter?.tags ?? {}).flat()
       try {
-        number = callAddon(native, (n) => n.query(resolved.full, bytes, tags, timeoutMs))
+        number = callAddon(native, (n) => n.query(resolved.full, bytes, tags, timeoutMs, context))
       } catch (error) {
         stream.end()
         throw error
       }
-      this.#queries.set(number, stream)
+      const push = (answer: RawAnswer): void => {
+        if (answer.status !== Status.ok) failed ??= answer
+        stream.push(answer)
+      }
+      this.#queries.set(number, { push, end: () => stream.end() })
       beginWait()
     }
     return stream
@@ -377,19 +393,7 @@ export class Topics {
   respond(topic: string, responder: Handler, options?: RespondOptions, space?: Space): () => void {
     checkHandler(responder)
     const places = new Places(checkRespondOptions(options))
-    const resolved = this.#topic(topic, space)
-    const { full } = resolved
-    if (this.#responders.has(full)) {
-      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `queries of '${topic}' have a responder here already`)
-    }
-    callAddon(this.#host.native(), (n) => n.respond(full))
-    const added = { ...resolved, responder: bound(responder), places }
-    this.#responders.set(full, added)
-    return () => {
-      if (this.#responders.get(full) !== added) return
-      this.#responders.delete(full)
-      this.#quietly((n) => n.unrespond(full))
-    }
+    return this.#responders.add(this.#topic(topic, space), responder, places)
   }
 
   /**
@@ -450,8 +454,10 @@ export class Topics {
     }
     switch (event.type) {
       case 'broadcast':
-      case 'mail':
         this.#notify(event.message, thrown)
+        break
+      case 'mail':
+        this.#notify({ ...this.#open(event.message), isDirect: true }, thrown)
         break
       case 'memberJoined':
       case 'memberDied':
@@ -459,7 +465,7 @@ export class Topics {
         this.requests.notice(event)
         break
       case 'query':
-        void this.#answerQuery(event.query, event.message)
+        void this.#responders.answerQuery(event.query, this.#open(event.message))
         break
       case 'answer':
         this.#queries.get(event.query)?.push(event.answer)
@@ -508,8 +514,7 @@ export class Topics {
     this.#queries.clear()
     for (const answers of queries) answers.end()
     this.#subscriptions.clear()
-    for (const { places } of this.#responders.values()) places.end()
-    this.#responders.clear()
+    this.#responders.end()
     this.#groups.end(stoppedError())
     this.requests.end()
     this.broadcasts.end()
@@ -561,19 +566,28 @@ export class Topics {
     const short = checkTopic(topic)
     if (short === '') throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic has 1..256 bytes, got none')
     if (space !== undefined)
-      return { full: space.prefix + short, short, codec: space.codec, undecodable: space.undecodable }
+      return { full: space.prefix + short, short, namespace: space.name, codec: space.codec, undecodable: space.undecodable }
     if (short.startsWith(SPACE_TOPICS) && short.includes('\0', 1)) {
       throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic of this form belongs to a namespace')
     }
-    return { full: short, short, codec: short === OPERATOR_TOPIC ? 'json' : this.#host.codec }
+    if (short === OPERATOR_TOPIC) return { full: short, short, namespace: OPERATOR_SPACE, codec: 'json' }
+    return { full: short, short, namespace: undefined, codec: this.#host.codec }
+  }
+
+  /** Takes a message out of its envelope, if it has one. A malformed envelope keeps its topic, for which no handler can exist. */
+  #open<M extends Incoming>(message: M): M {
+    if (message.topic !== CONTEXT_TOPIC) return message
+    const inner = unwrap(message)
+    if (inner === undefined) this.tracing.counts.malformed++
+    return inner ?? message
   }
 
   /** Calls the handlers that subscribe to the topic of a message. */
-  #notify(message: RawMessage, thrown: unknown[]): void {
+  #notify(message: Incoming, thrown: unknown[]): void {
     const { from, topic, bytes } = message
     const subscription = this.#subscriptions.get(topic)
     if (this.#early.keeps(message, subscription !== undefined) || subscription === undefined) return
-    const { codec, short } = subscription
+    const { codec, short, namespace } = subscription
     let payload: unknown
     try {
       payload = decodeNamed(codec, () => `the payload of '${short}' from ${from}`, bytes)
@@ -581,67 +595,23 @@ export class Topics {
       if (!subscription.undecodable?.()) this.#host.failed(fromNative(error))
       return
     }
+    const context = this.tracing.accept(message.context)
+    const traced: Operation | undefined = this.tracing.tracesHandlers
+      ? {
+          operation: message.isDirect ? 'send' : 'broadcast',
+          self: this.#host.name,
+          namespace,
+          topic: short,
+          peer: from,
+        }
+      : undefined
     subscription.order ??= [...subscription.handlers]
     for (const { handler } of subscription.order) {
       try {
-        handler(payload, { from })
+        handler(payload, { from }, traced, context)
       } catch (error) {
         thrown.push(error)
       }
-    }
-  }
-
-  /** Runs the responder of a message's topic when it has a place free. Resolves with its answer, or with why there is none. */
-  async #runResponder({ from, topic, bytes }: RawMessage): Promise<Reply> {
-    const registered = this.#responders.get(topic)
-    if (registered === undefined) return { status: Status.none, bytes: Buffer.alloc(0) }
-    const { places, codec, short, responder } = registered
-    const entered = places.enter()
-    if (entered !== true && !(await entered)) {
-      return { status: Status.busy, bytes: Buffer.alloc(0), load: places.load }
-    }
-    let reply: Reply
-    try {
-      const payload = decodeNamed(codec, () => `the payload of '${short}'`, bytes, registered.undecodable)
-      const answered = responder(payload, { from })
-      // Waiting for what is there already would take a turn of the queue of promises.
-      const answer = isThenable(answered) ? await answered : answered
-      const encoded = encodePayload(codec, `the answer to '${short}'`, answer)
-      reply = { status: Status.ok, bytes: encoded, load: 0 }
-    } catch (error) {
-      reply = this.#failedReply(short, error)
-    }
-    places.leave()
-    reply.load = places.load
-    return reply
-  }
-
-  /** Logs what a responder threw, and makes the reply that tells the asking member. */
-  #failedReply(topic: string, error: unknown): Reply {
-    this.#quietly(() => this.#host.responderFailed(topic, error))
-    return { status: Status.failed, bytes: Buffer.from(messageOf(error).slice(0, ERROR_MAX)) }
-  }
-
-  /** The addon has refused an answer, which may be too long. Whoever asked must not take the fault for one of the question. */
-  #refusedReply(full: string, error: unknown): Reply {
-    const topic = this.#responders.get(full)?.short ?? full
-    const message = `the answer to '${topic}' cannot be sent: ${messageOf(error)}`
-    return this.#failedReply(topic, new HearsayError('ERR_HEARSAY_VALUE', message, { cause: error }))
-  }
-
-  async #answerQuery(query: number, message: RawMessage): Promise<void> {
-    const send = ({ status, bytes }: Reply): void => {
-      this.#host.native().answer(query, status, bytes)
-    }
-    const reply = await this.#runResponder(message)
-    if (reply.status === Status.busy) {
-      reply.status = Status.failed
-      reply.bytes = Buffer.from(QUERY_BUSY)
-    }
-    try {
-      send(reply)
-    } catch (error) {
-      this.#quietly(() => send(this.#refusedReply(message.topic, error)))
     }
   }
 
@@ -657,73 +627,7 @@ function encodeToKeep(topic: Topic, payload: unknown): Uint8Array {
   return topic.codec === 'json' ? bytes : Buffer.from(bytes)
 }
 
-/** As {@link decode}, but `what` is only called after a failure: to build its text takes longer than to decode a short message. */
-function decodeNamed(codec: Codec, what: () => string, bytes: Buffer, failed?: () => unknown): unknown {
-  try {
-    return decode(codec, 'a message', bytes)
-  } catch {
-    failed?.()
-    return decode(codec, what(), bytes)
-  }
-}
-
-/** Decodes an answer. The error of a wrong one has `mayHaveRun`, as the responder has run. */
-function decodeAnswer({ codec, short }: Topic, from: string, bytes: Uint8Array): unknown {
-  try {
-    const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)
-    return decodeNamed(codec, () => `the answer of ${from} to '${short}'`, buffer)
-  } catch (error) {
-    const { code, message, cause } = fromNative(error)
-    throw new HearsayError(code, message, { cause, mayHaveRun: true })
-  }
-}
-
-/** Turns a reply into the value with which a request resolves, or throws the error with which it rejects. */
-function readReply(member: string, topic: Topic, { status, bytes }: Reply): unknown {
-  const mayHaveRun = true
-  switch (status) {
-    case Status.ok:
-      return decodeAnswer(topic, member, bytes)
-    case Status.none:
-      throw new HearsayError('ERR_HEARSAY_NO_ANSWER', `${member} has no responder for '${topic.short}'`)
-    case Status.failed:
-      throw new HearsayError('ERR_HEARSAY_RESPONDER', Buffer.from(bytes).toString('utf8'), { mayHaveRun })
-    case Status.left:
-      throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', `${member} leaves`)
-    case Status.busy:
-      throw new HearsayError('ERR_HEARSAY_BUSY', `too many requests run at ${member}`)
-    default: {
-      const message = `the answer of ${member} to '${topic.short}' was lost`
-      throw new HearsayError('ERR_HEARSAY_TIMEOUT', message, { mayHaveRun })
-    }
-  }
-}
-
-function readAnswer(topic: Topic, timeoutMs: number, { from, status, bytes }: RawAnswer): Answer {
-  if (status === Status.ok || status === Status.failed) {
-    const isBusy = status === Status.failed && bytes.toString('utf8') === QUERY_BUSY
-    try {
-      return { from, value: readReply(from, topic, { status: isBusy ? Status.busy : status, bytes }) }
-    } catch (error) {
-      return { from, error: fromNative(error) }
-    }
-  }
-  const message =
-    status === QUERY_GONE
-      ? `${from} left or died before it answered`
-      : `no answer of ${from} within ${timeoutMs} ms`
-  return { from, error: new HearsayError('ERR_HEARSAY_NO_ANSWER', message, { mayHaveRun: true }) }
-}
-
 function checkTopic(topic: unknown): string {
   if (typeof topic === 'string' && topic.isWellFormed()) return topic
   throw wrongArgument('topic', 'a well-formed string', topic)
-}
-
-function isThenable(value: unknown): boolean {
-  return typeof (value as { then?: unknown } | null | undefined)?.then === 'function'
-}
-
-function checkHandler(handler: unknown): void {
-  if (typeof handler !== 'function') throw wrongArgument('the handler', 'a function', handler)
 }

@@ -6,6 +6,8 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::{MemberId, NAME_BYTES_MAX};
 use hearsay_proto::wire::{Reader, Sink};
 
+use crate::context::CONTEXT_TOPIC;
+
 /// Room for the tag or checksum by which a chunk is sealed.
 const SEAL_ROOM: usize = 16;
 
@@ -78,7 +80,7 @@ impl Open {
         self.text.put(payload);
         self.count += 1;
         let hash = topic_hash(topic);
-        if !self.topics.contains(&hash) {
+        if !self.topics.contains(&hash) && topic != CONTEXT_TOPIC {
             self.topics.push(hash);
         }
     }

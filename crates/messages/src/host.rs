@@ -14,6 +14,11 @@ use crate::exchange::Told;
 pub trait Sink {
     /// A message of a topic subscribed to.
     fn message(&mut self, from: &str, topic: &str, payload: &[u8]);
+    /// The same for a message that came with a trace context, which is not validated yet.
+    fn traced(&mut self, from: &str, topic: &str, payload: &[u8], context: &[u8]) {
+        let _ = context;
+        self.message(from, topic, payload);
+    }
     /// News of a request, of this member or to it.
     fn told(&mut self, told: Told<'_>) {
         let _ = told;

@@ -18,9 +18,11 @@
 //! - `subscriptions.rs` has the topics of this member, `wants.rs` those of others, `interest.rs` and `skipped.rs` what is passed on and what not
 //! - `news.rs`, `reached.rs` and `farewell.rs` see to it that all get what was said
 //! - `exchange/` has messages to one member, requests and queries
+//! - `context.rs` has the trace context that travels with any of them
 #![forbid(unsafe_code)]
 
 mod chunk;
+mod context;
 mod exchange;
 mod farewell;
 mod frames;
@@ -42,6 +44,7 @@ mod subscriptions;
 mod wants;
 
 pub use chunk::{Chunk, ChunkName, Malformed, Seal};
+pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};
 pub use exchange::{ASKED_MAX, Ended, REQUEST_TOPIC, Told, status};
 pub use frames::{Announced, DatagramMessage, KINDS, hello};
 pub use host::{MessengerAction, Published, Sink};

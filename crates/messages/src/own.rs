@@ -6,6 +6,7 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use crate::chunk::{Chunk, Open, Seal};
+use crate::context::{CONTEXT_TOPIC, is_sendable};
 use crate::kept::Kept;
 
 /// Length of text, in bytes, from which on a chunk is closed before the end of the turn.
@@ -23,8 +24,12 @@ pub struct OwnLog {
 }
 
 impl OwnLog {
-    /// Adds a message. Returns its number, and whether its chunk is full.
-    pub fn add(&mut self, name: &str, topic: &str, payload: &[u8]) -> (u64, bool) {
+    /// Adds a message, after its trace context unless that is empty (`O3`). Returns its number, and whether its chunk is full.
+    pub fn add(&mut self, name: &str, topic: &str, payload: &[u8], context: &[u8]) -> (u64, bool) {
+        if is_sendable(context) {
+            self.next += 1;
+            self.open.add(name, CONTEXT_TOPIC, context);
+        }
         let number = self.next;
         self.next += 1;
         self.open.add(name, topic, payload);

@@ -7,6 +7,7 @@ use hearsay_proto::output::CallError;
 use hearsay_proto::wire::TOPIC_BYTES_MAX;
 
 use crate::chunk::{Said, topic_hash};
+use crate::context::{CONTEXT_TOPIC, bounded};
 use crate::host::Sink;
 
 /// Topic by which queries are broadcast. No user can have one of this form.
@@ -28,8 +29,8 @@ pub struct Subscriptions {
     hashes: BTreeMap<u32, u32>,
     /// Number of the newest subscription, by which answers to it are recognized.
     pub turn: u32,
-    /// Queries that have come, until the next turn handles them, with their bytes, and how many were dropped.
-    queries: Vec<Vec<u8>>,
+    /// Queries that have come, each with its trace context, until the next turn handles them; their bytes, and how many were dropped.
+    queries: Vec<(Vec<u8>, Vec<u8>)>,
     query_bytes: usize,
     pub queries_dropped: u64,
 }
@@ -91,18 +92,30 @@ impl Subscriptions {
         sink: &mut dyn Sink,
     ) -> u64 {
         let mut delivered = 0;
-        for said in said.iter().filter(|said| said.number >= since) {
-            if !self.topics.contains(said.topic) || !is_due(said.number, topic_hash(said.topic)) {
+        let mut next_context: &[u8] = &[];
+        for said in said {
+            let context = std::mem::take(&mut next_context);
+            if said.topic == CONTEXT_TOPIC {
+                next_context = bounded(said.payload);
+                continue;
+            }
+            if said.number < since
+                || !self.topics.contains(said.topic)
+                || !is_due(said.number, topic_hash(said.topic))
+            {
                 continue;
             }
             delivered += 1;
             if said.topic != QUERIES {
-                sink.message(from, said.topic, said.payload);
+                match context {
+                    [] => sink.message(from, said.topic, said.payload),
+                    _ => sink.traced(from, said.topic, said.payload, context),
+                }
             } else if self.query_bytes + said.payload.len() > QUERY_BYTES_MAX {
                 self.queries_dropped += 1;
             } else {
-                self.query_bytes += said.payload.len();
-                self.queries.push(said.payload.to_vec());
+                self.query_bytes += said.payload.len() + context.len();
+                self.queries.push((said.payload.to_vec(), context.to_vec()));
             }
         }
         delivered
@@ -112,7 +125,7 @@ impl Subscriptions {
         !self.queries.is_empty()
     }
 
-    pub fn take_queries(&mut self) -> Vec<Vec<u8>> {
+    pub fn take_queries(&mut self) -> Vec<(Vec<u8>, Vec<u8>)> {
         self.query_bytes = 0;
         std::mem::take(&mut self.queries)
     }

@@ -35,6 +35,12 @@ pub trait Listener: Send + Sync + 'static {
         self.event(Event::BroadcastReceived { from, topic, payload: Payload::new(Arc::from(payload), 0) });
     }
 
+    /// As [`Listener::message`], for a broadcast that came with a trace context.
+    fn traced(&self, from: &str, topic: &str, payload: &[u8], context: &[u8]) {
+        let _ = context;
+        self.message(from, topic, payload);
+    }
+
     /// News of a request of this member or to it. Called on the same threads as [`Listener::message`], and with the same rule.
     fn told(&self, told: Told<'_>) {
         let _ = told;

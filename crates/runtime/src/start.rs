@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hearsay_proto::gossip::{Gossip, Identity};
-use hearsay_proto::member::{HAS_LINES, HAS_LOCKS, HAS_NOISE, IS_FORWARDED};
+use hearsay_proto::member::{HAS_LINES, HAS_LOCKS, HAS_NOISE, IS_FORWARDED, READS_CONTEXT};
 use tokio::net::TcpListener;
 
 use crate::address::{self, Advertise};
@@ -151,7 +151,7 @@ async fn begin(
         gossip.await_seeds(now_since(origin));
     }
     let forwarded = if interfaces::is_own(address, local) { 0 } else { IS_FORWARDED };
-    gossip.add_abilities(HAS_LOCKS | HAS_NOISE | forwarded | if has_lines { HAS_LINES } else { 0 });
+    gossip.add_abilities(HAS_LOCKS | HAS_NOISE | READS_CONTEXT | forwarded | if has_lines { HAS_LINES } else { 0 });
     getrandom::fill(&mut seed).map_err(|error| Error::System(std::io::Error::other(error)))?;
     let Sockets { udp, tcp, receive_buffer_bytes, send_buffer_bytes, .. } = sockets;
     let udp = test_parts.udp.unwrap_or(udp);

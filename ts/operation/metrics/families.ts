@@ -6,13 +6,15 @@ import type { Metrics } from './metrics.js'
 export interface Sample {
   readonly labels: Readonly<Record<string, string>>
   readonly value: number
+  /** What the series of a histogram add to the name of their family. */
+  readonly suffix?: '_bucket' | '_sum' | '_count'
 }
 
 /** A metric family of Prometheus: a name, what it means, and its values. */
 export interface Family {
   readonly name: string
   readonly help: string
-  readonly type: 'counter' | 'gauge'
+  readonly type: 'counter' | 'gauge' | 'histogram'
   /** How prom-client combines the values of several worker processes. Default: `sum`. */
   readonly aggregator?: Aggregator
   readonly samples: readonly Sample[]
@@ -34,6 +36,8 @@ const OWN_FAMILIES: ReadonlySet<string> = new Set([
   'failures',
   'malformed',
   'healthy',
+  'leaders',
+  'locks',
   'messagesSent',
   'messagesReceived',
 ])
@@ -124,12 +128,12 @@ export function families(metrics: Metrics, version: string): Family[] {
       'Members in the view of this one, itself included.',
       labelled('liveness', members),
     ),
-    counter('bytes', 'Bytes of datagrams and stream frames, without IP, UDP and TCP headers.', [
-      ...directed('datagram', traffic.bytesSent, traffic.bytesReceived),
-      ...directed('stream', traffic.frameBytesSent, traffic.frameBytesReceived),
+    counter('bytes', 'Bytes of datagrams and streams, messages included, without IP, UDP and TCP headers.', [
+      ...directed('datagram', socket.datagramBytesSent, socket.datagramBytesReceived),
+      ...directed('stream', socket.frameBytesSent, socket.frameBytesReceived),
     ]),
-    counter('packets', 'Datagrams and stream frames.', [
-      ...directed('datagram', traffic.datagramsSent, traffic.datagramsReceived),
+    counter('packets', 'Datagrams, and stream frames other than those of messages.', [
+      ...directed('datagram', socket.datagramsSent, socket.datagramsReceived),
       ...directed('stream', traffic.framesSent, traffic.framesReceived),
     ]),
     counter('messages', 'Messages of the protocol; a datagram holds one or more.', kinds(metrics)),
@@ -215,6 +219,24 @@ export function families(metrics: Metrics, version: string): Family[] {
       'malformed',
       'Payloads of other members that failed validation and were dropped, by the namespace of the integration.',
       Object.entries(metrics.malformed ?? {}).map(([space, value]) => ({ labels: { space }, value })),
+    ),
+    gauge(
+      'leader',
+      'sum',
+      '1 while this member leads the task, 0 while it is a candidate.',
+      Object.entries(metrics.leaders ?? {}).map(([task, value]) => ({ labels: { task }, value })),
+    ),
+    gauge(
+      'locks_held',
+      'sum',
+      'Locks that this member holds, without those of leaders.',
+      metrics.locks?.held,
+    ),
+    gauge('locks_waiting', 'sum', 'Calls of lock that wait.', metrics.locks?.waiting),
+    counter(
+      'locks_lost',
+      'Locks that expired while this member held them, those of leaders included.',
+      metrics.locks?.lost,
     ),
     counter('events', 'Every other counter of cluster.metrics(), by part and name.', otherCounters(metrics)),
   ]

@@ -1,8 +1,9 @@
 import type { Counters } from '../../addon/counters.js'
 import type { CacheMetrics } from '../../common/attached.js'
+import type { LockMetrics } from '../../coordination/observer.js'
 
 /** A snapshot of counters and gauges: plain finite numbers, grouped by part. */
-export interface Metrics {
+export interface Metrics extends LockMetrics {
   /** Members by liveness, self included. */
   members: Counters['members']
   /** Datagrams and frames of streams. Their bytes include encryption, but not the headers of IP and UDP. */
@@ -51,6 +52,8 @@ export interface Metrics {
    * the integration. A state value counts each time it is read.
    */
   malformed: Record<string, number>
+  /** Trace contexts that arrived malformed and were dropped, and own ones that lost their baggage or were left out because they were over 1 KiB. */
+  tracing: { malformed: number; oversized: number }
   /** 1 if no problem hinders this member, else 0; `health()` has the reasons. */
   healthy: number
 }

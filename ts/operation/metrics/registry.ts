@@ -22,13 +22,16 @@ interface Source {
   families(): readonly Family[]
 }
 
+/** A sample as prom-client takes it. `metricName` is that of a histogram's series. */
+type Value = Omit<Sample, 'suffix'> & { metricName?: string }
+
 /** The part of a metric that prom-client uses. It changes the name for the OpenMetrics format. */
 interface RegisteredMetric {
   name: string
   readonly help: string
   readonly type: Family['type']
   readonly aggregator: Aggregator
-  get(): Promise<Omit<RegisteredMetric, 'get' | 'reset'> & { values: Sample[] }>
+  get(): Promise<Omit<RegisteredMetric, 'get' | 'reset'> & { values: Value[] }>
   reset(): void
 }
 
@@ -51,12 +54,13 @@ function metricOf(
   members: readonly Source[],
   { name, help, type, aggregator = 'sum' }: Family,
 ): RegisteredMetric {
-  const values = (): Sample[] =>
+  const values = (): Value[] =>
     members.flatMap((source) => {
       const family = familiesOf(source).find((candidate) => candidate.name === name)
-      return (family?.samples ?? []).map(({ labels, value }) => ({
+      return (family?.samples ?? []).map(({ labels, value, suffix }) => ({
         labels: { ...labels, ...source.labels },
         value,
+        ...(suffix && { metricName: name + suffix }),
       }))
     })
   const metric: RegisteredMetric = {

@@ -12,9 +12,9 @@ export function exposition(families: readonly Family[]): string {
   for (const { name, help, type, samples } of families) {
     if (samples.length === 0) continue
     text += `# HELP ${name} ${escapeHelp(help)}\n# TYPE ${name} ${type}\n`
-    for (const { labels, value } of samples) {
+    for (const { labels, value, suffix = '' } of samples) {
       const pairs = Object.entries(labels).map(([label, of]) => `${label}="${escapeLabel(of)}"`)
-      text += `${name}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${value}\n`
+      text += `${name}${suffix}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${value}\n`
     }
   }
   return text

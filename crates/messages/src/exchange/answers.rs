@@ -284,6 +284,11 @@ impl Answers {
         }
     }
 
+    /// The member that waits for the answer to a request that runs.
+    pub fn asker_of(&self, run: u64) -> Option<MemberId> {
+        self.askers.get(&self.running.get(&run)?.0).map(|asker| asker.id)
+    }
+
     /// Whether a long answer may still be on its way, so that another copy would only hold it up.
     fn is_under_way(&self, now: Mono, common: &Common, (asker, number): Request) -> bool {
         let taken = self.askers.get(&asker).and_then(|asker| asker.taken.get(&number));

@@ -166,12 +166,13 @@ impl Exchange {
         now: Mono,
         waiting: BTreeMap<MemberId, Arc<str>>,
         topic: &str,
-        payload: &[u8],
+        (payload, context): (&[u8], &[u8]),
         filter: &Tags,
         timeout: Duration,
     ) -> Result<(u32, Vec<u8>), CallError> {
         let post = (&mut self.common, &mut self.mail);
-        let (number, query) = self.queries.ask(now, post, waiting, topic, payload, filter, timeout)?;
+        let (number, query) =
+            self.queries.ask(now, post, waiting, topic, (payload, context), filter, timeout)?;
         Ok((number, self.plain(&Message::entry(0, query))))
     }
 
@@ -200,13 +201,18 @@ impl Exchange {
     }
 
     /// Handles a query that another member has broadcast.
-    pub fn hear_query(&mut self, now: Mono, plain: &[u8]) {
+    pub fn hear_query(&mut self, now: Mono, plain: &[u8], context: &[u8]) {
         let Some(Decoded { header, messages, .. }) = self.decode(plain) else { return };
         for message in messages {
             if let Message::Record { record: Record::Entry(query), .. } = message
                 && query.version.writer == header.sender
             {
-                self.queries.take(now, (&mut self.common, &mut self.mail), &query, self.leaving.is_me());
+                self.queries.take(
+                    now,
+                    (&mut self.common, &mut self.mail),
+                    (&query, context),
+                    self.leaving.is_me(),
+                );
             }
         }
     }

@@ -16,6 +16,7 @@ use hearsay_proto::wire::{AnswerStatus, Message};
 use super::common::Common;
 use super::format;
 use super::mail::{DIRECT_BIT, For, Mail};
+use crate::context::{CONTEXT_TOPIC, envelope};
 
 /// Most queries of this member under way; more are refused at the call.
 const ASKED_MAX: usize = 1_024;
@@ -99,6 +100,11 @@ impl Queries {
         self.open.iter().map(|(_, open)| (open.from, open.number))
     }
 
+    /// The member that waits for the answer to a query.
+    pub fn asker(&self, query: u64) -> Option<MemberId> {
+        self.open.get(&query).map(|open| open.from)
+    }
+
     #[cfg(test)]
     pub fn counts(&self) -> [usize; 2] {
         [self.asked.len(), self.open.len()]
@@ -131,7 +137,7 @@ impl Queries {
         (common, mail): (&mut Common, &mut Mail),
         waiting: BTreeMap<MemberId, Arc<str>>,
         topic: &str,
-        payload: &[u8],
+        (payload, context): (&[u8], &[u8]),
         filter: &Tags,
         timeout: Duration,
     ) -> Result<(u32, Arc<Entry>), CallError> {
@@ -155,7 +161,7 @@ impl Queries {
         common.metrics.queries_sent += 1;
         self.end_if_complete(common, number);
         if asks_me {
-            self.take(now, (common, mail), &query, false);
+            self.take(now, (common, mail), (&query, context), false);
         }
         Ok((number, query))
     }
@@ -206,7 +212,7 @@ impl Queries {
         &mut self,
         now: Mono,
         (common, mail): (&mut Common, &mut Mail),
-        entry: &Entry,
+        (entry, context): (&Entry, &[u8]),
         is_leaving: bool,
     ) {
         let query = format::query_number(entry).zip(format::parse_query(&entry.value));
@@ -239,6 +245,10 @@ impl Queries {
         self.next_open += 1;
         self.open.insert(open, until, Open { from, number, until });
         let payload = Payload::new(entry.value.clone(), query.payload_at);
+        let (topic, payload) = match context {
+            [] => (topic, payload),
+            _ => (Arc::from(CONTEXT_TOPIC), Payload::new(envelope(context, &topic, &payload).into(), 0)),
+        };
         common.tell(Event::QueryReceived { query: open, from: Arc::from(query.name), topic, payload });
     }
 

@@ -376,7 +376,8 @@ impl Net {
     /// Asks these members.
     fn query(&mut self, from: usize, to: &[usize], filter: &Tags, timeout: Duration) -> u32 {
         let to = to.iter().map(|n| (id(*n), Arc::from(format!("m{n}")))).collect();
-        let (number, plain) = self.members[from].query(self.now, to, "q", b"?", filter, timeout).unwrap();
+        let (number, plain) =
+            self.members[from].query(self.now, to, "q", (b"?", &[]), filter, timeout).unwrap();
         for n in (0..self.members.len()).filter(|n| *n != from) {
             self.put(from, n, Parcel::Query(plain.clone()));
         }
@@ -444,7 +445,7 @@ impl Net {
     fn deliver(&mut self, from: usize, to: usize, parcel: Parcel) {
         let (sender, name, now) = (id(from), format!("m{from}"), self.now);
         match parcel {
-            Parcel::Query(plain) => self.members[to].hear_query(now, &plain),
+            Parcel::Query(plain) => self.members[to].hear_query(now, &plain, &[]),
             Parcel::Message(message, true) => {
                 let plain = self.members[from].plain(&message);
                 self.members[to].hear_plain(now, (sender, &name), &plain);
@@ -586,8 +587,8 @@ fn the_longest_query_arrives() {
         wait: SECOND,
     });
     b.queries.respond(&topic, 1).unwrap();
-    let (_, plain) = a.query(Mono(0), BTreeMap::new(), &topic, &payload, &filter, SECOND).unwrap();
-    b.hear_query(Mono(0), &plain);
+    let (_, plain) = a.query(Mono(0), BTreeMap::new(), &topic, (&payload, &[]), &filter, SECOND).unwrap();
+    b.hear_query(Mono(0), &plain, &[]);
     assert_eq!(b.counts(), [0, 0, 1]);
 }
 

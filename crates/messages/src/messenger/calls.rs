@@ -14,6 +14,7 @@ use hearsay_proto::wire::AnswerStatus;
 
 use super::Messenger;
 use crate::chunk::Seal;
+use crate::context;
 use crate::exchange::{ASKED_MAX, Action, Exchange, REQUEST, status};
 use crate::host::{MessengerAction, Sink};
 use crate::incoming::Incoming;
@@ -44,6 +45,22 @@ impl Messenger {
         let number = self.exchange.send(now, to, topic, payload, timeout);
         self.follow_exchange(now);
         number
+    }
+
+    /// The payload that carries a message with its trace context to one member, under [`CONTEXT_TOPIC`](crate::CONTEXT_TOPIC) (`O2`). `None`:
+    /// send the message without the context.
+    pub fn wrap(&self, context: &[u8], topic: &str, payload: &[u8]) -> Option<Vec<u8>> {
+        context::wrap(context, topic, payload, self.settings.payload_bytes_max)
+    }
+
+    /// The run of the member that waits for the answer to `Told::Run` with this number.
+    pub fn asker_of_request(&self, run: u64) -> Option<MemberId> {
+        self.exchange.answers.asker_of(run)
+    }
+
+    /// The run of the member that waits for the answer to [`Event::QueryReceived`] with this number.
+    pub fn asker_of_query(&self, query: u64) -> Option<MemberId> {
+        self.exchange.queries.asker(query)
     }
 
     /// Stops repeating this message, because its caller no longer waits for it. No event follows.
@@ -79,13 +96,31 @@ impl Messenger {
         timeout: Duration,
         seal: &dyn Seal,
     ) -> Result<u32, CallError> {
+        self.query_traced(now, to, topic, (payload, &[]), filter, timeout, seal)
+    }
+
+    /// As [`Messenger::query`], with a trace context. Responders get the query in an envelope, under [`CONTEXT_TOPIC`](crate::CONTEXT_TOPIC).
+    ///
+    /// # Errors
+    /// As [`Messenger::query`].
+    pub fn query_traced(
+        &mut self,
+        now: Mono,
+        to: BTreeMap<MemberId, Arc<str>>,
+        topic: &str,
+        (payload, context): (&[u8], &[u8]),
+        filter: &Tags,
+        timeout: Duration,
+        seal: &dyn Seal,
+    ) -> Result<u32, CallError> {
         self.check(topic, payload)?;
+        let context = context::bounded(context);
         let is_gone = |id: &&MemberId| **id != self.me && !self.ring.has(**id);
         let gone: Vec<MemberId> = to.keys().filter(is_gone).copied().collect();
-        let (number, plain) = self.exchange.query(now, to, topic, payload, filter, timeout)?;
+        let (number, plain) = self.exchange.query(now, to, topic, (payload, context), filter, timeout)?;
         // They ended after the caller had listed them, so no later news ends the wait for them.
         gone.into_iter().for_each(|id| self.exchange.gone(now, id, true));
-        self.append(now, QUERIES, &plain, seal);
+        self.append(now, QUERIES, (&plain, context), seal);
         self.flush(now, seal);
         self.follow_exchange(now);
         Ok(number)
@@ -240,8 +275,8 @@ impl Messenger {
 
     /// Does what is due, and tells the user what could not be told before.
     pub(super) fn look_after_exchange(&mut self, now: Mono, sink: &mut dyn Sink) {
-        for query in self.topics.take_queries() {
-            self.exchange.hear_query(now, &query);
+        for (query, context) in self.topics.take_queries() {
+            self.exchange.hear_query(now, &query, &context);
         }
         self.exchange.handle_timeout(now);
         self.follow_exchange(now);

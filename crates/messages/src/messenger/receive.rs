@@ -10,6 +10,7 @@ use hearsay_proto::member::MemberId;
 
 use super::Messenger;
 use crate::chunk::{Chunk, Malformed, Said, Seal, read, topic_hash};
+use crate::context::CONTEXT_TOPIC;
 use crate::frames::{Announced, ChunkHead, DatagramMessage, Head};
 use crate::host::{Delivery, MessengerAction, Sink};
 use crate::incoming::Incoming;
@@ -358,7 +359,8 @@ impl Messenger {
 
 /// The hashes of the topics in a chunk.
 fn topics_of(said: &[Said<'_>]) -> Vec<u32> {
-    let mut topics: Vec<u32> = said.iter().map(|said| topic_hash(said.topic)).collect();
+    let messages = said.iter().filter(|said| said.topic != CONTEXT_TOPIC);
+    let mut topics: Vec<u32> = messages.map(|said| topic_hash(said.topic)).collect();
     topics.sort_unstable();
     topics.dedup();
     topics

@@ -25,13 +25,33 @@ impl Messenger {
         payload: &[u8],
         seal: &dyn Seal,
     ) -> Result<Published, CallError> {
+        self.publish_traced(now, topic, (payload, &[]), seal)
+    }
+
+    /// As [`Messenger::publish`], with a trace context. An empty one stands for none.
+    ///
+    /// # Errors
+    /// As [`Messenger::publish`].
+    pub fn publish_traced(
+        &mut self,
+        now: Mono,
+        topic: &str,
+        (payload, context): (&[u8], &[u8]),
+        seal: &dyn Seal,
+    ) -> Result<Published, CallError> {
         self.check(topic, payload)?;
-        Ok(self.append(now, topic, payload, seal))
+        Ok(self.append(now, topic, (payload, context), seal))
     }
 
     /// As [`Messenger::publish`], for a topic and payload that are checked already.
-    pub(super) fn append(&mut self, now: Mono, topic: &str, payload: &[u8], seal: &dyn Seal) -> Published {
-        let (number, full) = self.own.add(&self.name, topic, payload);
+    pub(super) fn append(
+        &mut self,
+        now: Mono,
+        topic: &str,
+        (payload, context): (&[u8], &[u8]),
+        seal: &dyn Seal,
+    ) -> Published {
+        let (number, full) = self.own.add(&self.name, topic, payload, context);
         self.metrics.sent += 1;
         if full {
             self.flush(now, seal);

@@ -53,10 +53,18 @@ impl Handle {
     /// # Errors
     /// [`Error::Call`]: topic, payload, left; [`Error::Stopped`].
     pub fn publish(&self, topic: &str, payload: &[u8]) -> Result<Published, Error> {
+        self.publish_traced(topic, (payload, &[]))
+    }
+
+    /// As [`Handle::publish`], for a payload with its trace context.
+    ///
+    /// # Errors
+    /// As [`Handle::publish`].
+    pub fn publish_traced(&self, topic: &str, message: (&[u8], &[u8])) -> Result<Published, Error> {
         let seal = &self.messages.seal;
         // A message that fills a chunk leaves with this call, and must reach members that came a moment ago.
         self.messages.renew_view();
-        Ok(self.logs(|logs, now| logs.publish(now, topic, payload, seal))??)
+        Ok(self.logs(|logs, now| logs.publish_traced(now, topic, message, seal))??)
     }
 
     /// Sends what was published since the last call, as one chunk.
@@ -81,16 +89,22 @@ impl Handle {
     }
 
     /// Asks every living member with these tags; `Event::AnswerReceived` and `Event::QueryEnded` with the returned number
-    /// follow.
+    /// follow. `message` is the payload with its trace context, which may be empty.
     ///
     /// # Errors
     /// [`Error::Call`]: topic, payload, tags, too many, left; [`Error::Stopped`].
-    pub fn query(&self, topic: &str, payload: &[u8], filter: &Tags, timeout: Duration) -> Result<u32, Error> {
+    pub fn query(
+        &self,
+        topic: &str,
+        message: (&[u8], &[u8]),
+        filter: &Tags,
+        timeout: Duration,
+    ) -> Result<u32, Error> {
         let members = self.shared.with(|gossip, _| gossip.members_to_ask(filter))??;
         // The logs then hear of each of these members that is gone later.
         self.messages.refresh_view();
         let seal = &self.messages.seal;
-        Ok(self.logs(|logs, now| logs.query(now, members, topic, payload, filter, timeout, seal))??)
+        Ok(self.logs(|logs, now| logs.query_traced(now, members, topic, message, filter, timeout, seal))??)
     }
 
     /// Refuses requests and queries of others from now on, because this member leaves within `timeout`. [`Handle::leave`] does so too, but may

@@ -190,6 +190,7 @@ impl History {
         match event {
             Event::BroadcastReceived { topic, payload, .. } => {
                 self.check.got_broadcast(by, &topic, number(&payload));
+                self.check_context(by, number(&payload), &payload);
             }
             Event::BroadcastsLagged { dropped } => self.check.lag(by, dropped),
             Event::Confirmed { waiter, count, of, .. } => {
@@ -324,9 +325,26 @@ impl History {
         let number = self.check.broadcasts.len();
         let payload = format!("{number} {}", "x".repeat(long));
         let (now, run) = (self.world.now, self.run_of(host));
-        let place = self.world.publish(host, topic, payload.as_bytes())?;
+        let context = self.context_of(number);
+        let place = self.world.publish_traced(host, topic, (payload.as_bytes(), context.as_bytes()))?;
         self.check.broadcast(now, run, topic);
         Some((place, number))
+    }
+
+    /// In every second history, three of four broadcasts carry their number as trace context. The other histories check `lagged` exactly,
+    /// because a lost context counts as a lost message.
+    fn context_of(&self, number: usize) -> String {
+        if self.world.seed % 2 == 1 && number % 4 != 0 { number.to_string() } else { String::new() }
+    }
+
+    /// A broadcast arrives with its own context and no other (`O3`).
+    fn check_context(&mut self, by: Run, number: usize, payload: &[u8]) {
+        let context = payload.splitn(2, |byte| *byte == b'|').nth(1).unwrap_or_default();
+        self.check.figures.count("delivered with context", usize::from(!context.is_empty()));
+        if context != self.context_of(number).as_bytes() {
+            let context = String::from_utf8_lossy(context);
+            self.check.fail(format!("{by:?} got broadcast {number} with the context '{context}'"));
+        }
     }
 
     fn reached(&mut self, host: usize, published: Option<(u64, usize)>, timeout: Duration) {

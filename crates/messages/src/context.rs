@@ -1,0 +1,128 @@
+//! Trace context that travels with a message (`O1` to `O3` in `docs/protocol/tracing.md`). It is opaque here; JavaScript validates it.
+//!
+//! ```text
+//! envelope   context (u16 length) | topic (u16 length, UTF-8) | payload
+//! ```
+
+use hearsay_proto::wire::Sink;
+
+use crate::subscriptions::check_topic;
+
+/// Topic of an envelope, and of the context that precedes a message in a chunk. No user can have one of this form.
+pub const CONTEXT_TOPIC: &str = "\0hearsay/context\0";
+/// Longest context in bytes. A message with a longer one is sent without it.
+pub const CONTEXT_BYTES_MAX: usize = 1_024;
+/// Bytes that mail adds to an envelope when it repeats a request: use, number and topic.
+const MAIL_BYTES: usize = 11 + CONTEXT_TOPIC.len();
+
+/// Whether a context is sent. An empty one stands for none.
+pub fn is_sendable(context: &[u8]) -> bool {
+    (1..=CONTEXT_BYTES_MAX).contains(&context.len())
+}
+
+/// A received context, cut to one byte over the limit: it needs little memory, and still fails validation.
+pub fn bounded(context: &[u8]) -> &[u8] {
+    context.get(..=CONTEXT_BYTES_MAX).unwrap_or(context)
+}
+
+/// A message with its context, as one payload. Context and topic are within their limits.
+pub fn envelope(context: &[u8], topic: &str, payload: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(4 + context.len() + topic.len() + payload.len());
+    out.u16(u16::try_from(context.len()).unwrap_or(0));
+    out.put(context);
+    out.topic(topic);
+    out.put(payload);
+    out
+}
+
+/// The envelope for a message to one member. `None` if it would exceed `bytes_max` or hide an invalid topic, so that a context never changes
+/// the outcome of a call.
+pub fn wrap(context: &[u8], topic: &str, payload: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
+    let fits = 4 + context.len() + topic.len() + payload.len() + MAIL_BYTES <= bytes_max;
+    (fits && is_sendable(context) && check_topic(topic).is_ok()).then(|| envelope(context, topic, payload))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use hearsay_base::time::Mono;
+    use hearsay_proto::member::MemberId;
+
+    use super::*;
+    use crate::chunk::{Chunk, ChunkName, Seal, read, topic_hash};
+    use crate::own::OwnLog;
+    use crate::subscriptions::Subscriptions;
+
+    struct Plain;
+
+    impl Seal for Plain {
+        fn seal(&self, _: &ChunkName, _: &mut Vec<u8>) {}
+        fn open<'a>(&self, _: &ChunkName, sealed: &'a [u8], _: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+            Some(sealed)
+        }
+    }
+
+    /// The first byte of each delivered payload, with its context.
+    #[derive(Default)]
+    struct Heard(Vec<(u8, Vec<u8>)>);
+
+    impl crate::Sink for Heard {
+        fn message(&mut self, from: &str, topic: &str, payload: &[u8]) {
+            self.traced(from, topic, payload, &[]);
+        }
+        fn traced(&mut self, _: &str, _: &str, payload: &[u8], context: &[u8]) {
+            self.0.push((payload[0], context.to_vec()));
+        }
+    }
+
+    fn deliver(chunk: &Chunk, since: u64) -> Vec<(u8, Vec<u8>)> {
+        let (mut topics, mut heard, mut space) = (Subscriptions::default(), Heard::default(), Vec::new());
+        topics.add("a").unwrap();
+        let (from, said) = read(&chunk.name, &chunk.sealed, &Plain, &mut space).unwrap();
+        topics.deliver((from, &said), since, |_, _| true, &mut heard);
+        heard.0
+    }
+
+    fn close(log: &mut OwnLog) -> Option<Arc<Chunk>> {
+        log.close(MemberId(1), Mono(0), &Plain, usize::MAX)
+    }
+
+    #[test]
+    fn a_context_reaches_only_the_message_after_it() {
+        let mut log = OwnLog::default();
+        log.add("m", "other", &[0], b"zero");
+        log.add("m", "a", &[1], b"");
+        let (number, _) = log.add("m", "a", &[2], b"two");
+        log.add("m", "a", &[3], &[b'x'; CONTEXT_BYTES_MAX + 1]);
+        let chunk = close(&mut log).unwrap();
+        assert_eq!(chunk.topics, [topic_hash("other"), topic_hash("a")], "a context attracts no receiver");
+        assert_eq!(deliver(&chunk, 0), [(1, vec![]), (2, b"two".to_vec()), (3, vec![])]);
+        assert_eq!(deliver(&chunk, number), [(2, b"two".to_vec()), (3, vec![])]);
+    }
+
+    #[test]
+    fn a_chunk_never_ends_between_a_context_and_its_message() {
+        for bytes in (64 << 10) - 80..64 << 10 {
+            let (mut log, mut chunks) = (OwnLog::default(), Vec::new());
+            for (n, length) in [(0, bytes), (1, 1), (2, 1)] {
+                if log.add("m", "a", &vec![n; length], &[n; 8]).1 {
+                    chunks.extend(close(&mut log));
+                }
+            }
+            chunks.extend(close(&mut log));
+            let heard: Vec<_> = chunks.iter().flat_map(|chunk| deliver(chunk, 0)).collect();
+            assert_eq!(heard, [0, 1, 2].map(|n| (n, vec![n; 8])));
+        }
+    }
+
+    #[test]
+    fn a_message_is_wrapped_only_within_all_limits() {
+        assert_eq!(wrap(b"c", "t", b"p", 100).unwrap(), b"\x01\0c\x01\0tp");
+        assert!(wrap(b"c", "t", &[0; 66], 100).is_some());
+        assert_eq!(wrap(b"c", "t", &[0; 67], 100), None, "mail could not repeat it");
+        assert_eq!(wrap(b"", "t", b"p", 100), None);
+        assert_eq!(wrap(&[b'c'; CONTEXT_BYTES_MAX + 1], "t", b"p", 10_000), None);
+        assert_eq!(wrap(b"c", &"t".repeat(257), b"p", 10_000), None);
+    }
+}

@@ -1,0 +1,194 @@
+import { type TracingChannel, tracingChannel } from 'node:diagnostics_channel'
+import { types } from 'node:util'
+import { type Carrier, decodeCarrier, encodeCarrier, isCarrier } from './carrier.js'
+
+/** A call or the run of a handler. */
+export interface Operation {
+  /** The call. For a handler: the call that sent its message. */
+  readonly operation: 'request' | 'query' | 'send' | 'broadcast' | 'lock' | 'update'
+  /** Name of this member. */
+  readonly self: string
+  /** Name of the namespace; undefined outside namespaces. */
+  readonly namespace: string | undefined
+  /** The topic; undefined for `lock` and `update`. */
+  readonly topic: string | undefined
+  /** The member that the call names, or the sender of the handler's message. */
+  readonly peer: string | undefined
+}
+
+/** What subscribers of the tracing channels `hearsay:call` and `hearsay:handle` receive. */
+export interface TraceEvent extends Operation {
+  /** Trace context. On `start` of a call, add pairs to send them with the message. A handler has the pairs that arrived. */
+  readonly carrier: Carrier
+  /** What the call or handler returned, once it has. */
+  result?: unknown
+  /** What the call or handler threw, once it has. */
+  error?: unknown
+}
+
+/** @internal The tracing of one operation by a {@link Tracer}. */
+export interface Scope {
+  /** What a call sends with its message. Not changed once it was returned. */
+  readonly carrier?: Readonly<Carrier> | undefined
+  /** Runs the operation in its trace context. */
+  run<T>(act: () => T): T
+  /** Called when the operation has finished. */
+  end?(failure: { error: unknown } | undefined): void
+}
+
+/** @internal What `hearsay/opentelemetry` installs. No method throws. */
+export interface Tracer {
+  /** Undefined if the call is not traced. */
+  call(operation: Operation): Scope | undefined
+  /** `context` is a valid encoded carrier, or undefined if the message came without one. */
+  handle(operation: Operation, context: string | undefined): Scope
+}
+
+/** Prefix of the namespaces that hearsay uses itself. Their traffic is not the user's, and is not traced. */
+const INTERNAL = 'hearsay/'
+
+/** @internal Whether a namespace is one that hearsay uses itself. */
+export const isInternal = (namespace: string | undefined): boolean => namespace?.startsWith(INTERNAL) === true
+
+/** The two channels. Node.js 20 holds channels weakly, so they are kept here. */
+const calls = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:call')
+const handlers = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:handle')
+
+type Channels = TracingChannel<unknown, TraceEvent>
+
+/** `TracingChannel.hasSubscribers`, which other runtimes lack. */
+const hasSubscribers = ({ start, end, asyncStart, asyncEnd, error }: Channels): boolean =>
+  start.hasSubscribers ||
+  end.hasSubscribers ||
+  asyncStart.hasSubscribers ||
+  asyncEnd.hasSubscribers ||
+  error.hasSubscribers
+
+/** @internal The one place through which the calls and handlers of a cluster reach its tracer and the tracing channels (`O4`, `O5`). */
+export class Tracing {
+  tracer: Tracer | undefined
+  /** Contexts from the network that were dropped, and own ones that were over the limit. */
+  readonly counts: { malformed: number; oversized: number } = { malformed: 0, oversized: 0 }
+  /** The last carrier of the tracer with its encoding, and the last valid context that arrived. Messages of one trace come in bursts. */
+  #carrier: Readonly<Carrier> | undefined
+  #encoded: string | undefined
+  #valid: string | undefined
+
+  /** Whether calls must go through {@link call}. */
+  get tracesCalls(): boolean {
+    return this.tracer !== undefined || hasSubscribers(calls)
+  }
+
+  /** Whether handlers must go through {@link handle}. */
+  get tracesHandlers(): boolean {
+    return this.tracer !== undefined || hasSubscribers(handlers)
+  }
+
+  /** Traces a call, which lasts until the promise settles if `act` returns one. `act` gets the context to send. */
+  call<T>(operation: Operation, act: (context: string | undefined) => T): T {
+    if (isInternal(operation.namespace)) return act(undefined)
+    const scope = this.tracer?.call(operation)
+    if (!hasSubscribers(calls)) {
+      if (scope === undefined) return act(undefined)
+      const context = this.#encode(scope.carrier)
+      return scope.end === undefined ? act(context) : within(scope, () => act(context))
+    }
+    const event: TraceEvent = { ...operation, carrier: { ...scope?.carrier } }
+    const published = (): T => publish(calls, event, () => act(this.#encode(event.carrier)))
+    return scope === undefined ? published() : within(scope, published)
+  }
+
+  /** The context of a message from the network; undefined if it has none or a malformed one. */
+  accept(context: string | undefined): string | undefined {
+    if (context === undefined || context === this.#valid) return context
+    if (isCarrier(context)) {
+      this.#valid = context
+      return context
+    }
+    this.counts.malformed++
+    return undefined
+  }
+
+  /** Traces the run of a handler. `context` is from {@link accept}. */
+  handle<T>(operation: Operation, context: string | undefined, act: () => T): T {
+    if (isInternal(operation.namespace)) return act()
+    let run = act
+    if (hasSubscribers(handlers)) {
+      const event: TraceEvent = { ...operation, carrier: decodeCarrier(context ?? '') }
+      run = () => publish(handlers, event, act)
+    }
+    return this.tracer === undefined ? run() : within(this.tracer.handle(operation, context), run)
+  }
+
+  #encode(carrier: Readonly<Carrier> | undefined): string | undefined {
+    if (carrier === undefined) return undefined
+    if (carrier !== this.#carrier) {
+      this.#carrier = carrier
+      this.#encoded = encodeCarrier(carrier, this.#oversized)
+    }
+    return this.#encoded
+  }
+
+  readonly #oversized = (): void => {
+    this.counts.oversized++
+  }
+}
+
+/** Runs `act` in a scope, and ends the scope when `act` has returned or its promise has settled. */
+function within<T>(scope: Scope, act: () => T): T {
+  if (scope.end === undefined) return scope.run(act)
+  let result: T
+  try {
+    result = scope.run(act)
+  } catch (error) {
+    scope.end({ error })
+    throw error
+  }
+  if (types.isPromise(result)) return settled(result, (failure) => scope.end?.(failure)) as T
+  scope.end(undefined)
+  return result
+}
+
+/** Publishes the events of `traceSync`, and those of `tracePromise` if `act` returns a promise. A handler may do either. */
+function publish<T>(channels: Channels, event: TraceEvent, act: () => T): T {
+  const failed = (error: unknown): void => {
+    event.error = error
+    channels.error.publish(event)
+  }
+  const finished = (failure: { error: unknown } | undefined, value?: unknown): void => {
+    if (failure === undefined) event.result = value
+    else failed(failure.error)
+    channels.asyncStart.publish(event)
+    channels.asyncEnd.publish(event)
+  }
+  const run = (): T => {
+    try {
+      const result = act()
+      if (types.isPromise(result)) return settled(result, finished) as T
+      event.result = result
+      return result
+    } catch (error) {
+      failed(error)
+      throw error
+    } finally {
+      channels.end.publish(event)
+    }
+  }
+  return channels.start.runStores(event, run) as T
+}
+
+/** Calls `finished` when a promise settles. The returned promise settles alike, so a rejection that no caller handles stays unhandled. */
+async function settled(
+  promise: Promise<unknown>,
+  finished: (failure: { error: unknown } | undefined, value?: unknown) => void,
+): Promise<unknown> {
+  let value: unknown
+  try {
+    value = await promise
+  } catch (error) {
+    finished({ error })
+    throw error
+  }
+  finished(undefined, value)
+  return value
+}

@@ -1,0 +1,125 @@
+import type { Outcome } from '../common/latencies.js'
+import type { LogLevel } from '../common/log.js'
+import type { Telemetry } from '../common/telemetry.js'
+import { performance } from '../common/timers.js'
+import { isInternal } from '../common/tracing.js'
+
+/** Tasks that get a series of their own. Further ones are added up under the empty name. */
+const TASKS_MAX = 256
+
+/** Why a leader stepped down. */
+export type StepDown = 'returned' | 'threw' | 'stopped' | 'tags-changed' | 'leaving' | 'lock-lost'
+
+/** What the observer needs to know of a held lock. */
+interface Shown {
+  readonly key: string
+  readonly namespace?: string
+  readonly leads: boolean
+}
+
+/** What {@link LockObserver} needs of its cluster. */
+export interface ObserverHost {
+  telemetry: Telemetry
+  name(): string
+  log(level: LogLevel, fields: object, message: string): void
+  /** The locks that this member holds. */
+  held(): readonly Shown[]
+}
+
+/** One call of `lead`, as the observer follows it. */
+export interface Candidacy {
+  elected(token: number): void
+  /** Does nothing unless this member was elected and has not stepped down since. */
+  steppedDown(reason: StepDown): void
+  /** This member is no longer a candidate. */
+  end(): void
+}
+
+/** Locks and leaders in `cluster.metrics()`. */
+export interface LockMetrics {
+  /** Locks that this member holds, not counting those of leaders; calls of `lock` that wait; locks that were lost, including those of leaders. */
+  locks: { held: number; waiting: number; lost: number }
+  /**
+   * For each task for which this member is a candidate: 1 while it leads, else 0. In a namespace the key is `namespace/task`. Beyond 256 tasks,
+   * the rest are added up under the empty name.
+   */
+  leaders: Record<string, number>
+}
+
+/** Reports locks and leader elections to the log, the metrics and tracing. */
+export class LockObserver {
+  readonly #host: ObserverHost
+  readonly #candidates = new Set<{ task: string; leads(): boolean }>()
+  #waiting = 0
+  #lost = 0
+
+  constructor(host: ObserverHost) {
+    this.#host = host
+  }
+
+  /** Counts, times and traces the wait for a lock. `space` is the name of the namespace, or empty. */
+  wait<T>(space: string, acquire: () => Promise<T>): Promise<T> {
+    if (isInternal(space)) return acquire()
+    const { tracing } = this.#host.telemetry
+    if (!tracing.tracesCalls) return this.#time(space, acquire)
+    const [self, namespace] = [this.#host.name(), space || undefined]
+    const operation = { operation: 'lock', self, namespace, topic: undefined, peer: undefined } as const
+    return tracing.call(operation, () => this.#time(space, acquire))
+  }
+
+  async #time<T>(space: string, acquire: () => Promise<T>): Promise<T> {
+    const since = performance.now()
+    let outcome: Outcome = 'error'
+    this.#waiting++
+    try {
+      const held = await acquire()
+      outcome = 'ok'
+      return held
+    } finally {
+      this.#waiting--
+      this.#host.telemetry.lockWaits.record(space, outcome, since)
+    }
+  }
+
+  /** A lock has expired while this member held it. */
+  lost(lock: Shown): void {
+    this.#lost++
+    this.#host.log('warn', lock, 'lock lost')
+  }
+
+  /** This member becomes a candidate for a task. `leads` tells whether it leads now. */
+  candidate(space: string, name: string, leads: () => boolean): Candidacy {
+    const candidate = { task: space === '' ? name : `${space}/${name}`, leads }
+    const named = space === '' ? { task: name } : { task: name, namespace: space }
+    let term: { token: number; since: number } | undefined
+    this.#candidates.add(candidate)
+    return {
+      elected: (token) => {
+        term = { token, since: performance.now() }
+        this.#host.log('info', { ...named, token }, 'elected leader')
+      },
+      steppedDown: (reason) => {
+        if (term === undefined) return
+        const fields = {
+          ...named,
+          token: term.token,
+          reason,
+          ledMs: Math.round(performance.now() - term.since),
+        }
+        term = undefined
+        this.#host.log('info', fields, 'stepped down as leader')
+      },
+      end: () => void this.#candidates.delete(candidate),
+    }
+  }
+
+  metrics(): LockMetrics {
+    const leaders = new Map<string, number>()
+    for (const { task, leads } of this.#candidates) {
+      const name = leaders.has(task) || leaders.size < TASKS_MAX ? task : ''
+      leaders.set(name, (leaders.get(name) ?? 0) + Number(leads()))
+    }
+    const held = this.#host.held().filter(({ leads, namespace }) => !leads && !isInternal(namespace)).length
+    return { locks: { held, waiting: this.#waiting, lost: this.#lost }, leaders: Object.fromEntries(leaders) }
+  }
+}

@@ -1,0 +1,67 @@
+/**
+ * OpenTelemetry: traces that cross the cluster, and the metrics of a member.
+ *
+ * @packageDocumentation
+ */
+
+import { metrics, trace } from '@opentelemetry/api'
+import { checkedCluster } from '../anycluster.js'
+import type { Cluster } from '../cluster.js'
+import { callable, object } from '../common/check.js'
+import { HearsayError } from '../common/errors.js'
+import type { SchemaShape } from '../common/schema.js'
+import { checkVersion } from '../common/supported.js'
+import { telemetryOf } from '../common/telemetry.js'
+import { version } from '../common/version.js'
+import { exportMetrics } from './opentelemetry-metrics.js'
+import { SpanTracer } from './opentelemetry-spans.js'
+
+const instrumentOptions = object({ template: callable })
+
+/** Options of {@link instrument}. */
+export interface InstrumentOptions {
+  /**
+   * Maps a topic to the name that its spans use, so that IDs in topics do not multiply span names. Default, also if it returns undefined or
+   * throws: the topic, or in a namespace the name of the namespace.
+   */
+  template?: ((topic: string, namespace: string | undefined) => string | undefined) | undefined
+}
+
+/**
+ * Traces the calls and handlers of a cluster and exports its metrics, until the returned function is called.
+ *
+ * It uses the global tracer provider, meter provider and propagators, so start the SDK first.
+ *
+ * @throws `ERR_HEARSAY_ARGUMENT` for a wrong argument or a cluster that is instrumented already; `ERR_HEARSAY_VERSION` if
+ * `@opentelemetry/api` is older than 1.9.
+ * @example
+ * ```ts
+ * instrument(cluster, { template: (topic) => topic.replace(/\d+/g, '{id}') })
+ * ```
+ */
+export function instrument<S extends SchemaShape>(
+  cluster: Cluster<S>,
+  options?: InstrumentOptions,
+): () => void {
+  checkVersion('opentelemetry', '@opentelemetry/api', ['1.9.0', '2.0.0'])
+  const telemetry = telemetryOf.get(checkedCluster(cluster))
+  instrumentOptions(options ?? {}, 'instrument')
+  if (telemetry === undefined) {
+    const text = 'instrument needs a cluster from the same installed copy of hearsay'
+    throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
+  }
+  const { tracing } = telemetry
+  if (tracing.tracer !== undefined) {
+    const text = 'this cluster is instrumented already; first call the function that instrument returned'
+    throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
+  }
+  const meter = metrics.getMeter('hearsay', version())
+  const stopMetrics = exportMetrics(cluster as unknown as Cluster, telemetry, meter)
+  const tracer = new SpanTracer(trace.getTracer('hearsay', version()), options?.template, tracing.counts)
+  tracing.tracer = tracer
+  return () => {
+    if (tracing.tracer !== tracer) return
+    tracing.tracer = undefined
+    stopMetrics()
+  }
+}

@@ -1,0 +1,39 @@
+// A responder's error on the wire (`O6`): its message as UTF-8, or, for callers that read it, 0xFF | length u16 | JSON [name, code] | message.
+
+import { attempt, HearsayError, messageOf } from '../common/errors.js'
+
+/** No UTF-8 text contains this byte. */
+const MARK = 0xff
+/** Longest message that is sent, in characters. */
+const MESSAGE_MAX = 4_096
+/** Longest name and code that are sent, in characters. */
+const NAME_MAX = 128
+
+const asName = (value: unknown): string | undefined =>
+  typeof value === 'string' ? value.slice(0, NAME_MAX) : undefined
+const asCode = (value: unknown): string | number | undefined =>
+  typeof value === 'number' && Number.isFinite(value) ? value : asName(value)
+
+/** Encodes what a responder threw: `plain` has only the message, `detailed` also name and code. Never throws. */
+export function encodeFailure(error: unknown): { plain: Buffer; detailed: Buffer } {
+  const plain = Buffer.from(messageOf(error).slice(0, MESSAGE_MAX))
+  // Anything can be thrown, and getters can throw too.
+  const field = (key: string): unknown => attempt(() => (error as Record<string, unknown>)[key])
+  const fields = Buffer.from(JSON.stringify([asName(field('name')), asCode(field('code'))]))
+  const head = Buffer.of(MARK, fields.length & 0xff, fields.length >> 8)
+  return { plain, detailed: Buffer.concat([head, fields, plain]) }
+}
+
+/** The error of a caller whose responder threw. Its `cause` has the name and code of the thrown error, if these arrived intact. */
+export function responderError(bytes: Buffer): HearsayError {
+  const isDetailed = bytes.length >= 3 && bytes[0] === MARK
+  const start = isDetailed ? 3 + bytes.readUInt16LE(1) : 0
+  const message = bytes.toString('utf8', start)
+  const fields: unknown = isDetailed && attempt(() => JSON.parse(bytes.toString('utf8', 3, start)))
+  if (!Array.isArray(fields)) return new HearsayError('ERR_HEARSAY_RESPONDER', message, { mayHaveRun: true })
+  const [name, code] = [asName(fields[0]) ?? 'Error', asCode(fields[1])]
+  const cause = Object.assign(new Error(message), code === undefined ? { name } : { name, code })
+  // A stack of this process would point at the wrong code.
+  cause.stack = `${name}: ${message}`
+  return new HearsayError('ERR_HEARSAY_RESPONDER', message, { cause, mayHaveRun: true })
+}

@@ -1,0 +1,57 @@
+import { wrongArgument } from '../common/check.js'
+import { type Codec, decode } from '../common/codec.js'
+import { bound } from '../common/context.js'
+import type { Operation, Tracing } from '../common/tracing.js'
+
+/** Who sent a message. */
+export interface Sender {
+  /** Name of the sending member. */
+  from: string
+}
+
+/** A subscriber or a responder. */
+export type Handler = (payload: unknown, sender: Sender) => unknown
+
+/** A topic, resolved against its namespace. */
+export interface Topic {
+  /** The name by which the addon knows the topic, with the prefix of its namespace. */
+  full: string
+  /** The name that the user gave. */
+  short: string
+  namespace: string | undefined
+  codec: Codec
+  /** As in the `Space` of its namespace. */
+  undecodable?: (() => boolean) | undefined
+}
+
+/** A handler as it is stored. With an `operation`, its run is traced. */
+export type BoundHandler = (
+  payload: unknown,
+  sender: Sender,
+  operation?: Operation,
+  context?: string,
+) => unknown
+
+/** Binds a handler to the current `AsyncLocalStorage` context. Tracing happens inside, so that it replaces only the trace context (`O4`). */
+export function bindHandler(handler: Handler, tracing: Tracing): BoundHandler {
+  return bound<BoundHandler>((payload, sender, operation, context) =>
+    operation === undefined
+      ? handler(payload, sender)
+      : tracing.handle(operation, context, () => handler(payload, sender)),
+  )
+}
+
+/** Throws `ERR_HEARSAY_ARGUMENT` unless the handler is a function. */
+export function checkHandler(handler: unknown): void {
+  if (typeof handler !== 'function') throw wrongArgument('the handler', 'a function', handler)
+}
+
+/** As {@link decode}, but `what` is only called after a failure: to build its text takes longer than to decode a short message. */
+export function decodeNamed(codec: Codec, what: () => string, bytes: Buffer, failed?: () => unknown): unknown {
+  try {
+    return decode(codec, 'a message', bytes)
+  } catch {
+    failed?.()
+    return decode(codec, what(), bytes)
+  }
+}

@@ -1,0 +1,45 @@
+import { BUCKETS, type Series } from '../../common/latencies.js'
+import type { Telemetry } from '../../common/telemetry.js'
+import type { Family, Sample } from './families.js'
+
+/** A latency histogram: where its durations are, and the label that has their names. */
+interface Histogram {
+  readonly of: 'requests' | 'lockWaits'
+  readonly name: string
+  readonly help: string
+  readonly label: string
+}
+
+/** The latency histograms of a member. */
+export const HISTOGRAMS: readonly Histogram[] = [
+  {
+    of: 'requests',
+    name: 'hearsay_request_duration_seconds',
+    help: 'Time from the call of request until it resolved or rejected.',
+    label: 'topic',
+  },
+  {
+    of: 'lockWaits',
+    name: 'hearsay_lock_wait_seconds',
+    help: 'Time from the call of lock until the lock was granted or the call rejected.',
+    label: 'space',
+  },
+]
+
+function samplesOf(label: string, { name, outcome, counts, sum }: Series): Sample[] {
+  const labels = { [label]: name, outcome }
+  let total = 0
+  const buckets = counts.map((count, at): Sample => {
+    total += count
+    return { suffix: '_bucket', labels: { ...labels, le: String(BUCKETS[at] ?? '+Inf') }, value: total }
+  })
+  return [...buckets, { suffix: '_sum', labels, value: sum }, { suffix: '_count', labels, value: total }]
+}
+
+/** The latency histograms of a member as Prometheus families. */
+export function histograms(telemetry: Telemetry): Family[] {
+  return HISTOGRAMS.map(({ of, name, help, label }) => {
+    const samples = telemetry[of].all().flatMap((series) => samplesOf(label, series))
+    return { name, help, type: 'histogram', samples }
+  })
+}
