@@ -1,5 +1,5 @@
 import test from 'ava'
-import { Cluster, type HearsayError } from '../ts/index.js'
+import { Cluster } from '../ts/index.js'
 import { responderError } from '../ts/messages/cause.js'
 
 const fieldsOf = (error: Error | undefined) => {
@@ -16,7 +16,7 @@ test("a responder's error is the cause of ERR_HEARSAY_RESPONDER, with its name a
       throw Object.assign(new RangeError('no déjà vu'), { code: 'E_STOCK', secret: 'stays here' })
     })
   }
-  const errors: (HearsayError | undefined)[] = []
+  const errors: (Error | undefined)[] = []
   for (const who of ['a', 'b', { tags: { role: 'b' } }])
     errors.push(await t.throwsAsync(a.request(who, 'fails')))
   for await (const { error } of a.query('fails')) errors.push(error)

@@ -11,6 +11,7 @@ import { until as wait } from './demo/until.mjs'
 import { setup } from './setup.mjs'
 import { checkKeys } from './upgrade/keys.mjs'
 import { checkSavedVotes } from './upgrade/votes.mjs'
+import { checkTracing } from './upgrade/tracing.mjs'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -160,6 +161,7 @@ try {
     await exchange(i + 1)
   }
   await checkSavedVotes(folder, older, newer)
+  await checkTracing(older, newer)
 } catch (error) {
   failed = true
   console.error(`FAILED: ${error.message}`)

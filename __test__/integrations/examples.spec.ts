@@ -72,6 +72,18 @@ const SAYS = {
     'one has ended: each of 100 feeds has one worker of 3',
     'one was killed: each of 100 feeds has one worker of 2',
   ],
+  tracing: [
+    'ordered a book, 2 left',
+    '8 spans in 1 trace:',
+    'POST /orders (server in gateway)',
+    '  place-order (client in gateway)',
+    '    place-order (server in orders)',
+    '      lock (internal in orders)',
+    '      reserve (client in orders)',
+    '        reserve (server in stock)',
+    '      broadcast order-placed (producer in orders)',
+    '        process order-placed (consumer in stock)',
+  ],
   trpc: ['the first server brings one', 'the second server brings two', 'the second server brings three'],
 }
 

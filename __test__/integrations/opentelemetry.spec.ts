@@ -196,7 +196,7 @@ test('spans in a namespace have its name, and internal traffic has none', async 
   to.respond('cart/7', (payload) => payload)
   to.subscribe('cart/7', () => {})
   await inTrace(async () => {
-    const bytes = Buffer.of(0, 255)
+    const bytes = Uint8Array.of(0, 255)
     t.deepEqual(await from.request('m1', 'cart/7', bytes), bytes)
     from.broadcast('cart/7', bytes)
     await from.lock('cart/7', () => {})
@@ -359,7 +359,7 @@ test('a malformed context is dropped and counted, and its message is handled', a
     native.request('m1', 'topic', one, 5_000, context)
     native.query('topic', one, [], 5_000, context)
   }
-  native.publish(CONTEXT_TOPIC, Buffer.from(`a:${'b'.repeat(100_000)}\n`))
+  native.publish(CONTEXT_TOPIC, Buffer.from(`a:${'b'.repeat(50_000)}\n`))
   native.publish('topic', one)
   const envelopes = [[], [9], [9, 0, 1], [0, 0, 9, 0, 1], [0, 0, 1, 0, 255]]
   for (const bytes of envelopes) {
@@ -410,7 +410,7 @@ test('a traced request obeys concurrency, runs once when it is repeated, and is 
     await finished
     return n
   }
-  b.respond('slow', slow, { concurrency: 1, queue: 1 })
+  b.respond('slow', slow, { concurrency: 1, queueMax: 1 })
   const ask = (n: number) =>
     inTrace((id) => ({ id, answer: a.request('m1', 'slow', n, { timeoutMs: 60_000 }) }))
   const [first, second, third] = [ask(1), ask(2), ask(3)]

@@ -60,7 +60,7 @@ const CODES = [
  * | `ERR_HEARSAY_BUSY` | too many topics, queries, requests, sends, namespaces or waits at once; the message has the limit |
  * | `ERR_HEARSAY_UNKNOWN_MEMBER` | no member of this name is known, or it has died or left |
  * | `ERR_HEARSAY_NO_ANSWER` | a member has not answered a query in time (inside an answer), or has no responder for a request |
- * | `ERR_HEARSAY_RESPONDER` | a responder threw; its message is this error's |
+ * | `ERR_HEARSAY_RESPONDER` | a responder threw; its message is this error's, and `cause` also has its `name` and `code` |
  * | `ERR_HEARSAY_TIMEOUT` | what was waited for did not happen in time |
  * | `ERR_HEARSAY_NO_QUORUM` | no lock could be granted in all this time, because voters are missing; the message names them |
  * | `ERR_HEARSAY_LOCK_LOST` | a lock was lost while its function ran; also the reason of the aborted `signal` |

@@ -47,7 +47,12 @@ export function checkHandler(handler: unknown): void {
 }
 
 /** As {@link decode}, but `what` is only called after a failure: to build its text takes longer than to decode a short message. */
-export function decodeNamed(codec: Codec, what: () => string, bytes: Buffer, failed?: () => unknown): unknown {
+export function decodeNamed(
+  codec: Codec,
+  what: () => string,
+  bytes: Buffer,
+  failed?: () => unknown,
+): unknown {
   try {
     return decode(codec, 'a message', bytes)
   } catch {

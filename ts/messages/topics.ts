@@ -566,7 +566,13 @@ export class Topics {
     const short = checkTopic(topic)
     if (short === '') throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic has 1..256 bytes, got none')
     if (space !== undefined)
-      return { full: space.prefix + short, short, namespace: space.name, codec: space.codec, undecodable: space.undecodable }
+      return {
+        full: space.prefix + short,
+        short,
+        namespace: space.name,
+        codec: space.codec,
+        undecodable: space.undecodable,
+      }
     if (short.startsWith(SPACE_TOPICS) && short.includes('\0', 1)) {
       throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic of this form belongs to a namespace')
     }

@@ -97,6 +97,7 @@ method!(A 0);
 method!(A 0, B 1);
 method!(A 0, B 1, C 2);
 method!(A 0, B 1, C 2, D 3);
+method!(A 0, B 1, C 2, D 3, E 4);
 
 /// The argument at this place. One that the caller leaves out is undefined. Not inlined, so that the addon has this once for each type.
 #[inline(never)]

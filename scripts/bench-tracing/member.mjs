@@ -1,0 +1,68 @@
+// One process of `npm run bench:tracing`. It answers each command of its parent.
+
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
+import { context, ROOT_CONTEXT, TraceFlags, trace } from '@opentelemetry/api'
+import { NodeTracerProvider, RandomIdGenerator } from '@opentelemetry/sdk-trace-node'
+
+new NodeTracerProvider().register()
+const ids = new RandomIdGenerator()
+const PAYLOAD = 'x'.repeat(98)
+
+let cluster
+let uninstrument
+let heard = 0
+let began
+
+/** The context of a new trace, as an HTTP server would activate it. */
+function contextOf(kind) {
+  if (kind === undefined) return ROOT_CONTEXT
+  const traceFlags = kind === 'sampled' ? TraceFlags.SAMPLED : TraceFlags.NONE
+  return trace.setSpanContext(ROOT_CONTEXT, {
+    traceId: ids.generateTraceId(),
+    spanId: ids.generateSpanId(),
+    traceFlags,
+  })
+}
+
+const commands = {
+  async start({ entry, name, seeds }) {
+    const { Cluster } = await import(entry)
+    cluster = await Cluster.start({ name, seeds })
+    cluster.subscribe('news', () => heard++)
+    cluster.respond('echo', (payload) => payload)
+    // The SDK turns on async hooks at its first use, which slows every promise from then on.
+    context.with(contextOf('sampled'), () => {})
+    return cluster.self.address
+  },
+  async prepare({ isInstrumented }) {
+    await cluster.waitFor({ members: 3 })
+    uninstrument?.()
+    if (isInstrumented) {
+      const { instrument } = await import('../../dist/integrations/opentelemetry.js')
+      uninstrument = instrument(cluster)
+    }
+    heard = 0
+    began = process.cpuUsage()
+  },
+  async run({ kind, turns, each, trace: sampling }) {
+    const request = () => cluster.request('b', 'echo', PAYLOAD)
+    const broadcast = () => {
+      for (let n = 0; n < each; n++) cluster.broadcast('news', PAYLOAD)
+      return setImmediate()
+    }
+    for (let turn = 0; turn < turns; turn++) {
+      await context.with(contextOf(sampling), kind === 'request' ? request : broadcast)
+    }
+  },
+  async used(broadcasts) {
+    while (heard < broadcasts) await sleep(2)
+    const { user, system } = process.cpuUsage(began)
+    return user + system
+  },
+}
+
+process.on('message', async (message) => {
+  const [[name, argument]] = Object.entries(message)
+  process.send((await commands[name](argument)) ?? null)
+})
+process.once('disconnect', () => process.exit())
