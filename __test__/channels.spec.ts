@@ -38,6 +38,7 @@ test.serial(
     await Promise.all([next('mail'), from.send('b', 'mail')])
     await Promise.all([next('news'), from.broadcast('news')])
     await from.lock('secret key', () => {})
+    await from.state.update('secret key', () => 1)
     await a.claim('internal requests are not published')
 
     const shown = (events: typeof calls) =>
@@ -51,6 +52,7 @@ test.serial(
       'send a shop mail b send start>end>asyncStart>asyncEnd',
       'broadcast a shop news  broadcast start>end',
       'lock a shop   lock start>end>asyncStart>asyncEnd',
+      'update a shop   update start>end>asyncStart>asyncEnd',
     ])
     t.deepEqual(shown(handlers), [
       'request b shop price a request start>end>asyncStart>asyncEnd',

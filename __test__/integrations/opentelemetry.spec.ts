@@ -119,6 +119,8 @@ test('each call and handler has a span with the parent, kind, name and attribute
     await a.send('m0', 'news/7')
     a.broadcast('news/7', 'secret')
     await a.lock('secret', () => t.is((trace.getActiveSpan() as { name?: string }).name, 'root'))
+    await a.state.update('secret', () => (trace.getActiveSpan() as { name?: string }).name)
+    t.is(a.state.get('secret'), 'update')
   })
   const expected = {
     'root INTERNAL > price/{id} CLIENT': 2,
@@ -130,6 +132,7 @@ test('each call and handler has a span with the parent, kind, name and attribute
     'root INTERNAL > broadcast news/{id} PRODUCER': 1,
     'broadcast news/{id} PRODUCER > process news/{id} CONSUMER': 2,
     'root INTERNAL > lock INTERNAL': 1,
+    'root INTERNAL > update INTERNAL': 1,
   }
   const lines = Object.entries(expected).flatMap(([line, count]) => new Array(count).fill(line))
   t.deepEqual(await spans(lines.length), lines.sort())
@@ -172,8 +175,9 @@ test('failures set the status and error.type, and record no message', async (t) 
     await t.throwsAsync(a.send('nobody', 'mail'))
     t.throws(() => a.broadcast('news', 1n))
     await t.throwsAsync(a.lock('secret', { timeoutMs: 0 }))
+    await t.throwsAsync(a.state.update('secret', () => JSON.parse('secret')))
   })
-  t.deepEqual(await spans(9), [
+  t.deepEqual(await spans(10), [
     'fails CLIENT > fails SERVER E_STOCK',
     'fails CLIENT > fails SERVER E_STOCK',
     'root INTERNAL > broadcast news PRODUCER ERR_HEARSAY_CODEC',
@@ -182,6 +186,7 @@ test('failures set the status and error.type, and record no message', async (t) 
     'root INTERNAL > hangs CLIENT ABORT_ERR',
     'root INTERNAL > lock INTERNAL ERR_HEARSAY_TIMEOUT',
     'root INTERNAL > send mail PRODUCER ERR_HEARSAY_UNKNOWN_MEMBER',
+    'root INTERNAL > update INTERNAL SyntaxError',
     'root INTERNAL > wrong CLIENT ERR_HEARSAY_CODEC',
   ])
   t.notRegex(
@@ -200,13 +205,15 @@ test('spans in a namespace have its name, and internal traffic has none', async 
     t.deepEqual(await from.request('m1', 'cart/7', bytes), bytes)
     from.broadcast('cart/7', bytes)
     await from.lock('cart/7', () => {})
+    await from.state.update('cart/7', () => bytes)
     for (let n = 0; n < 8; n++) await a.claim(`job ${n}`)
   })
-  t.deepEqual(await spans(5), [
+  t.deepEqual(await spans(6), [
     'broadcast shop PRODUCER > process shop CONSUMER',
     'root INTERNAL > broadcast shop PRODUCER',
     'root INTERNAL > lock INTERNAL',
     'root INTERNAL > shop CLIENT',
+    'root INTERNAL > update INTERNAL',
     'shop CLIENT > shop SERVER',
   ])
 })

@@ -11,8 +11,18 @@ export class Telemetry {
   readonly requests: Latencies = new Latencies()
   /** Time that `lock` waited, by namespace. */
   readonly lockWaits: Latencies = new Latencies()
+  readonly #name: () => string
 
-  constructor(cluster: object) {
+  /** `name` returns the name of the member. */
+  constructor(cluster: object, name: () => string) {
+    this.#name = name
     telemetryOf.set(cluster, this)
+  }
+
+  /** Traces a call that sends no message of the user's. `space` is the name of its namespace, or empty. */
+  trace<T>(operation: 'lock' | 'update', space: string, act: () => T): T {
+    if (!this.tracing.tracesCalls) return act()
+    const [self, namespace] = [this.#name(), space || undefined]
+    return this.tracing.call({ operation, self, namespace, topic: undefined, peer: undefined }, act)
   }
 }

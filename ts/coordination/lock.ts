@@ -153,7 +153,7 @@ class Holding implements Held {
     this.#ended = true
     this.#locks.release(this.#request)
     this.step?.reject(keyLockLost())
-    if (wasLost) this.#locks.observer?.lost(this.shown)
+    if (wasLost) this.#reportLoss()
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -169,8 +169,13 @@ class Holding implements Held {
   expire(): void {
     if (this.#ended) return
     this.#ended = true
-    this.#locks.observer?.lost(this.shown)
+    this.#reportLoss()
     this.lose(lost(this.key))
+  }
+
+  #reportLoss(): void {
+    // `state.update` reports the loss of its lock to its caller.
+    if (!this.isInternal) this.#locks.observer?.lost(this.shown)
   }
 
   /** The lock has ended though nobody gave it back: aborts its signal. */

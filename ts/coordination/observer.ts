@@ -20,7 +20,6 @@ interface Shown {
 /** What {@link LockObserver} needs of its cluster. */
 export interface ObserverHost {
   telemetry: Telemetry
-  name(): string
   log(level: LogLevel, fields: object, message: string): void
   /** The locks that this member holds. */
   held(): readonly Shown[]
@@ -60,11 +59,7 @@ export class LockObserver {
   /** Counts, times and traces the wait for a lock. `space` is the name of the namespace, or empty. */
   wait<T>(space: string, acquire: () => Promise<T>): Promise<T> {
     if (isInternal(space)) return acquire()
-    const { tracing } = this.#host.telemetry
-    if (!tracing.tracesCalls) return this.#time(space, acquire)
-    const [self, namespace] = [this.#host.name(), space || undefined]
-    const operation = { operation: 'lock', self, namespace, topic: undefined, peer: undefined } as const
-    return tracing.call(operation, () => this.#time(space, acquire))
+    return this.#host.telemetry.trace('lock', space, () => this.#time(space, acquire))
   }
 
   async #time<T>(space: string, acquire: () => Promise<T>): Promise<T> {

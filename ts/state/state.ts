@@ -16,6 +16,7 @@ import { type Codec, decode, encode } from '../common/codec.js'
 import { callAddon, codeOf, fromNative, HearsayError, messageOf } from '../common/errors.js'
 import type { KeyOf, KeyUnder, NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
 import { Stream } from '../common/stream.js'
+import type { Telemetry } from '../common/telemetry.js'
 import { type LoopOptions, signal, timeoutMs, type WaitOptions, waitShape } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
 import { type CheckedFence, type Fence, type FenceOptions, fencedOff } from './fence.js'
@@ -75,6 +76,7 @@ export interface StateHost {
   /** Resolves when enough others hold a version of a key, or a newer one. Errors name the key as it was `given`. */
   spread(key: string, given: string, options: Spread): Promise<void>
   updates: Updates
+  telemetry: Telemetry
   /** The number by which the addon knows a lock of this member; undefined for any other value. */
   requestOf(lock: unknown): number | undefined
   /** Resolves when all that this member knows is on disk. */
@@ -183,7 +185,9 @@ export class State<S extends SchemaShape = NoSchema> {
       this.#call((native) => native.checkWrite(full, bytes?.length ?? 0))
       return { value, bytes }
     }
-    return (await this.#host.updates.run(full, { given: key, apply, ttlMs, timeoutMs, signal, fence })) as R
+    const run = (): Promise<unknown> =>
+      this.#host.updates.run(full, { given: key, apply, ttlMs, timeoutMs, signal, fence })
+    return (await this.#host.telemetry.trace('update', this.#host.space.slice(SPACES.length, -1), run)) as R
   }
 
   /** The keys that have a value, in key order. */

@@ -1,0 +1,30 @@
+import type { NativeEvent } from '../addon/packed.js'
+import type { Log } from '../common/log.js'
+
+/** Writes the events of the addon that concern only the log. Ignores all others. */
+export function logEvent(log: Log, event: NativeEvent): void {
+  switch (event.type) {
+    case 'otherCluster': {
+      const { address, member } = event
+      const text = 'a member of another cluster is at this address: kept apart'
+      log.write('warn', { address, member }, text)
+      break
+    }
+    case 'writesUnconfirmed': {
+      const { writes } = event
+      const text = 'left before a member that stays had confirmed all writes'
+      const remedy = 'If others could be reached, give leave() a longer timeoutMs.'
+      log.alarm(`${text}: ${writes} may be lost`, remedy)
+      log.write('warn', { writes }, text)
+      break
+    }
+    case 'noted':
+      log.write(event.level, event.facts, event.message)
+      break
+    case 'addressChosen': {
+      const { address, why } = event
+      log.write('info', { address, why }, 'others are told this address')
+      break
+    }
+  }
+}

@@ -1,0 +1,35 @@
+import { attachedTo } from '../../common/attached.js'
+import { malformedIn } from '../../common/malformed.js'
+import type { Telemetry } from '../../common/telemetry.js'
+import { blockedMs } from '../../health/blocked.js'
+import type { Health } from '../../health/health.js'
+import type { NativeCluster } from '../../native.js'
+import type { Metrics } from './metrics.js'
+
+/** The metrics that the parts of a cluster count in JavaScript. */
+export interface Counted extends Pick<Metrics, 'failures' | 'malformed' | 'locks' | 'leaders'> {
+  /** Broadcasts of this member that its own subscribers got. The addon does not see these. */
+  ownDelivered: number
+}
+
+/** The metrics of a running member. */
+export function snapshot(
+  cluster: { health(): Health },
+  addon: NativeCluster,
+  telemetry: Telemetry,
+  { ownDelivered, malformed, ...counted }: Counted,
+): Metrics {
+  const [waiting = 0, dropped = 0] = addon.eventCounts()
+  const native = addon.metrics() as unknown as Metrics
+  return {
+    ...native,
+    ...counted,
+    talk: { ...native.talk, broadcastsDelivered: native.talk.broadcastsDelivered + ownDelivered },
+    events: { waiting, dropped },
+    js: { blockedMs: blockedMs() },
+    malformed: { ...malformed, 'hearsay/operator': malformedIn(cluster) ?? 0 },
+    caches: Object.fromEntries(attachedTo(cluster).map((part) => [part.name, part.metrics()])),
+    tracing: { ...telemetry.tracing.counts },
+    healthy: cluster.health().healthy ? 1 : 0,
+  }
+}
