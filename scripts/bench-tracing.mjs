@@ -1,6 +1,6 @@
 // `npm run bench:tracing [-- FOLDER]`: the CPU time that tracing adds to a call, summed over three processes on loopback that run the
 // OpenTelemetry SDK without an exporter. The cases take turns, and each ratio is the median over the rounds. With FOLDER (an older package
-// with `dist/` and `native/`), it also compares uninstrumented calls with that version. Takes about 40 s.
+// with `dist/` and `native/`), it also compares uninstrumented calls with that version. Takes about 50 s.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,11 +10,13 @@ import { setup } from './setup.mjs'
 import { ROOT } from './tools.mjs'
 
 const MEMBER = fileURLToPath(new URL('bench-tracing/member.mjs', import.meta.url))
+/** Rounds in the first period only warm up the JIT compiler. */
+const WARM_UP_MS = 10_000
 const RUN_MS = 35_000
 const LOADS = [
-  { title: 'request', kind: 'request', turns: 300, each: 1 },
-  { title: 'broadcast, 1 per trace', kind: 'broadcast', turns: 500, each: 1 },
-  { title: 'broadcast, 100 per trace', kind: 'broadcast', turns: 30, each: 100 },
+  { title: 'request', kind: 'request', turns: 100, each: 1 },
+  { title: 'broadcast, 1 per trace', kind: 'broadcast', turns: 200, each: 1 },
+  { title: 'broadcast, 100 per trace', kind: 'broadcast', turns: 10, each: 100 },
 ]
 
 async function tell(child, message) {
@@ -64,13 +66,13 @@ const rows = LOADS.flatMap((load) =>
   COMPARISONS.map(([title, ...pair]) => ({ load, title, pair, rounds: [] })),
 )
 
-const until = performance.now() + RUN_MS
-// The first round warms up.
-for (let round = 0; round < 4 || performance.now() < until; round++) {
+const began = performance.now()
+for (let round = 0; rows[0].rounds.length === 0 || performance.now() - began < WARM_UP_MS + RUN_MS; round++) {
+  const isWarm = performance.now() - began > WARM_UP_MS
   for (const { load, pair, rounds } of rows) {
     const times = []
     for (const at of round % 2 === 0 ? [0, 1] : [1, 0]) times[at] = await measure(pair[at], load)
-    if (round > 0) rounds.push(times)
+    if (isWarm) rounds.push(times)
   }
 }
 console.log(`CPU time for each call with 100 B, medians of ${rows[0].rounds.length} rounds\n`)

@@ -1,6 +1,6 @@
 // One process of `npm run bench:tracing`. It answers each command of its parent.
 
-import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import { context, ROOT_CONTEXT, TraceFlags, trace } from '@opentelemetry/api'
 import { NodeTracerProvider, RandomIdGenerator } from '@opentelemetry/sdk-trace-node'
 
@@ -12,6 +12,8 @@ let cluster
 let uninstrument
 let heard = 0
 let began
+/** The number of broadcasts that `used` waits for, and what ends that wait. */
+let awaited
 
 /** The context of a new trace, as an HTTP server would activate it. */
 function contextOf(kind) {
@@ -28,7 +30,9 @@ const commands = {
   async start({ entry, name, seeds }) {
     const { Cluster } = await import(entry)
     cluster = await Cluster.start({ name, seeds })
-    cluster.subscribe('news', () => heard++)
+    cluster.subscribe('news', () => {
+      if (++heard === awaited?.count) awaited.resolve()
+    })
     cluster.respond('echo', (payload) => payload)
     // The SDK turns on async hooks at its first use, which slows every promise from then on.
     context.with(contextOf('sampled'), () => {})
@@ -42,6 +46,7 @@ const commands = {
       uninstrument = instrument(cluster)
     }
     heard = 0
+    awaited = undefined
     began = process.cpuUsage()
   },
   async run({ kind, turns, each, trace: sampling }) {
@@ -55,7 +60,11 @@ const commands = {
     }
   },
   async used(broadcasts) {
-    while (heard < broadcasts) await sleep(2)
+    if (heard < broadcasts) {
+      await new Promise((resolve) => {
+        awaited = { count: broadcasts, resolve }
+      })
+    }
     const { user, system } = process.cpuUsage(began)
     return user + system
   },

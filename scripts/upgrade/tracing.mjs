@@ -15,7 +15,7 @@ async function exchange(members, codec) {
   await Promise.all(members.map(({ cluster }) => cluster.waitFor({ members: members.length })))
   const payloadOf = (n) => {
     const text = `${n} é\0${'x'.repeat((n * 131) % 1_500)}`
-    return codec === 'json' ? { text } : Buffer.from(text)
+    return codec === 'json' ? { text } : new TextEncoder().encode(text)
   }
   let messages = 0
   for (const from of members) {
