@@ -39,7 +39,7 @@ export function start(
   env: Record<string, string> = {},
   input: string | Uint8Array = '',
 ): Running {
-  const { HEARSAY_HTTP: _, HEARSAY_TOKEN: __, ...rest } = process.env
+  const { HEARSAY_HTTP: _, HEARSAY_TOKEN: __, HEARSAY_READ_TOKEN: ___, ...rest } = process.env
   const child = spawn(process.execPath, [main, ...args], { cwd: root, env: { ...rest, ...env } })
   const told: Told = { code: null, stdout: '', stderr: '' }
   const waiting = new Set<() => void>()

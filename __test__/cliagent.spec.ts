@@ -17,7 +17,7 @@ test('an agent goes on when nobody reads its output any more, and names no missi
   }
   const { stdout, code } = await hearsay(['health', '--json'], http)
   t.is(code, 0)
-  t.false(stdout.includes('no-keys'), stdout)
+  t.notRegex(stdout, /no-keys|http-unprotected/)
   t.is((await hearsay(['leave'], http)).code, 0)
   t.is((await agent.ended).code, 0)
 })
@@ -40,9 +40,10 @@ test('the log of an agent has the day of each line, and says who made it leave',
   const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0'])
   const [url = ''] = (await agent.printed(/ready/)).split(' ')
   t.is((await hearsay(['leave'], { HEARSAY_HTTP: url })).code, 0)
-  const [, ready = '', left = ''] = (await agent.ended).stdout.split('\n')
+  const [, ready = '', asked = '', left = ''] = (await agent.ended).stdout.split('\n')
   const day = new Date().toISOString().slice(0, 8)
   t.true(ready.startsWith(day) && ready.endsWith('Z info  ready'), ready)
+  t.regex(asked, /change requested over HTTP method=POST remoteAddress=127\.0\.0\.1 route=\/v1\/leave/)
   t.true(left.startsWith(day) && left.endsWith('Z info  left, as asked over HTTP'), left)
 })
 
@@ -59,3 +60,33 @@ unix(
     t.is((await agent.ended).code, 0)
   },
 )
+
+test('an agent takes both tokens with a line end, and names the variables that it does not read', async (t) => {
+  const tokens = {
+    HEARSAY_TOKEN: 'token-that-may-change\n',
+    HEARSAY_READ_TOKEN: 'token-that-may-only-read\r\n',
+  }
+  const ignored = {
+    HEARSAY_KEYS: 'SECRET',
+    HEARSAY_SEEDS: '127.0.0.1:1',
+    HEARSAY_CLUSTER: 'shop',
+    HEARSAY_NAME: 'a',
+  }
+  const args = ['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', '--name', 'a']
+  const agent = start(args, { ...tokens, ...ignored })
+  t.teardown(() => void agent.process.kill())
+  const [url = ''] = (await agent.printed(/ready/)).split(' ')
+  const reader = { HEARSAY_HTTP: `${url}\n`, HEARSAY_READ_TOKEN: tokens.HEARSAY_READ_TOKEN }
+  t.is((await hearsay(['members'], reader)).code, 0)
+  t.like(await hearsay(['leave'], reader), { code: 1, stderr: 'hearsay: this token is read-only\n' })
+  t.is((await hearsay(['leave'], { ...reader, ...tokens })).code, 0)
+  const { stdout } = await agent.ended
+  t.deepEqual(stdout.match(/(?<=does not read this variable: use the flag ).*/g), [
+    'variable=HEARSAY_KEYS flag=--keys-file',
+    'variable=HEARSAY_SEEDS flag=--join',
+    'variable=HEARSAY_CLUSTER flag=--cluster',
+  ])
+  t.false(stdout.includes('SECRET'))
+  t.regex((await hearsay(args, { HEARSAY_TOKEN: ' \n' })).stderr, /^hearsay: HEARSAY_TOKEN must be/)
+  t.notRegex((await hearsay(['members'], { ...reader, HEARSAY_TOKEN: 'SECRET\nx' })).stderr, /SECRET/)
+})

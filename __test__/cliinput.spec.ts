@@ -124,3 +124,38 @@ test('files that Windows has written are read: with a byte order mark, and in UT
   t.deepEqual(readKeys(file), [key])
   t.throws(() => readKeys(join(folder, 'none')), { message: /the keys file cannot be read: ENOENT.*none/ })
 })
+
+test('JSON on stdin is read in UTF-16, and text that was probably meant otherwise gets a warning', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const set = async (input: string | Buffer, ...flags: string[]) => {
+    const { code, stderr } = await start(['kv', 'set', 'k', '-', ...flags], { HEARSAY_HTTP: url }, input)
+      .ended
+    return [code, stderr.startsWith('hearsay: warning: '), a.state.get('k')]
+  }
+  t.deepEqual(await set(Buffer.from('\uFEFF{"on":"é"}\r\n', 'utf16le')), [0, false, { on: 'é' }])
+  t.deepEqual(await set(Buffer.from('\uFEFF[1]', 'utf16le').swap16()), [0, false, [1]])
+  for (const text of [
+    '',
+    '// flags\n{"on":true}',
+    '/* a\n b */\n[1]',
+    '```json\n{"on":true}\n```',
+    '# on\ntrue',
+    '1\0',
+  ])
+    t.deepEqual(await set(text), [0, true, text], text)
+  t.deepEqual(await set('', '--string'), [0, false, ''])
+  t.deepEqual(await set('# Notes\n[ ] one'), [0, false, '# Notes\n[ ] one'])
+})
+
+test('a keys file may have comments behind keys, and an error names the line without showing it', (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-text-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  const file = join(directory, 'keys')
+  const key = Buffer.alloc(32, 7).toString('base64')
+  writeFileSync(file, `# keys\n${key}  # since März\n`, 'latin1')
+  t.deepEqual(readKeys(file), [key])
+  writeFileSync(file, `${key}\r\n\r\n"${key}"\r\n`)
+  const message = `${file}, line 3: a key must be 32 bytes or their base64, got a text in quotes: take them off`
+  t.throws(() => readKeys(file), { code: 'ERR_HEARSAY_OPTION', message })
+})

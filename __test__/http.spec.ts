@@ -1,4 +1,4 @@
-import { createServer, type IncomingMessage, request } from 'node:http'
+import { createServer, type IncomingMessage } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
@@ -9,37 +9,7 @@ import { Log } from '../ts/common/log.js'
 import { Cluster, type HearsayError, type ListenOptions } from '../ts/index.js'
 import { createTestCluster } from '../ts/testing.js'
 import { child } from './child.js'
-
-interface Answered {
-  status: number
-  headers: IncomingMessage['headers']
-  text: string
-  // biome-ignore lint/suspicious/noExplicitAny: tests look into any answer
-  json: any
-}
-
-/** A request with exactly these headers and this path, which `fetch` would tidy up. */
-function ask(
-  port: number,
-  path: string,
-  options: { method?: string; headers?: Record<string, string>; body?: unknown } = {},
-): Promise<Answered> {
-  const { method = 'GET', headers = {}, body } = options
-  return new Promise((resolve, reject) => {
-    const sent = request(
-      { host: '127.0.0.1', port, path, method, headers, agent: false },
-      async (response) => {
-        let text = ''
-        for await (const chunk of response.setEncoding('utf8')) text += chunk
-        const type = response.headers['content-type'] ?? ''
-        const json = type.startsWith('application/json') ? JSON.parse(text) : undefined
-        resolve({ status: response.statusCode ?? 0, headers: response.headers, text, json })
-      },
-    )
-    sent.on('error', reject)
-    sent.end(body === undefined ? undefined : typeof body === 'string' ? body : JSON.stringify(body))
-  })
-}
+import { ask } from './http.js'
 
 type Events = [type: string, data: Record<string, unknown>][]
 
@@ -242,7 +212,7 @@ test('without a token only this machine is served, and no page of another site',
 })
 
 test('a token is needed for data, and compared whole', async (t) => {
-  await using a = await Cluster.start()
+  await using a = await Cluster.start({ logger: {} })
   await refused(t, a, { host: '0.0.0.0', port: 0 }, /token is needed: other machines can reach 0\.0\.0\.0/)
   const { port } = await a.listen({ port: 0, token: 'let-me-in' })
   for (const path of ['/v1/info', '/v1/events', '/metrics', '/v1/state/x']) {
@@ -318,7 +288,7 @@ test('the page is one file under a policy that admits nothing else', async (t) =
 })
 
 test('as a handler it lives in a server of the application', async (t) => {
-  await using a = await Cluster.start()
+  await using a = await Cluster.start({ logger: {} })
   const handler = await a.requestHandler({ path: '/cluster/' })
   const guarded = await a.requestHandler({ authorize: ({ headers }) => headers.cookie === 'admin=1' })
   const server = createServer((request, response) => {
@@ -346,7 +316,7 @@ test('as a handler it lives in a server of the application', async (t) => {
 })
 
 test('a handler takes a body that Express or Fastify has parsed, and one that nobody has', async (t) => {
-  await using a = await Cluster.start()
+  await using a = await Cluster.start({ logger: {} })
   const app = express()
   const handler = await a.requestHandler()
   app.use('/raw', handler)

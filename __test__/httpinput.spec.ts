@@ -1,5 +1,6 @@
 import { request } from 'node:http'
 import test from 'ava'
+import { nativeOf } from '../ts/addon/natives.js'
 import { Cluster } from '../ts/index.js'
 import { routes } from '../ts/operation/http/routes.js'
 import { createTestCluster } from '../ts/testing.js'
@@ -161,4 +162,54 @@ test('two values for one tag are refused, not answered as if one had been given'
     t.regex(json.error.message, /one value for each tag, got "db" and "web" for "role"/)
   }
   t.is((await ask(port, `/v1/members?${both}`)).json.members.length, 1)
+})
+
+test('a tag filter named like a property of Object is applied', async (t) => {
+  await using a = await Cluster.start({ tags: Object.fromEntries([['__proto__', 'x']]) })
+  a.respond('t', () => 1)
+  const { port, url } = await a.listen({ port: 0 })
+  for (const [tag, count] of [
+    ['__proto__=x', 1],
+    ['__proto__=y', 0],
+    ['constructor=x', 0],
+  ] as const) {
+    t.is((await ask(port, `/v1/members?tag=${tag}`)).json.members.length, count, tag)
+    t.is((await ask(port, `/v1/ring/k?tag=${tag}`)).json.owners.length, count, tag)
+    const answers = await fetch(`${url}/v1/query/t?tag=${tag}`, { method: 'POST', body: '{"value":1}' })
+    t.is((await answers.text()).split('event: answer').length - 1, count, tag)
+  }
+})
+
+test('a number that is rounded gets a warning, and digits in strings do not', async (t) => {
+  await using a = await Cluster.start()
+  const { port } = await a.listen({ port: 0 })
+  const put = (value: string) => ask(port, '/v1/state/k', { method: 'PUT', body: `{"value":${value}}` })
+  const warning = 'the number 1234567890123456789 was read as 1234567890123456800; send it as a string'
+  t.like(await put('{"a":"\\\\","id":1234567890123456789}'), { status: 200, json: { warning } })
+  for (const exact of ['"\\"1234567890123456789"', '9007199254740992', '0.12345678901234567890'])
+    t.like(await put(exact), { status: 200, json: { warning: undefined } })
+})
+
+test('the pages of a long listing do not count all keys again', async (t) => {
+  await using a = await Cluster.start()
+  for (let i = 0; i < 12_000; i++) a.state.set(`k/${i}`, i)
+  const { port } = await a.listen({ port: 0 })
+  const native = nativeOf(a)
+  const scan = native.scan.bind(native)
+  let scans = 0
+  const counting = (...args: Parameters<typeof scan>) => {
+    scans++
+    return scan(...args)
+  }
+  Object.defineProperty(native, 'scan', { value: counting })
+  const page = async (query: string) => {
+    scans = 0
+    return [(await ask(port, `/v1/state?prefix=k/&limit=10${query}`)).json.size, scans === 1]
+  }
+  t.deepEqual(await page(''), [12_000, false])
+  t.deepEqual(await page(''), [12_000, true])
+  a.state.set('k/new', 1)
+  t.deepEqual(await page('&after=k/5'), [12_000, true])
+  t.deepEqual(await page(''), [12_001, false])
+  t.deepEqual(await page('&countMax=7'), [7, true])
 })

@@ -33,6 +33,8 @@ test('who was declared dead, by whom, and on what evidence', async (t) => {
   for (const { member, phi } of accusers)
     t.true(/^m[0-2]$/.test(member) && phi >= 0, JSON.stringify(accusers))
 
+  t.like(of('accused a member: direct and relayed pings got no reply')[0]?.fields, { member: 'm3' })
+
   // Each member decides for itself; one that hears of another's decision first says so.
   t.is(of('memberDied').length, 3)
   const [first] = of('memberDied').filter((line) => line.fields.declaredDeadByOthers === false)

@@ -162,3 +162,50 @@ test('a member with a token asks for it once', async (t) => {
   await page.getByRole('heading', { name: 'Members' }).waitFor()
   t.false(await secret.isVisible())
 })
+
+test('a replaced member and steady writes leave nothing red, and a replica that stays behind does', async (t) => {
+  const shown = browser
+  if (shown === undefined) {
+    t.pass("this machine lacks a browser (Debian's package chromium)")
+    return
+  }
+  await using own = await createTestCluster(3, (i) => ({
+    name: ['web-a', 'constructor', 'web-c', 'web-d'][i] as string,
+    logger: {},
+  }))
+  const self = own.clusters[0] as Cluster
+  const page = await shown.newPage({ viewport: { width: 1_400, height: 900 } })
+  const errors: string[] = []
+  page.on('pageerror', (error) => void errors.push(error.message))
+  await page.goto((await self.listen({ port: 0 })).url)
+  await own.kill(2)
+  await page.getByText(/cluster: 2 alive, 1 dead/).waitFor()
+  await own.add()
+  await pill(page, 'web-c').getByText('replaced').waitFor()
+  await page.getByText('cluster: all 3 alive').waitFor()
+  await page.getByText('3 of 3', { exact: true }).waitFor()
+  if (pictures) await page.screenshot({ path: `${pictures}/replaced.png` })
+
+  // Rounds of reports with a chosen clock, in one turn of the page, so that no real round comes between them.
+  const rounds = (roots: string[]) =>
+    page.evaluate<[string, number, string]>(`{
+      const report = state.reports.get('web-a')
+      let now = 0
+      performance.now = () => now
+      for (const root of ${JSON.stringify(roots)}) {
+        now += 10_000
+        state.round = [{ from: 'web-a', value: { ...report, root: 'own' + now } }, { from: 'web-d', value: { ...report, root } }]
+        take('reported', {})
+      }
+      delete performance.now
+      drawTiles()
+      drawMembers()
+      ;[rows.get('web-d').cells.replica.textContent, document.querySelectorAll('.bad, .pill.dead').length, $('#tiles').textContent]
+    }`)
+  const [status, red, tiles] = await rounds(['1', '2', '3', '4'])
+  t.deepEqual([status, red], ['catching up', 0])
+  t.deepEqual(tiles.match(/changes?\b/g), ['changes'])
+  t.like(await rounds(['5', '5', '5']), ['behind', 2])
+  t.deepEqual(errors, [])
+  await page.close()
+})

@@ -8,6 +8,6 @@ RUN npm install --no-audit --no-fund express@5 ./hearsay-0.1.0.tgz
 # </install>
 COPY server.mjs ./
 USER node
-EXPOSE 8080 7946/tcp 7946/udp
+EXPOSE 8080 7946/tcp 7946/udp 7947
 # Node.js itself is process 1, so that SIGTERM reaches it.
 CMD ["node", "server.mjs"]

@@ -6,6 +6,8 @@ services:
       # The name of the service has the addresses of all its containers.
       HEARSAY_SEEDS: api:7946
       HEARSAY_KEY: ${HEARSAY_KEY:?a key for the cluster}
+      # If set, Prometheus can scrape port 7947 with this token, which cannot change anything.
+      HEARSAY_READ_TOKEN: ${HEARSAY_READ_TOKEN:-}
     ports:
       - "8080"
     # 5 s in which requests still arrive, 10 s for those under way, 2 s to leave the cluster.

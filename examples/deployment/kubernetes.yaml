@@ -1,4 +1,4 @@
-# kubectl create secret generic hearsay --from-literal=key=$(openssl rand -base64 32)
+# kubectl create secret generic hearsay --from-literal=key=$(openssl rand -base64 32) --from-literal=read-token=$(openssl rand -hex 16)
 # kubectl apply -f kubernetes.yaml
 apiVersion: v1
 kind: Service
@@ -45,8 +45,13 @@ spec:
             - name: HEARSAY_KEY
               valueFrom:
                 secretKeyRef: { name: hearsay, key: key }
+            # Give Prometheus this token for the port `metrics`. It cannot change anything.
+            - name: HEARSAY_READ_TOKEN
+              valueFrom:
+                secretKeyRef: { name: hearsay, key: read-token, optional: true }
           ports:
             - { name: http, containerPort: 8080 }
+            - { name: metrics, containerPort: 7947 }
             - { name: gossip-udp, containerPort: 7946, protocol: UDP }
             - { name: gossip-tcp, containerPort: 7946, protocol: TCP }
           readinessProbe:

@@ -8,6 +8,9 @@ const {
   HEARSAY_BIND = '0.0.0.0:7946',
   HEARSAY_SEEDS = '',
   HEARSAY_KEY,
+  HEARSAY_READ_TOKEN,
+  METRICS_HOST = '0.0.0.0',
+  METRICS_PORT = '7947',
   PORT = '8080',
   SHUTDOWN_DELAY_MS = '5000',
 } = process.env
@@ -34,6 +37,11 @@ starting = Cluster.start({
   ...(HEARSAY_KEY ? { keys: [HEARSAY_KEY] } : {}),
 })
 const cluster = await starting
+
+// /metrics and the live page. With only a read token, nothing can be changed through this port.
+if (HEARSAY_READ_TOKEN) {
+  await cluster.listen({ host: METRICS_HOST, port: Number(METRICS_PORT), readToken: HEARSAY_READ_TOKEN })
+}
 
 const app = express()
 app.get('/', (_request, response) => response.json(cluster.members().map(({ name }) => name)))

@@ -5,7 +5,7 @@ import { BoundedMap } from '../common/bounded.js'
 import { HearsayError, messageOf } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import { performance } from '../common/timers.js'
-import { environmentOptions } from '../options/environment.js'
+import { environmentOptions, nameVariable } from '../options/environment.js'
 import { type Durations, SharedTags } from './nexttags.js'
 
 /** What Next.js asks of a cache handler. */
@@ -64,7 +64,7 @@ export function tagsOfProcess(): SharedTags {
   const tags = madeTags()
   const options = isBuild() ? undefined : environmentOptions()
   if (options === undefined) tags.settle()
-  else tags.keep(() => Cluster.start(options))
+  else tags.keep(() => Cluster.start(options).catch(nameVariable))
   return tags
 }
 

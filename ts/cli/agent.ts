@@ -9,6 +9,7 @@ import { addressOf, type Given, UsageError } from './given.js'
 import { isOpen, readKeys, writeKeys } from './keysfile.js'
 import { logLine } from './members.js'
 import { paint } from './text.js'
+import { httpAddress, ignoredVariables, tokenIn } from './variables.js'
 
 /** A logger that prints the lines from `--log-level` on. */
 function logger(given: Given, colour: boolean, tell: Context['tell']): Logger {
@@ -168,6 +169,7 @@ const agent: Command = {
   summary: 'runs a member without an application, until Ctrl-C, SIGTERM or hearsay leave',
   details: [
     'With HEARSAY_TOKEN set, its HTTP server asks for this token. Addresses that other machines reach need one.',
+    'HEARSAY_READ_TOKEN is a second token that can only read, for Prometheus and the live page.',
     'Ctrl-C and SIGTERM make the member leave, a second one stops it at once. SIGHUP reads the keys file again.',
   ].join('\n'),
   options: {
@@ -190,10 +192,14 @@ const agent: Command = {
     'log-level': { value: 'LEVEL', help: 'least important lines: debug, info (default), warn, error' },
   },
   async run({ given, colour, tell }) {
-    const url = given.text('http') ?? (process.env.HEARSAY_HTTP || '127.0.0.1:7947')
+    const url = httpAddress(given)
     const http = addressOf(url.replace(/^http:\/\//, '').replace(/\/$/, ''), 'http')
-    const token = process.env.HEARSAY_TOKEN || undefined
-    if (token === undefined && !isLoopbackHost(http.host))
+    const [token, readToken] = [tokenIn('HEARSAY_TOKEN'), tokenIn('HEARSAY_READ_TOKEN')]
+    // Not named if both are unset: health would report a variable that is missing by mistake.
+    const tokens = (token ?? readToken) === undefined ? undefined : { token, readToken }
+    if (token !== undefined && token === readToken)
+      throw new UsageError('HEARSAY_READ_TOKEN must differ from HEARSAY_TOKEN')
+    if (tokens === undefined && !isLoopbackHost(http.host))
       throw new UsageError(`other machines reach ${http.host}: set HEARSAY_TOKEN, which they then need`)
     // The first line of the output is to be the address of the page, so the log of the start is held back until then.
     const held: Parameters<typeof tell>[] = []
@@ -207,12 +213,14 @@ const agent: Command = {
     const tags = given.pairs('tag').map(([name]) => name)
     for (const tag of new Set(tags.filter((name, at) => tags.indexOf(name) !== at)))
       log.warn?.({ tag }, 'this tag was given more than once: the last value counts')
+    for (const ignored of ignoredVariables(given))
+      log.warn?.(ignored, 'the agent does not read this variable: use the flag')
     const keys = keysFile === undefined ? undefined : readKeys(keysFile)
     const cluster = await Cluster.start({ ...optionsOf(given, keys), logger: log })
     try {
       if (keysFile !== undefined) followKeys(cluster, keysFile, keys ?? [], log)
       leaving.take(cluster)
-      const listening = await cluster.listen({ ...http, token }).catch((error) => {
+      const listening = await cluster.listen({ ...http, ...tokens }).catch((error) => {
         return leaving.began ? undefined : explain(error)
       })
       if (listening === undefined) return

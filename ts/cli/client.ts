@@ -89,6 +89,9 @@ export class Client {
    * does not, as the system accepts connections also for a process that is stopped or blocked.
    */
   async #fetch(path: string, options: RequestOptions, silent: AbortController): Promise<Response> {
+    // The error of `fetch` for such a header would show the token.
+    if (/[^\x20-\x7e]/.test(this.#token ?? ''))
+      throw new UsageError('HEARSAY_TOKEN and HEARSAY_READ_TOKEN must be one line of ASCII')
     const url = new URL(path, this.#base)
     for (const [name, value] of options.query ?? []) url.searchParams.append(name, value)
     let response: Response

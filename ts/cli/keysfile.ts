@@ -12,10 +12,11 @@ import {
   writeFileSync,
   writeSync,
 } from 'node:fs'
-import { attempt, messageOf } from '../common/errors.js'
+import { attempt, HearsayError, messageOf } from '../common/errors.js'
+import { keys as checkKeys } from '../options/check.js'
 import { readText } from './textfile.js'
 
-/** Reads the keys in a file: one in base64 on each line, of which the first encrypts. Lines that begin with # are comments. */
+/** Reads the keys in a file: one in base64 on each line, of which the first encrypts. A # begins a comment. */
 export function readKeys(path: string): string[] {
   let text: string
   try {
@@ -23,8 +24,20 @@ export function readKeys(path: string): string[] {
   } catch (error) {
     throw new Error(`the keys file cannot be read: ${messageOf(error)}`)
   }
-  const lines = text.split(/\r?\n/)
-  const keys = lines.map((line) => line.trim()).filter((line) => line !== '' && !line.startsWith('#'))
+  const keys: string[] = []
+  for (const [at, line] of text.split(/\r\n?|\n/).entries()) {
+    const key = line.replace(/#.*/s, '').trim()
+    if (key === '') continue
+    try {
+      checkKeys([key], 'keys')
+    } catch (error) {
+      throw new HearsayError(
+        'ERR_HEARSAY_OPTION',
+        messageOf(error).replace('keys[0]', () => `${path}, line ${at + 1}: a key`),
+      )
+    }
+    keys.push(key)
+  }
   if (keys.length === 0) throw new Error(`${path} holds no key; make one: hearsay keygen > ${path}`)
   return keys
 }

@@ -11,6 +11,7 @@ import type { Command, Context } from './command.js'
 import { durationOf, Failed, type Given } from './given.js'
 import { readKeys } from './keysfile.js'
 import { paint, table } from './text.js'
+import { ignoredVariables } from './variables.js'
 
 /** When the lock is lost, the command gets SIGTERM, and after this time SIGKILL. */
 const KILL_AFTER_MS = 5_000
@@ -72,7 +73,7 @@ async function follow(child: ChildProcess, held: Held): Promise<number> {
     if (signal !== 'SIGINT' || !process.stdin.isTTY) child.kill(signal)
   }
   const endCommand = (): void => {
-    process.stderr.write(`hearsay: the lock '${held.key}' was lost, so the command is ended\n`)
+    process.stderr.write(`hearsay: the lock '${plain(held.key)}' was lost, so the command is ended\n`)
     child.kill('SIGTERM')
     setTimeout(() => child.kill('SIGKILL'), KILL_AFTER_MS).unref()
   }
@@ -142,7 +143,11 @@ const lock: Command = {
     try {
       await cluster.ready({ members: 2, timeoutMs: Math.ceil(joinS * 1_000), signal }).catch((error) => {
         if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
-        const needs = 'give it the --keys-file and the --cluster of the others'
+        const ignored = ignoredVariables(given).filter(
+          ({ flag }) => flag === '--keys-file' || flag === '--cluster',
+        )
+        const unread = ignored.map(({ variable }) => `; ${variable} is not read`).join('')
+        const needs = `give it the --keys-file and the --cluster of the others${unread}`
         throw new Failed(`no member at ${seeds.join(', ')} let this one in within ${joinS} s; ${needs}`)
       })
       const held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })

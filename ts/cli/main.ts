@@ -1,10 +1,13 @@
 #!/usr/bin/env node
 import { codeOf, isError, messageOf } from '../common/errors.js'
-import { Client } from './client.js'
+import { plain, plainJson, plainLines } from '../common/plain.js'
+import { variable } from '../options/environment.js'
+import { Client, ErrorAnswer } from './client.js'
 import { COMMON, type Command, type Context, type OptionSpec, parse } from './command.js'
 import { didYouMean, UsageError } from './given.js'
 import { GROUPS } from './groups.js'
 import { hasColour, paint } from './text.js'
+import { httpAddress } from './variables.js'
 
 /** Names that similar tools have for commands, with the name here, for hints in errors. */
 const FOREIGN_NAMES: Readonly<Record<string, string>> = {
@@ -142,12 +145,12 @@ async function run(given: readonly string[]): Promise<void> {
     json: options.flag('json'),
     colour: colour && !options.flag('json'),
     client: new Client(
-      options.text('http') ?? (process.env.HEARSAY_HTTP || '127.0.0.1:7947'),
-      process.env.HEARSAY_TOKEN || undefined,
+      httpAddress(options),
+      variable('HEARSAY_TOKEN') ?? variable('HEARSAY_READ_TOKEN'),
       () => context.signal,
     ),
     print,
-    printJson: (value) => print(`${JSON.stringify(value)}\n`),
+    printJson: (value) => print(`${plainJson(value)}\n`),
     tell: (value, text) => (context.json ? context.printJson(value) : print(text)),
     get signal() {
       signal ??= interrupt()
@@ -182,8 +185,10 @@ function fail(error: unknown): void {
   // The options that `Cluster.start` refuses are those of the command line.
   const usage = error instanceof UsageError || codeOf(error) === 'ERR_HEARSAY_OPTION'
   process.exitCode = usage ? 2 : 1
-  if (message !== '' && json) process.stderr.write(`${JSON.stringify({ error: { ...code, message } })}\n`)
-  else if (message !== '') process.stderr.write(`hearsay: ${message}\n`)
+  if (message !== '' && json) process.stderr.write(`${plainJson({ error: { ...code, message } })}\n`)
+  // The error of a member can quote a value, whose line breaks must not begin a line here.
+  else if (message !== '')
+    process.stderr.write(`hearsay: ${(error instanceof ErrorAnswer ? plain : plainLines)(message)}\n`)
   if (usage && !json) {
     const hint =
       commandName === undefined

@@ -2,12 +2,10 @@ import { LEVELS } from '../common/log.js'
 import type { Member } from '../common/member.js'
 import { plain, shellWord, utc } from '../common/plain.js'
 import type { Health } from '../health/health.js'
+import type { ShownMember as Shown } from '../operation/http/members.js'
 import type { Command, Context } from './command.js'
 import { Failed, UsageError } from './given.js'
 import { bytes, type Cell, paint, show, type Tone, table } from './text.js'
-
-/** A member as `/v1/members` shows it. */
-type Shown = Member & { phi: number | null }
 
 const TONES: Readonly<Record<Member['liveness'], Tone>> = {
   alive: 'good',
@@ -19,7 +17,7 @@ const TONES: Readonly<Record<Member['liveness'], Tone>> = {
 const STATUSES = ['alive', 'suspect', 'dead', 'left', 'all']
 
 const COLUMNS_HELP = [
-  'STATUS is alive, suspect (it does not answer, and others are asked), dead or left.',
+  'STATUS is alive, suspect (it does not answer, and others are asked), dead or left. A dead member is marked as replaced if another one has started in its place.',
   'SINCE is when the member that is asked learned that another one is dead or has left.',
   'PHI tells how unusual the silence of a member is: below 8 is normal, from 8 on it is checked. - means that this member does not measure it: each one watches a few others.',
 ].join('\n')
@@ -43,7 +41,10 @@ function matcher({ given }: Context): (member: Shown) => boolean {
       throw new UsageError(`--tag ${key}: ${error instanceof Error ? error.message : error}`)
     }
   })
-  return (member) => tags.every(([key, pattern]) => pattern.test(member.tags[key] ?? ''))
+  return (member) =>
+    tags.every(([key, pattern]) =>
+      pattern.test(Object.hasOwn(member.tags, key) ? String(member.tags[key]) : ''),
+    )
 }
 
 /** Asks the running member for the members that the options select. */
@@ -76,7 +77,7 @@ function render(members: readonly Shown[], { given, colour }: Context): string {
   const rows = members.map((member): Cell[] => [
     plain(member.name),
     member.address,
-    [member.liveness, TONES[member.liveness]],
+    member.replaced ? ['dead (replaced)', 'soft'] : [member.liveness, TONES[member.liveness]],
     member.phi === null ? '-' : member.phi.toFixed(1),
     ...(dated ? [member.goneAt === undefined ? '' : utc(member.goneAt)] : []),
     ...(detailed ? [member.id, String(member.generation), String(member.incarnation)] : []),
@@ -89,7 +90,7 @@ function render(members: readonly Shown[], { given, colour }: Context): string {
 
 /** What to do about dead members; empty if there are none. */
 function adviceFor(members: readonly Shown[]): string {
-  const dead = members.filter(({ liveness }) => liveness === 'dead')
+  const dead = members.filter(({ liveness, replaced }) => liveness === 'dead' && !replaced)
   const [first] = dead.sort((a, b) => (b.goneAt ?? 0) - (a.goneAt ?? 0))
   if (first === undefined) return ''
   const since = first.goneAt === undefined ? '' : ` since ${utc(first.goneAt)}`
@@ -120,7 +121,7 @@ const FRAME_LINES = 5
 /** The members as far as the terminal has lines for them. If it is too short for all, those that are not alive come first. */
 function screen(found: readonly Shown[], context: Context): string {
   const room = Math.max((process.stdout.rows || Number.POSITIVE_INFINITY) - FRAME_LINES, 1)
-  const isGone = ({ liveness }: Shown): boolean => liveness !== 'alive'
+  const isGone = ({ liveness, replaced }: Shown): boolean => liveness !== 'alive' && !replaced
   const first = [...found.filter(isGone), ...found.filter((member) => !isGone(member))].slice(0, room)
   const shown = found.length > room ? first : found
   const more = found.length > room ? `and ${found.length - room} more\n` : ''

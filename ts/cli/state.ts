@@ -1,31 +1,10 @@
-import { readFileSync } from 'node:fs'
-import { plain } from '../common/plain.js'
+import { plain, plainJson, plainLines } from '../common/plain.js'
+import { inexactNumber } from '../operation/http/numbers.js'
 import { pathTo } from './client.js'
 import type { Command, Context } from './command.js'
 import { durationOf, Failed, UsageError } from './given.js'
+import { checkText, isBrokenJson, readInput } from './input.js'
 import { paint, show } from './text.js'
-
-/** The first number in a JSON text that JavaScript would change: a whole one past 2^53, or one that becomes infinite. */
-function inexactNumber(json: string): string | undefined {
-  const numbers = json.replace(/"(?:[^"\\]|\\.)*"/g, '""').match(/-?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?/g) ?? []
-  return numbers.find((digits) => {
-    const value = Number(digits)
-    return !Number.isFinite(value) || (/^-?\d+$/.test(digits) && BigInt(value) !== BigInt(digits))
-  })
-}
-
-/** Whether a text that is not JSON was meant to be. Shells take the quotes out of `{"on":true}`, and damaged files have wrong commas. */
-const isBrokenJson = (text: string): boolean => /^\s*(?:\{.*\}|\[.*\]|[{[]\s*["{[].*)\s*$/s.test(text)
-
-/** The text on stdin, without the end of its last line. Bytes that are no text would be stored as other ones, so they are refused. */
-function readInput(): string {
-  try {
-    return new TextDecoder('utf-8', { fatal: true }).decode(readFileSync(0)).replace(/\r?\n$/, '')
-  } catch (error) {
-    if (!(error instanceof TypeError)) throw error
-    throw new UsageError('stdin is no UTF-8 text: write bytes as base64')
-  }
-}
 
 /**
  * The value of an argument: its JSON if it is valid JSON, else the text itself. `-` reads the text from stdin. A number stays text if it
@@ -38,7 +17,10 @@ export function readValue(text: string, given: Context['given']): unknown {
   try {
     value = JSON.parse(read)
   } catch {
-    if (!isBrokenJson(read)) return read
+    if (!isBrokenJson(read)) {
+      checkText(read, text === '-')
+      return read
+    }
     throw new UsageError(
       `the value is no JSON: ${plain(read.slice(0, 100))}\nWrite it in single quotes, as '{"on":true}', or give --string to store this text`,
     )
@@ -61,7 +43,7 @@ export const VALUE = {
 
 /** The value in an answer as JSON; bytes as base64. */
 const valueText = ({ value, base64 }: { value?: unknown; base64?: string }): string =>
-  base64 === undefined ? JSON.stringify(value) : base64
+  base64 === undefined ? plainJson(value) : base64
 
 /** The answer of `/v1/state/KEY`. */
 interface Entry {
@@ -78,8 +60,10 @@ const get: Command = {
   arguments: [1, 1],
   async run({ client, words: [key = ''], given, tell }) {
     const entry = await client.ask<Entry>(pathTo('v1/state/', key))
-    const isRaw = given.flag('raw') && typeof entry.value === 'string'
-    tell(entry, `${isRaw ? entry.value : valueText(entry)}\n`)
+    const { value } = entry
+    if (!given.flag('raw') || typeof value !== 'string') return tell(entry, `${valueText(entry)}\n`)
+    // A script needs the exact text, which a terminal must not get.
+    tell(entry, `${process.stdout.isTTY ? plainLines(value) : value}\n`)
   },
 }
 

@@ -1,11 +1,23 @@
+// Editors and shells on Windows begin a text with a byte order mark, and `>` in Windows PowerShell writes UTF-16.
 import { readFileSync } from 'node:fs'
+import { attempt } from '../common/errors.js'
 
-/**
- * The text of a file, or of stdin as file 0. Editors and shells on Windows begin it with a byte order mark, and `>` in Windows PowerShell
- * writes UTF-16.
- */
+function decode(bytes: Buffer, fatal: boolean): string {
+  const mark = bytes.length > 2 ? bytes.readUInt16BE() : 0
+  const isUtf16 = mark === 0xfffe || mark === 0xfeff
+  // Builds of Node.js without full ICU decode only little-endian UTF-16.
+  if (mark === 0xfeff && bytes.length % 2 === 0) bytes.swap16()
+  return new TextDecoder(isUtf16 ? 'utf-16le' : 'utf-8', { fatal }).decode(bytes)
+}
+
+/** The text of a file, or of stdin as file 0, in UTF-8 or in UTF-16 with a byte order mark. Invalid bytes become U+FFFD. */
 export function readText(file: string | number): string {
+  return decode(readFileSync(file), false)
+}
+
+/** As {@link readText}, but undefined if the bytes are not valid text. */
+export function readExactText(file: string | number): string | undefined {
   const bytes = readFileSync(file)
-  const encoding = bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf-16le' : 'utf-8'
-  return new TextDecoder(encoding).decode(bytes)
+  const isUtf32 = bytes.length >= 4 && bytes.readUInt32BE() === 0xfffe0000
+  return isUtf32 ? undefined : attempt(() => decode(bytes, true))
 }

@@ -1,5 +1,6 @@
-import { debuglog } from 'node:util'
+import { debuglog, format } from 'node:util'
 import { throwLater } from './errors.js'
+import { plain } from './plain.js'
 import { epochMs, setImmediate } from './timers.js'
 
 /** A logger with the methods of pino. Levels without a method are silent. */
@@ -76,12 +77,14 @@ export class Log {
 
   /** Writes one line. An error that the user's logger throws becomes an uncaught exception, so that the caller can go on. */
   write(level: LogLevel, fields: object, message: string): void {
-    if (debug.enabled) debug('%s %s %j', level, message, withMessages({ ...this.#about, ...fields }))
+    if (debug.enabled)
+      debug('%s', plain(format('%s %s %j', level, message, withMessages({ ...this.#about, ...fields }))))
     for (const follower of this.#followers) {
       follower({ at: epochMs(), level, message, fields: withMessages(fields) })
     }
     try {
-      this.#logger[level]?.(this.#forLogger(fields), message)
+      // Messages of errors can quote another member's payload, and pretty printers do not escape them.
+      this.#logger[level]?.(this.#forLogger(fields), plain(message))
     } catch (error) {
       throwLater(error)
     }
@@ -103,7 +106,13 @@ export class Log {
     if (this.#hasLogger || debug.enabled) return
     const line = `hearsay: ${this.#about.self}: ${message}. ${remedy}`
     // Names come from other members, and a line break in one must not begin a line of its own.
-    print(`${line.replaceAll(/\p{Cc}/gu, ' ')}\n`)
+    print(`${plain(line.replaceAll(/\p{Cc}/gu, ' '))}\n`)
+  }
+
+  /** Warns of an unsafe setting: in the log, or on stderr if there is no logger. */
+  advise(fields: object, message: string, remedy: string): void {
+    this.write('warn', { ...fields, remedy }, message)
+    this.alarm(message, remedy)
   }
 }
 
@@ -128,6 +137,9 @@ export function withMessages(fields: object): object {
   })
   return Object.fromEntries(shown)
 }
+
+/** The log of a cluster. */
+export const logOf = (cluster: object): Log | undefined => logs.get(cluster)
 
 /** Calls `follower` with each line that a cluster logs from now on, until the returned function is called. */
 export function followLog(cluster: object, follower: Follower): () => void {

@@ -5,6 +5,7 @@ import { shellWord, utc } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
+import { type UnprotectedHandlers, unprotectedOf } from './unprotected.js'
 
 /** What is wrong with the seed function. */
 export interface SeedTrouble {
@@ -47,6 +48,7 @@ export type ProblemCode =
   | 'member-dead'
   | 'work-failing'
   | 'no-keys'
+  | 'http-unprotected'
   | 'memory-low'
   | 'overload'
   | 'state-differs'
@@ -215,6 +217,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     `\`keys\` is undefined, and others reach ${address}: whoever does can join, read and change everything`,
     'Set the variable or file that holds the keys, on all members. If you want no encryption, leave the option `keys` out, or set `HEARSAY_KEYS=none`.',
   ],
+  'http-unprotected': ({ detail }) => [
+    `${detail}: any local process can read and change the cluster, and so can remote callers behind a local proxy`,
+    'Set `token` or `authorize`. A proxy cannot always be recognised.',
+  ],
   'memory-low': ({ own, facts }) => [
     `this container has ${megabytes(facts.leftBytes)} of its ${megabytes(facts.limitBytes)} of memory left${own ? ', so new keys are refused' : ''}; the state has ${megabytes(facts.storeBytes)}`,
     'Give the containers of all members more memory, or delete keys. A process that needs more than its container has is killed.',
@@ -306,13 +312,16 @@ export interface HealthHost {
 export class HealthWatch {
   readonly #host: HealthHost
   readonly #failures: Failures
+  readonly #unprotected: UnprotectedHandlers
   readonly #timer: NodeJS.Timeout
   #soon: Timer | undefined
   #known = new Map<string, Problem>()
 
-  constructor(failures: Failures, host: HealthHost) {
+  constructor(cluster: object, failures: Failures, host: HealthHost) {
     this.#host = host
     this.#failures = failures
+    this.#unprotected = unprotectedOf(cluster)
+    this.#unprotected.onChange = () => this.update()
     let due = performance.now() + UPDATE_MS
     this.#timer = setInterval(() => {
       const late = performance.now() - due
@@ -346,6 +355,9 @@ export class HealthWatch {
     if (openAddress !== undefined) {
       problems.push(problem({ ...NOTHING, code: 'no-keys', address: openAddress }))
     }
+    const unprotected = this.#unprotected.describe()
+    if (unprotected !== undefined)
+      problems.push(problem({ ...NOTHING, code: 'http-unprotected', detail: unprotected }))
     for (const { kind, name, lately, lastAt, lastError } of this.#failures.lately().slice(0, FAILING_MAX)) {
       const detail = `the ${kind} of '${name}' fails again and again: ${lastError}`
       const found = { ...NOTHING, code: 'work-failing', detail, facts: { failures: lately } }

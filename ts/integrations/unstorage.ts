@@ -9,7 +9,7 @@ import type { Cache } from '../cache/types.js'
 import { Cluster } from '../cluster.js'
 import { performance } from '../common/timers.js'
 import { leaveNow } from '../operation/leavenow.js'
-import { environmentOptions } from '../options/environment.js'
+import { environmentOptions, nameVariable } from '../options/environment.js'
 import type { State } from '../state/state.js'
 
 /** The lifetime of an item in a cache that was given none: a year, so that it stays until it has to make room. */
@@ -63,7 +63,7 @@ function ownCluster(): Promise<Cluster> {
   own ??= Cluster.start(environmentOptions() ?? { bind: '127.0.0.1:0' }).then((cluster) => {
     process.once('exit', () => leaveNow(cluster))
     return cluster.unref()
-  })
+  }, nameVariable)
   // The next call tries again.
   own.catch(() => {
     own = undefined

@@ -19,7 +19,12 @@ const EVENTS_MAX = 1_024
 const SEED_PATIENCE_MS = 10_000
 
 /** Warnings that are printed to stderr too: without a logger nobody else would say them. */
-const PRINTED: ReadonlySet<ProblemCode> = new Set(['no-keys', 'memory-low', 'work-failing'])
+const PRINTED: ReadonlySet<ProblemCode> = new Set([
+  'no-keys',
+  'http-unprotected',
+  'memory-low',
+  'work-failing',
+])
 
 /** An event for users. One about a member is still packed, and is decoded only if somebody gets it. */
 export type Published = ClusterEvent | MemberEvent

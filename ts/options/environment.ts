@@ -1,10 +1,12 @@
+import { codeOf, HearsayError, messageOf } from '../common/errors.js'
 import type { ClusterOptions } from './options.js'
 
+/** A variable without the white space around it, such as the line end of a secret or a `.env` file; undefined if nothing remains. */
+export const variable = (name: string, env: NodeJS.ProcessEnv = process.env): string | undefined =>
+  env[name]?.trim() || undefined
+
 const list = (text: string | undefined): string[] =>
-  (text ?? '')
-    .split(',')
-    .map((part) => part.trim())
-    .filter((part) => part !== '')
+  (text ?? '').split(/[\s,]+/).filter((part) => part !== '')
 
 /**
  * The options of a cluster that `HEARSAY_SEEDS`, `HEARSAY_KEYS`, `HEARSAY_BIND`, `HEARSAY_ADVERTISE`, `HEARSAY_CLUSTER` and
@@ -13,13 +15,25 @@ const list = (text: string | undefined): string[] =>
  */
 export function environmentOptions(env: NodeJS.ProcessEnv = process.env): ClusterOptions | undefined {
   const [seeds, keys] = [list(env.HEARSAY_SEEDS), list(env.HEARSAY_KEYS)]
-  if (seeds.length === 0 && !env.HEARSAY_BIND) return undefined
+  const [bind, advertise, cluster, name] = ['BIND', 'ADVERTISE', 'CLUSTER', 'NAME'].map((option) =>
+    variable(`HEARSAY_${option}`, env),
+  )
+  if (seeds.length === 0 && bind === undefined) return undefined
   return {
     seeds,
     ...(keys.join() === 'none' ? {} : { keys: keys.length === 0 ? undefined : keys }),
-    bind: env.HEARSAY_BIND || '0.0.0.0:7946',
-    ...(env.HEARSAY_ADVERTISE ? { advertise: env.HEARSAY_ADVERTISE } : {}),
-    ...(env.HEARSAY_CLUSTER ? { cluster: env.HEARSAY_CLUSTER } : {}),
-    ...(env.HEARSAY_NAME ? { name: env.HEARSAY_NAME } : {}),
+    bind: bind ?? '0.0.0.0:7946',
+    ...(advertise === undefined ? {} : { advertise }),
+    ...(cluster === undefined ? {} : { cluster }),
+    ...(name === undefined ? {} : { name }),
   }
+}
+
+/** Rethrows the error of a start with {@link environmentOptions}. The error for a wrong option then names its variable. */
+export function nameVariable(error: unknown): never {
+  const [option] = /^(?:seeds|keys|bind|advertise|cluster|name)\b/.exec(messageOf(error)) ?? []
+  if (option === undefined || codeOf(error) !== 'ERR_HEARSAY_OPTION') throw error
+  throw new HearsayError('ERR_HEARSAY_OPTION', `HEARSAY_${option.toUpperCase()}: ${messageOf(error)}`, {
+    cause: error,
+  })
 }

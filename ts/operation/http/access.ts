@@ -1,23 +1,36 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
+import type { Audit } from './audit.js'
+import { isCrossOrigin, isFormPost, namesOtherSite, proxyHeader } from './origin.js'
+import { HttpError } from './reply.js'
 
-/** Options that decide whose HTTP requests are served. */
+/** Options that decide which HTTP requests are served. Without `token`, `readToken` and `authorize`, only local callers are. */
 export interface AccessOptions {
   /**
-   * Secret that requests must carry as `Authorization: Bearer TOKEN`. Without a token, and without `authorize`, only requests from this
-   * machine are served. The page itself, `/healthz` and `/readyz` need no token, because they have no data of the cluster.
+   * Secret that allows every request, sent as `Authorization: Bearer TOKEN`: 1 to 1,024 visible ASCII characters, with a warning below 16.
+   * The page itself, `/healthz` and `/readyz` need no token, because they have no data of the cluster.
    */
   token?: string | undefined
-  /** Function that decides in place of a token, for applications with an authentication of their own. */
+  /**
+   * Secret that allows only `GET` and `HEAD`, for Prometheus and the live page. It can read the shared state. It must differ from `token`.
+   * Without `token` or `authorize` beside it, nothing can be changed over HTTP.
+   */
+  readToken?: string | undefined
+  /**
+   * Decides in place of `token`, for applications with their own authentication. Return `true` or `false`: any truthy result admits the
+   * request. If it throws, the error is logged and the caller gets status 500 with a fixed text.
+   */
   authorize?: ((request: IncomingMessage) => boolean | Promise<boolean>) | undefined
+  /**
+   * Origins whose pages may send changes, such as `https://admin.example.com`. Default: only the origin of the handler itself. The handler
+   * sets no CORS headers.
+   */
+  allowedOrigins?: readonly string[] | undefined
 }
 
-/** Why a request is not served. */
-export interface Denied {
-  readonly status: 401 | 403
-  readonly message: string
-}
+/** What admitted a request: an option, or `local` if there is none. */
+export type Credential = 'token' | 'readToken' | 'authorize' | 'local'
 
 const digest = (text: string): Buffer => createHash('sha256').update(text).digest()
 
@@ -34,53 +47,88 @@ function hostOf(request: IncomingMessage): string {
   return (request.headers.host ?? '').replace(/:\d*$/, '')
 }
 
-/** Whether a page of another site sent the request: browsers say so in the header `Origin` of requests that could change something. */
-function isFromOtherPage(request: IncomingMessage): boolean {
-  const { origin, host } = request.headers
-  return origin !== undefined && origin !== `http://${host}` && origin !== `https://${host}`
-}
+/** Whether the options name no way to authenticate a caller. */
+export const isUnprotected = ({ token, readToken, authorize }: AccessOptions): boolean =>
+  token === undefined && readToken === undefined && authorize === undefined
+
+/** Whether a request can change something. Queries count, because they run responders. */
+export const isChange = ({ method }: IncomingMessage): boolean => method !== 'GET' && method !== 'HEAD'
 
 /** Decides whether a request is served. */
 export class Access {
   readonly #options: AccessOptions
-  /** Digest of the token. */
-  readonly #wanted: Buffer | undefined
+  readonly #audit: Audit
+  readonly #token: Buffer | undefined
+  readonly #readToken: Buffer | undefined
 
-  constructor(options: AccessOptions) {
+  constructor(options: AccessOptions, audit: Audit) {
     this.#options = options
-    this.#wanted = options.token === undefined ? undefined : digest(options.token)
+    this.#audit = audit
+    this.#token = options.token === undefined ? undefined : digest(options.token)
+    this.#readToken = options.readToken === undefined ? undefined : digest(options.readToken)
   }
 
-  /** Resolves with why the request is refused; undefined if it is served. */
-  async check(request: IncomingMessage): Promise<Denied | undefined> {
+  /** Resolves with what admits the request. Rejects with an {@link HttpError} if nothing does. */
+  async check(request: IncomingMessage): Promise<Credential> {
+    const credential = await this.#authenticate(request)
+    if (!isChange(request)) return credential
+    if (credential === 'readToken') throw new HttpError(403, 'this token is read-only')
+    if (isCrossOrigin(request) && !this.#isAllowedOrigin(request)) {
+      throw new HttpError(403, 'sent by a page of another site; list its origin in the option allowedOrigins')
+    }
+    if (isFormPost(request)) throw new HttpError(415, 'a browser must send Content-Type: application/json')
+    return credential
+  }
+
+  async #authenticate(request: IncomingMessage): Promise<Credential> {
+    if (isUnprotected(this.#options)) return this.#checkLocal(request)
+    const given = /^Bearer +(\S+) *$/i.exec(request.headers.authorization ?? '')?.[1]
+    // Digests are equally long, so the time of the comparison tells nothing of the token.
+    const matches = (wanted: Buffer | undefined): boolean =>
+      given !== undefined && wanted !== undefined && timingSafeEqual(digest(given), wanted)
+    if (matches(this.#readToken)) return 'readToken'
+    if (this.#options.authorize !== undefined) return await this.#authorize(request)
+    if (matches(this.#token)) return 'token'
+    const message = given === undefined ? 'a token is needed: Authorization: Bearer TOKEN' : 'wrong token'
+    throw new HttpError(401, message, { 'www-authenticate': 'Bearer realm="hearsay"' })
+  }
+
+  async #authorize(request: IncomingMessage): Promise<Credential> {
     const { authorize } = this.#options
-    if (authorize !== undefined) {
-      return (await authorize(request)) ? undefined : { status: 403, message: 'not authorized' }
+    let result: unknown
+    try {
+      result = await authorize?.(request)
+    } catch (error) {
+      this.#audit.authorizeFailed(error)
+      // The caller is not authenticated, and the error may describe the application's database.
+      throw new Error('the request could not be authorized')
     }
-    if (this.#wanted !== undefined) {
-      const given = /^Bearer +(\S+) *$/i.exec(request.headers.authorization ?? '')?.[1]
-      // Digests are equally long, so the time of the comparison tells nothing of the token.
-      if (given !== undefined && timingSafeEqual(digest(given), this.#wanted)) return undefined
-      const message = given === undefined ? 'a token is needed: Authorization: Bearer TOKEN' : 'wrong token'
-      return { status: 401, message }
-    }
-    return this.#checkLocal(request)
+    if (typeof result !== 'boolean') this.#audit.authorizeReturned(result)
+    if (!result) throw new HttpError(403, 'not authorized')
+    return 'authorize'
+  }
+
+  #isAllowedOrigin({ headers: { origin } }: IncomingMessage): boolean {
+    return origin !== undefined && this.#options.allowedOrigins?.includes(origin) === true
   }
 
   /**
-   * Without a token only this machine is served. Requests that a proxy passes on may come from elsewhere. A page of another site could make
+   * Without a token only this machine is served. Requests that a proxy forwards may come from elsewhere. A page of another site could make
    * a browser on this machine send requests, or let the site's name resolve to this machine.
    */
-  #checkLocal(request: IncomingMessage): Denied | undefined {
+  #checkLocal(request: IncomingMessage): Credential {
     const { remoteAddress } = request.socket
-    const forwarded = ['forwarded', 'x-forwarded-for', 'x-real-ip'].some((name) => name in request.headers)
-    if (remoteAddress === undefined || !isLoopbackHost(remoteAddress) || forwarded) {
-      return { status: 403, message: 'without a token only this machine is served; set the option token' }
+    const header = proxyHeader(request)
+    if (remoteAddress === undefined || !isLoopbackHost(remoteAddress) || header !== undefined) {
+      const why = header === undefined ? '' : ` (the header ${header} indicates a proxy)`
+      throw new HttpError(403, `without a token only this machine is served; set the option token${why}`)
     }
     if (!isLoopbackHost(hostOf(request))) {
-      return { status: 403, message: 'without a token the Host header must name this machine, as localhost' }
+      throw new HttpError(403, 'without a token the Host header must name this machine, as localhost')
     }
-    if (isFromOtherPage(request)) return { status: 403, message: 'sent by a page of another site' }
-    return undefined
+    if (namesOtherSite(request) && !this.#isAllowedOrigin(request)) {
+      throw new HttpError(403, 'sent by a page of another site')
+    }
+    return 'local'
   }
 }

@@ -1,11 +1,10 @@
 import { attempt } from '../../common/errors.js'
 import { followLog, type LogLine } from '../../common/log.js'
-import type { Member } from '../../common/member.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
 import type { ClusterEvent } from '../../members/events.js'
 import type { Operated } from '../operated.js'
 import { askAll } from '../operator/ask.js'
-import type { Report } from '../operator/report.js'
+import { showMembers } from './members.js'
 import { type EventStream, HttpError } from './reply.js'
 import { showError } from './values.js'
 
@@ -29,12 +28,6 @@ export interface FeedOptions {
 
 interface Client extends FeedOptions {
   readonly stream: EventStream
-}
-
-/** A member as `/v1/members` shows it, with its phi. That is null if it is not measured, and for dead members. */
-export function showMember(cluster: Operated, member: Member): Member & { phi: number | null } {
-  const phi = cluster.phi(member.name)
-  return { ...member, phi: phi === Number.POSITIVE_INFINITY ? null : phi }
 }
 
 function showEvent(event: ClusterEvent): object {
@@ -90,7 +83,7 @@ export class Feed {
       this.#review()
     })
     const cluster = this.#cluster
-    const members = cluster.members({ liveness: 'all' }).map((member) => showMember(cluster, member))
+    const members = showMembers(cluster, cluster.members({ liveness: 'all' }))
     stream.send('snapshot', {
       self: cluster.self.name,
       members,
@@ -121,16 +114,19 @@ export class Feed {
     const members = attempt(() => cluster.members({ liveness: ['alive', 'suspect', 'dead'] }))
     // The member has stopped: the end of the events follows.
     if (members === undefined) return
-    const phi: Record<string, number | null> = {}
-    for (const { name, phi: value } of members.map((member) => showMember(cluster, member))) {
-      if (value !== null && name !== cluster.self.name) phi[name] = value
+    const phi = new Map<string, number>()
+    const health = cluster.health()
+    const shown = showMembers(cluster, members, health)
+    for (const { name, phi: value } of shown) {
+      if (value !== null && name !== cluster.self.name) phi.set(name, value)
     }
     const { traffic, store, rumors, caches } = cluster.metrics()
     const sample = {
       at: epochMs(),
-      phi,
+      phi: Object.fromEntries(phi),
       root: cluster.root(),
-      health: cluster.health(),
+      health,
+      replaced: shown.filter(({ replaced }) => replaced).map(({ id }) => id),
       bytesSent: traffic.bytesSent + traffic.frameBytesSent,
       bytesReceived: traffic.bytesReceived + traffic.frameBytesReceived,
       keys: store.keys,
@@ -148,7 +144,7 @@ export class Feed {
     this.#askedAt = performance.now()
     try {
       const at = epochMs()
-      for await (const answer of askAll<Report>(this.#cluster, { ask: 'report' }, REPORTS_MS)) {
+      for await (const answer of askAll(this.#cluster, { ask: 'report' }, REPORTS_MS)) {
         this.#send('report', { at, ...answer }, ({ samples }) => samples)
       }
       this.#send('reported', { at }, ({ samples }) => samples)

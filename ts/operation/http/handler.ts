@@ -1,9 +1,10 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { ClusterEvent } from '../../members/events.js'
 import type { Operated } from '../operated.js'
-import { Access, type AccessOptions } from './access.js'
+import { Access, type AccessOptions, type Credential, isChange } from './access.js'
+import { Audit } from './audit.js'
 import { Feed } from './feed.js'
-import { HttpError, type MountedRequest, readJson, sendError, sendJson } from './reply.js'
+import { HttpError, type JsonBody, type MountedRequest, readJson, sendError, sendJson } from './reply.js'
 import { routes } from './routes.js'
 import { checkNames } from './values.js'
 
@@ -48,6 +49,7 @@ function decodePart(text: string, what: string): string {
 export class HttpHandler {
   readonly #cluster: Operated
   readonly #access: Access
+  readonly #audit: Audit
   readonly #path: string
   /** Whether requests may have parameters that no route knows, because the function `authorize` may read them. */
   readonly #takesOthers: boolean
@@ -59,7 +61,8 @@ export class HttpHandler {
   /** Throws `ERR_HEARSAY_STOPPED` if the cluster has ended. */
   constructor(cluster: Operated, options: HandlerOptions) {
     this.#cluster = cluster
-    this.#access = new Access(options)
+    this.#audit = new Audit(cluster)
+    this.#access = new Access(options, this.#audit)
     this.#path = (options.path ?? '').replace(/\/+$/, '')
     this.#takesOthers = options.authorize !== undefined
     this.#feed = new Feed(cluster)
@@ -102,19 +105,22 @@ export class HttpHandler {
     if (!this.#takesOthers) checkNames(names, known, 'parameter')
   }
 
+  async #admit(request: IncomingMessage): Promise<Credential> {
+    try {
+      return await this.#access.check(request)
+    } catch (error) {
+      if (isChange(request)) this.#audit.denied(request, error)
+      throw error
+    }
+  }
+
   async #answer(
     request: MountedRequest,
     response: ServerResponse,
     path: string,
     query: URLSearchParams,
   ): Promise<void> {
-    if (!OPEN.has(path)) {
-      const denied = await this.#access.check(request)
-      if (denied !== undefined) {
-        const header = { 'www-authenticate': 'Bearer realm="hearsay"' }
-        throw new HttpError(denied.status, denied.message, denied.status === 401 ? header : {})
-      }
-    }
+    const credential = OPEN.has(path) ? undefined : await this.#admit(request)
     const matching = routes.filter(({ at }) => path === at || (at.endsWith('/') && path.startsWith(at)))
     const longest = Math.max(0, ...matching.map(({ at }) => at.length))
     const candidates = matching.filter(({ at }) => at.length === longest)
@@ -128,10 +134,21 @@ export class HttpHandler {
     const named = route.at.endsWith('/') ? ['name'] : []
     if (route.query !== 'any') this.#checkQuery(request, query, [...(route.query ?? []), ...named])
     const rest = decodePart(path.slice(route.at.length), 'path') || (query.get('name') ?? '')
-    const body = method === 'GET' || method === 'DELETE' ? {} : await readJson(request)
+    const { body, rounded }: JsonBody =
+      method === 'GET' || method === 'DELETE' ? { body: {} } : await readJson(request)
     checkNames(Object.keys(body), route.body ?? [], 'field')
-    const [cluster, feed] = [this.#cluster, this.#feed]
-    const answer = await route.answer({ cluster, feed, request, response, query, rest, body })
-    if (answer !== undefined) sendJson(response, 200, answer)
+    const call = { cluster: this.#cluster, feed: this.#feed, request, response, query, rest, body }
+    if (rounded !== undefined) {
+      this.#audit.rounded(rest)
+      response.setHeader('hearsay-warning', roundingWarning(rounded))
+    }
+    const run = (): unknown => route.answer(call)
+    const facts = { route: route.at, credential, ...route.logged?.(call) }
+    const answer = await (isChange(request) ? this.#audit.change(request, rest, facts, run) : run())
+    if (answer === undefined) return
+    sendJson(response, 200, rounded === undefined ? answer : { ...answer, warning: roundingWarning(rounded) })
   }
 }
+
+const roundingWarning = (digits: string): string =>
+  `the number ${digits.slice(0, 64)} was read as ${Number(digits)}; send it as a string`

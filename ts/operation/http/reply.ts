@@ -2,6 +2,7 @@ import { isAscii } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { codeOf, messageOf } from '../../common/errors.js'
 import { clearInterval, setInterval, setTimeout } from '../../common/timers.js'
+import { inexactNumber } from './numbers.js'
 
 /** Longest body of a request: a value of the largest size that `limits.valueBytesMax` admits, as JSON with base64. */
 const BODY_BYTES_MAX = 24 << 20
@@ -69,19 +70,22 @@ export function sendJson(
   sendText(response, status, `${JSON.stringify(value)}\n`, { ...type, ...headers })
 }
 
+/** The HTTP status, code and message with which an error is answered. */
+export function describeError(error: unknown): { status: number; code: string; message: string } {
+  const message = messageOf(error)
+  if (error instanceof HttpError) return { status: error.status, code: `HTTP_${error.status}`, message }
+  const code = codeOf(error) || 'ERR_HEARSAY_INTERNAL'
+  return { status: STATUS[code] ?? 500, code, message }
+}
+
 /** Answers with an error as `{ error: { code, message } }`, and with the HTTP status that fits it. */
 export function sendError(response: ServerResponse, error: unknown): void {
   if (response.headersSent) {
     response.destroy()
     return
   }
-  if (error instanceof HttpError) {
-    const { status, message, headers } = error
-    sendJson(response, status, { error: { code: `HTTP_${status}`, message } }, headers)
-    return
-  }
-  const code = codeOf(error) || 'ERR_HEARSAY_INTERNAL'
-  sendJson(response, STATUS[code] ?? 500, { error: { code, message: messageOf(error) } })
+  const { status, code, message } = describeError(error)
+  sendJson(response, status, { error: { code, message } }, error instanceof HttpError ? error.headers : {})
 }
 
 /** A request whose body a parser of the application may have read already, as `express.json()` does. */
@@ -91,13 +95,23 @@ export interface MountedRequest extends IncomingMessage {
   originalUrl?: string
 }
 
-/** The JSON body of a request; an empty object if there is none. */
-export async function readJson(request: MountedRequest): Promise<Record<string, unknown>> {
+/** The JSON body of a request. */
+export interface JsonBody {
+  /** Empty if the request has no body. */
+  readonly body: Record<string, unknown>
+  /** The first number that parsing has rounded. Unknown if the application parsed the body. */
+  readonly rounded?: string | undefined
+}
+
+/** Reads the body of a request. Throws an {@link HttpError} unless it is empty or a JSON object. */
+export async function readJson(request: MountedRequest): Promise<JsonBody> {
   const given = request.readableDidRead ? request.body : await readBytes(request)
   const text = Buffer.isBuffer(given) ? decoded(given, request) : given
   const body = typeof text === 'string' ? parsed(text) : text
-  if (typeof body === 'object' && body !== null && !Array.isArray(body))
-    return body as Record<string, unknown>
+  if (typeof body === 'object' && body !== null && !Array.isArray(body)) {
+    const rounded = typeof text === 'string' ? inexactNumber(text) : undefined
+    return { body: body as Record<string, unknown>, rounded }
+  }
   const message =
     body === undefined
       ? 'the body was read before hearsay saw it, and is not in request.body'

@@ -1,22 +1,22 @@
 import type { ServerResponse } from 'node:http'
-import { nativeOf } from '../../addon/natives.js'
-import { readKeys } from '../../addon/packed.js'
-import { distance } from '../../common/check.js'
-import { HearsayError } from '../../common/errors.js'
+import { distance, show } from '../../common/check.js'
+import { attempt, HearsayError } from '../../common/errors.js'
 import type { Liveness } from '../../common/member.js'
-import { performance, setImmediate } from '../../common/timers.js'
 import { version } from '../../common/version.js'
 import type { WaitOptions } from '../../common/wait.js'
 import { locksOf } from '../../coordination/lock.js'
 import type { SeedFailed } from '../../members/events.js'
-import type { Answer } from '../../messages/topics.js'
+import { type Answer, OPERATOR_TOPIC } from '../../messages/topics.js'
 import { keys } from '../../options/check.js'
 import type { WriteOptions } from '../../state/state.js'
 import { EXPOSITION_TYPE } from '../metrics/text.js'
 import type { Operated } from '../operated.js'
 import { askLocks } from '../operator/ask.js'
+import { isKeyId, keyId } from '../operator/keyid.js'
 import { changeKeys, listKeys } from '../operator/rotation.js'
-import { type Feed, showMember } from './feed.js'
+import type { Feed } from './feed.js'
+import { countKeys, keysAfter } from './listing.js'
+import { showMembers } from './members.js'
 import { sendPage } from './page.js'
 import { EventStream, HttpError, type MountedRequest, sendText } from './reply.js'
 import { checkNames, flagOf, givenValue, numberOf, showError, showValue, tagsOf } from './values.js'
@@ -42,6 +42,8 @@ interface Route {
   readonly query?: readonly string[] | 'any'
   /** Names of the fields that its body may have; default none. */
   readonly body?: readonly string[]
+  /** Fields for the log line of a change, beside its path. The body is not validated yet, and may contain secrets. */
+  logged?(call: Call): object
   /** Returns what to send as JSON; undefined if it has answered itself. */
   answer(call: Call): unknown
 }
@@ -102,48 +104,19 @@ function members({ cluster, query }: Call): object {
   const liveness = query.getAll('status') as Liveness[]
   const filter = liveness.length === 0 ? {} : { liveness: liveness.length === 1 ? liveness[0] : liveness }
   const wanted = Object.entries(tagsOf(query))
-  return {
-    members: cluster
-      .members(filter)
-      .filter((member) => wanted.every(([name, value]) => member.tags[name] === value))
-      .map((member) => showMember(cluster, member)),
-  }
-}
-
-/** How long the list of keys is read at a time. In between, the event loop belongs to the application. */
-const READ_MS = 5
-
-/** Up to `count` keys behind `after`, in order, without reading the whole state. */
-async function keysAfter(
-  cluster: Operated,
-  prefix: string,
-  after: string | null,
-  count: number,
-): Promise<string[]> {
-  const native = nativeOf(cluster)
-  const keys: string[] = []
-  let last = after === null ? undefined : Buffer.from(after)
-  let pauseAt = performance.now() + READ_MS
-  while (keys.length < count) {
-    const found = readKeys(native.scan(prefix, last, false))
-    const next = Buffer.from(found.at(-1) ?? '')
-    // A key that is no UTF-8 is read as another text. This must not lead back to keys that were listed before.
-    if (found.length === 0 || (last !== undefined && Buffer.compare(next, last) <= 0)) break
-    for (const key of found) keys.push(key)
-    last = next
-    if (performance.now() < pauseAt) continue
-    await new Promise((resolve) => setImmediate(resolve))
-    pauseAt = performance.now() + READ_MS
-  }
-  return keys.slice(0, count)
+  const found = cluster
+    .members(filter)
+    .filter((member) => wanted.every(([name, value]) => member.tags[name] === value))
+  return { members: showMembers(cluster, found) }
 }
 
 async function stateKeys({ cluster, query }: Call): Promise<object> {
   const limit = numberOf(query, 'limit', 1_000, 1, PAGE_MAX)
   const prefix = query.get('prefix') ?? ''
   const countMax = numberOf(query, 'countMax', Number.MAX_SAFE_INTEGER, 1, COUNT_MAX)
-  const size = prefix === '' ? cluster.state.size : (await keysAfter(cluster, prefix, null, countMax)).length
-  const found = await keysAfter(cluster, prefix, query.get('after'), limit + 1)
+  const after = query.get('after')
+  const size = prefix === '' ? cluster.state.size : await countKeys(cluster, prefix, countMax, after !== null)
+  const found = await keysAfter(cluster, prefix, after, limit + 1)
   // `stored` also counts the keys of libraries and claims, which `size` leaves out.
   const { store } = cluster.metrics()
   return { keys: found.slice(0, limit), more: found.length > limit, size, stored: store.keys }
@@ -166,9 +139,12 @@ const setDefault = ({ cluster, body, rest }: Call): object => ({
 })
 
 async function watchKeys({ cluster, response, rest }: Call): Promise<void> {
+  // Before the stream begins, so that a wrong prefix is answered with its HTTP status.
+  const changes = cluster.state.watch(rest)
   const stream = new EventStream(response)
+  stream.signal.addEventListener('abort', () => void changes.return?.())
   try {
-    for await (const { value, ...change } of cluster.state.watch(rest, { signal: stream.signal })) {
+    for await (const { value, ...change } of changes) {
       stream.send(change.type, { ...change, ...(change.type === 'set' ? showValue(value) : {}) })
     }
   } catch (error) {
@@ -218,7 +194,25 @@ async function changeKeyring({ cluster, body }: Call): Promise<object> {
   return await changeKeys(cluster, { change, id: textOf(body, 'id'), force })
 }
 
+/** Names the key by its id. An `id` of another form may be a key that was pasted by mistake. */
+function loggedKeyChange({ body: { change, key, id, force } }: Call): object {
+  const [installed] = attempt(() => keys([key], 'key')) ?? []
+  const named = change === 'install' ? installed && keyId(installed) : id
+  return {
+    ...(change === 'install' || change === 'use' || change === 'remove' ? { change } : {}),
+    ...(isKeyId(named) ? { keyId: named } : {}),
+    ...(force === true ? { force } : {}),
+  }
+}
+
+/** Messages on the operator topic change encryption keys. They would bypass the guards of `/v1/keys`, its log line and `authorize`. */
+function checkTopic(topic: string): void {
+  if (topic === OPERATOR_TOPIC)
+    throw new HearsayError('ERR_HEARSAY_TOPIC', 'this topic is internal to hearsay')
+}
+
 async function broadcast({ cluster, body, query, rest }: Call): Promise<object> {
+  checkTopic(rest)
   const timeoutMs = timeoutOf(query)
   const sent = cluster.broadcast(rest, givenValue(body))
   return { topic: rest, backlogged: sent.backlogged, reached: await sent.reached({ timeoutMs }) }
@@ -242,6 +236,7 @@ async function* askOne(
 
 /** Asks members, and sends each answer as a server-sent event when it arrives. */
 async function ask({ cluster, body, response, query, rest }: Call): Promise<void> {
+  checkTopic(rest)
   const [timeoutMs, tags, payload] = [timeoutOf(query), tagsOf(query), givenValue(body)]
   const member = query.get('member')
   // This comes before the stream begins, so that errors that `query` throws are answered with their HTTP status.
@@ -335,10 +330,22 @@ export const routes: readonly Route[] = [
   },
   { method: 'GET', at: '/v1/locks/ready/', query: ['timeoutMs'], answer: locksReady },
   { method: 'GET', at: '/v1/keys', answer: ({ cluster }) => listKeys(cluster) },
-  { method: 'POST', at: '/v1/keys', body: ['change', 'key', 'id', 'force'], answer: changeKeyring },
+  {
+    method: 'POST',
+    at: '/v1/keys',
+    body: ['change', 'key', 'id', 'force'],
+    logged: loggedKeyChange,
+    answer: changeKeyring,
+  },
   { method: 'POST', at: '/v1/broadcast/', query: ['timeoutMs'], body: VALUE, answer: broadcast },
   { method: 'POST', at: '/v1/query/', query: ['timeoutMs', 'tag', 'member'], body: VALUE, answer: ask },
   { method: 'POST', at: '/v1/force-leave/', answer: forceLeave },
-  { method: 'POST', at: '/v1/join', body: ['seeds'], answer: join },
+  {
+    method: 'POST',
+    at: '/v1/join',
+    body: ['seeds'],
+    logged: ({ body }) => ({ seeds: show(body.seeds) }),
+    answer: join,
+  },
   { method: 'POST', at: '/v1/leave', answer: leave },
 ]

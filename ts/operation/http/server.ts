@@ -1,17 +1,19 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { type Check, callable, integer, object } from '../../common/check.js'
+import { type Check, callable, integer, object, wrong } from '../../common/check.js'
 import { HearsayError, messageOf } from '../../common/errors.js'
+import { logOf } from '../../common/log.js'
+import { reportUnprotected } from '../../health/unprotected.js'
 import type { Operated } from '../operated.js'
-import { isLoopbackHost } from './access.js'
+import { isLoopbackHost, isUnprotected } from './access.js'
 import { type HandlerOptions, HttpHandler, type RequestHandler } from './handler.js'
 
 /** Options of `cluster.listen`. */
 export interface ListenOptions extends HandlerOptions {
   /** TCP port to listen on; default 7947, 0 takes a free one. */
   port?: number | undefined
-  /** Address to listen on; default `127.0.0.1`. One that other machines reach needs a `token` or `authorize`. */
+  /** Address to listen on; default `127.0.0.1`. One that other machines reach needs `token`, `readToken` or `authorize`. */
   host?: string | undefined
 }
 
@@ -34,23 +36,68 @@ const matching =
     throw new HearsayError('ERR_HEARSAY_OPTION', `${path} must be ${must}`)
   }
 
-const checked = object({
+const token = matching(/^[\x21-\x7e]{1,1024}$/, '1..1024 visible ASCII characters without spaces')
+
+/** Checks a list of origins, and returns them as browsers write them. */
+const origins: Check<string[]> = (value, path) => {
+  if (!Array.isArray(value)) throw wrong(path, 'an array of origins', value)
+  return value.map((text: unknown, at) => {
+    const url = typeof text === 'string' && URL.canParse(text) ? new URL(text) : undefined
+    if (url !== undefined && url.href === `${url.origin}/` && !url.host.includes('*')) return url.origin
+    throw wrong(
+      `${path}[${at}]`,
+      "an origin such as 'https://admin.example.com', without path or wildcard",
+      text,
+    )
+  })
+}
+
+const shape = object({
   port: integer(0, 65_535),
   host: matching(/./, 'an address'),
   path: matching(/^\/[\w\-./~]*$/, "a path that begins with '/', of letters, digits and -._~"),
-  token: matching(/^[\x21-\x7e]{1,1024}$/, '1..1024 visible ASCII characters without spaces'),
+  token,
+  readToken: token,
+  allowedOrigins: origins,
   authorize: callable as Check<NonNullable<ListenOptions['authorize']>>,
 })
 
+function checked(given: ListenOptions): ListenOptions {
+  const options = shape(given, '')
+  if (options.token === undefined || options.token !== options.readToken) return options
+  throw new HearsayError('ERR_HEARSAY_OPTION', 'readToken must differ from token')
+}
+
+/** Shorter tokens get a warning: nothing limits how fast a caller can guess. */
+const TOKEN_LENGTH_ADVISED = 16
+
+function warnOfShortTokens(cluster: Operated, options: HandlerOptions): void {
+  for (const option of ['token', 'readToken'] as const) {
+    if ((options[option]?.length ?? TOKEN_LENGTH_ADVISED) >= TOKEN_LENGTH_ADVISED) continue
+    const message = `an HTTP token has fewer than ${TOKEN_LENGTH_ADVISED} characters`
+    logOf(cluster)?.advise({ option }, message, 'Generate one with: openssl rand -hex 16')
+  }
+}
+
+/** The option that a program names although it is undefined, typically because a variable is not set. */
+const unsetOption = (given: HandlerOptions): string | undefined =>
+  ['token', 'readToken', 'authorize'].find((name) => name in given)
+
 /** See `Cluster.requestHandler`. */
-export function handler(cluster: Operated, options: HandlerOptions = {}): RequestHandler {
-  return new HttpHandler(cluster, checked(options, '')).handle
+export function handler(cluster: Operated, given: HandlerOptions = {}): RequestHandler {
+  const options = checked(given)
+  const http = new HttpHandler(cluster, options)
+  warnOfShortTokens(cluster, options)
+  // The application's server is often behind a proxy on the same machine, whose requests look local.
+  if (isUnprotected(options)) reportUnprotected(cluster, unsetOption(given))
+  return http.handle
 }
 
 /** See `Cluster.listen`. */
-export async function listen(cluster: Operated, options: ListenOptions = {}): Promise<Listening> {
-  const { port = 7_947, host = '127.0.0.1', token, authorize } = checked(options, '')
-  if (!isLoopbackHost(host) && token === undefined && authorize === undefined) {
+export async function listen(cluster: Operated, given: ListenOptions = {}): Promise<Listening> {
+  const options = checked(given)
+  const { port = 7_947, host = '127.0.0.1' } = options
+  if (!isLoopbackHost(host) && isUnprotected(options)) {
     throw new HearsayError('ERR_HEARSAY_OPTION', `token is needed: other machines can reach ${host}`)
   }
   const http = new HttpHandler(cluster, options)
@@ -68,6 +115,9 @@ export async function listen(cluster: Operated, options: ListenOptions = {}): Pr
   }
   // Whether the process keeps running is decided by the cluster, see `Cluster.unref`.
   server.unref()
+  warnOfShortTokens(cluster, options)
+  const unset = isUnprotected(options) ? unsetOption(given) : undefined
+  const endReport = unset === undefined ? undefined : reportUnprotected(cluster, unset)
   const bound = server.address() as AddressInfo
   const name = bound.family === 'IPv6' ? `[${bound.address}]` : bound.address
   let closed: Promise<void> | undefined
@@ -76,6 +126,7 @@ export async function listen(cluster: Operated, options: ListenOptions = {}): Pr
       server.close(() => resolve())
       server.closeAllConnections()
       http.end()
+      endReport?.()
     })
     return closed
   }

@@ -62,17 +62,17 @@ export function checkNames(given: Iterable<string>, known: readonly string[], wh
 
 /** Tags from the query string, in which each is written `tag=key=value`. */
 export function tagsOf(query: URLSearchParams): Record<string, string> {
-  const tags: Record<string, string> = {}
+  const tags = new Map<string, string>()
   for (const pair of query.getAll('tag')) {
     const at = pair.indexOf('=')
     if (at < 1) throw new HttpError(400, `tag must be KEY=VALUE, got ${JSON.stringify(pair)}`)
     const [name, value] = [pair.slice(0, at), pair.slice(at + 1)]
     // Otherwise one of the two would be left out without a word.
-    if (Object.hasOwn(tags, name) && tags[name] !== value) {
-      const text = `a member has one value for each tag, got ${JSON.stringify(tags[name])} and ${JSON.stringify(value)} for ${JSON.stringify(name)}`
+    if (tags.has(name) && tags.get(name) !== value) {
+      const text = `a member has one value for each tag, got ${JSON.stringify(tags.get(name))} and ${JSON.stringify(value)} for ${JSON.stringify(name)}`
       throw new HttpError(400, text)
     }
-    tags[name] = value
+    tags.set(name, value)
   }
-  return tags
+  return Object.fromEntries(tags)
 }

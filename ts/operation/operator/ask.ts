@@ -1,9 +1,10 @@
+import { codeOf } from '../../common/errors.js'
+import { countMalformed } from '../../common/malformed.js'
 import { performance } from '../../common/timers.js'
 import type { HeldLock } from '../../coordination/lock.js'
 import { OPERATOR_TOPIC } from '../../messages/topics.js'
 import type { Operated } from '../operated.js'
-import type { HeldLocks } from './report.js'
-import type { Request } from './serve.js'
+import { type Answers, isAnswer, type Request } from './shapes.js'
 
 /** What one member answered to a {@link Request}, or why it did not. */
 export type OperatorAnswer<T> = { readonly from: string } & (
@@ -13,22 +14,28 @@ export type OperatorAnswer<T> = { readonly from: string } & (
 
 /** The problem of members that do not answer at all, because their version has no responder for these requests. */
 const TOO_OLD = 'does not answer operators: its version is older'
+const MALFORMED = 'sent an answer that this version does not understand'
 
 /** Asks every living member, this one included. Gives the answers as they arrive, and at last the members that have not answered. */
-export async function* askAll<T>(
+export async function* askAll<R extends Request>(
   cluster: Operated,
-  request: Request,
+  request: R,
   timeoutMs: number,
   signal?: AbortSignal,
-): AsyncGenerator<OperatorAnswer<T>, void, undefined> {
+): AsyncGenerator<OperatorAnswer<Answers[R['ask']]>, void, undefined> {
   const missing = new Set(cluster.members().map((member) => member.name))
   const began = performance.now()
   for await (const { from, value, error } of cluster.query(OPERATOR_TOPIC, request, { timeoutMs, signal })) {
     missing.delete(from)
     if (error === undefined) {
-      yield { from, value: value as T, afterMs: performance.now() - began }
+      if (isAnswer<R['ask']>(request.ask, value)) yield { from, value, afterMs: performance.now() - began }
+      else {
+        countMalformed(cluster)
+        yield { from, problem: MALFORMED }
+      }
       continue
     }
+    if (codeOf(error) === 'ERR_HEARSAY_CODEC') countMalformed(cluster)
     // The name stands before the problem wherever it is shown, and some messages begin with it too.
     const { message } = error
     yield { from, problem: message.startsWith(`${from} `) ? message.slice(from.length + 1) : message }
@@ -49,7 +56,7 @@ export async function askLocks(
   const locks: ClusterLock[] = []
   const silent: { name: string; problem: string }[] = []
   let more = 0
-  for await (const answer of askAll<HeldLocks>(cluster, { ask: 'locks' }, timeoutMs)) {
+  for await (const answer of askAll(cluster, { ask: 'locks' }, timeoutMs)) {
     if ('value' in answer) {
       for (const lock of answer.value.held) locks.push({ ...lock, holder: answer.from })
       more += answer.value.more

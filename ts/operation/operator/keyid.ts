@@ -4,3 +4,7 @@ import { createHash } from 'node:crypto'
 export function keyId(key: Uint8Array): string {
   return createHash('sha256').update('hearsay key id\0').update(key).digest('hex').slice(0, 16)
 }
+
+/** Whether a value has the form of a key's id. */
+export const isKeyId = (value: unknown): value is string =>
+  typeof value === 'string' && /^[0-9a-f]{16}$/.test(value)

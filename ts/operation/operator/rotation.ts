@@ -4,7 +4,8 @@ import type { Operated } from '../operated.js'
 import { askAll } from './ask.js'
 import { keyId } from './keyid.js'
 import { keyringOf } from './keyring.js'
-import { installKey, type KeysAnswer, type Request } from './serve.js'
+import { installKey } from './serve.js'
+import type { Request } from './shapes.js'
 
 /** How long a member has to answer. */
 const ANSWER_MS = 5_000
@@ -52,16 +53,17 @@ async function ask(
   const uses = new Map<string, { members: number; sealing: number }>()
   const missing: { name: string; reason: string }[] = []
   let of = 0
-  for await (const { from: name, ...answer } of askAll<KeysAnswer>(cluster, request, ANSWER_MS)) {
+  for await (const { from: name, ...answer } of askAll(cluster, request, ANSWER_MS)) {
     of++
     const { keys, unsaved } = 'value' in answer ? answer.value : { keys: [] }
     if ('problem' in answer) missing.push({ name, reason: answer.problem })
     else if (!hasChanged(keys)) missing.push({ name, reason })
     else if (unsaved !== undefined)
       missing.push({ name, reason: `would restart with other keys: ${unsaved}` })
-    for (const [at, id] of keys.entries()) {
+    // A member can list a key twice.
+    for (const id of new Set(keys)) {
       const use = uses.get(id) ?? { members: 0, sealing: 0 }
-      uses.set(id, { members: use.members + 1, sealing: use.sealing + (at === 0 ? 1 : 0) })
+      uses.set(id, { members: use.members + 1, sealing: use.sealing + (id === keys[0] ? 1 : 0) })
     }
   }
   // Not those that another member has replaced.

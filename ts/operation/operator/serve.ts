@@ -1,29 +1,22 @@
-import { HearsayError } from '../../common/errors.js'
+import { attempt, HearsayError } from '../../common/errors.js'
+import { countMalformed } from '../../common/malformed.js'
 import { keys } from '../../options/check.js'
 import type { Operated } from '../operated.js'
 import { keyId } from './keyid.js'
 import { keyringOf } from './keyring.js'
-import { type HeldLocks, heldLocks, type Report, report } from './report.js'
-
-/** What a member asks all others when an operator uses the command line or the live page. */
-export type Request =
-  | { ask: 'report' }
-  | { ask: 'locks' }
-  | { ask: 'keys'; change?: 'use' | 'remove'; id?: string }
+import { heldLocks, report } from './report.js'
+import { type Answers, isRequest } from './shapes.js'
 
 /** Most locks of one member in an answer. */
 const LOCKS_MAX = 1_000
 
-/** The keys of one member by their ids, see `keyId`. The first one encrypts. */
-export interface KeysAnswer {
-  keys: string[]
-  /** See `Keyring.unsaved`. */
-  unsaved?: string
-}
-
-/** Answers a request of another member, or of this one. */
-export function answer(cluster: Operated, request: Request): Report | HeldLocks | KeysAnswer {
-  switch (request?.ask) {
+/** Answers a request of another member, or of this one. One that this version does not understand is counted and rejected. */
+export function answer(cluster: Operated, request: unknown): Answers[keyof Answers] {
+  if (!isRequest(request)) {
+    countMalformed(cluster)
+    throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this version does not know the request')
+  }
+  switch (request.ask) {
     case 'report':
       return report(cluster)
     case 'locks':
@@ -33,15 +26,14 @@ export function answer(cluster: Operated, request: Request): Report | HeldLocks 
       const { keys, unsaved } = keyringOf(cluster)
       return { keys: keys.map(keyId), ...(unsaved === undefined ? {} : { unsaved }) }
     }
-    default:
-      throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this version does not know the request')
   }
 }
 
 function changeKeys(cluster: Operated, change: 'use' | 'remove', id: string): void {
   const keyring = keyringOf(cluster)
   const chosen = keyring.keys.find((key) => keyId(key) === id)
-  const others = keyring.keys.filter((key) => key !== chosen)
+  // By id, because the list can have a key twice.
+  const others = keyring.keys.filter((key) => keyId(key) !== id)
   const isUsed = chosen === keyring.keys[0]
   if (change === 'use') {
     if (chosen === undefined)
@@ -56,8 +48,9 @@ function changeKeys(cluster: Operated, change: 'use' | 'remove', id: string): vo
 /** Handles a message that a member sends for an operator: it holds a new key. */
 export function receive(cluster: Operated, payload: unknown): void {
   const { install } = (payload ?? {}) as { install?: unknown }
-  const [key] = keys([install], 'install')
-  if (key !== undefined) installKey(cluster, key)
+  const [key] = attempt(() => keys([install], 'install')) ?? []
+  if (key === undefined) countMalformed(cluster)
+  else installKey(cluster, key)
 }
 
 /** Adds a key to decrypt with. */

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::Failure;
+use super::{FILE, Failure};
 
 /// The process that has locked this file may use the folder. The file is empty and never removed.
 pub(super) const LOCK: &str = "hearsay.lock";
@@ -74,6 +74,50 @@ fn plain_sync(file: &File) -> io::Result<()> {
     file.sync_all()
 }
 
+/// Creates a directory that only its owner can enter. An existing one keeps its mode, and missing parents get the default mode.
+fn create_private_directory(path: &Path) -> io::Result<()> {
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(path)
+}
+
+/// Options that create a file which only its owner can read.
+#[cfg(unix)]
+fn private_file() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+}
+
+#[cfg(not(unix))]
+fn private_file() -> OpenOptions {
+    OpenOptions::new()
+}
+
+/// Gives `file` the owner, group and mode of the file that it will replace, or mode 600 if there is none.
+#[cfg(unix)]
+fn copy_access(replaced: &Path, file: &File) -> io::Result<()> {
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+    let mode = fs::metadata(replaced).map_or(0o600, |old| {
+        // Only root may give a file away.
+        drop(fchown(file, Some(old.uid()), None));
+        // Access that was granted to one group must not pass to another.
+        let has_group = fchown(file, None, Some(old.gid())).is_ok();
+        old.mode() & if has_group { 0o777 } else { 0o707 }
+    });
+    file.set_permissions(fs::Permissions::from_mode(mode))
+}
+
+/// On Windows a file inherits the access list of its directory.
+#[cfg(not(unix))]
+fn copy_access(_replaced: &Path, _file: &File) -> io::Result<()> {
+    Ok(())
+}
+
 /// The refusal to lock a folder that another member has.
 pub(super) const IN_USE: &str = "is in use by another member or process";
 
@@ -87,7 +131,7 @@ pub(super) struct Folder {
 impl Folder {
     /// Creates the folder if it does not exist, and locks it.
     pub(super) fn lock(path: &Path) -> Result<Folder, Failure> {
-        fs::create_dir_all(path).map_err(|error| Failure(format!("cannot be made: {error}")))?;
+        create_private_directory(path).map_err(|error| Failure(format!("cannot be made: {error}")))?;
         // The names of folders that were just made must survive too. A folder that may not be read cannot be synced, so errors are
         // ignored.
         if cfg!(unix) {
@@ -95,7 +139,7 @@ impl Folder {
                 drop(File::open(folder).and_then(|folder| folder.sync_all()));
             }
         }
-        let lock = OpenOptions::new().create(true).truncate(false).write(true).open(path.join(LOCK))?;
+        let lock = private_file().create(true).truncate(false).write(true).open(path.join(LOCK))?;
         match lock.try_lock() {
             Ok(()) => Ok(Folder { path: path.to_path_buf(), lock }),
             Err(TryLockError::WouldBlock) => Err(Failure::new(IN_USE)),
@@ -103,21 +147,24 @@ impl Folder {
         }
     }
 
-    fn open_with(&self, name: &str, options: &mut OpenOptions) -> io::Result<Box<dyn OpenFile>> {
-        Ok(Box::new(options.read(true).write(true).open(self.path.join(name))?))
+    fn open_with(&self, name: &str, options: &mut OpenOptions) -> io::Result<File> {
+        options.read(true).write(true).open(self.path.join(name))
     }
 }
 
 impl Files for Folder {
     fn open(&self, name: &str) -> io::Result<Option<Box<dyn OpenFile>>> {
         match self.open_with(name, &mut OpenOptions::new()) {
-            Ok(bytes) => Ok(Some(bytes)),
+            Ok(file) => Ok(Some(Box::new(file))),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
     fn create(&self, name: &str) -> io::Result<Box<dyn OpenFile>> {
-        self.open_with(name, OpenOptions::new().create(true).truncate(true))
+        let file = self.open_with(name, private_file().create(true).truncate(true))?;
+        // File systems without modes, such as FAT and some network mounts, reject this.
+        drop(copy_access(&self.path.join(FILE), &file));
+        Ok(Box::new(file))
     }
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path.join(from), self.path.join(to))

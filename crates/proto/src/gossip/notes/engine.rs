@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Notes;
 use crate::detector::Evidence;
-use crate::entry::Entry;
+use crate::entry::{Entry, NAMESPACED};
 use crate::gossip::Gossip;
 use crate::member::{Accuser, MemberId};
 use crate::note::{Fact, Note, NoteLevel};
@@ -56,7 +56,7 @@ impl Gossip {
             ("relaysAsked", Fact::Number(relays as f64)),
             ("relayAnswered", Fact::Flag(relayed)),
         ];
-        self.note(NoteLevel::Info, "accused a member: it answers neither pings nor relays", facts);
+        self.note(NoteLevel::Info, "accused a member: direct and relayed pings got no reply", facts);
     }
 
     /// Notes that this member accuses another one because it has seen its process end.
@@ -118,16 +118,25 @@ impl Gossip {
         }
         let refusals = std::mem::take(count);
         *told = now.mono;
-        let key: String = String::from_utf8_lossy(&entry.key).chars().take(128).collect();
         let facts = vec![
             ("reason", Fact::Text(Arc::from(why))),
-            ("key", Fact::Text(Arc::from(key))),
+            key_fact(&entry.key),
             ("writer", self.name_fact(entry.version.writer)),
             ("from", self.name_fact(from)),
             ("refusedSinceLastLine", Fact::Number(refusals as f64)),
         ];
         self.note(NoteLevel::Warn, "refused an entry", facts);
     }
+}
+
+/// A key for the log. Of a key in a namespace only the namespace is named, because the rest can be a secret such as a session ID.
+fn key_fact(key: &[u8]) -> (&'static str, Fact) {
+    let (name, shown) = match key.strip_prefix(NAMESPACED) {
+        Some(rest) => ("namespace", rest.split(|byte| *byte == 0).next().unwrap_or_default()),
+        None => ("key", key),
+    };
+    let text: String = String::from_utf8_lossy(shown).chars().take(128).collect();
+    (name, Fact::Text(Arc::from(text)))
 }
 
 fn reason(refused: RefusedEntry) -> &'static str {

@@ -1,0 +1,46 @@
+// Reads values from stdin, and recognises text that was meant to be JSON.
+import { attempt } from '../common/errors.js'
+import { UsageError } from './given.js'
+import { readExactText } from './textfile.js'
+
+const warn = (text: string): void => void process.stderr.write(`hearsay: warning: ${text}\n`)
+
+/** Whether a text that is not JSON was meant to be. Shells take the quotes out of `{"on":true}`, and damaged files have wrong commas. */
+export const isBrokenJson = (text: string): boolean => /^\s*(?:\{.*\}|\[.*\]|[{[]\s*["{[].*)\s*$/s.test(text)
+
+const isJson = (text: string): boolean => attempt(() => JSON.parse(text)) !== undefined
+
+/** Whether a text that is not JSON contains some behind a comment or a title, or in a Markdown fence. */
+function wrapsJson(text: string): boolean {
+  const lines = text.split(/\r\n?|\n/).filter((line) => !/^\s*(?:\/\/|#|```|~~~)/.test(line))
+  if (isJson(lines.join('\n'))) return true
+  const first = lines.findIndex((line) => /^\s*(?:\/\*.*\*\/\s*)?[{[]/.test(line))
+  if (first < 0) return false
+  const rest = lines.slice(first).join('\n')
+  const end = Math.max(rest.lastIndexOf('}'), rest.lastIndexOf(']')) + 1
+  // Words behind the bracket make it prose, such as `[ ] to do` or `[1] a footnote`.
+  return !/^ *\w/.test(rest.slice(end)) && isJson(rest.slice(rest.search(/[{[]/), end))
+}
+
+/** The text on stdin, without the end of its last line. Bytes that are no text would be stored as other ones, so they are rejected. */
+export function readInput(): string {
+  const text = readExactText(0)
+  if (text === undefined)
+    throw new UsageError('stdin is no UTF-8 text, nor UTF-16 with a byte order mark: write bytes as base64')
+  return text.replace(/\r?\n$/, '')
+}
+
+/** Warns if a value that is taken as text was probably meant otherwise. */
+export function checkText(text: string, isStdin: boolean): void {
+  const silence = 'Pass --string if that is intended.'
+  if (isStdin && text.trim() === '')
+    warn(`stdin is empty, so the value is the text ${JSON.stringify(text)}. ${silence}`)
+  else if (text.includes('\0'))
+    warn(
+      `the value has NUL characters, like UTF-16 without a byte order mark, and is taken as text. ${silence}`,
+    )
+  else if (wrapsJson(text))
+    warn(
+      `the value is taken as text, because its JSON has a comment, a fence or other text around it. ${silence}`,
+    )
+}

@@ -1,0 +1,37 @@
+// The environment variables of the command line.
+import { variable } from '../options/environment.js'
+import { type Given, UsageError } from './given.js'
+
+/** Where the member serves HTTP: `--http`, else `HEARSAY_HTTP`, else the default. */
+export const httpAddress = (given: Given): string =>
+  given.text('http') ?? variable('HEARSAY_HTTP') ?? '127.0.0.1:7947'
+
+/** The token in a variable; undefined if it is unset. Errors name the variable and never show the token. */
+export function tokenIn(name: 'HEARSAY_TOKEN' | 'HEARSAY_READ_TOKEN'): string | undefined {
+  // White space alone must not count as unset: an agent would then serve without a token.
+  if (!process.env[name]) return undefined
+  const token = variable(name) ?? ''
+  if (/^[\x21-\x7e]{1,1024}$/.test(token)) return token
+  throw new UsageError(`${name} must be 1..1024 visible ASCII characters without spaces`)
+}
+
+/** Variables that configure members of integrations or of the examples, with the flag that the command line takes instead. */
+const FLAGS: Readonly<Record<string, string>> = {
+  HEARSAY_KEYS: 'keys-file',
+  HEARSAY_KEY: 'keys-file',
+  HEARSAY_SEEDS: 'join',
+  HEARSAY_CLUSTER: 'cluster',
+  HEARSAY_BIND: 'bind',
+  HEARSAY_ADVERTISE: 'advertise',
+  HEARSAY_NAME: 'name',
+}
+
+/** The variables that are set, are not read, and whose flag is missing. */
+export function ignoredVariables(given: Given): { variable: string; flag: string }[] {
+  return Object.entries(FLAGS)
+    .filter(
+      ([name, flag]) => variable(name) !== undefined && !(flag === 'keys-file' && variable(name) === 'none'),
+    )
+    .filter(([, flag]) => given.text(flag) === undefined && given.texts(flag).length === 0)
+    .map(([name, flag]) => ({ variable: name, flag: `--${flag}` }))
+}

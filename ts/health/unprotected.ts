@@ -1,0 +1,34 @@
+import { getOrMake } from '../common/maps.js'
+
+/** The HTTP handlers of one cluster that authenticate no caller. */
+export class UnprotectedHandlers {
+  /** `unset` is the option that the program names although it is undefined. */
+  readonly all: Set<{ readonly unset: string | undefined }> = new Set()
+  onChange: () => void = () => {}
+
+  /** What is wrong, for the problem `http-unprotected`; undefined if every handler is protected. */
+  describe(): string | undefined {
+    if (this.all.size === 0) return undefined
+    const unset = [...this.all].find((handler) => handler.unset !== undefined)?.unset
+    return unset === undefined
+      ? 'an HTTP handler has neither `token` nor `authorize`'
+      : `\`${unset}\` of an HTTP handler is undefined`
+  }
+}
+
+const handlers = new WeakMap<object, UnprotectedHandlers>()
+
+/** The unprotected HTTP handlers of a cluster. */
+export const unprotectedOf = (cluster: object): UnprotectedHandlers =>
+  getOrMake(handlers, cluster, () => new UnprotectedHandlers())
+
+/** Reports an unprotected HTTP handler in `health()` until the returned function is called. */
+export function reportUnprotected(cluster: object, unset: string | undefined): () => void {
+  const known = unprotectedOf(cluster)
+  const handler = { unset }
+  known.all.add(handler)
+  known.onChange()
+  return () => {
+    if (known.all.delete(handler)) known.onChange()
+  }
+}

@@ -1,0 +1,90 @@
+import type { IncomingMessage } from 'node:http'
+import { type Log, logOf } from '../../common/log.js'
+import { performance } from '../../common/timers.js'
+import { describeError } from './reply.js'
+
+/** Lines that unauthenticated callers can cause are written at most this often, per message. */
+const REPEAT_MS = 60_000
+/** Longest text of a request in a log line, in characters. It fits every state key. */
+const TEXT_MAX = 512
+
+const requestFields = (request: IncomingMessage): object => {
+  const forwardedFor = request.headers['x-forwarded-for']?.toString().slice(0, TEXT_MAX)
+  const { method, socket } = request
+  return {
+    method,
+    remoteAddress: socket.remoteAddress,
+    ...(forwardedFor === undefined ? {} : { forwardedFor }),
+  }
+}
+
+/** Writes the log lines of one HTTP handler. They never contain a value, a payload, a token or an encryption key. */
+export class Audit {
+  readonly #log: Log | undefined
+  readonly #repeats = new Map<string, { nextAt: number; count: number }>()
+  #hasWarnedOfResult = false
+
+  constructor(cluster: object) {
+    this.#log = logOf(cluster)
+  }
+
+  /**
+   * Runs a change and logs it. The line is written first, so that it also exists if the change stops the member or never finishes. `target`
+   * is the state key, topic or member name in the path.
+   */
+  async change(
+    request: IncomingMessage,
+    target: string,
+    facts: object,
+    run: () => unknown,
+  ): Promise<unknown> {
+    const fields = {
+      ...requestFields(request),
+      ...facts,
+      ...(target === '' ? {} : { target: target.slice(0, TEXT_MAX) }),
+    }
+    this.#log?.write('info', fields, 'change requested over HTTP')
+    try {
+      return await run()
+    } catch (error) {
+      const { status, code } = describeError(error)
+      this.#log?.write('warn', { ...fields, status, code }, 'change over HTTP failed')
+      throw error
+    }
+  }
+
+  /** Logs that a caller was not allowed to make a change. */
+  denied(request: IncomingMessage, error: unknown): void {
+    const { status, message } = describeError(error)
+    this.#writeRarely('change over HTTP denied', { ...requestFields(request), status, reason: message })
+  }
+
+  authorizeFailed(error: unknown): void {
+    this.#writeRarely('authorize threw an error', { error })
+  }
+
+  /** Warns once that `authorize` returned something other than a boolean. */
+  authorizeReturned(result: unknown): void {
+    if (this.#hasWarnedOfResult) return
+    this.#hasWarnedOfResult = true
+    const remedy = 'Return true or false: every truthy result admits the request, also { ok: false }.'
+    this.#log?.advise(
+      { type: typeof result, admitted: Boolean(result) },
+      'authorize did not return a boolean',
+      remedy,
+    )
+  }
+
+  /** Logs that a number in a request was rounded. */
+  rounded(target: string): void {
+    this.#writeRarely('a number in an HTTP request was rounded', { target: target.slice(0, TEXT_MAX) })
+  }
+
+  #writeRarely(message: string, fields: object): void {
+    const now = performance.now()
+    const { nextAt, count } = this.#repeats.get(message) ?? { nextAt: now, count: 0 }
+    if (now < nextAt) return void this.#repeats.set(message, { nextAt, count: count + 1 })
+    this.#repeats.set(message, { nextAt: now + REPEAT_MS, count: 0 })
+    this.#log?.write('warn', { ...fields, sinceLastLine: count + 1 }, message)
+  }
+}

@@ -1,0 +1,92 @@
+// Lists and counts state keys without blocking the event loop or copying the whole state.
+import { nativeOf } from '../../addon/natives.js'
+import { readKeys } from '../../addon/packed.js'
+import { HearsayError } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
+import { performance, setImmediate } from '../../common/timers.js'
+import { SPACES } from '../../state/watchers.js'
+import type { Operated } from '../operated.js'
+
+/** How long keys are read at a time. In between, the event loop belongs to the application. */
+const READ_MS = 5
+/** Counts from this size on are cached. Smaller ones cost no more than a page. */
+const CACHED_FROM = 10_000
+/** How long the following pages of a listing reuse a count although the state has changed. */
+const CACHED_MS = 60_000
+/** Prefixes per cluster whose count is cached. */
+const CACHED_MAX = 64
+
+/** The keys behind `after` that begin with `prefix`, in order, some at a time. */
+async function* scan(cluster: Operated, prefix: string, after: string | null): AsyncGenerator<string[]> {
+  // Keys of namespaces contain secrets such as session IDs.
+  if (prefix.startsWith(SPACES)) {
+    throw new HearsayError(
+      'ERR_HEARSAY_KEY',
+      'keys that begin with U+10FFFF U+10FFFF hearsay/ are those of namespaces',
+    )
+  }
+  const native = nativeOf(cluster)
+  let last = after === null ? undefined : Buffer.from(after)
+  let pauseAt = performance.now() + READ_MS
+  for (;;) {
+    const found = readKeys(native.scan(prefix, last, false))
+    const next = Buffer.from(found.at(-1) ?? '')
+    // A key that is no UTF-8 is read as another text. This must not lead back to keys that were listed before.
+    if (found.length === 0 || (last !== undefined && Buffer.compare(next, last) <= 0)) return
+    yield found
+    last = next
+    if (performance.now() < pauseAt) continue
+    await new Promise((resolve) => setImmediate(resolve))
+    pauseAt = performance.now() + READ_MS
+  }
+}
+
+/** Up to `count` keys behind `after`, in order. Throws `ERR_HEARSAY_KEY` for the prefix of a namespace. */
+export async function keysAfter(
+  cluster: Operated,
+  prefix: string,
+  after: string | null,
+  count: number,
+): Promise<string[]> {
+  const keys: string[] = []
+  for await (const found of scan(cluster, prefix, after)) {
+    for (const key of found) keys.push(key)
+    if (keys.length >= count) break
+  }
+  return keys.slice(0, count)
+}
+
+interface Counted {
+  readonly size: number
+  readonly at: number
+  /** Identifies the state that was counted. */
+  readonly state: string
+}
+
+const counts = new WeakMap<object, Map<string, Counted>>()
+
+/** How many keys begin with `prefix`, up to `max`. A page that `continues` a listing may get the count of an earlier page. */
+export async function countKeys(
+  cluster: Operated,
+  prefix: string,
+  max: number,
+  continues: boolean,
+): Promise<number> {
+  const cached = getOrMake(counts, cluster, () => new Map<string, Counted>())
+  // Ephemeral keys of a dead member disappear before the root changes.
+  const state = `${cluster.root()} ${cluster.state.size}`
+  const at = performance.now()
+  const known = cached.get(prefix)
+  if (known !== undefined && at - known.at < CACHED_MS && (continues || known.state === state)) {
+    return Math.min(known.size, max)
+  }
+  cached.delete(prefix)
+  let size = 0
+  for await (const found of scan(cluster, prefix, null)) {
+    size += found.length
+    if (size >= max) return max
+  }
+  if (size >= CACHED_FROM) cached.set(prefix, { size, at, state })
+  for (const oldest of cached.keys()) if (cached.size > CACHED_MAX) cached.delete(oldest)
+  return size
+}

@@ -1,0 +1,70 @@
+// The messages of the operator topic, and checks of what other members send. Unknown fields pass, so that later versions can add some.
+import {
+  isBoolean,
+  isCount,
+  isNumber,
+  isString,
+  listOf,
+  optional,
+  recordOf,
+  type Shape,
+} from '../../common/shapes.js'
+import type { HeldLock } from '../../coordination/lock.js'
+import { isKeyId } from './keyid.js'
+import type { HeldLocks, Report } from './report.js'
+
+/** What a member asks all others when an operator uses the command line or the live page. */
+export type Request =
+  | { ask: 'report' }
+  | { ask: 'locks' }
+  | { ask: 'keys'; change?: 'use' | 'remove'; id?: string }
+
+/** The keys of one member by their ids, see `keyId`. The first one encrypts. */
+export interface KeysAnswer {
+  keys: string[]
+  /** See `Keyring.unsaved`. */
+  unsaved?: string
+}
+
+/** The answer to each kind of {@link Request}. */
+export interface Answers {
+  report: Report
+  locks: HeldLocks
+  keys: KeysAnswer
+}
+
+const isLock = recordOf<HeldLock>({
+  key: isString,
+  namespace: optional(isString),
+  leads: isBoolean,
+  token: isNumber,
+  heldMs: isNumber,
+})
+const isLocks = recordOf<HeldLocks>({ held: listOf(isLock), more: isCount })
+const isNames = listOf(isString)
+
+const ANSWERS: { readonly [K in keyof Answers]: Shape<Answers[K]> } = {
+  report: recordOf<Report>({
+    version: isString,
+    node: isString,
+    size: isCount,
+    root: isString,
+    sees: optional(isNames),
+    suspects: isNames,
+    dead: isNames,
+    locks: isLocks,
+  }),
+  locks: isLocks,
+  keys: recordOf<KeysAnswer>({ keys: listOf(isKeyId), unsaved: optional(isString) }),
+}
+
+/** Whether a value is a well-formed answer to this kind of request. */
+export const isAnswer = <K extends keyof Answers>(ask: K, value: unknown): value is Answers[K] =>
+  ANSWERS[ask](value)
+
+/** Whether a value is a request that this version understands. */
+export function isRequest(value: unknown): value is Request {
+  const { ask, change, id } = (value ?? {}) as Record<string, unknown>
+  if (ask !== 'keys') return ask === 'report' || ask === 'locks'
+  return change === undefined || ((change === 'use' || change === 'remove') && typeof id === 'string')
+}
