@@ -30,7 +30,7 @@ test('after a pause of the process, health is checked only when its other thread
       return undefined
     },
   }
-  new HealthWatch(new Failures(), host as HealthHost)
+  new HealthWatch({}, new Failures(), host as HealthHost)
   now += 10_000
   check()
   t.is(checks, 1)
