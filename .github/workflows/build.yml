@@ -46,7 +46,7 @@ jobs:
           target: ${{ matrix.target }}
       - name: Zig
         if: matrix.zig
-        run: pip install ziglang==0.15.2 cargo-zigbuild==0.24.0
+        run: pip install --require-hashes --requirement .github/zig-requirements.txt
       - run: npm ci
       - name: Build the addon
         shell: bash

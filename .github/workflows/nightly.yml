@@ -8,6 +8,25 @@ permissions:
   contents: read
 
 jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          package-manager-cache: false
+      - uses: ./.github/actions/rust
+      - run: cargo install --locked cargo-audit@0.23.0
+      - name: Crates
+        run: cargo audit --deny unsound --deny yanked
+      # The published package has no dependencies. These are the packages that build and test it.
+      - name: npm packages
+        if: ${{ !cancelled() }}
+        run: npm audit --package-lock-only --audit-level=moderate
   acceptance:
     runs-on: ubuntu-24.04
     timeout-minutes: 330
