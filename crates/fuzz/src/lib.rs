@@ -6,5 +6,8 @@
 pub mod harness;
 pub mod machine;
 pub mod maker;
+pub mod messages;
 pub mod mutate;
+mod records;
+pub mod storage;
 pub mod targets;

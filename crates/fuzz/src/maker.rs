@@ -275,20 +275,20 @@ impl Maker {
         }
     }
 
-    fn one_in(&mut self, n: usize) -> bool {
+    pub(crate) fn one_in(&mut self, n: usize) -> bool {
         self.rng.below(n) == 0
     }
 
-    fn below(&mut self, n: usize) -> u64 {
+    pub(crate) fn below(&mut self, n: usize) -> u64 {
         self.rng.below(n) as u64
     }
 
-    fn pick<T: Copy, const N: usize>(&mut self, of: [T; N]) -> T {
+    pub(crate) fn pick<T: Copy, const N: usize>(&mut self, of: [T; N]) -> T {
         of[self.rng.below(N)]
     }
 
     /// A number of any magnitude.
-    fn number(&mut self) -> u64 {
+    pub(crate) fn number(&mut self) -> u64 {
         let shift = self.rng.below(64) as u32;
         match self.rng.below(8) {
             0 => 0,
@@ -300,7 +300,7 @@ impl Maker {
     }
 
     /// One of a few numbers, or any.
-    fn small(&mut self) -> u64 {
+    pub(crate) fn small(&mut self) -> u64 {
         if self.one_in(4) { self.number() } else { self.below(4) }
     }
 

@@ -8,6 +8,7 @@ use hearsay_proto::wire::{
 use crate::machine::{pair, single};
 use crate::maker::Maker;
 use crate::mutate::mutate;
+use crate::{messages, storage};
 
 /// A target with the generator of its inputs.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +29,18 @@ pub const TARGETS: &[Target] = &[
     Target { name: "round_trip", run: round_trip, make: seeds, cases: 20_000 },
     Target { name: "gossip_inputs", run: gossip_inputs, make: scripts, cases: 1_000 },
     Target { name: "gossip_pair", run: gossip_pair, make: scripts, cases: 1_000 },
+    Target {
+        name: "message_frames",
+        run: |data| drop(messages::play(data)),
+        make: messages::conversations,
+        cases: 3_000,
+    },
+    Target {
+        name: "storage_rows",
+        run: |data| _ = storage::read_rows(data),
+        make: storage::batches,
+        cases: 2_000,
+    },
 ];
 
 const LIMITS: Limits = Limits { value_bytes_max: 800 };

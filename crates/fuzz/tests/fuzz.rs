@@ -8,6 +8,7 @@ use hearsay_fuzz::harness::{attempt, hunt, setting};
 use hearsay_fuzz::machine::{Reach, pair, single};
 use hearsay_fuzz::maker::Maker;
 use hearsay_fuzz::targets::{TARGETS, Target, canary, datagrams, decode_datagram, scripts};
+use hearsay_fuzz::{messages, storage};
 use hearsay_proto::Config;
 use hearsay_sim::world::World;
 
@@ -43,6 +44,37 @@ fn a_member_survives_any_inputs() {
 #[test]
 fn two_members_survive_any_network() {
     hold("gossip_pair");
+}
+
+#[test]
+fn a_messenger_survives_any_frames() {
+    hold("message_frames");
+}
+
+#[test]
+fn conversations_reach_every_kind_of_frame() {
+    use hearsay_proto::wire::Layout;
+    let reached: Vec<_> =
+        (0..200).map(|seed| messages::play(&messages::conversations(&mut Maker::new(seed)))).collect();
+    for row in hearsay_messages::Head::ROWS {
+        let count = reached.iter().filter(|reach| reach.kinds.contains(&row.number)).count();
+        assert!(count >= 10, "{} was accepted in {count} conversations", row.name);
+    }
+    assert!(reached.iter().filter(|reach| reach.delivered > 0).count() > 80);
+    assert!(reached.iter().filter(|reach| reach.requests > 0).count() > 20);
+}
+
+#[test]
+fn the_storage_reader_survives_any_rows_with_valid_checksums() {
+    hold("storage_rows");
+}
+
+#[test]
+fn stores_are_neither_all_read_nor_all_rejected() {
+    let read: Vec<_> =
+        (0..200).filter_map(|seed| storage::read_rows(&storage::batches(&mut Maker::new(seed)))).collect();
+    assert!((60..170).contains(&read.len()), "{}", read.len());
+    assert!(read.iter().sum::<usize>() > 300);
 }
 
 #[test]

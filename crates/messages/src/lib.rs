@@ -43,10 +43,10 @@ mod skipped;
 mod subscriptions;
 mod wants;
 
-pub use chunk::{Chunk, ChunkName, Malformed, Seal};
+pub use chunk::{Chunk, ChunkName, Malformed, Seal, topic_hash};
 pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};
 pub use exchange::{ASKED_MAX, Ended, REQUEST_TOPIC, Told, status};
-pub use frames::{Announced, DatagramMessage, KINDS, hello};
+pub use frames::{Announced, ChunkHead, DatagramMessage, Head, KINDS, Scope, hello};
 pub use host::{MessengerAction, Published, Sink};
 pub use messenger::Messenger;
 pub use queue::Frame;

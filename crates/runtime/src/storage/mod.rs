@@ -13,10 +13,13 @@
 
 #[cfg(test)]
 mod crashes;
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzzing"))]
+#[cfg_attr(not(test), allow(dead_code, clippy::unwrap_used, reason = "a test double"))]
 mod disk;
 mod files;
 mod folders;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 #[cfg(test)]
 mod histories;
 mod identity;
