@@ -137,6 +137,8 @@ impl Persistence {
             })
         }));
         self.clusters = ids.to_vec();
+        // Otherwise a change of identities alone would keep a batch due until the roster changes.
+        self.members_since = None;
     }
 
     /// Notes that a caller waits until the first `noted` changes of entries are on disk.
