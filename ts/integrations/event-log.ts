@@ -2,10 +2,23 @@ import { randomBytes } from 'node:crypto'
 import type { AnyCluster } from '../anycluster.js'
 import { linkedTo } from '../common/abort.js'
 import { beforeLeaving } from '../common/attached.js'
-import { codeOf, HearsayError, stoppedError } from '../common/errors.js'
+import { BoundedMap } from '../common/bounded.js'
+import { attempt, codeOf, HearsayError, stoppedError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
+import {
+  isBuffer,
+  isCount,
+  isNumber,
+  isString,
+  listOf,
+  oneOf,
+  optional,
+  recordOf,
+  tupleOf,
+} from '../common/shapes.js'
 import { Stream, type StreamOptions } from '../common/stream.js'
 import { after, epochMs, performance, sleep, type Timer } from '../common/timers.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Sent } from '../messages/topics.js'
 import type { Namespace } from '../namespace.js'
 import { formatId, type Had, parseId } from './eventid.js'
@@ -102,6 +115,18 @@ interface History {
   from?: Page['from']
 }
 
+/** The name of a publisher becomes part of event ids, which go into headers and URLs. */
+const isPublisher = (value: unknown): value is string => isString(value) && /^[\w-]{8}$/.test(value)
+const SAID = [isPublisher, isCount, isBuffer] as const
+const isSaid = tupleOf<Said>(...SAID)
+const isPosition = tupleOf<Page['from']>(isCount, isCount)
+const isPage = recordOf<Page>({ topics: listOf(isString), from: isPosition })
+const isGiven = listOf(tupleOf<Given>(isString, isNumber, ...SAID))
+const isHistory = recordOf<History>({
+  events: listOf(tupleOf<History['events'][number]>(isCount, isNumber, ...SAID)),
+  from: optional(isPosition),
+})
+
 /**
  * The events that this server keeps for every `HearsayEvents` of one name: those that it publishes, and those of topics to which it has
  * subscribers.
@@ -109,14 +134,13 @@ interface History {
 export class EventLog {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
-  /** How long events are kept, and how many bytes of them. */
+  readonly #inbound: Inbound
+  /** How long events are kept. */
   #keepMs = 0
-  #keepBytesMax = 0
   readonly #id: string = randomBytes(6).toString('base64url')
   readonly #topics = new Map<string, Topic>()
   /** The kept events of all topics, oldest first. */
-  readonly #kept = new Set<Kept>()
-  #keptBytes = 0
+  readonly #kept = new BoundedMap<number, Kept>(0, { weigh: ({ said }) => sizeOf(said), evicted: forget })
   #number = 0
   #place = 0
   #gathering: { topics: string[]; done: Promise<void> } | undefined
@@ -125,8 +149,9 @@ export class EventLog {
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: values })
-    this.#space.respond(HISTORY, (page) => this.#tell(page as Page))
-    const stopTaking = this.#space.respond(TAKE, (given) => this.#take(given as Given[]))
+    this.#inbound = new Inbound(this.#space)
+    this.#inbound.respond(HISTORY, isPage, (page) => this.#tell(page))
+    const stopTaking = this.#inbound.respond(TAKE, isGiven, (given) => this.#take(given))
     beforeLeaving(cluster, async (timeoutMs) => {
       stopTaking()
       await this.#giveAll(performance.now() + timeoutMs)
@@ -150,7 +175,7 @@ export class EventLog {
   /** Keeps events for so long, and so many bytes of them, unless somebody else wants more. */
   keep(ms: number, bytesMax: number): void {
     this.#keepMs = Math.max(this.#keepMs, ms)
-    this.#keepBytesMax = Math.max(this.#keepBytesMax, bytesMax)
+    this.#kept.max = Math.max(this.#kept.max, bytesMax)
   }
 
   publish(name: string, data: unknown): Sent {
@@ -168,7 +193,7 @@ export class EventLog {
     const { ending, unlink } = linkedTo(signal)
     const options: Reader['options'] = {
       max: WAITING_MAX,
-      map: ({ id, data }) => [id, values.decode(data)],
+      map: ({ id, data }) => attempt(() => [id, this.#inbound.decode(() => values.decode(data))]),
       onDropped: () => {
         const text = `over ${options.max} events wait for their reader`
         ending.abort(new HearsayError('ERR_HEARSAY_BUSY', text))
@@ -206,8 +231,8 @@ export class EventLog {
   #listen(topic: Topic): void {
     if (topic.end !== undefined) return
     topic.since = epochMs()
-    topic.end = this.#space.subscribe(topicOf(this.#space, TOPIC + topic.name), (payload) => {
-      this.#hear(topic, payload as Said)
+    topic.end = this.#inbound.subscribe(topicOf(this.#space, TOPIC + topic.name), isSaid, (said) => {
+      this.#hear(topic, said)
     })
   }
 
@@ -269,19 +294,16 @@ export class EventLog {
     const copy: Said = [said[0], said[1], Buffer.from(said[2])]
     const kept = { topic, said: copy, at, keptAt: now, place: ++this.#place }
     topic.kept.set(key, kept)
-    this.#kept.add(kept)
-    this.#keptBytes += sizeOf(said)
+    this.#kept.set(kept.place, kept)
     this.#prune(now)
   }
 
   #prune(now: number): void {
-    for (const kept of this.#kept) {
-      if (this.#keptBytes <= this.#keepBytesMax && kept.keptAt + this.#keepMs > now) break
-      this.#kept.delete(kept)
-      const [by, number] = kept.said
-      kept.topic.kept.delete(by + number)
-      this.#keptBytes -= sizeOf(kept.said)
-    }
+    this.#kept.deleteWhile((kept) => {
+      const isDue = kept.keptAt + this.#keepMs <= now
+      if (isDue) forget(kept)
+      return isDue
+    })
   }
 
   /** Ends subscriptions without readers, and forgets topics of which nothing is kept. */
@@ -350,9 +372,11 @@ export class EventLog {
     try {
       while (from !== undefined) {
         const page: Page = { topics, from }
-        const history = (await this.#space.request(server, HISTORY, page, {
+        const history: History = await this.#inbound.request(server, HISTORY, page, isHistory, {
           timeoutMs: HISTORY_MS,
-        })) as History
+        })
+        // A position that does not advance would be requested forever.
+        if (history.from !== undefined && !isAfter(history.from, from)) throw this.#inbound.drop()
         const now = performance.now()
         for (const [index, ageMs, ...said] of history.events) {
           const topic = this.#topics.get(topics[index] ?? '')
@@ -383,7 +407,7 @@ export class EventLog {
       const servers = others.map(({ name }) => name)
       // Some may be published meanwhile.
       for (let given = 0; given < this.#place; ) {
-        const events = [...this.#kept].filter(({ place }) => place > given).reverse()
+        const events = [...this.#kept.values()].filter(({ place }) => place > given).reverse()
         given = this.#place
         for (const page of pagesOf(events)) {
           while (!(await this.#give(servers[0], page, until))) servers.shift()
@@ -400,7 +424,9 @@ export class EventLog {
     if (server === undefined || now >= until) throw stoppedError()
     const given = events.map(({ topic, said, at }): Given => [topic.name, now - at, ...said])
     try {
-      await this.#space.request(server, TAKE, given, { timeoutMs: Math.min(TAKE_MS, Math.ceil(until - now)) })
+      await this.#inbound.request(server, TAKE, given, oneOf(true), {
+        timeoutMs: Math.min(TAKE_MS, Math.ceil(until - now)),
+      })
       return true
     } catch {
       return false
@@ -421,6 +447,12 @@ export class EventLog {
     }
     return { events }
   }
+}
+
+const isAfter = (a: Page['from'], b: Page['from']): boolean => a[0] > b[0] || (a[0] === b[0] && a[1] > b[1])
+
+function forget({ topic, said: [by, number] }: Kept): void {
+  topic.kept.delete(by + number)
 }
 
 const sizeOf = ([, , data]: Said): number => data.length + EVENT_BYTES

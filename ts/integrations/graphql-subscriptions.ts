@@ -3,11 +3,14 @@
  *
  * @packageDocumentation
  */
+
 import { PubSubEngine } from 'graphql-subscriptions'
 import { type AnyCluster, checkedCluster } from '../anycluster.js'
 import { show } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
+import { isAnything } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { topicOf } from './topic.js'
 import { values } from './values.js'
@@ -45,6 +48,7 @@ export class HearsayPubSub<
   Events extends { [event: string]: unknown } = Record<string, never>,
 > extends PubSubEngine {
   readonly #space: Namespace
+  readonly #inbound: Inbound
   readonly #subscriptions = new Map<number, () => void>()
   #last = 0
 
@@ -54,6 +58,7 @@ export class HearsayPubSub<
     this.#space = checkedCluster(cluster).namespace(options.name ?? 'graphql-subscriptions', {
       codec: values,
     })
+    this.#inbound = new Inbound(this.#space)
   }
 
   /**
@@ -79,7 +84,9 @@ export class HearsayPubSub<
   ): Promise<number> {
     refusePattern(triggerName, options)
     const handler = onMessage as (payload: unknown) => unknown
-    const end = this.#space.subscribe(topicOf(this.#space, triggerName), (payload) => handler(payload))
+    const end = this.#inbound.subscribe(topicOf(this.#space, triggerName), isAnything, (payload) =>
+      handler(payload),
+    )
     this.#subscriptions.set(++this.#last, end)
     return this.#last
   }

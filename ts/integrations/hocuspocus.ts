@@ -3,6 +3,7 @@
  *
  * @packageDocumentation
  */
+
 import type {
   afterLoadDocumentPayload,
   afterStoreDocumentPayload,
@@ -13,16 +14,21 @@ import type {
   IncomingMessage,
   MessageReceiver,
   OutgoingMessage,
+  onLoadDocumentPayload,
   onStoreDocumentPayload,
 } from '@hocuspocus/server'
 import { type AnyCluster, checkedCluster } from '../anycluster.js'
+import { nameOf } from '../cache/names.js'
 import { show } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
+import { attempt, HearsayError } from '../common/errors.js'
+import { either, isBuffer, isRecord } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
-import { after, type Timer } from '../common/timers.js'
+import { after, performance, type Timer } from '../common/timers.js'
 import type { Held } from '../coordination/lock.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { broadcastParts, isTooLarge, type Part, Parts, sendParts } from './parts.js'
+import { contextOf, inspect, withContext } from './hocuspocus-wire.js'
+import { broadcastParts, isPart, isTooLarge, Parts, sendParts } from './parts.js'
 import { topicOf } from './topic.js'
 import { values } from './values.js'
 
@@ -36,8 +42,16 @@ const ORIGIN = { source: 'local' } as const
 const UNSTORED = { source: 'local', skipStoreHooks: true } as const
 const UNSTORED_3 = '__hocuspocus__redis__origin__'
 const isForeign = (origin: unknown): boolean => [ORIGIN, UNSTORED, UNSTORED_3].includes(origin as never)
-/** If storing a document fails, Hocuspocus does not say that it has ended: then the lock is given back after this time. */
+/** The longest time that a store holds the lock of its document, and that it waits for it. */
 const STORE_MS = 30_000
+const LOCK_BYTES_MAX = 256
+/** Bytes of messages that are queued while a document is read from the database. Beyond that they are applied immediately. */
+const QUEUED_BYTES_MAX = 64 * 1_048_576
+/** The pause between two fetches for gaps doubles from the first value to the second, as long as the document has a gap. */
+const GAP_MS = 500
+const GAP_MS_MAX = 30_000
+
+const isPayload = either(isBuffer, isPart)
 
 /** What {@link HearsayDocuments} needs of `@hocuspocus/server`. */
 export interface HocuspocusModule {
@@ -59,11 +73,20 @@ export interface DocumentsOptions {
 
 /** A document that is open here. */
 interface Open {
+  name: string
+  topic: string
   document: Document
+  /** Messages of other servers that wait until the document has been read from the database; undefined after that. */
+  queued: { messages: [bytes: Buffer, from: string][]; bytes: number } | undefined
+  /** The encoded context of the last change that had one, from any server. */
+  context: Uint8Array | undefined
+  /** The last gap that was seen, and when the next fetch for a gap may start. */
+  gap: { missing: string; pauseMs: number; nextAt: number; timer?: Timer | undefined }
   isFetching: boolean
   /** Whether changes were lost while it was being fetched, which the answers may lack. */
   isOutdated: boolean
-  close(): void
+  /** Each removes a subscription or listener. */
+  ends: (() => void)[]
 }
 
 /** For the `extensions` of a Hocuspocus server, beside the one that stores documents. */
@@ -73,6 +96,7 @@ export class HearsayDocuments implements Extension {
   readonly #cluster: AnyCluster
   readonly #module: HocuspocusModule
   readonly #space: Namespace
+  readonly #inbound: Inbound
   readonly #timeoutMs: number
   readonly #open = new Map<string, Open>()
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
@@ -82,10 +106,7 @@ export class HearsayDocuments implements Extension {
   #replies = 0
   /** After a partition or an overflow this server may lack changes. */
   readonly #renew = (): void => {
-    for (const [name, open] of this.#open) {
-      open.isOutdated = open.isFetching
-      void this.#fetch(name)
-    }
+    for (const open of this.#open.values()) void this.#fetch(open)
   }
 
   /**
@@ -101,55 +122,100 @@ export class HearsayDocuments implements Extension {
     }
     this.#module = module
     this.#space = cluster.namespace(name, { codec: values })
+    this.#inbound = new Inbound(this.#space)
     this.#timeoutMs = timeoutMs
     cluster.on('memberRevived', this.#renew).on('lagged', this.#renew)
   }
 
-  /** Called by Hocuspocus, as are the next ones. */
-  async afterLoadDocument({ documentName: name, document }: afterLoadDocumentPayload): Promise<void> {
-    this.#open.get(name)?.close()
-    const topic = topicOf(this.#space, name)
+  /**
+   * Called by Hocuspocus, as are the next ones. Fetches from the other servers before the database is read: a server that no longer answers
+   * has then finished its store, and later changes arrive by the subscription.
+   */
+  async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
+    this.#close(this.#open.get(name))
+    const open: Open = {
+      name,
+      topic: topicOf(this.#space, name),
+      document,
+      queued: { messages: [], bytes: 0 },
+      context: undefined,
+      gap: { missing: '', pauseMs: 0, nextAt: 0 },
+      isFetching: false,
+      isOutdated: false,
+      ends: [],
+    }
+    this.#open.set(name, open)
+    // No hook reports a load that failed.
+    instance.loadingDocuments.get(name)?.catch(() => this.#close(open))
+    // After the cluster has stopped, this server works alone.
+    attempt(() => this.#listen(open))
+    await this.#fetch(open)
+  }
+
+  #listen(open: Open): void {
     const parts = new Parts()
-    const ends = [
-      this.#space.subscribe(topic, async (payload, { from }) => {
-        const bytes = Array.isArray(payload) ? parts.add(payload as Part) : (payload as Buffer)
-        if (bytes === undefined || from === this.#cluster.self.name) return
-        await this.#take(document, bytes, from, topic)
-        // A change builds on others that this server lacks, as both may have begun alone.
-        if (document.store.pendingStructs !== null) void this.#fetch(name)
+    const own = this.#cluster.self.name
+    open.ends.push(
+      this.#inbound.subscribe(open.topic, isPayload, (payload, { from }) => {
+        const bytes = isBuffer(payload) ? payload : parts.add(payload)
+        if (bytes !== undefined && from !== own) void this.#take(open, bytes, from)
       }),
-      this.#space.respond(topicOf(this.#space, STATE + name), async (asked, { from }) => {
-        if (from !== this.#cluster.self.name) await this.#take(document, asked as Buffer, from, topic)
+      this.#inbound.respond(topicOf(this.#space, STATE + open.name), isBuffer, async (asked, { from }) => {
+        if (from !== own) await this.#take(open, asked, from)
         return true
       }),
-    ]
+    )
+  }
+
+  /** Applies what other servers sent during the load, and sends them all changes from now on. */
+  async afterLoadDocument({ documentName: name, document }: afterLoadDocumentPayload): Promise<void> {
+    const open = this.#open.get(name)
+    if (open?.document !== document) return
     const changed = (update: Uint8Array, origin: unknown): void => {
       if (isForeign(origin)) return
-      this.#say(topic, this.#message(name).createSyncMessage().writeUpdate(update))
+      const context = contextOf(origin)
+      open.context = context ?? open.context
+      const message = this.#message(name).createSyncMessage().writeUpdate(update).toUint8Array()
+      // The others answer a fetch by asking for what they lack, and replies may have any size.
+      if (!this.#say(open.topic, withContext(message, context))) void this.#fetch(open)
     }
     const moved = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
       // Version 3 gives no origin to what came from other servers.
       if (isForeign(origin) || origin === undefined) return
       const clients = [added, updated, removed].flatMap((some) => some ?? [])
-      this.#say(topic, this.#message(name).createAwarenessUpdateMessage(document.awareness, clients))
+      const message = this.#message(name).createAwarenessUpdateMessage(document.awareness, clients)
+      this.#say(open.topic, message.toUint8Array())
     }
     document.on('update', changed)
     document.awareness.on('update', moved)
-    const close = (): void => {
-      for (const end of ends) end()
+    open.ends.push(() => {
       document.off('update', changed)
       document.awareness.off('update', moved)
-    }
-    this.#open.set(name, { document, isFetching: false, isOutdated: false, close })
-    await this.#fetch(name)
+    })
+    await this.#flush(open)
+  }
+
+  /** Applies the queued messages. Hocuspocus stores only changes that are applied after the load. */
+  async #flush(open: Open): Promise<void> {
+    const messages = open.queued?.messages ?? []
+    open.queued = undefined
+    await Promise.all(messages.map(([bytes, from]) => this.#apply(open, bytes, from)))
+  }
+
+  #close(open: Open | undefined): void {
+    if (open === undefined) return
+    for (const end of open.ends.splice(0)) end()
+    open.gap.timer?.cancel()
+    if (this.#open.get(open.name) === open) this.#open.delete(open.name)
   }
 
   /** Asks the others for what they have and this server lacks, and gives them what they lack. */
-  async #fetch(name: string): Promise<void> {
-    const open = this.#open.get(name)
-    if (open === undefined || open.isFetching) return
+  async #fetch(open: Open): Promise<void> {
+    const { name, document } = open
+    if (this.#open.get(name) !== open) return
+    open.isOutdated = open.isFetching
+    if (open.isFetching) return
     open.isFetching = true
-    const { document } = open
     const [topic, options] = [topicOf(this.#space, STATE + name), { timeoutMs: this.#timeoutMs }]
     const messages = [
       this.#message(name).createSyncMessage().writeFirstSyncStepFor(document),
@@ -166,22 +232,67 @@ export class HearsayDocuments implements Extension {
       // The cluster has ended.
     }
     open.isFetching = false
-    if (!open.isOutdated) return
-    open.isOutdated = false
-    void this.#fetch(name)
+    if (open.isOutdated) void this.#fetch(open)
   }
 
-  /** Applies a message of another server, and sends it what it asks for. */
-  async #take(document: Document, bytes: Buffer, from: string, topic: string): Promise<void> {
-    const message = new this.#module.IncomingMessage(bytes)
-    message.writeVarString(message.readVarString())
+  /**
+   * Fetches once for each new gap: a change that builds on others that this server lacks. A client can send a change whose predecessor never
+   * comes, and each answer to a fetch then carries that change again.
+   */
+  #fillGap(open: Open): void {
+    const { gap } = open
+    const { pendingStructs, pendingDs } = open.document.store
+    const missing = `${[...(pendingStructs?.missing ?? [])].sort().join(' ')}${pendingDs?.length ?? ''}`
+    if (missing === gap.missing) return
+    gap.missing = missing
+    if (missing === '') Object.assign(gap, { pauseMs: 0, nextAt: 0 })
+    if (missing === '' || gap.timer !== undefined) return
+    gap.timer = after(Math.max(0, gap.nextAt - performance.now()), () => {
+      gap.timer = undefined
+      if (gap.missing === '') return
+      gap.pauseMs = Math.min(2 * gap.pauseMs || GAP_MS, GAP_MS_MAX)
+      gap.nextAt = performance.now() + gap.pauseMs
+      void this.#fetch(open)
+    }).unref()
+  }
+
+  /** Takes a message of another server. Resolves when that server has the replies, or the message is queued. Never rejects. */
+  async #take(open: Open, bytes: Buffer, from: string): Promise<void> {
+    const { queued } = open
+    if (queued === undefined) {
+      const { sent } = await this.#apply(open, bytes, from)
+      return sent
+    }
+    queued.messages.push([bytes, from])
+    queued.bytes += bytes.length
+    if (queued.bytes > QUEUED_BYTES_MAX) await this.#flush(open)
+  }
+
+  /** Resolves when a message is applied; `sent` resolves when its sender has the replies. Never rejects. */
+  async #apply(open: Open, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
+    const { document } = open
     const replies: Uint8Array[] = []
-    const receiver = new this.#module.MessageReceiver(message, this.#origin(document) as never)
-    await receiver.apply(document, undefined, (reply) => void replies.push(reply))
+    try {
+      const { context, isUpdate } = inspect(new this.#module.IncomingMessage(bytes), bytes)
+      // The context of a reply may be older than the one here.
+      open.context = isUpdate ? (context ?? open.context) : (open.context ?? context)
+      const message = new this.#module.IncomingMessage(bytes)
+      message.writeVarString(message.readVarString())
+      const receiver = new this.#module.MessageReceiver(message, this.#origin(document) as never)
+      await receiver.apply(document, undefined, (reply) => void replies.push(reply))
+    } catch {
+      this.#inbound.drop()
+      return {}
+    }
+    this.#fillGap(open)
+    return { sent: this.#reply(open, from, replies) }
+  }
+
+  async #reply(open: Open, to: string, replies: readonly Uint8Array[]): Promise<void> {
     for (const reply of replies) {
       const id = `${this.#cluster.self.name} ${++this.#replies}`
       // A server that is gone needs no answer.
-      await sendParts(this.#space, from, topic, id, Buffer.from(reply)).catch(() => {})
+      await sendParts(this.#space, to, open.topic, id, withContext(reply, open.context)).catch(() => {})
     }
   }
 
@@ -199,24 +310,50 @@ export class HearsayDocuments implements Extension {
     documentName: name,
     payload,
   }: beforeBroadcastStatelessPayload): Promise<void> {
-    this.#say(topicOf(this.#space, name), this.#message(name).writeBroadcastStateless(payload))
+    this.#say(topicOf(this.#space, name), this.#message(name).writeBroadcastStateless(payload).toUint8Array())
   }
 
   /**
    * One server after the other stores a document, so the last one has what all have written. Without a majority of the members there is no
    * lock, and the server stores what it has.
    */
-  async onStoreDocument({ documentName: name, document }: onStoreDocumentPayload): Promise<void> {
+  async onStoreDocument(payload: onStoreDocumentPayload): Promise<void> {
+    const { documentName: name, document } = payload
     if (document.getConnectionsCount() > 0) this.#left.delete(document)
     else this.#left.add(document)
-    const held = await this.#space.lock(name, { timeoutMs: STORE_MS }).catch(() => undefined)
+    this.#addContext(payload)
+    // Hocuspocus skips `afterStoreDocument` after an error, so an earlier store may still hold the lock.
+    await this.#release(name)
+    const key = nameOf(name, LOCK_BYTES_MAX)
+    const held = await this.#space.lock(key, { timeoutMs: STORE_MS }).catch(() => undefined)
     if (held === undefined) return
-    const timer = after(STORE_MS, () => void held.release()).unref()
-    this.#locks.set(name, { held, timer })
+    const release = (): void => {
+      if (this.#locks.get(name)?.held === held) void this.#release(name)
+    }
+    this.#locks.set(name, { held, timer: after(STORE_MS, release).unref() })
+    // Early releases of version 3 have no mutex.
+    if (document.saveMutex?.isLocked()) void document.saveMutex.waitForUnlock().then(release)
+  }
+
+  /** Gives the hooks that store a change of another server the context of its author. All hooks get the same payload object. */
+  #addContext(payload: onStoreDocumentPayload): void {
+    const fields = payload as unknown as Record<string, unknown>
+    const [origin, field] =
+      'lastContext' in fields
+        ? [fields.lastTransactionOrigin, 'lastContext']
+        : [fields.transactionOrigin, 'context']
+    const bytes = this.#open.get(payload.documentName)?.context
+    if (bytes === undefined || !isForeign(origin)) return
+    const context = attempt(() => values.decode(bytes))
+    if (this.#inbound.accepts(context, isRecord)) fields[field] = context
   }
 
   /** Lets the next server store the document. */
   async afterStoreDocument({ documentName: name }: afterStoreDocumentPayload): Promise<void> {
+    await this.#release(name)
+  }
+
+  async #release(name: string): Promise<void> {
     const lock = this.#locks.get(name)
     this.#locks.delete(name)
     lock?.timer.cancel()
@@ -225,16 +362,14 @@ export class HearsayDocuments implements Extension {
 
   /** Stops listening for a document that nobody has open here. */
   async afterUnloadDocument({ documentName: name, instance }: afterUnloadDocumentPayload): Promise<void> {
-    // It may have been opened again meanwhile.
-    if (instance.documents.has(name)) return
-    this.#open.get(name)?.close()
-    this.#open.delete(name)
+    // It may have been opened again meanwhile, or be loading.
+    if (!instance.documents.has(name) && !instance.loadingDocuments.has(name))
+      this.#close(this.#open.get(name))
   }
 
   /** Stops listening for all documents. */
   async onDestroy(): Promise<void> {
-    for (const { close } of this.#open.values()) close()
-    this.#open.clear()
+    for (const open of [...this.#open.values()]) this.#close(open)
     this.#cluster.off('memberRevived', this.#renew).off('lagged', this.#renew)
   }
 
@@ -242,13 +377,15 @@ export class HearsayDocuments implements Extension {
     return new this.#module.OutgoingMessage(name)
   }
 
-  #say(topic: string, message: OutgoingMessage): void {
-    const bytes = Buffer.from(message.toUint8Array())
+  /** Broadcasts a message. Returns false if it is too large even for parts, the broadcast queue is full, or the cluster has stopped. */
+  #say(topic: string, message: Uint8Array): boolean {
+    const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
     try {
       this.#space.broadcast(topic, bytes)
+      return true
     } catch (error) {
-      // Else the cluster has ended.
-      if (isTooLarge(error)) broadcastParts(this.#space, topic, this.#cluster.self.name, bytes, error)
+      const inParts = (): unknown => broadcastParts(this.#space, topic, this.#cluster.self.name, bytes, error)
+      return isTooLarge(error) && attempt(inParts) !== undefined
     }
   }
 }

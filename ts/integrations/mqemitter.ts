@@ -3,14 +3,18 @@
  *
  * @packageDocumentation
  */
+
 import { randomUUID } from 'node:crypto'
 import mqemitter, { type Message, type MQEmitter } from 'mqemitter'
 import { type AnyCluster, checkedCluster } from '../anycluster.js'
+import { attempt } from '../common/errors.js'
+import { isBuffer, isRecord, isString, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Sent } from '../messages/topics.js'
 import type { Namespace } from '../namespace.js'
 import { copied, hearsRetained } from './mqtt-persistence.js'
-import { broadcastParts, isTooLarge, type Part, Parts } from './parts.js'
+import { broadcastParts, isPart, isTooLarge, Parts } from './parts.js'
 import { values } from './values.js'
 
 export { HearsayPersistence, type PersistenceOptions } from './mqtt-persistence.js'
@@ -40,6 +44,12 @@ export interface EmitterOptions {
 /** Levels of a topic at most: MQEmitter throws for more. */
 const LEVELS_MAX = 100
 
+const isPayload = (value: unknown): boolean => isString(value) || isBuffer(value)
+
+/** aedes reads the payload of its own `$SYS` messages without checking it. */
+const isMessage = (value: unknown): value is Message =>
+  isRecord(value) && isString(value.topic) && !(value.topic.startsWith('$SYS/') && !isPayload(value.payload))
+
 /** MQEmitter declares itself a function, and is a constructor too. */
 const Local: new (options?: object) => MQEmitter & { closed: boolean } = mqemitter as never
 
@@ -60,21 +70,22 @@ export class HearsayEmitter extends Local {
     super(own)
     this.#separator = own.separator ?? '/'
     this.#space = checkedCluster(cluster).namespace(name, { codec: values })
+    const inbound = new Inbound(this.#space)
     const parts = new Parts()
     const hear = (message: Message): void => {
       if (this.#isDeep(message)) return
-      if (message.retain === true) hearsRetained.get(this)?.(message as never)
+      if (message.retain === true && isPayload(message.payload)) hearsRetained.get(this)?.(message as never)
       super.emit(message)
     }
     this.#ends = [
-      this.#space.subscribe(TOPIC, (payload) => {
-        const [from, message] = payload as [string, Message]
+      inbound.subscribe(TOPIC, tupleOf<[string, Message]>(isString, isMessage), ([from, message]) => {
         if (from !== this.#id) hear(message)
       }),
-      this.#space.subscribe(PARTS, (payload) => {
-        const part = payload as Part
+      inbound.subscribe(PARTS, isPart, (part) => {
         const whole = part[0] === this.#id ? undefined : parts.add(part)
-        if (whole !== undefined) hear(values.decode(whole) as Message)
+        if (whole === undefined) return
+        const message = attempt(() => values.decode(whole))
+        if (inbound.accepts(message, isMessage)) hear(message)
       }),
     ]
   }

@@ -3,6 +3,7 @@
  *
  * @packageDocumentation
  */
+
 import { randomInt } from 'node:crypto'
 import {
   BaseRpcContext,
@@ -13,9 +14,11 @@ import {
   type WritePacket,
 } from '@nestjs/microservices'
 import { type AnyCluster, checkedCluster } from '../anycluster.js'
+import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { after, performance, setImmediate, sleep, type Timer } from '../common/timers.js'
 import type { AnyOptions, RespondOptions } from '../messages/groups.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { topicOf } from './topic.js'
 import { values } from './values.js'
@@ -65,6 +68,15 @@ interface Reply {
   /** Where to ask for the next value, unless this was the last: the server, and its number for the observable. */
   more?: [server: string, stream: number]
 }
+
+const isCall = recordOf<Call>({ metadata: optional(isRecord as Shape<Record<string, string>>) })
+const hasReplyFields = recordOf<Reply>({
+  packet: optional(isRecord),
+  more: optional(tupleOf<[string, number]>(isString, isCount)),
+})
+/** A reply with neither field would leave the client's observable open forever. */
+const isReply = (value: unknown): value is Reply =>
+  hasReplyFields(value) && (value.packet ?? value.more) !== undefined
 
 /** What `@Ctx()` gives to a handler. */
 export class HearsayContext extends BaseRpcContext<
@@ -123,6 +135,7 @@ class Outbox {
 export class HearsayServer extends Server implements CustomTransportStrategy {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
+  readonly #inbound: Inbound
   readonly #options: RespondOptions
   readonly #gracePeriod: number
   /** Stops taking messages and events. */
@@ -142,6 +155,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     const { name = 'nestjs', gracePeriod = 10_000, ...rest } = options
     this.#cluster = cluster
     this.#space = checkedCluster(cluster).namespace(name, { codec: values })
+    this.#inbound = new Inbound(this.#space)
     this.#gracePeriod = gracePeriod
     this.#options = rest
   }
@@ -154,8 +168,8 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
         else this.#respond(pattern)
       }
       const ends = [
-        this.#space.respond(NEXT, (stream) => this.#next(stream as number, HOLD_MS)),
-        this.#space.subscribe(END, (stream) => this.#forget(stream as number)),
+        this.#inbound.respond(NEXT, isCount, (stream) => this.#next(stream, HOLD_MS)),
+        this.#inbound.subscribe(END, isCount, (stream) => this.#forget(stream)),
       ]
       this.#endStreams = () => {
         for (const end of ends) end()
@@ -190,8 +204,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   }
 
   #subscribe(pattern: string): void {
-    const hear = async (payload: unknown, { from }: { from: string }): Promise<void> => {
-      const { data, metadata } = payload as Call
+    const hear = async ({ data, metadata }: Call, { from }: { from: string }): Promise<void> => {
       this.#active++
       try {
         await this.handleEvent(pattern, { pattern, data }, new HearsayContext([pattern, from, metadata]))
@@ -201,19 +214,15 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
         this.#settle()
       }
     }
-    this.#ends.push(this.#space.subscribe(topicOf(this.#space, EVENT + pattern), hear))
+    this.#ends.push(this.#inbound.subscribe(topicOf(this.#space, EVENT + pattern), isCall, hear))
   }
 
   #respond(pattern: string): void {
-    const answer = async (payload: unknown, { from }: { from: string }): Promise<Reply> => {
-      const { data, metadata } = payload as Call
+    const answer = async ({ data, metadata }: Call, { from }: { from: string }): Promise<Reply> => {
       const outbox = new Outbox()
       this.#active++
       try {
-        const handler = this.getHandlerByPattern(pattern)
-        const result = await handler?.(data, new HearsayContext([pattern, from, metadata]))
-        const subscription = this.send(this.transformToObservable(result), (packet) => outbox.push(packet))
-        outbox.end = () => subscription.unsubscribe()
+        await this.#handle(pattern, data, new HearsayContext([pattern, from, metadata]), outbox)
       } catch (error) {
         this.#settle()
         throw error
@@ -221,7 +230,28 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       this.#streams.set(++this.#last, outbox)
       return this.#next(this.#last, HOLD_FIRST_MS)
     }
-    this.#ends.push(this.#space.respond(topicOf(this.#space, MESSAGE + pattern), answer, this.#options))
+    this.#ends.push(
+      this.#inbound.respond(topicOf(this.#space, MESSAGE + pattern), isCall, answer, this.#options),
+    )
+  }
+
+  /** Runs a handler between the processing hooks, which tracing libraries set. NestJS 10 has none. */
+  async #handle(pattern: string, data: unknown, context: HearsayContext, outbox: Outbox): Promise<void> {
+    const transport = this.transportId as never
+    const run = async (): Promise<void> => {
+      try {
+        const result = await this.getHandlerByPattern(pattern)?.(data, context)
+        const subscription = this.send(this.transformToObservable(result), (packet) => {
+          outbox.push(packet)
+          if (packet.isDisposed) this.onProcessingEndHook?.(transport, context)
+        })
+        outbox.end = () => subscription.unsubscribe()
+      } catch (error) {
+        this.onProcessingEndHook?.(transport, context)
+        throw error
+      }
+    }
+    await (this.onProcessingStartHook ? this.onProcessingStartHook(transport, context, run) : run())
   }
 
   async #next(stream: number, holdMs: number): Promise<Reply> {
@@ -253,6 +283,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
 export class HearsayClient extends ClientProxy {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
+  readonly #inbound: Inbound
   readonly #tags: Readonly<Record<string, string>>
   readonly #options: AnyOptions & { timeoutMs: number }
 
@@ -262,6 +293,7 @@ export class HearsayClient extends ClientProxy {
     const { name = 'nestjs', tags = {}, timeoutMs = 30_000, ...rest } = options
     this.#cluster = cluster
     this.#space = checkedCluster(cluster).namespace(name, { codec: values })
+    this.#inbound = new Inbound(this.#space)
     this.#tags = tags
     this.#options = { ...rest, timeoutMs }
   }
@@ -300,10 +332,10 @@ export class HearsayClient extends ClientProxy {
     const call: Call = { data, ...(metadata && { metadata }) }
     /** The end of the time for the first value. */
     let until = performance.now() + this.#options.timeoutMs
-    let reply = (await this.#space.request({ tags: this.#tags }, topic, call, {
+    let reply = await this.#inbound.request({ tags: this.#tags }, topic, call, isReply, {
       ...this.#options,
       signal,
-    })) as Reply
+    })
     for (;;) {
       if (reply.packet !== undefined) {
         callback(reply.packet)
@@ -314,10 +346,10 @@ export class HearsayClient extends ClientProxy {
       const leftMs = Math.max(1, Math.ceil(until - performance.now()))
       try {
         signal.throwIfAborted()
-        reply = (await this.#space.request(server, NEXT, stream, {
+        reply = await this.#inbound.request(server, NEXT, stream, isReply, {
           timeoutMs: Math.min(leftMs, 2 * HOLD_MS),
           signal,
-        })) as Reply
+        })
       } catch (error) {
         // The caller wants no further values, or they are lost: the server need not keep them.
         this.#space.send(server, END, stream).catch(() => {})

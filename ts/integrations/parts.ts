@@ -1,5 +1,6 @@
+import { BoundedMap } from '../common/bounded.js'
 import { codeOf } from '../common/errors.js'
-import { trim } from '../common/trim.js'
+import { isBuffer, isCount, isString, type Shape, tupleOf } from '../common/shapes.js'
 import type { Sent } from '../messages/topics.js'
 import type { Namespace } from '../namespace.js'
 
@@ -13,6 +14,8 @@ const SENDERS_MAX = 64
 
 /** A part of a message that is too large for one broadcast: its sender, its place, how many there are, its bytes. */
 export type Part = [sender: string, index: number, count: number, bytes: Buffer]
+
+export const isPart: Shape<Part> = tupleOf<Part>(isString, isCount, isCount, isBuffer)
 
 /** Whether a message was refused because it is too large for one broadcast. */
 export const isTooLarge = (error: unknown): boolean => codeOf(error) === 'ERR_HEARSAY_VALUE'
@@ -65,7 +68,7 @@ export async function sendParts(
 
 /** Puts messages together again. The parts of a message come in order, and no others of its sender between them. */
 export class Parts {
-  readonly #begun = new Map<string, Buffer[]>()
+  readonly #begun = new BoundedMap<string, Buffer[]>(SENDERS_MAX)
 
   /** Returns the whole message with its last part. */
   add([sender, index, count, bytes]: Part): Buffer | undefined {
@@ -74,9 +77,8 @@ export class Parts {
     // An earlier part is missing.
     if (begun?.length !== index) return undefined
     begun.push(bytes)
-    if (begun.length === count) return Buffer.concat(begun)
+    if (begun.length >= count) return Buffer.concat(begun)
     this.#begun.set(sender, begun)
-    trim(this.#begun, SENDERS_MAX)
     return undefined
   }
 }

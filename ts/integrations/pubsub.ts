@@ -6,6 +6,8 @@
 
 import { type AnyCluster, checkedCluster } from '../anycluster.js'
 import { offAbort, onAbort } from '../common/abort.js'
+import { isAnything } from '../common/shapes.js'
+import { Inbound } from '../messages/inbound.js'
 import { topicOf } from './topic.js'
 import { values } from './values.js'
 
@@ -44,6 +46,7 @@ export function eventTarget(
   { name = 'graphql-yoga' }: TargetOptions = {},
 ): ClusterEventTarget {
   const space = checkedCluster(cluster).namespace(name, { codec: values })
+  const inbound = new Inbound(space)
   const types = new Map<string, Map<Listener, () => void>>()
   const remove = (type: string, listener: Listener): void => {
     const listeners = types.get(type)
@@ -56,7 +59,7 @@ export function eventTarget(
       const listeners = types.get(type) ?? new Map<Listener, () => void>()
       if (listener === null || listeners.has(listener) || signal?.aborted) return
       const stop = (): void => remove(type, listener)
-      const unsubscribe = space.subscribe(topicOf(space, type), (detail) => {
+      const unsubscribe = inbound.subscribe(topicOf(space, type), isAnything, (detail) => {
         if (once) stop()
         const event = new CustomEvent(type, { detail })
         if (typeof listener === 'function') listener(event)

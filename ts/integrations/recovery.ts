@@ -1,6 +1,6 @@
 import type { Session } from 'socket.io-adapter'
+import { BoundedMap } from '../common/bounded.js'
 import { after, performance, type Timer } from '../common/timers.js'
-import { trim } from '../common/trim.js'
 
 /** Packets and sessions kept at most; the oldest go first. */
 const KEPT_MAX = 100_000
@@ -84,17 +84,19 @@ export class Recovery {
   #begin = 0
   #first = 0
   /** By server: the number of its last packet, and the number from which on all its packets are here. */
-  readonly #heard = new Map<string, { last: number; since: number }>()
-  readonly #estates = new Map<string, Inherited & { until: number }>()
-  readonly #sessions = new Map<string, { session: Broken['session']; until: number }>()
+  readonly #heard = new BoundedMap<string, { last: number; since: number }>(SERVERS_MAX)
+  readonly #estates = new BoundedMap<string, Inherited & { until: number }>(ESTATES_MAX)
+  readonly #sessions = new BoundedMap<string, { session: Broken['session']; until: number }>(KEPT_MAX)
   /**
    * By session id, what clients that came from another server asked for. One that loses its connection before it gets a packet here asks
    * for the same again.
    */
-  readonly #arrived = new Map<string, { wanted: Wanted; had: Broken['had']; until: number }>()
+  readonly #arrived = new BoundedMap<string, { wanted: Wanted; had: Broken['had']; until: number }>(KEPT_MAX)
   /** By session id, the members to which sessions of this server went. */
-  readonly #departed = new Map<string, { to: string; until: number }>()
+  readonly #departed = new BoundedMap<string, { to: string; until: number }>(KEPT_MAX)
   readonly #tables = [this.#sessions, this.#arrived, this.#departed, this.#estates]
+  /** The content of packets that Socket.IO could not encode. */
+  readonly #discarded = new WeakSet<unknown[]>()
 
   /** Keeps packets and sessions for `keepMs`, and packets of `bytesMax` at most. */
   constructor(server: string, keepMs: number, bytesMax: number = 16_000_000) {
@@ -116,12 +118,7 @@ export class Recovery {
   #sweep(): void {
     const now = performance.now()
     this.#prune(now)
-    for (const table of this.#tables) {
-      for (const [key, { until }] of table) {
-        if (until > now) break
-        table.delete(key)
-      }
-    }
+    for (const table of this.#tables) table.deleteWhile(({ until }) => until <= now)
     this.#sweeper = undefined
     if (this.#first < this.#end || this.#tables.some(({ size }) => size > 0)) this.#sweepLater()
   }
@@ -139,9 +136,7 @@ export class Recovery {
   keep(server: string, number: number, data: unknown[], { rooms, except }: Audience): string {
     const heard = this.#heard.get(server)
     const since = heard?.last === number - 1 ? heard.since : number
-    this.#heard.delete(server)
     this.#heard.set(server, { last: number, since })
-    trim(this.#heard, SERVERS_MAX)
     const now = performance.now()
     const bytes = PACKET_BYTES + bytesOf(data)
     this.#packets.push({ server, number, data, rooms, except, at: now, bytes })
@@ -149,6 +144,11 @@ export class Recovery {
     this.#prune(now)
     this.#sweepLater()
     return `${this.#server} ${this.#end - 1}`
+  }
+
+  /** Leaves a packet out of recoveries: one that cannot be encoded would make each of them throw. */
+  discard(data: unknown[]): void {
+    this.#discarded.add(data)
   }
 
   /** Keeps the session of a client that has lost its connection to this server. */
@@ -172,15 +172,11 @@ export class Recovery {
     return found !== undefined && found.until > performance.now() ? found.to : undefined
   }
 
-  #remember<T>(table: Map<string, T & { until: number }>, key: string, what: T, max = KEPT_MAX): void {
+  #remember<T>(table: BoundedMap<string, T & { until: number }>, key: string, what: T): void {
     const now = performance.now()
-    table.delete(key)
     table.set(key, { ...what, until: now + this.#keepMs })
+    table.deleteWhile(({ until }) => until <= now)
     this.#sweepLater()
-    for (const [oldest, { until }] of table) {
-      if (until > now && table.size <= max) break
-      table.delete(oldest)
-    }
   }
 
   /** Whether the client of this session was here last, as far as it knows. */
@@ -251,8 +247,7 @@ export class Recovery {
   /** Keeps a part of what another server left when it closed. */
   inherit({ sessions, ...rest }: Estate): void {
     const { server } = rest
-    if (!this.#estates.has(server))
-      this.#remember(this.#estates, server, { ...rest, sessions: new Map() }, ESTATES_MAX)
+    if (!this.#estates.has(server)) this.#remember(this.#estates, server, { ...rest, sessions: new Map() })
     for (const session of sessions) this.#estates.get(server)?.sessions.set(session.pid, session)
   }
 
@@ -268,6 +263,7 @@ export class Recovery {
       .filter(({ rooms }) => rooms.length === 0 || rooms.some((room) => session.rooms.includes(room)))
       .filter(({ except }) => !except.some((room) => session.rooms.includes(room)))
       .map(({ data }) => data)
+      .filter((data) => !this.#discarded.has(data))
     return { ...session, missedPackets }
   }
 

@@ -1,7 +1,9 @@
 import { randomUUID } from 'node:crypto'
 import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../anycluster.js'
-import { codeOf, HearsayError } from '../common/errors.js'
-import { broadcastParts, isTooLarge, type Part, Parts } from './parts.js'
+import { attempt, codeOf, HearsayError } from '../common/errors.js'
+import { either, isRecord, isString } from '../common/shapes.js'
+import { Inbound } from '../messages/inbound.js'
+import { broadcastParts, isPart, isTooLarge, Parts } from './parts.js'
 import { topicOf } from './topic.js'
 import { values } from './values.js'
 
@@ -9,6 +11,16 @@ import { values } from './values.js'
 const CLAIM_MS = 30_000
 /** How long a stream waits for the decision who begins it. A member whose event loop is blocked delays that by some seconds. */
 const DECIDED_MS = 2_000
+
+const isMessage = either(isString, isPart)
+/** The channels on which resumable-stream asks for a stream. It parses their messages without checking them. */
+const REQUESTS = ':rs:request:'
+
+function isRequest(message: unknown): message is string {
+  const request: unknown = attempt(() => JSON.parse(message as string))
+  if (!isRecord(request) || !isString(request.listenerId)) return false
+  return typeof (request.skipCharacters ?? 0) !== 'object'
+}
 
 const isCount = (value: string): boolean => /^\d+$/.test(value)
 
@@ -53,11 +65,12 @@ export function resumableStream(
   { name = 'resumable-stream' }: { name?: string | undefined } = {},
 ): { publisher: StreamPublisher; subscriber: StreamSubscriber } {
   const space = checkedCluster(cluster).namespace(name, { codec: values })
+  const inbound = new Inbound(space)
   const sender = randomUUID()
   const ends = new Map<string, (() => void)[]>()
   const topic = (channel: string): string => topicOf(space, channel)
 
-  const read = (key: string): string | undefined => space.state.get(topic(key)) as string | undefined
+  const read = (key: string): string | undefined => inbound.get(topic(key), isString)
   const write = async (key: string, value: string, seconds: number | undefined): Promise<void> => {
     const ttlMs = seconds === undefined ? undefined : seconds * 1_000
     const { version } = space.state.set(topic(key), value, isCount(value) ? { ephemeral: true } : { ttlMs })
@@ -116,9 +129,10 @@ export function resumableStream(
     async connect() {},
     async subscribe(channel, callback) {
       const parts = new Parts()
-      const end = space.subscribe(topic(channel), (payload) => {
-        const message = typeof payload === 'string' ? payload : parts.add(payload as Part)?.toString()
-        if (message !== undefined) callback(message)
+      const end = inbound.subscribe(topic(channel), isMessage, (payload) => {
+        const message = typeof payload === 'string' ? payload : parts.add(payload)?.toString()
+        if (message === undefined) return
+        if (!channel.includes(REQUESTS) || inbound.accepts(message, isRequest)) callback(message)
       })
       ends.set(channel, [...(ends.get(channel) ?? []), end])
     },

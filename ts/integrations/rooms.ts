@@ -1,5 +1,8 @@
+import { BoundedMap } from '../common/bounded.js'
 import { performance } from '../common/timers.js'
+import type { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
+import { isMessage, type Numbered } from './socket-io-wire.js'
 import { topicOf } from './topic.js'
 
 /** A packet for more rooms goes to all servers. */
@@ -8,20 +11,26 @@ const ROOMS_MAX = 8
 const JOINING_MS = 3_000
 const JOINING_MAX = 10_000
 
-type Hear = (payload: unknown, sender: { from: string }) => void
+type Hear = (message: Numbered, sender: { from: string }) => void
 
 /** The rooms of a Socket.IO namespace as topics: a server subscribes to those in which it has clients. */
 export class Rooms {
   readonly #space: Namespace
+  readonly #inbound: Inbound
   readonly #before: string
   readonly #hear: Hear
   readonly #ends = new Map<unknown, () => void>()
   /** Rooms that other servers were just told to fill, oldest first. */
-  readonly #joining = new Map<string, number>()
+  readonly #joining = new BoundedMap<string, number>(JOINING_MAX, {
+    evicted: (until) => {
+      this.#anyUntil = until
+    },
+  })
   /** Until then any room may have been filled a moment ago: there were too many to remember. */
   #anyUntil = 0
 
-  constructor(space: Namespace, topic: string, hear: Hear) {
+  constructor(space: Namespace, inbound: Inbound, topic: string, hear: Hear) {
+    this.#inbound = inbound
     this.#space = space
     // With its length, as a namespace may have a name that begins with another's and a space.
     this.#before = `room ${topic.length} ${topic} `
@@ -30,7 +39,7 @@ export class Rooms {
 
   /** The first client enters a room here. Throws as `subscribe` does. */
   enter(room: unknown): void {
-    this.#ends.set(room, this.#space.subscribe(this.#topic(room), this.#hear))
+    this.#ends.set(room, this.#inbound.subscribe(this.#topic(room), isMessage, this.#hear))
   }
 
   /** The last client of this server has left a room. */
@@ -47,17 +56,8 @@ export class Rooms {
   /** Other servers are told to let clients into these rooms. */
   fill(rooms: readonly unknown[]): void {
     const now = performance.now()
-    for (const [room, until] of this.#joining) {
-      if (until > now) break
-      this.#joining.delete(room)
-    }
-    for (const room of rooms.map(String)) {
-      this.#joining.delete(room)
-      this.#joining.set(room, now + JOINING_MS)
-    }
-    if (this.#joining.size <= JOINING_MAX) return
-    this.#joining.clear()
-    this.#anyUntil = now + JOINING_MS
+    this.#joining.deleteWhile((until) => until <= now)
+    for (const room of rooms) this.#joining.set(String(room), now + JOINING_MS)
   }
 
   /** The topics to which a packet for these rooms goes; undefined if it must go to all servers. */

@@ -2,9 +2,19 @@ import type { AnyCluster } from '../anycluster.js'
 import { attempt, codeOf } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import type { Member } from '../common/member.js'
+import { either, isAnything, oneOf } from '../common/shapes.js'
 import { after, clearInterval, performance, setInterval, sleep } from '../common/timers.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import type { Broken, Wanted } from './recovery.js'
+import {
+  type Answer,
+  type Introduced,
+  isAnswer,
+  isIntroductions,
+  isWanted,
+  type Takes,
+} from './socket-io-wire.js'
 import { values } from './values.js'
 
 /** Topic of the answers to requests of Socket.IO servers. */
@@ -20,18 +30,15 @@ const AGAIN_MS = 1_000
 /** Servers that a message names at most. */
 const SERVERS_EACH = 1_000
 
-/** Which packets for rooms a server needs: those of its own rooms, or all, because its clients recover them. */
-export type Takes = 'rooms' | 'all'
-
-/** An adapter as a member tells others of it. */
-export type Introduced = [namespace: string, uid: string, takes: Takes]
+/** Members of the last release answer an introduction with `true`. */
+const isIntroducedBack = either(isIntroductions, oneOf(true))
 
 /** The adapter of one Socket.IO namespace on one server, as far as the hub needs it. */
 export interface HubAdapter {
   readonly introduction: Introduced
   /** Another member, `from`, has said that it runs the server `uid`. */
   meet(uid: string, from: string, takes: Takes): void
-  answered(answer: unknown): void
+  answered(answer: Answer): void
   /** Forgets the servers that have gone, and waits for none of their answers. */
   forget(isGone: (run: string | undefined, from: string) => boolean): void
   /** A member has come, and its servers are not known yet. */
@@ -51,6 +58,7 @@ export interface HubAdapter {
 export class Hub {
   readonly #cluster: AnyCluster
   readonly space: Namespace
+  readonly inbound: Inbound
   /** By Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
   /** When members were heard last. */
@@ -63,6 +71,7 @@ export class Hub {
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
     this.space = cluster.namespace(name, { codec: values })
+    this.inbound = new Inbound(this.space)
   }
 
   /** Adds an adapter. The shortest `heartbeatMs` of all adapters holds for all. */
@@ -121,8 +130,8 @@ export class Hub {
     }
     for (let sent = 0; sent < introductions.length; ) {
       try {
-        const back = await this.space.request(member, SERVERS, introductions.slice(sent, sent + SERVERS_EACH))
-        // Members of the last release answer `true`.
+        const some = introductions.slice(sent, sent + SERVERS_EACH)
+        const back = await this.inbound.request(member, SERVERS, some, isIntroducedBack)
         if (Array.isArray(back)) this.#meet(back, member)
         sent += SERVERS_EACH
       } catch (error) {
@@ -169,15 +178,17 @@ export class Hub {
     cluster.on('memberDied', gone).on('memberLeft', gone)
     cluster.on('memberJoined', came).on('memberRevived', came)
     const ends = [
-      this.space.subscribe(ALIVE, (_payload, { from }) => this.#heard.set(from, performance.now())),
-      this.space.respond(SERVERS, (introductions, { from }) => {
-        this.#meet(introductions as Introduced[], from)
-        return this.#beside(introductions as Introduced[])
+      this.inbound.subscribe(ALIVE, isAnything, (_payload, { from }) =>
+        this.#heard.set(from, performance.now()),
+      ),
+      this.inbound.respond(SERVERS, isIntroductions, (introductions, { from }) => {
+        this.#meet(introductions, from)
+        return this.#beside(introductions)
       }),
-      this.space.subscribe(ANSWERS, (answer) => {
+      this.inbound.subscribe(ANSWERS, isAnswer, (answer) => {
         for (const adapter of this.#all()) adapter.answered(answer)
       }),
-      this.space.respond(SESSIONS, (wanted, { from }) => this.#giveAway(wanted as Wanted, from)),
+      this.inbound.respond(SESSIONS, isWanted, (wanted, { from }) => this.#giveAway(wanted, from)),
     ]
     return () => {
       for (const end of ends) end()

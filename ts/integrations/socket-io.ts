@@ -3,6 +3,7 @@
  *
  * @packageDocumentation
  */
+
 import { randomUUID } from 'node:crypto'
 import {
   type Adapter,
@@ -16,16 +17,30 @@ import {
 } from 'socket.io-adapter'
 import type { AnyCluster } from '../anycluster.js'
 import { nameOf } from '../cache/names.js'
+import { BoundedMap } from '../common/bounded.js'
 import { codeOf } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
+import { either, isList, oneOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { clearInterval, performance, setInterval } from '../common/timers.js'
-import { trim } from '../common/trim.js'
+import type { Sent } from '../messages/topics.js'
 import { Answers } from './answers.js'
+import { isTooLarge } from './parts.js'
 import { type Broken, type Estate, Recovery, type Wanted, wantedOf } from './recovery.js'
 import { Rooms } from './rooms.js'
 import { shared } from './shared.js'
-import { ANSWERS, Hub, type HubAdapter, type Introduced, SESSIONS, type Takes } from './socket-io-hub.js'
+import { ANSWERS, Hub, type HubAdapter, SESSIONS } from './socket-io-hub.js'
+import {
+  type Answer,
+  EVENT,
+  type Introduced,
+  isBroken,
+  isEstate,
+  isMessage,
+  type Numbered,
+  type SocketDetails,
+  type Takes,
+} from './socket-io-wire.js'
 
 checkVersion('socket.io', 'socket.io-adapter', ['2.5.4', '3.0.0'])
 
@@ -43,8 +58,12 @@ const COPIES_MAX = 10_000
 const SILENCE_MS = 1_000
 /** Clients that a part of an answer describes at most. */
 const SOCKETS_EACH = 200
-/** The type of Socket.IO's packets that are events. */
-const EVENT = 2
+
+const NOT_SENT = 'other servers did not get a message'
+const NOT_ENCODED = 'a broadcast could not be encoded and was dropped'
+const NOT_WHOLE =
+  'fetchSockets on another server got a socket without its auth or data, which could not be sent'
+const NOT_RECOVERABLE = 'the session of a client could not be handed over to other servers'
 
 /** Options of {@link createAdapter}. */
 export interface AdapterOptions {
@@ -69,14 +88,6 @@ export interface AdapterOptions {
   recoveryBytesMax?: number | undefined
 }
 
-interface Answer {
-  /** The server that asked. */
-  to: string
-  response: ClusterResponse
-  /** Further parts of this answer follow. */
-  more?: boolean
-}
-
 /** Where another server runs. */
 interface Place {
   from: string
@@ -87,17 +98,7 @@ interface Place {
   /** Which packets for rooms the server needs. Undefined until it has said so. */
   takes: Takes | undefined
   /** Numbers of packets for several rooms that have come from the server. */
-  copies: Set<number>
-}
-
-/** A message to all servers. */
-type Numbered = ClusterMessage & {
-  /** The number of the packet in this message, if clients get that packet when they recover. */
-  number?: number
-  /** In a heartbeat: which packets for rooms the server that sends it needs. */
-  takes?: Takes
-  /** The number of a packet that is sent to several rooms. */
-  copy?: number
+  copies: BoundedMap<number, true>
 }
 
 /** A packet that clients get when they recover. */
@@ -106,6 +107,8 @@ interface Packet {
   rooms: string[]
   except: string[]
 }
+
+const isFound = either(isBroken, oneOf(null))
 
 const hubOf = shared((cluster: AnyCluster, name) => new Hub(cluster, name))
 
@@ -157,15 +160,14 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#recovery = new Recovery(this.uid, recovery.maxDisconnectionDuration, recoveryBytesMax)
     }
     this.#topic = nameOf(namespace.name, TOPIC_MAX)
-    const receive = (payload: unknown, { from }: { from: string }): void =>
-      this.#receive(payload as ClusterMessage, from)
-    this.#ends = [hub.space.subscribe(this.#topic, receive)]
+    const receive = (message: Numbered, { from }: { from: string }): void => this.#receive(message, from)
+    this.#ends = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
     if (this.#recovery) {
-      const inherit = (payload: unknown): void => this.#recovery?.inherit(payload as Estate)
-      this.#ends.push(hub.space.subscribe(ESTATE + this.#topic, inherit))
+      const inherit = (estate: Estate): void => this.#recovery?.inherit(estate)
+      this.#ends.push(hub.inbound.subscribe(ESTATE + this.#topic, isEstate, inherit))
     }
     this.expect()
-    this.#rooms = new Rooms(hub.space, this.#topic, receive)
+    this.#rooms = new Rooms(hub.space, hub.inbound, this.#topic, receive)
     this.#takes = this.#recovery ? 'all' : 'rooms'
     if (!this.#recovery) {
       this.on('create-room', (room) => this.#enter(room))
@@ -193,12 +195,28 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** Resolves when others have the sessions of the clients that were here. */
   async #leave(): Promise<void> {
     try {
-      const sent = this.#recovery
-        ?.leave()
-        .map((part) => this.#hub.space.broadcast(ESTATE + this.#topic, part))
+      const sent = this.#recovery?.leave().flatMap((part) => this.#bequeath(part))
       await sent?.at(-1)?.reached({ timeoutMs: ESTATE_MS })
     } catch (error) {
       this.#failed(error)
+    }
+  }
+
+  /** Broadcasts sessions, in halves if need be, so that the data of one client cannot cost the others their sessions. */
+  #bequeath(estate: Estate): Sent[] {
+    try {
+      return [this.#hub.space.broadcast(ESTATE + this.#topic, estate)]
+    } catch (error) {
+      const { sessions } = estate
+      if (!isUnsendable(error) || sessions.length === 0) throw error
+      const half = sessions.length >> 1
+      if (half === 0) this.#failed(error, NOT_RECOVERABLE)
+      const first = this.#bequeath({ ...estate, sessions: sessions.slice(0, half) })
+      if (half === 0) return first
+      return [
+        ...first,
+        ...this.#bequeath({ ...estate, heard: [], order: [], sessions: sessions.slice(half) }),
+      ]
     }
   }
 
@@ -268,6 +286,20 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: packet.slice(0, -1) } })
   }
 
+  /** Socket.IO ignores the promise, so an error would be an unhandled rejection that no caller of `emit` can catch. */
+  override async broadcast(packet: { data?: unknown }, opts: BroadcastOptions): Promise<void> {
+    try {
+      await super.broadcast(packet, opts)
+    } catch (error) {
+      this.#discard(packet, error)
+    }
+  }
+
+  #discard({ data }: { data?: unknown }, error: unknown): void {
+    if (isList(data)) this.#recovery?.discard(data)
+    this.#failed(error, NOT_ENCODED)
+  }
+
   override broadcastWithAck(
     packet: unknown,
     opts: BroadcastOptions,
@@ -306,8 +338,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /** Takes an answer that came for a server of this process, if that is this one. */
-  answered(answer: unknown): void {
-    const { to, response, more = false } = answer as Answer
+  answered({ to, response, more = false }: Answer): void {
     if (to !== this.uid || response.nsp !== this.nsp.name) return
     const { uid, type, data } = response
     if (type === MessageType.FETCH_SOCKETS_RESPONSE) {
@@ -376,8 +407,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         ? this.#recovery?.takerOf(wanted.pid)
         : this.#servers.get(wanted.server)?.from
     if (at === undefined) return undefined
-    const found = await this.#hub.space.request(at, SESSIONS, wanted, { timeoutMs: this.#requestsMs })
-    return (found as Broken | null) ?? undefined
+    const options = { timeoutMs: this.#requestsMs }
+    return (await this.#hub.inbound.request(at, SESSIONS, wanted, isFound, options)) ?? undefined
   }
 
   /** Resolves when the message is on its way, with the offset that its packet has for clients. */
@@ -459,9 +490,16 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       try {
         await this.#hub.space.send(from, ANSWERS, answer)
         sent += part.length
+        size = Math.min(2 * size, SOCKETS_EACH)
       } catch (error) {
-        if (codeOf(error) !== 'ERR_HEARSAY_VALUE' || part.length < 2) throw error
+        if (!isUnsendable(error) || part.length === 0) throw error
         size = Math.ceil(part.length / 2)
+        if (part.length > 1) continue
+        // One client must not fail the answer for all.
+        this.#failed(error, NOT_WHOLE)
+        const smaller = reduced(part[0] as SocketDetails)
+        if (smaller === undefined) throw error
+        sockets[sent] = smaller
       }
     } while (sent < sockets.length)
   }
@@ -481,10 +519,15 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
     if (copy !== undefined) {
       if (server.copies.has(copy)) return
-      server.copies.add(copy)
-      trim(server.copies, COPIES_MAX)
+      server.copies.set(copy, true)
     }
-    this.onMessage(message, this.#keep(uid, message.number, recoverable(message)))
+    try {
+      this.onMessage(message, this.#keep(uid, message.number, recoverable(message)))
+    } catch (error) {
+      // Other types of messages run the application's listeners. A packet may hold what only Socket.IO rejects, such as a BigInt.
+      if (message.type !== MessageType.BROADCAST) throw error
+      this.#discard(message.data.packet as { data?: unknown }, error)
+    }
   }
 
   #place(uid: string, from: string): Place {
@@ -493,7 +536,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       run: this.#hub.idOf(from),
       at: 0,
       takes: undefined,
-      copies: new Set(),
+      copies: new BoundedMap(COPIES_MAX),
     })
     const server = getOrMake(this.#servers, uid, begin)
     server.at = performance.now()
@@ -506,16 +549,27 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /** Warns once of each kind of error, as Socket.IO reports none. */
-  #failed(error: unknown): void {
+  #failed(error: unknown, what: string = NOT_SENT): void {
     const code = codeOf(error)
     if (code === 'ERR_HEARSAY_STOPPED') this.forget(() => true)
-    if (['ERR_HEARSAY_STOPPED', 'ERR_HEARSAY_UNKNOWN_MEMBER'].includes(code) || this.#warned.has(code)) return
-    this.#warned.add(code)
-    const warning = new Error(`Socket.IO namespace ${this.nsp.name}: other servers did not get a message`, {
-      cause: error,
-    })
-    process.emitWarning(warning)
+    if (['ERR_HEARSAY_STOPPED', 'ERR_HEARSAY_UNKNOWN_MEMBER'].includes(code)) return
+    if (this.#warned.has(code + what)) return
+    this.#warned.add(code + what)
+    process.emitWarning(new Error(`Socket.IO namespace ${this.nsp.name}: ${what}`, { cause: error }))
   }
+}
+
+/** Whether a payload was rejected as too large, or could not be encoded. */
+const isUnsendable = (error: unknown): boolean => isTooLarge(error) || codeOf(error) === 'ERR_HEARSAY_CODEC'
+
+/** A socket with one part less: `auth`, then `data`, the rest of the handshake, and its rooms. Undefined if none is left. */
+function reduced(socket: SocketDetails): SocketDetails | undefined {
+  const { id, handshake, rooms, data } = socket
+  const hasContent = (value: unknown): boolean => Object.keys(value ?? {}).length > 0
+  if (hasContent(handshake.auth)) return { ...socket, handshake: { ...handshake, auth: {} } }
+  if (hasContent(data)) return { ...socket, data: {} }
+  if (hasContent(handshake)) return { id, rooms, data: {}, handshake: {} }
+  return rooms.length > 1 ? { ...socket, rooms: [id] } : undefined
 }
 
 /** The packet of a message, if Socket.IO gives it an offset: an event that wants no acknowledgement and is not volatile. */

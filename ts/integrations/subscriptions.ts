@@ -1,64 +1,90 @@
-import { getOrMake } from '../common/maps.js'
-
 /** A subscription of an MQTT client. */
 export interface Subscription {
   topic: string
   qos: number
 }
 
-interface Level<T> {
-  next: Map<string, Level<T>>
+/** A node of a radix tree. Levels that do not branch share one node, so memory grows with the number of filters and not of levels. */
+interface Branch<T> {
+  /** The levels between the parent and this node. */
+  words: string[]
+  /** By their first word. */
+  next?: Map<string, Branch<T>> | undefined
   /** By client: its subscriptions that end here. */
-  here: Map<string, T>
+  here?: Map<string, T> | undefined
 }
-
-const level = <T>(): Level<T> => ({ next: new Map(), here: new Map() })
 
 /** Finds the subscriptions for a topic without looking at all of them. */
 export class Subscriptions<T extends Subscription> {
-  readonly #root: Level<T> = level()
+  readonly #root: Branch<T> = { words: [] }
 
   add(client: string, subscription: T): void {
+    const words = subscription.topic.split('/')
     let at = this.#root
-    for (const word of subscription.topic.split('/')) {
-      at = getOrMake(at.next, word, () => level<T>())
+    for (let depth = 0; depth < words.length; depth += at.words.length) {
+      const word = words[depth] as string
+      at.next ??= new Map()
+      const child: Branch<T> = at.next.get(word) ?? { words: words.slice(depth) }
+      at.next.set(word, child)
+      const differs = child.words.findIndex((own, index) => own !== words[depth + index])
+      if (differs !== -1) split(child, differs)
+      at = child
     }
+    at.here ??= new Map()
     at.here.set(client, subscription)
   }
 
   remove(client: string, topic: string): void {
-    const path: [Level<T>, string][] = []
-    let at: Level<T> | undefined = this.#root
-    for (const word of topic.split('/')) {
-      path.push([at, word])
-      at = at.next.get(word)
-      if (at === undefined) return
+    const words = topic.split('/')
+    let [parent, at] = [this.#root, this.#root]
+    for (let depth = 0; depth < words.length; depth += at.words.length) {
+      const child = at.next?.get(words[depth] as string)
+      if (child === undefined || child.words.some((own, index) => own !== words[depth + index])) return
+      parent = at
+      at = child
     }
-    at.here.delete(client)
-    for (const [parent, word] of path.reverse()) {
-      const child = parent.next.get(word)
-      if (child === undefined || child.here.size + child.next.size > 0) return
-      parent.next.delete(word)
+    if (!at.here?.delete(client) || at.here.size > 0) return
+    at.here = undefined
+    if (at.next?.size) merge(at)
+    else {
+      parent.next?.delete(at.words[0] as string)
+      if (parent !== this.#root) merge(parent)
     }
   }
 
   /** The subscriptions whose wildcards match, with their clients. */
   match(topic: string): [client: string, subscription: T][] {
-    let reached = [this.#root]
+    const words = topic.split('/')
     const found: [string, T][] = []
-    const take = (all: Level<T> | undefined): void => {
-      for (const entry of all?.here ?? []) found.push(entry)
-    }
-    for (const word of topic.split('/')) {
-      for (const at of reached) take(at.next.get('#'))
-      reached = reached.flatMap((at) =>
-        [at.next.get(word), at.next.get('+')].filter((next) => next !== undefined),
-      )
-    }
-    for (const at of reached) {
-      take(at.next.get('#'))
-      take(at)
+    const open: [Branch<T>, number][] = [[this.#root, 0]]
+    for (const [at, start] of open) {
+      const isRest = at.words.at(-1) === '#'
+      const depth = start + at.words.length - Number(isRest)
+      const fits = (own: string, index: number): boolean =>
+        own === '+' || own === words[start + index] || start + index === depth
+      if (depth > words.length || !at.words.every(fits)) continue
+      if (isRest || depth === words.length) for (const entry of at.here ?? []) found.push(entry)
+      if (isRest || at.next === undefined) continue
+      for (const word of new Set([words[depth] ?? '#', '+', '#'])) {
+        const child = at.next.get(word)
+        if (child !== undefined) open.push([child, depth])
+      }
     }
     return found
   }
+}
+
+/** Moves the words of a node from `index` on into a child. */
+function split<T>(node: Branch<T>, index: number): void {
+  const rest = { ...node, words: node.words.slice(index) }
+  node.words = node.words.slice(0, index)
+  node.next = new Map([[rest.words[0] as string, rest]])
+  node.here = undefined
+}
+
+/** Joins a node that has no subscriptions with its only child. */
+function merge<T>(node: Branch<T>): void {
+  if (node.here !== undefined || node.next?.size !== 1) return
+  const [{ words, next, here }] = [...node.next.values()] as [Branch<T>]
+  Object.assign(node, { words: node.words.concat(words), next, here })
 }

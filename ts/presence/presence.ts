@@ -3,13 +3,14 @@ import type { Clock } from '../cache/clock.js'
 import { argument, callable } from '../common/check.js'
 import { attempt, codeOf, throwLater } from '../common/errors.js'
 import type { Member } from '../common/member.js'
+import { isAnything } from '../common/shapes.js'
 import { epochMs, type Timer } from '../common/timers.js'
-import type { Sender } from '../messages/topics.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { checkMeta, checkText } from './check.js'
 import { Rooms, Seat } from './rooms.js'
 import type { Changes, Person, Presence, PresenceCluster, Tab } from './types.js'
-import { MESSAGE_BYTES, Message, read, type Said } from './wire.js'
+import { MESSAGE_BYTES, Message, read, type Said, type Told } from './wire.js'
 
 /** Shortest time between two messages to the other servers, and between two calls of a listener. */
 const BATCH_MS = 50
@@ -68,6 +69,7 @@ export class ClusterPresence<M> implements Presence<M> {
   readonly ready: Promise<void>
   readonly #cluster: PresenceCluster
   readonly #space: Namespace
+  readonly #inbound: Inbound
   readonly #clock: Clock
   readonly #seconds: () => number
   readonly #bytesMax: number
@@ -103,13 +105,14 @@ export class ClusterPresence<M> implements Presence<M> {
   ) {
     this.#cluster = cluster
     this.#space = space
+    this.#inbound = new Inbound(space)
     this.#clock = clock
     this.#seconds = seconds
     this.#bytesMax = bytesMax
     this.#me = cluster.self.name
     this.#rooms = new Rooms(graceMs)
-    space.respond('who', (question: unknown, { from }: Sender) => this.#answer(from, question))
-    space.subscribe('said', (bytes: unknown, { from }: Sender) => this.#hear(from, bytes))
+    this.#inbound.respond('who', isAnything, (question, { from }) => this.#answer(from, question))
+    this.#inbound.subscribe('said', isAnything, (bytes, { from }) => this.#hear(from, bytes))
     const gone = ({ name, id }: Member): void => this.#gone(name, id)
     cluster.on('memberDied', gone).on('memberLeft', gone)
     cluster.on('memberJoined', ({ name, id }) => {
@@ -244,7 +247,7 @@ export class ClusterPresence<M> implements Presence<M> {
 
   #hear(from: string, bytes: unknown): void {
     if (from === this.#me) return
-    const told = read(bytes)
+    const told = this.#read(bytes)
     // A message outlives its sender, and may come from an earlier run.
     if (told === undefined || !this.#accept(from, told.run)) return
     const since = this.#questions.get(from)?.since
@@ -253,6 +256,12 @@ export class ClusterPresence<M> implements Presence<M> {
       this.#rooms.put(this.#clock.now(), room, id, new Seat(from, tabs, stamp, meta))
     }
     this.#wake()
+  }
+
+  #read(bytes: unknown): Told | undefined {
+    const told = read(bytes)
+    if (told === undefined) this.#inbound.drop()
+    return told
   }
 
   /** Whether this run of a member lives here. What an earlier one has said goes. */
@@ -367,7 +376,7 @@ export class ClusterPresence<M> implements Presence<M> {
       // It is gone, or another run has taken its place.
       if (this.#questions.get(name) !== question) return
       question.parts++
-      const told = read(answer)
+      const told = answer === undefined ? undefined : this.#read(answer)
       if (told === undefined || !this.#accept(name, told.run)) break
       const now = this.#clock.now()
       for (const [room, id, tabs, stamp, meta, leftMs] of told.said) {

@@ -29,13 +29,37 @@ interface Going {
   next: Going | undefined
 }
 
-/** A listener, and how people were shown to it before they changed; undefined: not at all. */
+/** A listener, and how people were shown to it before they changed. */
 interface Watch<M> {
   room: string
   isOpen: boolean
   listener: (changes: Changes<M>) => void
-  before: Map<string, Person<M> | undefined>
+  before: Map<string, Before<M>>
 }
+
+/**
+ * A person who has changed since the listener was called last. The application may have read a state in between and sent it to a client,
+ * which needs a correction even if the person is as before again.
+ */
+interface Before<M> {
+  was: Person<M> | undefined
+  /** The count of reads of the room at the person's last change. */
+  reads: number
+  /** A state that was read and differs from `was`. */
+  read?: { as: Person<M> | undefined }
+}
+
+/** A deep copy of a JSON value; several times faster than `structuredClone`. */
+function copyOf<T>(value: T): T {
+  if (typeof value !== 'object' || value === null) return value
+  if (Array.isArray(value)) return value.map(copyOf) as T
+  const copy = { ...value }
+  for (const key in copy) copy[key] = copyOf(copy[key])
+  return copy
+}
+
+/** A person for the application, which may modify `meta`. */
+const exported = <M>({ id, meta, tabs }: Person<M>): Person<M> => ({ id, meta: copyOf(meta), tabs })
 
 /** The seat of a server among those from `first` on. */
 function seatAt(first: Seat | undefined, at: string): Seat | undefined {
@@ -67,6 +91,8 @@ export class Rooms<M> {
   #first: Going | undefined
   #last: Going | undefined
   readonly #watches = new Map<string, Set<Watch<M>>>()
+  /** How often each watched room has been read. */
+  readonly #reads = new Map<string, number>()
   /** Those that have something to tell. */
   readonly #changed = new Set<Watch<M>>()
 
@@ -84,10 +110,21 @@ export class Rooms<M> {
   }
 
   list(room: string): Person<M>[] {
-    return Array.from(this.#rooms.get(room) ?? [], ([id, seat]) => toPerson<M>(id, seat))
+    this.#noteRead(room)
+    return Array.from(this.#rooms.get(room) ?? [], ([id, seat]) => exported(toPerson<M>(id, seat)))
   }
 
   get(room: string, id: string): Person<M> | undefined {
+    this.#noteRead(room)
+    const person = this.#get(room, id)
+    return person && exported(person)
+  }
+
+  #noteRead(room: string): void {
+    if (this.#watches.has(room)) this.#reads.set(room, (this.#reads.get(room) ?? 0) + 1)
+  }
+
+  #get(room: string, id: string): Person<M> | undefined {
     const seat = this.#rooms.get(room)?.get(id)
     return seat && toPerson(id, seat)
   }
@@ -103,7 +140,9 @@ export class Rooms<M> {
     return () => {
       watch.isOpen = false
       this.#changed.delete(watch)
-      if (watches.delete(watch) && watches.size === 0) this.#watches.delete(room)
+      if (!watches.delete(watch) || watches.size > 0) return
+      this.#watches.delete(room)
+      this.#reads.delete(room)
     }
   }
 
@@ -217,24 +256,27 @@ export class Rooms<M> {
 
   /** What the listeners have not heard yet. */
   takeChanges(): { watch: Watch<M>; changes: Changes<M> }[] {
-    const told = Array.from(this.#changed, (watch) => {
-      const changes = this.#compare(watch.room, watch.before)
-      watch.before.clear()
-      return { watch, changes }
-    })
-    this.#changed.clear()
+    const told = Array.from(this.#changed, (watch) => ({ watch, changes: this.#compare(watch) }))
+    for (const { watch } of told) if (watch.before.size === 0) this.#changed.delete(watch)
     return told.filter(
       ({ changes: { joined, updated, left } }) => joined.length + updated.length + left.length > 0,
     )
   }
 
-  #compare(room: string, before: Watch<M>['before']): Changes<M> {
+  /** Takes the changes of a watch. `joined` and `left` of a person always alternate, so one that was read in between takes two calls. */
+  #compare(watch: Watch<M>): Changes<M> {
+    const { room, before } = watch
+    watch.before = new Map()
     const changes = { joined: [] as Person<M>[], updated: [] as Person<M>[], left: [] as string[] }
-    for (const [id, was] of before) {
-      const is = this.get(room, id)
+    for (const [id, { was, read }] of before) {
+      let is = this.#get(room, id)
+      if (read !== undefined && !was === !is && !was !== !read.as) {
+        is = read.as
+        watch.before.set(id, { was: is, reads: this.#reads.get(room) ?? 0 })
+      }
       if (is === undefined) was && changes.left.push(id)
-      else if (was === undefined) changes.joined.push(is)
-      else if (!isDeepStrictEqual(was.meta, is.meta)) changes.updated.push(is)
+      else if (was === undefined) changes.joined.push(exported(is))
+      else if (read !== undefined || !isDeepStrictEqual(was.meta, is.meta)) changes.updated.push(exported(is))
     }
     return changes
   }
@@ -242,7 +284,15 @@ export class Rooms<M> {
   /** Remembers for the listeners how a person is shown before a change. */
   willChange(room: string, id: string): void {
     for (const watch of this.#watches.get(room) ?? []) {
-      if (!watch.before.has(id)) watch.before.set(id, this.get(room, id))
+      const reads = this.#reads.get(room) ?? 0
+      const before = watch.before.get(id)
+      if (before === undefined) watch.before.set(id, { was: this.#get(room, id), reads })
+      else if (before.reads !== reads) {
+        before.reads = reads
+        const [as, { was }] = [this.#get(room, id), before]
+        if (!as !== !was) before.read = { as }
+        else if (!isDeepStrictEqual(as?.meta, was?.meta)) before.read ??= { as }
+      }
       this.#changed.add(watch)
     }
   }

@@ -58,10 +58,25 @@ export class Message {
 const isText = (value: unknown): value is string => typeof value === 'string' && value !== ''
 const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && Number(value) >= 0
 
+/** Deepest nesting of a `meta` of 1,000 bytes. Deeper ones could overflow the stack when they are copied or compared. */
+const DEPTH_MAX = 500
+
+function isShallow(value: unknown, depth: number): boolean {
+  if (typeof value !== 'object' || value === null) return true
+  return depth > 0 && Object.values(value).every((field) => isShallow(field, depth - 1))
+}
+
 function isSaid(value: unknown): value is Said {
   if (!Array.isArray(value)) return false
-  const [room, id, tabs, stamp, , leftMs = 0] = value
-  return isText(room) && isText(id) && isCount(tabs) && isCount(stamp) && isCount(leftMs)
+  const [room, id, tabs, stamp, meta, leftMs = 0] = value
+  return (
+    isText(room) &&
+    isText(id) &&
+    isCount(tabs) &&
+    isCount(stamp) &&
+    isCount(leftMs) &&
+    isShallow(meta, DEPTH_MAX)
+  )
 }
 
 /** Reads a message; undefined if it is none that this release knows. */

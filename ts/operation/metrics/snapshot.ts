@@ -1,4 +1,5 @@
 import { attachedTo } from '../../common/attached.js'
+import { droppedBy } from '../../common/dropped.js'
 import { malformedIn } from '../../common/malformed.js'
 import type { Telemetry } from '../../common/telemetry.js'
 import { blockedMs } from '../../health/blocked.js'
@@ -25,6 +26,7 @@ export function snapshot(
     ...native,
     ...counted,
     talk: { ...native.talk, broadcastsDelivered: native.talk.broadcastsDelivered + ownDelivered },
+    dropped: { ...native.dropped, ...droppedBy(cluster) },
     events: { waiting, dropped },
     js: { blockedMs: blockedMs() },
     malformed: { ...malformed, 'hearsay/operator': malformedIn(cluster) ?? 0 },
