@@ -1,3 +1,5 @@
+import { Inbound } from '../messages/inbound.js'
+import { isAnything } from '../common/shapes.js'
 import { type Attached, attach, type CacheMetrics } from '../common/attached.js'
 import { show } from '../common/check.js'
 import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
@@ -57,6 +59,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
   readonly #load: Load<unknown> | undefined
   readonly #limits: { ttlMs: number; staleMs: number; timeoutMs: number; minMembers: number }
   readonly #memory: Memory
+  readonly #inbound: Inbound
   readonly #peers: Peers
   readonly #owner: Owner
   readonly #finder: Finder
@@ -86,12 +89,14 @@ export class ClusterCache implements Cache<unknown>, Attached {
     this.#load = checked.load
     this.#limits = { ttlMs, staleMs, timeoutMs, minMembers }
     this.#memory = new Memory(maxBytes, near)
+    const inbound = new Inbound(space)
+    this.#inbound = inbound
     this.#ends.push(
-      space.respond(TOPIC, (asked, { from }) => {
-        const reply = this.#answer(from, readQuestion(asked))
+      inbound.respond(TOPIC, isAnything, (asked, { from }) => {
+        const reply = this.#answer(from, inbound.decode(() => readQuestion(asked)))
         return reply instanceof Promise ? reply.then(toBytes) : toBytes(reply)
       }),
-      space.subscribe(ANEW_TOPIC, () => this.#peers.greetAnew()),
+      inbound.subscribe(ANEW_TOPIC, isAnything, () => this.#peers.greetAnew()),
       attach(cluster, this),
     )
     this.#peers = new Peers(cluster, space, clock, {
@@ -157,7 +162,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
   }
 
   #read(text: string | undefined): unknown {
-    if (text !== undefined) return JSON.parse(text)
+    if (text !== undefined) return this.#inbound.decode(() => JSON.parse(text))
     this.#counts.missing++
     return undefined
   }
@@ -219,7 +224,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
           for (const { key, text } of reply.puts) {
             if (text === undefined || listed.has(key)) continue
             listed.add(key)
-            yield [key, JSON.parse(text)]
+            yield [key, this.#read(text)]
           }
           token = reply.token
           if (token === 0) break

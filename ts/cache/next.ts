@@ -1,3 +1,5 @@
+import { Inbound } from '../messages/inbound.js'
+import { isAnything, isNumber, optional, recordOf } from '../common/shapes.js'
 import { spreadToAll } from '../anycluster.js'
 import type { Cluster } from '../cluster.js'
 import { attempt, codeOf } from '../common/errors.js'
@@ -55,6 +57,8 @@ interface Tag {
   isOver?: boolean
 }
 
+const isTag = recordOf<Tag>({ staleAt: optional(isNumber), expiredAt: optional(isNumber) })
+
 /** What {@link nextUseCacheHandler} needs. */
 export interface NextCacheParts {
   /** The cluster, for the times of tags. */
@@ -66,6 +70,7 @@ export interface NextCacheParts {
 /** What a handler has once its cluster runs. */
 interface Opened extends NextCacheParts {
   tags: Namespace
+  inbound: Inbound
   /** The present time by the clock that is ahead of all others, as entries are dated by the instances that rendered them. */
   latestClock(): Promise<number>
   /** Tells the other instances of tags, for their static pages. */
@@ -80,14 +85,12 @@ async function openedOf(given: NextCacheParts | undefined): Promise<Opened | und
   // Next.js ends the process as soon as it has answered the last request. The pages of this instance then go to the others.
   process.once('exit', () => leaveNow(cluster))
   const tags = cluster.namespace('next-use-cache', { codec: 'json' })
+  const inbound = new Inbound(tags)
   // If this throws, another handler of this process answers already.
-  attempt(() => tags.respond(CLOCK, () => epochMs()))
+  attempt(() => inbound.respond(CLOCK, isAnything, () => epochMs()))
   const latestClock = async (): Promise<number> => {
     const others = cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== cluster.self.name)
-    const clocks = others.map(async ({ name }) => {
-      const clock = await tags.request(name, CLOCK, null, { timeoutMs: ANSWER_MS }).catch(() => 0)
-      return typeof clock === 'number' ? clock : 0
-    })
+    const clocks = others.map(({ name }) => inbound.request(name, CLOCK, null, isNumber, { timeoutMs: ANSWER_MS }).catch(() => 0))
     return Math.max(epochMs(), ...(await Promise.all(clocks)))
   }
   let tell: Opened['tell'] = async () => {}
@@ -97,7 +100,7 @@ async function openedOf(given: NextCacheParts | undefined): Promise<Opened | und
   } catch {
     // Outside of Next.js there are no static pages.
   }
-  return { cluster, pages, tags, latestClock, tell }
+  return { cluster, pages, tags, inbound, latestClock, tell }
 }
 
 /**
@@ -131,10 +134,10 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
   /** Tags of which this process is just learning when they expire. Static pages are rendered anew at once, and must not get old entries. */
   const updating = new Set<readonly string[]>()
   let isWarned = false
-  const latest = (tags: Namespace, names: readonly string[], what: 'staleAt' | 'expiredAt'): number => {
+  const latest = (inbound: Inbound, names: readonly string[], what: 'staleAt' | 'expiredAt'): number => {
     const now = epochMs()
     const times = names.map((name) => {
-      const tag = (tags.state.get(nameOf(name)) as Tag | undefined) ?? {}
+      const tag = inbound.get(nameOf(name), isTag) ?? {}
       const at = tag[what] ?? 0
       return at <= now || what === 'staleAt' || tag.isOver ? at : 0
     })
@@ -151,8 +154,8 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       const names = [...entry.tags, ...softTags]
       for (const tags of updating) if (names.some((name) => tags.includes(name))) return undefined
       const isOver = entry.timestamp + entry.expire * SECOND < epochMs()
-      if (isOver || latest(held.tags, names, 'expiredAt') >= entry.timestamp) return undefined
-      const isStale = latest(held.tags, names, 'staleAt') >= entry.timestamp
+      if (isOver || latest(held.inbound, names, 'expiredAt') >= entry.timestamp) return undefined
+      const isStale = latest(held.inbound, names, 'staleAt') >= entry.timestamp
       return {
         ...entry,
         revalidate: isStale ? -1 : entry.revalidate,
@@ -200,7 +203,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
 
     async getExpiration(tags) {
       const held = await parts()
-      return held === undefined ? 0 : latest(held.tags, tags, 'expiredAt')
+      return held === undefined ? 0 : latest(held.inbound, tags, 'expiredAt')
     },
 
     async updateTags(tags, durations) {
@@ -220,7 +223,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
         const spreading = tags.map((tag) => {
           const { state } = held.tags
           const name = nameOf(tag)
-          const next: Tag = { ...(state.get(name) as Tag | undefined), ...time }
+          const next: Tag = { ...held.inbound.get(name, isTag), ...time }
           const { version } = state.set(name, next, { ttlMs: LASTING_MS })
           return spreadToAll(held.cluster, state, name, version)
         })

@@ -1,3 +1,5 @@
+import type { Namespace } from '../namespace.js'
+import { Inbound } from '../messages/inbound.js'
 import { createHash, randomUUID } from 'node:crypto'
 import { spreadToAll } from '../anycluster.js'
 import type { Cluster } from '../cluster.js'
@@ -42,7 +44,8 @@ interface Revalidated {
   readonly at?: number
 }
 
-const stateOf = (cluster: Cluster): State => cluster.namespace('next', { codec: 'json' }).state
+const spaceOf = (cluster: Cluster): Namespace => cluster.namespace('next', { codec: 'json' })
+const stateOf = (cluster: Cluster): State => spaceOf(cluster).state
 
 function keyOf(tag: string): string {
   const long = Buffer.byteLength(tag) > NAME_BYTES_MAX || !tag.isWellFormed()
@@ -59,6 +62,8 @@ function read(value: unknown): Revalidated | undefined {
   const { expire } = durations as { expire?: unknown }
   return { ...revalidated, durations: typeof expire === 'number' && expire >= 0 ? { expire } : {} }
 }
+
+const isRevalidated = (value: unknown): value is Revalidated => read(value) !== undefined
 
 /**
  * The cache tags that were revalidated on any member. They stand in the shared state, so that an instance which starts later hears of
@@ -131,6 +136,7 @@ export class SharedTags {
 
   /** Shares tags over a cluster until it ends. */
   async follow(cluster: Cluster): Promise<void> {
+    const inbound = new Inbound(spaceOf(cluster))
     const changes = stateOf(cluster).watch(PREFIX)
     this.cluster = cluster
     try {
@@ -139,7 +145,7 @@ export class SharedTags {
       const waiting = [...this.#waiting.values()]
       this.#waiting.clear()
       for (const revalidated of waiting) write(cluster, revalidated)
-      for await (const { type, value } of changes) if (type === 'set') void this.#hear(value, true)
+      for await (const { type, value } of changes) if (type === 'set' && inbound.accepts(value, isRevalidated)) void this.#hear(value, true)
     } finally {
       void changes.return?.()
       if (this.cluster === cluster) this.cluster = undefined
@@ -177,7 +183,7 @@ export class SharedTags {
   }
 
   #hearAll(cluster: Cluster): void {
-    const all = stateOf(cluster).entries({ prefix: PREFIX })
+    const all = new Inbound(spaceOf(cluster)).entries(PREFIX, isRevalidated)
     const applied = Promise.all(all.map(([, value]) => this.#hear(value, false)))
     this.#applied = Promise.race([applied, sleep(APPLIED_MS, { ref: false })])
   }

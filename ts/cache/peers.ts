@@ -1,3 +1,4 @@
+import { Inbound } from '../messages/inbound.js'
 import { packedMembers } from '../addon/natives.js'
 import { untilReady } from '../anycluster.js'
 import { BoundedMap } from '../common/bounded.js'
@@ -94,6 +95,7 @@ export class Peers {
   isSettled = false
   readonly #cluster: CacheCluster
   readonly #space: Namespace
+  readonly #inbound: Inbound
   readonly #clock: Clock
   readonly #host: PeersHost
   readonly #ring = new HashRing()
@@ -134,6 +136,7 @@ export class Peers {
   constructor(cluster: CacheCluster, space: Namespace, clock: Clock, host: PeersHost) {
     this.#cluster = cluster
     this.#space = space
+    this.#inbound = new Inbound(space)
     this.#clock = clock
     this.#host = host
     this.me = cluster.self.name
@@ -235,7 +238,8 @@ export class Peers {
 
   /** Asks a member. Rejects as `cluster.request`. */
   async ask(name: string, question: Question, timeoutMs: number): Promise<Reply> {
-    return readReply(await this.#space.request(name, TOPIC, toBytes(question), { timeoutMs }))
+    const reply = await this.#space.request(name, TOPIC, toBytes(question), { timeoutMs })
+    return this.#inbound.decode(() => readReply(reply))
   }
 
   /** The owner of a key, without those that do not answer at the moment; undefined while this member knows no owner. */

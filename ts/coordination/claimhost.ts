@@ -1,3 +1,5 @@
+import { Inbound } from '../messages/inbound.js'
+import { either, isAnything, isString, listOf, oneOf, recordOf } from '../common/shapes.js'
 import { readMember, readMembers } from '../addon/packed.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { integer, object } from '../common/check.js'
@@ -49,7 +51,7 @@ export interface ClaimParts {
   /** A ring of all members. */
   ring(): ClusterRing
   /** Holds the granted claims in its state, and carries the requests about claims. */
-  namespace: Pick<Messaging, 'request' | 'respond'> & { state: State }
+  namespace: Pick<Messaging, 'request' | 'respond' | 'subscribe'> & { state: State }
   /** Resolves when this member is in the cluster and has its whole state. */
   ready(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
 }
@@ -57,23 +59,24 @@ export interface ClaimParts {
 /** `claim` of one cluster and its namespaces. */
 export class Claiming {
   readonly #parts: ClaimParts
+  readonly #inbound: Inbound
   readonly #batcher: ClaimBatcher
   readonly #claims: Claims
 
   constructor(parts: ClaimParts) {
     this.#parts = parts
+    this.#inbound = new Inbound(parts.namespace)
     this.#batcher = new ClaimBatcher((member, asked, timeoutMs) =>
-      parts.namespace.request(member, TOPIC, asked, { timeoutMs }),
+      this.#inbound.request(member, TOPIC, asked, listOf(isVerdict), { timeoutMs }),
     )
-    this.#claims = new Claims(hostOf(parts, this.#batcher))
+    this.#claims = new Claims(hostOf(parts, this.#inbound, this.#batcher))
   }
 
   /** Answers the requests of other members about claims. */
   serve(): void {
-    const { namespace } = this.#parts
     const answer = (asked: unknown): Promise<Verdict> | Verdict =>
-      isClaimRequest(asked) ? this.#claims.answer(asked) : 'later'
-    namespace.respond(TOPIC, (asked) =>
+      this.#inbound.accepts(asked, isClaimRequest) ? this.#claims.answer(asked) : 'later'
+    this.#inbound.respond(TOPIC, isAnything, (asked) =>
       Array.isArray(asked) ? Promise.all(asked.map(answer)) : answer(asked),
     )
   }
@@ -103,7 +106,7 @@ export class Claiming {
 }
 
 /** Gives {@link Claims} access to the cluster. */
-function hostOf(parts: ClaimParts, batcher: ClaimBatcher): ClaimsHost {
+function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): ClaimsHost {
   const { name, namespace } = parts
   let ring: ClusterRing | undefined
   /** The living members, the oldest first. */
@@ -149,15 +152,24 @@ function hostOf(parts: ClaimParts, batcher: ClaimBatcher): ClaimsHost {
     ask(member, asked, timeoutMs, signal) {
       if (asked.ask !== 'claim') return silent.until(member, batcher.ask(member, asked, timeoutMs))
       // A claim is answered only when other members have agreed, and would hold up the answers to the rest of a batch.
-      const answer = namespace.request(member, TOPIC, asked, { timeoutMs, signal }) as Promise<Verdict>
+      const answer = inbound.request(member, TOPIC, asked, isVerdict, { timeoutMs, signal })
       return silent.until(member, answer)
     },
     silent: () => silent.size,
     doubt: (member) => silent.doubt(member),
-    read: (key) => namespace.state.get(key) as string | undefined,
+    read(key) {
+      const held = inbound.get(key, isAnything)
+      // A record of an unknown shape still means that the key is taken.
+      return held === undefined || inbound.accepts(held, isString) ? held : ''
+    },
     write: (key, id, ttlMs) => void namespace.state.set(key, id, { ttlMs }),
   }
 }
+
+const isVerdict = either(
+  oneOf('yes', 'no', 'later'),
+  recordOf<Exclude<Verdict, string>>({ code: isString, message: isString }),
+)
 
 const isLiving = ({ liveness }: Member): boolean => liveness === 'alive' || liveness === 'suspect'
 

@@ -1,3 +1,5 @@
+import { Inbound } from '../messages/inbound.js'
+import { isAnything, isString, recordOf } from '../common/shapes.js'
 import { createHash } from 'node:crypto'
 import type { AnyCluster } from '../anycluster.js'
 import { beforeLeaving } from '../common/attached.js'
@@ -55,6 +57,7 @@ export class Counters {
   readonly #name: string
   readonly #cluster: AnyCluster
   readonly #space: Namespace
+  readonly #inbound: Inbound
   readonly #ring: ClusterRing
   readonly #counts = new Counts()
   /** Members that run no limiter. */
@@ -78,6 +81,7 @@ export class Counters {
     this.#name = cluster.self.name
     this.#cluster = cluster
     this.#space = cluster.namespace(space, { codec: 'json' })
+    this.#inbound = new Inbound(this.#space)
     this.#ring = cluster.ring()
     this.#ring.on('change', ({ removed }) => {
       for (const name of removed) {
@@ -87,24 +91,24 @@ export class Counters {
       }
       void this.#give()
     })
-    this.#space.respond(COUNT, (asked) => {
-      const told = check(asked)
+    this.#inbound.respond(COUNT, isAnything, (asked) => {
+      const told = this.#inbound.decode(() => check(asked))
       // Members that have not heard yet that this one leaves still ask it.
       return this.#isLeaving && !told.isPassedOn
         ? this.#ask({ ...told, isPassedOn: true }, TAKE_MS)
         : this.#own(told)
     })
-    this.#space.respond(TAKE, (given) => this.#take(given))
-    this.#space.subscribe(HERE, (_payload, { from }) => {
+    this.#inbound.respond(TAKE, isAnything, (given) => this.#take(given))
+    this.#inbound.subscribe(HERE, isAnything, (_payload, { from }) => {
       this.#arrivals++
       this.#idle.delete(from)
       this.#deaf.delete(from)
       void this.#give()
     })
-    this.#space.subscribe(GONE, (_payload, { from }) => this.#idle.add(from))
-    this.#space.subscribe(CLEAR, (prefix) => this.#forget(String(prefix)))
-    this.#space.subscribe(RESET, (key, { from }) => {
-      if (from !== this.#name) this.#counts.forget(String(key))
+    this.#inbound.subscribe(GONE, isAnything, (_payload, { from }) => this.#idle.add(from))
+    this.#inbound.subscribe(CLEAR, isString, (prefix) => this.#forget(prefix))
+    this.#inbound.subscribe(RESET, isString, (key, { from }) => {
+      if (from !== this.#name) this.#counts.forget(key)
     })
     this.#space.broadcast(HERE, true)
     beforeLeaving(cluster, (timeoutMs) => this.#leave(timeoutMs))
@@ -170,7 +174,7 @@ export class Counters {
         told.alone = known.alone
       }
       try {
-        const count = (await this.#space.request(owner, COUNT, told, { timeoutMs })) as Count
+        const count = await this.#inbound.request(owner, COUNT, told, isCounted, { timeoutMs })
         this.#counts.learn(key, count, owner)
         return count
       } catch (error) {
@@ -211,7 +215,7 @@ export class Counters {
         try {
           // Without a window, it does not ask a former owner in turn.
           const told: Told = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
-          return (await this.#space.request(owner, COUNT, told, { timeoutMs: FORMER_MS })) as Count
+          return await this.#inbound.request(owner, COUNT, told, isCounted, { timeoutMs: FORMER_MS })
         } catch (error) {
           if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
           if (arrivals === this.#arrivals) this.#idle.add(owner)
@@ -233,7 +237,7 @@ export class Counters {
   }
 
   #take(given: unknown): boolean {
-    for (const [key, hits, leftMs] of checkGiven(given)) this.#counts.take(key, { hits, leftMs }, this.#name)
+    for (const [key, hits, leftMs] of this.#inbound.decode(() => checkGiven(given))) this.#counts.take(key, { hits, leftMs }, this.#name)
     // They go on to the next owner if this server leaves itself.
     if (this.#isLeaving) void this.#give()
     return true
@@ -314,6 +318,7 @@ export class Counters {
 }
 
 const isNumber = (value: unknown): value is number => typeof value === 'number' && value >= 0
+const isCounted = recordOf<Count>({ hits: (hits): hits is number => Number.isFinite(hits), leftMs: isNumber })
 
 /** Checks a hit that another server has sent. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
 function check(told: unknown): Told {

@@ -1,3 +1,5 @@
+import { Inbound } from '../messages/inbound.js'
+import { isAnything, isString, listOf } from '../common/shapes.js'
 import type { AnyCluster } from '../anycluster.js'
 import { checkKey, show } from '../common/check.js'
 import { codeOf, HearsayError } from '../common/errors.js'
@@ -71,6 +73,7 @@ function endOf({ cookie }: Content, usedAt: number, ttlMs: number): number {
 export class Sessions {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
+  readonly #inbound: Inbound
   /** What others wrote a moment ago, oldest first. */
   readonly #told = new Map<string, Told>()
   readonly #doubted = new Map<string, number>()
@@ -80,7 +83,8 @@ export class Sessions {
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: 'json' })
-    this.#space.respond(WRITTEN, (news) => this.#hear(news as News))
+    this.#inbound = new Inbound(this.#space)
+    this.#inbound.respond(WRITTEN, isAnything, (news) => this.#hear(news as News))
     void this.#follow()
   }
 
@@ -157,8 +161,7 @@ export class Sessions {
 
   #read(sid: string): Written | undefined {
     if (this.#isGone(sid)) return undefined
-    const value = this.#space.state.get(LIVE + sid)
-    const held = isWritten(value) ? value : undefined
+    const held = this.#inbound.get(LIVE + sid, isWritten)
     const told = this.#fresh(sid)
     if (told?.text === undefined || (held !== undefined && held.at >= told.at)) return held
     return { at: told.at, data: JSON.parse(told.text) }
@@ -210,13 +213,13 @@ export class Sessions {
   /** Takes news, usually of another server. The answer says only that the news has come. */
   #hear(news: News): true {
     const now = performance.now()
-    if (isObject(news) && 'gone' in news && Array.isArray(news.gone)) {
-      for (const sid of news.gone) this.#keep(String(sid), { at: 0, text: undefined, until: now + TOLD_MS })
+    if (isObject(news) && 'gone' in news && listOf(isString)(news.gone)) {
+      for (const sid of news.gone) this.#keep(sid, { at: 0, text: undefined, until: now + TOLD_MS })
       return true
     }
     const { sid, ttlMs } = (news ?? {}) as { sid?: unknown; ttlMs?: unknown }
     if (!isWritten(news) || typeof sid !== 'string' || typeof ttlMs !== 'number')
-      throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this is no session')
+      throw this.#inbound.drop()
     const { at, data } = news
     if (!this.#isGone(sid) && (this.#read(sid)?.at ?? 0) < at)
       this.#keep(sid, { at, text: JSON.stringify(data), until: now + Math.min(ttlMs, TOLD_MS) })

@@ -129,6 +129,8 @@ export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
 
 /** @internal What {@link Topics} needs of its cluster. */
 export interface TopicsHost extends RespondersHost {
+  /** As in {@link Space}, for {@link OPERATOR_TOPIC}. */
+  undecodable?: Space['undecodable']
   codec: Codec
   telemetry: Telemetry
   /** Reports an error that no call can throw. */
@@ -576,7 +578,7 @@ export class Topics {
     if (short.startsWith(SPACE_TOPICS) && short.includes('\0', 1)) {
       throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic of this form belongs to a namespace')
     }
-    if (short === OPERATOR_TOPIC) return { full: short, short, namespace: OPERATOR_SPACE, codec: 'json' }
+    if (short === OPERATOR_TOPIC) return { full: short, short, namespace: OPERATOR_SPACE, codec: 'json', undecodable: this.#host.undecodable }
     return { full: short, short, namespace: undefined, codec: this.#host.codec }
   }
 
