@@ -3,8 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import * as hocuspocus from '@hocuspocus/server'
 import { type DirectConnection, type Extension, Hocuspocus } from '@hocuspocus/server'
 import test, { type ExecutionContext } from 'ava'
-import type { Doc } from 'yjs'
-import { applyUpdate, encodeStateAsUpdate } from 'yjs'
+import { applyUpdate, Doc, encodeStateAsUpdate } from 'yjs'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -31,8 +30,9 @@ function serve(
   return clusters.map((cluster) => {
     const extensions = [new HearsayDocuments(cluster, hocuspocus, { timeoutMs: 60_000 }), database]
     const server = new Hocuspocus({ extensions, debounce, quiet: true })
-    // Open documents have a timer that holds the process.
+    // Debounced stores and open documents have timers that hold the process.
     t.teardown(() => {
+      server.flushPendingStores()
       for (const document of server.documents.values()) document.destroy()
     })
     return server
@@ -151,4 +151,123 @@ test('what is lost while a server asks the others is asked for again', async (t)
   for (const answered of questions.splice(0)) answered()
   await sleep(20)
   t.is(questions.length, 0)
+})
+
+/** Waits until a condition holds, for 20 s at most: less than a store waits for its lock. */
+async function until(holds: () => unknown): Promise<void> {
+  for (const end = Date.now() + 20_000; !holds() && Date.now() < end; ) await sleep(5)
+}
+
+function storedText({ state }: Stored): string {
+  const document = new Doc()
+  if (state !== undefined) applyUpdate(document, state)
+  return document.getText('t').toString()
+}
+
+test('a document that is closed on one server while another reads the database loses nothing', async (t) => {
+  await using tc = await createTestCluster(2)
+  const database = new Stored()
+  const [a, b] = serve(t, tc.clusters, database, 60_000) as [Hocuspocus, Hocuspocus]
+  const first = await a.openDirectConnection('notes')
+  await write(first, 'first ')
+  // The row is read before the other server stores, and arrives after that server has unloaded the document.
+  database.onLoadDocument = async () => {
+    await write(first, 'second ')
+    await first.disconnect()
+    await until(() => a.documents.size === 0)
+  }
+  const next = await b.openDirectConnection('notes')
+  await until(() => textOf(next) === 'first second ')
+  await write(next, 'third')
+  await next.disconnect()
+  t.is(storedText(database), 'first second third')
+})
+
+test('a failed store releases the lock of its document', async (t) => {
+  await using tc = await createTestCluster(2)
+  const database = new Stored()
+  const [server] = serve(t, tc.clusters, database) as [Hocuspocus]
+  const connection = await server.openDirectConnection('notes')
+  let hasFailed = false
+  database.onStoreDocument = async () => {
+    hasFailed = true
+    throw new Error('the database is down, as this test expects')
+  }
+  await write(connection, 'a')
+  await until(() => hasFailed)
+  const space = (tc.clusters[1] as Cluster).namespace('hocuspocus')
+  t.true(await space.lock('notes', () => true, { timeoutMs: 20_000 }))
+  database.onStoreDocument = Stored.prototype.onStoreDocument
+  await write(connection, 'b')
+  await until(() => storedText(database) === 'ab')
+  t.is(storedText(database), 'ab')
+})
+
+test('servers store a document with a long name one after the other', async (t) => {
+  await using tc = await createTestCluster(2)
+  const database = new Stored()
+  let [running, most] = [0, 0]
+  database.onStoreDocument = async () => {
+    most = Math.max(most, ++running)
+    await sleep(200)
+    running--
+    database.times++
+  }
+  const servers = serve(t, tc.clusters, database)
+  const [writer] = await Promise.all(servers.map((server) => server.openDirectConnection('n'.repeat(300))))
+  await write(writer as DirectConnection, 'a')
+  await until(() => database.times >= 2)
+  t.is(most, 1)
+})
+
+test('a server that stores the change of another server gets the context of its author', async (t) => {
+  await using tc = await createTestCluster(3)
+  const database = new Stored()
+  const contexts: unknown[] = []
+  database.onStoreDocument = async (payload) =>
+    void contexts.push((payload as { lastContext?: unknown }).lastContext)
+  const [a, b, c] = serve(t, tc.clusters, database) as [Hocuspocus, Hocuspocus, Hocuspocus]
+  const writer = await a.openDirectConnection('notes', { user: { id: 'writer' } })
+  await b.openDirectConnection('notes', { user: { id: 'reader' } })
+  await write(writer, 'a')
+  await until(() => contexts.length >= 2)
+  // This server gets the change as the reply to its fetch.
+  await c.openDirectConnection('notes', { user: { id: 'late reader' } })
+  await until(() => contexts.length >= 3)
+  t.deepEqual(contexts, Array(3).fill({ user: { id: 'writer' } }))
+})
+
+test('a change whose predecessor never comes does not make later changes expensive', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = (await Promise.all(
+    serve(t, tc.clusters).map((server) => server.openDirectConnection('notes')),
+  )) as unknown as [DirectConnection, DirectConnection]
+  const [lost, updates] = [new Doc(), [] as Uint8Array[]]
+  lost.on('update', (update) => updates.push(update))
+  for (const text of ['x', 'y'.repeat(200_000)]) lost.getText('t').insert(lost.getText('t').length, text)
+  await a.transact((document) => applyUpdate(document, updates[1] as Uint8Array))
+  const received = (): number =>
+    tc.clusters.reduce((sum, one) => sum + one.metrics().traffic.frameBytesReceived, 0)
+  const before = received()
+  for (let length = 1; length <= 40; length++) {
+    await write(b, 'z')
+    await until(() => textOf(a).length === length)
+    await sleep(10)
+  }
+  // Each server fetches once, and a fetch carries the change in both directions.
+  t.true(received() - before < 6 * 200_000, `${received() - before} bytes`)
+})
+
+test('a document whose load has failed is no longer served to other servers', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const database = Object.assign(new Stored(), {
+    async afterLoadDocument({ document }: { document: Doc }) {
+      t.teardown(() => document.destroy())
+      throw new Error('the load fails, as this test expects')
+    },
+  })
+  await t.throwsAsync((serve(t, [cluster], database)[0] as Hocuspocus).openDirectConnection('notes'))
+  const asked = cluster.namespace('hocuspocus').request(cluster.self.name, 'state notes', Buffer.of())
+  await t.throwsAsync(asked, { code: 'ERR_HEARSAY_NO_ANSWER' })
 })

@@ -218,3 +218,22 @@ test('a hook of the client adds metadata that handlers see', async (t) => {
   client.setOnDispatchHook((packet: ReadPacket) => Object.assign(packet, { metadata: { trace: '7' } }))
   t.deepEqual(await firstValueFrom(client.send('trace', {})), { trace: '7' })
 })
+
+test('the processing hooks of NestJS run around the handler of a message', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const calls: string[] = []
+  const server = await serve(cluster, {
+    two: () => of(1, 2).pipe(tap(() => calls.push('value'))),
+    fails: () => Promise.reject(new Error('no')),
+  })
+  server.setOnProcessingStartHook((_transport, context, run) => {
+    calls.push(`start ${(context as HearsayContext).getPattern()}`)
+    return run()
+  })
+  server.setOnProcessingEndHook(() => void calls.push('end'))
+  const client = new HearsayClient(cluster)
+  t.is(await lastValueFrom(client.send('two', 0)), 2)
+  await t.throwsAsync(lastValueFrom(client.send('fails', 0)), { code: 'ERR_HEARSAY_RESPONDER' })
+  t.deepEqual(calls, ['start two', 'value', 'value', 'end', 'start fails', 'end'])
+})

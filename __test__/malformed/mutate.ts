@@ -2,9 +2,17 @@ import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { attempt } from '../../ts/common/errors.js'
 
 /** Values of each type, at the edges of what a field could expect. */
-const ODD = [
-  ...[undefined, null, true, 0, -1, 1.5, 7, 2 ** 53, 1e300, '', 'text', '__proto__'],
-  ...[[], [null], [[]], ['a', 1], {}, { version: 2 }, { toString: 1 }, { length: 1e9 }],
+const SCALARS = [undefined, null, true, 0, -1, 1.5, 7, 2 ** 53, 1e300, '', 'text', '__proto__']
+const ODD: unknown[] = [
+  ...SCALARS,
+  [],
+  [null],
+  [[]],
+  ['a', 1],
+  {},
+  { version: 2 },
+  { toString: 1 },
+  { length: 1e9 },
 ]
 /** Those that only the codec of integrations carries. */
 const RICH = [Buffer.alloc(0), Buffer.from([255, 0, 7]), 1n, new Date(0)]
@@ -13,7 +21,8 @@ const RICH = [Buffer.alloc(0), Buffer.from([255, 0, 7]), 1n, new Date(0)]
 export function mutate(value: unknown, random: () => number, isJson: boolean): unknown {
   const below = (count: number): number => Math.floor(random() * count)
   if (Buffer.isBuffer(value) && random() < 0.9) return mutateBytes(value, random)
-  const keys = typeof value === 'object' && value !== null && !Buffer.isBuffer(value) ? Object.keys(value) : []
+  const keys =
+    typeof value === 'object' && value !== null && !Buffer.isBuffer(value) ? Object.keys(value) : []
   if (keys.length === 0 || random() < 0.15) {
     const odd = isJson ? ODD : [...ODD, ...RICH]
     return odd[below(odd.length)]

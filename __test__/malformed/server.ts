@@ -39,7 +39,9 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
   const io = new Server(http, { adapter, connectionStateRecovery: {} })
   io.on('connection', (socket) => socket.join('room')).on('ask', (ack) => typeof ack === 'function' && ack(1))
   const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`
-  const sockets = [0, 1].map(() => connect(url, { transports: ['websocket'], forceNew: true, reconnection: false }))
+  const sockets = [0, 1].map(() =>
+    connect(url, { transports: ['websocket'], forceNew: true, reconnection: false }),
+  )
   await Promise.all(sockets.map((socket) => once(socket as never, 'connect')))
   sockets[0]?.on('ask', (ack) => typeof ack === 'function' && ack(1))
   // Its session is handed over when the server closes.
@@ -107,10 +109,14 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
     },
     mqttParts: (round) => round === 0 && mq.emit({ topic: 'large', payload: Buffer.alloc(1_048_577) }),
     events: (round) => events.publish(`room${round % 2 ? '' : round + 1}`, { round }),
-    replay: (round) => void read(`room${round}`, '0').catch((error) => error.name === 'AbortError' || Promise.reject(error)),
+    replay: (round) =>
+      void read(`room${round}`, '0').catch((error) => error.name === 'AbortError' || Promise.reject(error)),
     yoga: () => target.dispatchEvent({ type: 'event', detail: 1 }),
     graphql: () => pubsub.publish('trigger', 1 as never),
-    streams: () => Promise.all(cluster.members().map(async (member) => (await streams.resumeExistingStream(member.name))?.cancel())),
+    streams: () =>
+      Promise.all(
+        cluster.members().map(async (member) => (await streams.resumeExistingStream(member.name))?.cancel()),
+      ),
     document: () => connection.transact((document) => document.getText('t').insert(0, name)),
     cursor: (round) => connection.document?.awareness.setLocalState({ round }),
     message: () => lastValueFrom(client.send('sum', 1), { defaultValue: 0 }).catch(() => {}),
@@ -123,10 +129,14 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
     next: () => next.updateTags(['tag'], { expire: 1 }).then(() => next.getExpiration(['tag'])),
     async sessions(round) {
       await promisify(sessions.get).call(sessions, 'sid')
-      await promisify(sessions.set).call(sessions, 'sid', { cookie: {} } as never)
+      await new Promise((resolve) => sessions.set('sid', { cookie: {} } as never, resolve))
       await promisify(sessions.destroy).call(sessions, `${round}`)
     },
-    limits: (round) => limits.increment(`${round}`).then(() => limits.resetKey(`${round}`)).then(() => limits.resetAll()),
+    limits: (round) =>
+      limits
+        .increment(`${round}`)
+        .then(() => limits.resetKey(`${round}`))
+        .then(() => limits.resetAll()),
     claim: (round) => cluster.claim(`${round}`, { timeoutMs: 1_000 }),
     operator: () => askLocks(cluster, 1_000),
   }

@@ -33,13 +33,18 @@ let other: Cluster
 let raw: Topics
 let rounds = 0
 
-const spaceOf = ({ space }: Listened): string => space?.prefix.slice('\0hearsay/'.length, -1) ?? 'hearsay/operator'
+const spaceOf = ({ space }: Listened): string =>
+  space?.prefix.slice('\0hearsay/'.length, -1) ?? 'hearsay/operator'
 const nameOf = (listened: Listened): string => `${spaceOf(listened)} ${listened.topic}`
 const rawSpace = ({ space }: Listened): Space => ({ prefix: space?.prefix ?? '', codec: 'bytes' })
 const counted = (space: string): number => clusters[0]?.metrics().malformed[space] ?? Number.NaN
 
 async function start(name: string): Promise<Cluster> {
-  const cluster = await Cluster.start({ name, seeds: clusters.slice(0, 1).map(({ self }) => self.address) })
+  const cluster = await Cluster.start({
+    name,
+    logger: {},
+    seeds: clusters.slice(0, 1).map(({ self }) => self.address),
+  })
   await cluster.on('error', (error) => errors.push(error)).ready({ timeoutMs: 60_000 })
   return cluster
 }
@@ -65,12 +70,16 @@ function mutated({ space }: Listened, samples: unknown[], random: () => number):
   const sample = samples[Math.floor(random() * samples.length)]
   const codec = space?.codec ?? 'json'
   if (codec === VIEWS) return mutateBytes(Buffer.from((sample as Uint8Array | undefined) ?? []), random)
-  return attempt(() => encodePayload(codec, '', mutate(sample, random, codec === 'json'))) ?? Buffer.from('null')
+  return (
+    attempt(() => encodePayload(codec, '', mutate(sample, random, codec === 'json'))) ?? Buffer.from('null')
+  )
 }
 
 /** Topics that are open as long as the first member runs. */
 const lasting = (): Listened[] =>
-  [...traffic.listened.values()].filter(({ topic }) => !/:rs:chunk:|:rs:request:[^a]|^topic room\d/.test(topic))
+  [...traffic.listened.values()].filter(
+    ({ topic }) => !/:rs:chunk:|:rs:request:[^a]|^topic room\d/.test(topic),
+  )
 
 test.before(async () => {
   // Yjs logs the damaged updates that it rejects.
@@ -94,19 +103,22 @@ test.after.always(async () => {
   await Promise.all([...clusters, other].map((cluster) => cluster?.stop()))
 })
 
-test.serial('every call of subscribe and respond in the sources goes through the wrapper, and is exercised here', (t) => {
-  const root = new URL('../../ts/', import.meta.url)
-  for (const path of readdirSync(root, { recursive: true, encoding: 'utf8' })) {
-    const file = path.replaceAll('\\', '/')
-    if (!file.endsWith('.ts') || file.startsWith('messages/')) continue
-    const code = readFileSync(new URL(file, root), 'utf8').replace(/^\s*(\/?\*|\/\/).*$/gm, '')
-    const receivers = [...code.matchAll(/(\w*)\s*\.(?:subscribe|respond)[(<]/g)].map(([, name]) => name)
-    // The event log has a method of the same name.
-    const calls = receivers.filter((name) => name !== 'log')
-    if (file !== 'operation/operator/attach.ts') for (const name of calls) t.is(name, 'inbound', file)
-    t.is(traffic.callers.get(file)?.size ?? 0, calls.length, `open the topics of ${file} in server.ts`)
-  }
-})
+test.serial(
+  'every call of subscribe and respond in the sources goes through the wrapper, and is exercised here',
+  (t) => {
+    const root = new URL('../../ts/', import.meta.url)
+    for (const path of readdirSync(root, { recursive: true, encoding: 'utf8' })) {
+      const file = path.replaceAll('\\', '/')
+      if (!file.endsWith('.ts') || file.startsWith('messages/')) continue
+      const code = readFileSync(new URL(file, root), 'utf8').replace(/^\s*(\/?\*|\/\/).*$/gm, '')
+      const receivers = [...code.matchAll(/(\w*)\s*\.(?:subscribe|respond)[(<]/g)].map(([, name]) => name)
+      // The event log has a method of the same name.
+      const calls = receivers.filter((name) => name !== 'log')
+      if (file !== 'operation/operator/attach.ts') for (const name of calls) t.is(name, 'inbound', file)
+      t.is(traffic.callers.get(file)?.size ?? 0, calls.length, `open the topics of ${file} in server.ts`)
+    }
+  },
+)
 
 test.serial('valid traffic is never counted as malformed', (t) => {
   t.deepEqual(errors, [])
@@ -123,12 +135,17 @@ test.serial('every internal topic drops and counts a payload of an unknown shape
     for (const text of [...undecodable, ...(isOpaque ? [] : ['{"version":2,"metadata":2}', 'null'])]) {
       const before = counted(spaceOf(listened))
       await feed(listened, Buffer.from(text))
-      for (const end = Date.now() + 5_000; counted(spaceOf(listened)) === before && Date.now() < end; ) await sleep(2)
+      for (const end = Date.now() + 5_000; counted(spaceOf(listened)) === before && Date.now() < end; )
+        await sleep(2)
       t.is(counted(spaceOf(listened)), before + 1, `${nameOf(listened)}: ${text}`)
     }
   }
   t.deepEqual(errors, [])
-  t.true(clusters[0]?.prometheus().includes(`hearsay_malformed_total{space="hocuspocus"} ${counted('hocuspocus')}\n`))
+  t.true(
+    clusters[0]
+      ?.prometheus()
+      .includes(`hearsay_malformed_total{space="hocuspocus"} ${counted('hocuspocus')}\n`),
+  )
 })
 
 test.serial('mutations of valid answers cause only typed errors', async (t) => {
@@ -151,7 +168,9 @@ test.serial('mutations of valid answers cause only typed errors', async (t) => {
 test.serial('mutations of valid values in the state cause only typed errors', async (t) => {
   const random = seeded(SEED)
   const before = counted('mqtt')
-  const spaces = Object.keys(clusters[1]?.metrics().malformed ?? {}).filter((name) => !name.startsWith('hearsay/'))
+  const spaces = Object.keys(clusters[1]?.metrics().malformed ?? {}).filter(
+    (name) => !name.startsWith('hearsay/'),
+  )
   const states = new Set(spaces.map((name) => clusters[1]?.namespace(name).state))
   const values = traffic.values.filter(({ state }) => states.has(state))
   const bytes = other.namespace('mqtt', { codec: 'bytes' }).state

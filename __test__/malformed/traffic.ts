@@ -45,7 +45,12 @@ export class Traffic {
     }
   }
 
-  #observe(kind: Listened['kind'], topic: string, space: Space | undefined, handler: (...given: never[]) => unknown) {
+  #observe(
+    kind: Listened['kind'],
+    topic: string,
+    space: Space | undefined,
+    handler: (...given: never[]) => unknown,
+  ) {
     const frames = [...String(new Error().stack).matchAll(/\/ts\/([\w/-]+\.ts):(\d+:\d+)/g)]
     const [, file, position = ''] = frames.find(([, name]) => !name?.startsWith('messages/')) ?? []
     if (file === undefined) return handler as never
@@ -54,7 +59,8 @@ export class Traffic {
     const listened = this.listened.get(id) ?? { kind, topic, space, payloads: [], answers: [] }
     this.listened.set(id, listened)
     const keep = (samples: unknown[], sample: unknown): void => {
-      if (this.isRecording && samples.length < SAMPLES_MAX) samples.push(sample instanceof Uint8Array ? Buffer.from(sample) : sample)
+      if (this.isRecording && samples.length < SAMPLES_MAX)
+        samples.push(sample instanceof Uint8Array ? Buffer.from(sample) : sample)
     }
     return async (payload: unknown, sender: unknown) => {
       keep(listened.payloads, payload)

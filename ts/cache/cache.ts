@@ -1,8 +1,8 @@
-import { Inbound } from '../messages/inbound.js'
-import { isAnything } from '../common/shapes.js'
 import { type Attached, attach, type CacheMetrics } from '../common/attached.js'
 import { show } from '../common/check.js'
 import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
+import { isAnything } from '../common/shapes.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { ANEW_TOPIC } from './blocked.js'
 import {
@@ -93,7 +93,10 @@ export class ClusterCache implements Cache<unknown>, Attached {
     this.#inbound = inbound
     this.#ends.push(
       inbound.respond(TOPIC, isAnything, (asked, { from }) => {
-        const reply = this.#answer(from, inbound.decode(() => readQuestion(asked)))
+        const reply = this.#answer(
+          from,
+          inbound.decode(() => readQuestion(asked)),
+        )
         return reply instanceof Promise ? reply.then(toBytes) : toBytes(reply)
       }),
       inbound.subscribe(ANEW_TOPIC, isAnything, () => this.#peers.greetAnew()),

@@ -1,9 +1,9 @@
-import { Inbound } from '../messages/inbound.js'
-import { isAnything, isNumber, optional, recordOf } from '../common/shapes.js'
 import { spreadToAll } from '../anycluster.js'
 import type { Cluster } from '../cluster.js'
 import { attempt, codeOf } from '../common/errors.js'
+import { isAnything, isNumber, optional, recordOf } from '../common/shapes.js'
 import { epochMs, setImmediate } from '../common/timers.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { leaveNow } from '../operation/leavenow.js'
 import { nameOf } from './names.js'
@@ -90,7 +90,9 @@ async function openedOf(given: NextCacheParts | undefined): Promise<Opened | und
   attempt(() => inbound.respond(CLOCK, isAnything, () => epochMs()))
   const latestClock = async (): Promise<number> => {
     const others = cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== cluster.self.name)
-    const clocks = others.map(({ name }) => inbound.request(name, CLOCK, null, isNumber, { timeoutMs: ANSWER_MS }).catch(() => 0))
+    const clocks = others.map(({ name }) =>
+      inbound.request(name, CLOCK, null, isNumber, { timeoutMs: ANSWER_MS }).catch(() => 0),
+    )
     return Math.max(epochMs(), ...(await Promise.all(clocks)))
   }
   let tell: Opened['tell'] = async () => {}

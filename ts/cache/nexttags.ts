@@ -1,11 +1,11 @@
-import type { Namespace } from '../namespace.js'
-import { Inbound } from '../messages/inbound.js'
 import { createHash, randomUUID } from 'node:crypto'
 import { spreadToAll } from '../anycluster.js'
 import type { Cluster } from '../cluster.js'
 import { BoundedMap } from '../common/bounded.js'
 import { deferred, messageOf } from '../common/errors.js'
 import { after, epochMs, sleep } from '../common/timers.js'
+import { Inbound } from '../messages/inbound.js'
+import type { Namespace } from '../namespace.js'
 import { leaveNow } from '../operation/leavenow.js'
 import type { State } from '../state/state.js'
 
@@ -145,7 +145,8 @@ export class SharedTags {
       const waiting = [...this.#waiting.values()]
       this.#waiting.clear()
       for (const revalidated of waiting) write(cluster, revalidated)
-      for await (const { type, value } of changes) if (type === 'set' && inbound.accepts(value, isRevalidated)) void this.#hear(value, true)
+      for await (const { type, value } of changes)
+        if (type === 'set' && inbound.accepts(value, isRevalidated)) void this.#hear(value, true)
     } finally {
       void changes.return?.()
       if (this.cluster === cluster) this.cluster = undefined

@@ -1,13 +1,13 @@
-import { Inbound } from '../messages/inbound.js'
-import { isAnything, isString, recordOf } from '../common/shapes.js'
 import { createHash } from 'node:crypto'
 import type { AnyCluster } from '../anycluster.js'
 import { beforeLeaving } from '../common/attached.js'
 import { attempt, codeOf, HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
+import { isAnything, isString, recordOf } from '../common/shapes.js'
 import { performance, setImmediate, sleep } from '../common/timers.js'
 import { trim } from '../common/trim.js'
 import type { ClusterRing } from '../coordination/ring.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { type Count, Counts, type Hit, type Told } from './counts.js'
 import { shared } from './shared.js'
@@ -237,7 +237,8 @@ export class Counters {
   }
 
   #take(given: unknown): boolean {
-    for (const [key, hits, leftMs] of this.#inbound.decode(() => checkGiven(given))) this.#counts.take(key, { hits, leftMs }, this.#name)
+    for (const [key, hits, leftMs] of this.#inbound.decode(() => checkGiven(given)))
+      this.#counts.take(key, { hits, leftMs }, this.#name)
     // They go on to the next owner if this server leaves itself.
     if (this.#isLeaving) void this.#give()
     return true

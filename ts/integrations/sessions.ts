@@ -1,9 +1,9 @@
-import { Inbound } from '../messages/inbound.js'
-import { isAnything, isString, listOf } from '../common/shapes.js'
 import type { AnyCluster } from '../anycluster.js'
 import { checkKey, show } from '../common/check.js'
 import { codeOf, HearsayError } from '../common/errors.js'
+import { isAnything, isString, listOf } from '../common/shapes.js'
 import { after, epochMs, performance, type Timer } from '../common/timers.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { shared } from './shared.js'
 
@@ -218,8 +218,7 @@ export class Sessions {
       return true
     }
     const { sid, ttlMs } = (news ?? {}) as { sid?: unknown; ttlMs?: unknown }
-    if (!isWritten(news) || typeof sid !== 'string' || typeof ttlMs !== 'number')
-      throw this.#inbound.drop()
+    if (!isWritten(news) || typeof sid !== 'string' || typeof ttlMs !== 'number') throw this.#inbound.drop()
     const { at, data } = news
     if (!this.#isGone(sid) && (this.#read(sid)?.at ?? 0) < at)
       this.#keep(sid, { at, text: JSON.stringify(data), until: now + Math.min(ttlMs, TOLD_MS) })

@@ -1,0 +1,206 @@
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import { Aedes } from 'aedes'
+import test, { type ExecutionContext } from 'ava'
+import { connectAsync, type IClientOptions, type MqttClient } from 'mqtt'
+import type { Cluster } from '../../ts/index.js'
+import {
+  HearsayEmitter,
+  HearsayPersistence,
+  type PersistenceOptions,
+} from '../../ts/integrations/mqemitter.js'
+import { Subscriptions } from '../../ts/integrations/subscriptions.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { seeded } from '../seeded.js'
+
+process.removeAllListeners('warning')
+
+interface Broker {
+  cluster: Cluster
+  aedes: Aedes
+  persistence: HearsayPersistence
+  login(clientId: string, options?: IClientOptions): Promise<MqttClient>
+  queued(id: string): Promise<string[]>
+}
+
+async function broker(t: ExecutionContext, cluster: Cluster, options?: PersistenceOptions): Promise<Broker> {
+  const persistence = new HearsayPersistence(cluster, options)
+  const aedes = await Aedes.createBroker({ mq: new HearsayEmitter(cluster), persistence })
+  const server = createServer(aedes.handle).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  t.teardown(async () => {
+    await new Promise<void>((resolve) => aedes.close(resolve))
+    await persistence.destroy()
+    server.close()
+  })
+  const url = `mqtt://127.0.0.1:${(server.address() as AddressInfo).port}`
+  return {
+    cluster,
+    aedes,
+    persistence,
+    login: (clientId, more) => connectAsync(url, { clientId, clean: false, reconnectPeriod: 0, ...more }),
+    queued: async (id) =>
+      (await persistence.outgoingStream({ id }).toArray()).map(({ payload }) => `${payload}`),
+  }
+}
+
+async function brokers(
+  t: ExecutionContext,
+  options?: PersistenceOptions,
+  limits = {},
+): Promise<[Broker, Broker]> {
+  const tc = await createTestCluster(2, { limits, logger: {} })
+  t.teardown(() => tc[Symbol.asyncDispose]())
+  return (await Promise.all(tc.clusters.map((cluster) => broker(t, cluster, options)))) as [Broker, Broker]
+}
+
+async function until(holds: () => unknown): Promise<void> {
+  for (const end = Date.now() + 20_000; !(await holds()) && Date.now() < end; ) await sleep(10)
+}
+
+/** Leaves a session that subscribes to a filter. */
+async function goAway({ login }: Broker, id: string, filter = '#'): Promise<void> {
+  const client = await login(id)
+  await client.subscribeAsync(filter, { qos: 1 })
+  await client.endAsync()
+}
+
+/** Publishes with QoS 2. Rejects if the broker closes the connection. */
+async function publish({ login }: Broker, payloads: string[], retain = false): Promise<void> {
+  const client = await login('sensor', { clean: true })
+  const closed = once(client as never, 'close').then(() =>
+    Promise.reject(new Error('the publisher was disconnected')),
+  )
+  closed.catch(() => {})
+  for (const payload of payloads)
+    await Promise.race([client.publishAsync('t', payload, { qos: 2, retain }), closed])
+  await client.endAsync()
+}
+
+test('a full queue drops and counts new messages on every broker, and disconnects no publisher', async (t) => {
+  const [a, b] = await brokers(t, { queueMax: 3 })
+  await goAway(a, 'away')
+  await publish(a, ['1', '2', '3', '4'])
+  await until(async () => (await b.queued('away')).length === 3)
+  const late = await broker(t, b.cluster, { queueMax: 3 })
+  await publish(late, ['5'])
+  await publish(b, ['6'])
+  t.deepEqual(await b.queued('away'), ['1', '2', '3'])
+  t.is(a.cluster.metrics().dropped.mqttQueueFull, 1)
+  t.regex(b.cluster.prometheus(), /^hearsay_dropped_total\{cause="mqtt_queue_full"\} 2$/m)
+
+  const back = await b.login('away')
+  await until(async () => (await b.queued('away')).length === 0)
+  await back.endAsync()
+  await publish(b, ['7'])
+  t.deepEqual(await b.queued('away'), ['7'], 'acknowledged messages make room')
+})
+
+test('with default options one absent client does not fill the state', async (t) => {
+  const [a] = await brokers(t, {}, { storeBytesMax: 8_000_000 })
+  await goAway(a, 'away')
+  await publish(a, Array(100).fill('x'.repeat(99_999)))
+  t.is((await a.queued('away')).length, 40)
+  t.is(a.cluster.metrics().dropped.mqttQueueFull, 60)
+  t.notThrows(() => a.cluster.state.set('login', 'x'.repeat(500_000)))
+})
+
+test('a session has a limit of subscriptions', async (t) => {
+  const [a, b] = await brokers(t)
+  const client = (await a.login('many')).on('error', () => {})
+  await client.subscribeAsync(
+    Array.from({ length: 1_000 }, (_, i) => `topic/${i}`),
+    { qos: 1 },
+  )
+  const refused = new Promise((resolve) => a.aedes.once('clientError', (_client, error) => resolve(error)))
+  t.like(await Promise.race([refused, client.subscribeAsync('one/more', { qos: 1 }).catch(() => refused)]), {
+    code: 'ERR_HEARSAY_VALUE',
+  })
+  await until(async () => (await b.persistence.subscriptionsByClient({ id: 'many' })).length > 0)
+  t.is((await b.persistence.subscriptionsByClient({ id: 'many' })).length, 1_000)
+  t.throws(() => new HearsayPersistence(a.cluster, { queueMax: 0 }), { code: 'ERR_HEARSAY_OPTION' })
+})
+
+test('the session of an absent client expires, and that of a connected one is renewed', async (t) => {
+  const [a, b] = await brokers(t, { sessionMs: 4_000 })
+  await (await a.login('here')).subscribeAsync('t', { qos: 1 })
+  await goAway(a, 'away', 't')
+  // As an older version writes it.
+  a.cluster.namespace('mqtt').state.set('s/old', { client: 'old', subscriptions: [{ topic: 't', qos: 1 }] })
+  const clients = async (): Promise<string[]> =>
+    (await b.persistence.subscriptionsByTopic('t')).map(({ clientId }) => clientId)
+  await until(async () => (await clients()).length === 3)
+  await until(async () => (await clients()).length <= 1)
+  t.deepEqual(await clients(), ['here'])
+})
+
+test('the will of a client survives the close of its connection to the previous broker', async (t) => {
+  const [a, b] = await brokers(t)
+  const will = (payload: string): IClientOptions => ({
+    will: { topic: 'gone', payload: Buffer.from(payload) },
+  })
+  for (let i = 0; i < 5; i++) {
+    const old = await a.login(`moves ${i}`, will('old'))
+    await Promise.all([once(old as never, 'close'), b.login(`moves ${i}`, will('new'))])
+  }
+  const wills = async (): Promise<string> =>
+    (await a.persistence.streamWill().toArray()).map(({ payload }) => payload).join()
+  await until(() => a.cluster.root() === b.cluster.root())
+  await until(async () => (await wills()) === 'new,new,new,new,new')
+  t.is(await wills(), 'new,new,new,new,new')
+
+  // As an older version does, whichever broker wrote the will.
+  const { state } = a.cluster.namespace('mqtt')
+  for (const key of state.keys({ prefix: 'w/' })) state.delete(key)
+  await until(async () => (await wills()) === 'new,new,new,new,new')
+  t.is(await wills(), 'new,new,new,new,new')
+})
+
+test('a retained message that is too large to store removes the outdated one', async (t) => {
+  const [a] = await brokers(t)
+  await publish(a, ['old', 'x'.repeat(1_100_000)], true)
+  t.deepEqual(await a.persistence.createRetainedStream('t').toArray(), [])
+  t.true((a.cluster.metrics().dropped.mqttNotStored ?? 0) > 0)
+})
+
+test.serial('subscriptions with many levels take little memory', (t) => {
+  setFlagsFromString('--expose-gc')
+  const heap = (): number => {
+    runInNewContext('gc')()
+    return process.memoryUsage().heapUsed
+  }
+  const [all, before] = [new Subscriptions(), heap()]
+  for (let i = 0; i < 1_000; i++) all.add('c', { topic: `${i >> 1}${'/'.repeat(98)}${i % 2}`, qos: 1 })
+  t.true(heap() - before < 3_000_000)
+  t.is(all.match(`7${'/'.repeat(98)}1`).length, 1)
+})
+
+test('subscriptions match as a plain comparison does, while they come and go', (t) => {
+  const random = seeded(1)
+  const words = (from: string[]): string[] =>
+    Array.from(
+      { length: 1 + Math.floor(random() * 4) },
+      () => from[Math.floor(random() * from.length)] as string,
+    )
+  const matches = ([head, ...tail]: string[], [word, ...rest]: string[]): boolean =>
+    head === '#' ||
+    (head === undefined || word === undefined
+      ? head === word
+      : (head === '+' || head === word) && matches(tail, rest))
+  const [all, filters] = [new Subscriptions(), [] as string[]]
+  for (let i = 0; i < 5_000; i++) {
+    const filter = [...words(['a', 'b', '', '+']), '#']
+      .slice(random() < 0.1 ? 1 : 0, random() < 0.3 ? 5 : -1)
+      .join('/')
+    if (random() < filters.length / 30)
+      all.remove('c', filters.splice(random() * filters.length, 1)[0] as string)
+    else if (filters.includes(filter)) all.remove('another client', filter)
+    else all.add('c', { topic: filter, qos: filters.push(filter) })
+    const topic = words(['a', 'b', ''])
+    const found = all.match(topic.join('/')).map(([, one]) => one.topic)
+    t.deepEqual(found.sort(), filters.filter((one) => matches(one.split('/'), topic)).sort())
+  }
+})

@@ -1,0 +1,118 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test, { type ExecutionContext } from 'ava'
+import { Server, type Socket as ServerSocket } from 'socket.io'
+import { io as connect, type Socket } from 'socket.io-client'
+import type { Cluster } from '../../ts/index.js'
+import { createAdapter } from '../../ts/integrations/socket-io.js'
+import { createTestCluster } from '../../ts/testing.js'
+
+const warnings: string[] = []
+process.removeAllListeners('warning').on('warning', ({ message }) => warnings.push(message))
+
+const urlOf = (io: Server): string => `http://127.0.0.1:${(io.httpServer.address() as AddressInfo).port}`
+
+/** Two servers with connection state recovery that know each other. */
+async function servers(t: ExecutionContext): Promise<[Server, Server]> {
+  const tc = await createTestCluster(2)
+  t.teardown(() => tc[Symbol.asyncDispose]())
+  const start = async (cluster: Cluster): Promise<Server> => {
+    const http = createServer().listen(0, '127.0.0.1')
+    await once(http, 'listening')
+    const adapter = createAdapter(cluster, { requestsTimeout: 20_000 })
+    const io = new Server(http, { adapter, connectionStateRecovery: {} })
+    t.teardown(() => io.close())
+    while ((await io.of('/').adapter.serverCount()) !== 2) await sleep(10)
+    return io
+  }
+  return (await Promise.all(tc.clusters.map(start))) as [Server, Server]
+}
+
+async function client(t: ExecutionContext, io: Server): Promise<[Socket, ServerSocket]> {
+  const socket = connect(urlOf(io), { transports: ['websocket'], forceNew: true, reconnection: false })
+  t.teardown(() => socket.disconnect())
+  await once(socket as never, 'connect')
+  return [socket, io.sockets.sockets.get(socket.id ?? '') as ServerSocket]
+}
+
+/** Breaks a connection, calls `meanwhile`, and reconnects the client to a server. */
+async function comeBack(
+  [socket, served]: [Socket, ServerSocket],
+  to: Server,
+  meanwhile: () => unknown,
+): Promise<void> {
+  socket.io.engine.close()
+  await once(served, 'disconnect')
+  await meanwhile()
+  Object.assign(socket.io, { uri: urlOf(to) })
+  socket.io.opts.port = (to.httpServer.address() as AddressInfo).port
+  await once(socket.connect() as never, 'connect')
+}
+
+const nested = (depth: number): unknown => JSON.parse('['.repeat(depth) + ']'.repeat(depth))
+
+test('a socket that cannot be encoded does not fail fetchSockets for the others', async (t) => {
+  const [a, b] = await servers(t)
+  const auths = [
+    { name: 'plain' },
+    { deep: nested(30_000) },
+    { wide: 'x'.repeat(1_100_000) },
+    { name: 'cycle' },
+  ]
+  const ids: string[] = []
+  for (const auth of auths) {
+    const [, served] = await client(t, b)
+    served.handshake.auth = auth
+    served.data = { n: ids.push(served.id) }
+    if (auth.name === 'cycle') served.data.self = served.data
+  }
+  const found = await a.fetchSockets()
+  t.deepEqual(
+    found.map(({ id, handshake, data }) => [id, handshake.auth, data, handshake.url]),
+    [
+      [ids[0], { name: 'plain' }, { n: 1 }],
+      [ids[1], {}, { n: 2 }],
+      [ids[2], {}, { n: 3 }],
+      [ids[3], {}, {}],
+    ].map((row) => [...row, found[0]?.handshake.url]),
+  )
+  t.true(warnings.some((text) => text.includes('without its auth or data')))
+})
+
+test('fetchSockets answers whatever the depth of a socket with binary data', async (t) => {
+  const [a, b] = await servers(t)
+  const [, served] = await client(t, b)
+  for (let depth = 500; depth < 12_000; depth = Math.ceil(depth * 1.15)) {
+    served.data = { bytes: Buffer.of(1), deep: nested(depth) }
+    t.is((await a.fetchSockets()).length, 1)
+  }
+})
+
+test('a broadcast that cannot be encoded is dropped with a warning, and later ones are recovered', async (t) => {
+  const [a, b] = await servers(t)
+  const both = await client(t, b)
+  const heard: unknown[] = []
+  both[0].on('said', (what) => heard.push(what))
+  a.emit('said', 'first')
+  while (heard.length < 1) await sleep(5)
+  await comeBack(both, b, async () => {
+    for (const what of [nested(30_000), 1n, 'last']) a.emit('said', what)
+    await a.fetchSockets()
+  })
+  while (heard.length < 2) await sleep(5)
+  t.deepEqual(heard, ['first', 'last'])
+  t.true(both[0].recovered)
+  t.true(warnings.some((text) => text.includes('could not be encoded')))
+})
+
+test('a server that closes hands over the other sessions if one cannot be encoded', async (t) => {
+  const [a, b] = await servers(t)
+  const [odd, plain] = [await client(t, b), await client(t, b)]
+  odd[1].data = { deep: nested(30_000) }
+  b.emit('said')
+  await once(plain[0] as never, 'said')
+  await comeBack(plain, a, () => b.close())
+  t.true(plain[0].recovered)
+})
