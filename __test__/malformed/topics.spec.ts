@@ -50,7 +50,7 @@ async function start(name: string): Promise<Cluster> {
 }
 
 /** Uses each integration once. Its calls may fail, but only with typed errors. */
-async function useAll(server: Everything): Promise<void> {
+async function exercise(server: Everything): Promise<void> {
   const round = rounds++
   const uses = Object.values(server.uses).map(async (use) => use(round))
   for (const result of await Promise.allSettled(uses)) {
@@ -89,7 +89,7 @@ test.before(async () => {
     clusters.push(cluster)
     servers.push(await openEverything(cluster))
   }
-  for (let i = 0; i < 3; i++) for (const server of servers) await useAll(server)
+  for (let i = 0; i < 3; i++) for (const server of servers) await exercise(server)
   // A member that leaves hands over sessions, events, counts and values.
   await servers.pop()?.close()
   await clusters.pop()?.leave()
@@ -159,7 +159,7 @@ test.serial('mutations of valid answers cause only typed errors', async (t) => {
     })
   // The limiters ask only members that have announced themselves.
   await other.namespace('rate-limit', { codec: 'json' }).broadcast('here').reached()
-  for (let i = 0; i < MUTATIONS / 10; i++) await useAll(servers[0] as Everything)
+  for (let i = 0; i < MUTATIONS / 10; i++) await exercise(servers[0] as Everything)
   for (const end of ends) end?.()
   t.deepEqual([...errors, ...traffic.untyped], [])
   t.true(counted('rate-limit') + counted('nestjs') + counted('events') > before)
@@ -179,7 +179,7 @@ test.serial('mutations of valid values in the state cause only typed errors', as
     for (const prefix of ['s/', 'o/', 'r/', 'w/']) bytes.set(`${prefix}undecodable`, Buffer.from('{'))
     const last = values.at(-1)
     await Promise.all([bytes.spread('w/undecodable'), last?.state.spread(last.key)])
-    await useAll(servers[0] as Everything)
+    await exercise(servers[0] as Everything)
   }
   t.deepEqual([...errors, ...traffic.untyped], [])
   t.true(counted('mqtt') > before)
@@ -191,6 +191,6 @@ test.serial('no mutation of a valid message or request throws in the receiver', 
     const payloads = Array.from({ length: MUTATIONS }, () => mutated(listened, listened.payloads, random))
     await Promise.all(payloads.map((bytes) => feed(listened, bytes)))
   }
-  await useAll(servers[0] as Everything)
+  await exercise(servers[0] as Everything)
   t.deepEqual([...errors, ...traffic.untyped], [])
 })
