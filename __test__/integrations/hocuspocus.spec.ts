@@ -254,8 +254,12 @@ test('a change whose predecessor never comes does not make later changes expensi
     await until(() => textOf(a).length === length)
     await sleep(10)
   }
-  // Each server fetches once, and a fetch carries the change in both directions.
-  t.true(received() - before < 6 * 200_000, `${received() - before} bytes`)
+  t.true(received() - before < 200_000, `${received() - before} bytes`)
+
+  // The predecessor arrives at the other server, and both get the change that waited.
+  await b.transact((document) => applyUpdate(document, updates[0] as Uint8Array))
+  await until(() => textOf(b).length === 200_041)
+  t.deepEqual([textOf(a).length, textOf(b).length], [200_041, 200_041])
 })
 
 test('a document whose load has failed is no longer served to other servers', async (t) => {
@@ -270,4 +274,18 @@ test('a document whose load has failed is no longer served to other servers', as
   await t.throwsAsync((serve(t, [cluster], database)[0] as Hocuspocus).openDirectConnection('notes'))
   const asked = cluster.namespace('hocuspocus').request(cluster.self.name, 'state notes', Buffer.of())
   await t.throwsAsync(asked, { code: 'ERR_HEARSAY_NO_ANSWER' })
+})
+
+test('changes of a server that crashes before it stores are stored by another one', async (t) => {
+  await using tc = await createTestCluster(3)
+  const database = new Stored()
+  const [a] = serve(t, tc.clusters.slice(0, 1), new Stored(), 60_000) as [Hocuspocus]
+  const [b] = serve(t, tc.clusters.slice(1, 2), database, 60_000) as [Hocuspocus]
+  const [writer, reader] = [await a.openDirectConnection('notes'), await b.openDirectConnection('notes')]
+  await write(writer, 'a')
+  await until(() => textOf(reader) === 'a')
+  await tc.clusters[0]?.stop()
+  b.flushPendingStores()
+  while (database.times === 0) await sleep(5)
+  t.is(storedText(database), 'a')
 })

@@ -9,24 +9,25 @@ const AWARENESS = 1
 const QUERY_AWARENESS = 3
 const SYNC_REPLY = 4
 const BROADCAST_STATELESS = 6
-/** The sync steps are 0 (a state vector), 1 (the answer to it) and 2 (an update). */
-const UPDATE = 2
+/** The first and last of the steps of a sync message. Between them is the answer to a state vector. */
+export const STATE_VECTOR = 0
+export const UPDATE = 2
 /** A larger context is not sent, because it accompanies every change. */
 const CONTEXT_BYTES_MAX = 4_096
 
-/** Reads a message to its end, and returns the context that follows a sync message, if any. Throws if the message is malformed. */
-export function inspect(message: IncomingMessage, bytes: Buffer): { context?: Buffer; isUpdate: boolean } {
+/** Reads a message to its end. Returns the step of a sync message, and the context that follows it. Throws if the message is malformed. */
+export function inspect(message: IncomingMessage, bytes: Buffer): { step?: number; context?: Buffer } {
   message.readVarString()
   const type = message.readVarUint()
-  const isSync = type === SYNC || type === SYNC_REPLY
-  const step = isSync ? message.readVarUint() : 0
-  const isKnown = isSync ? step <= UPDATE : [AWARENESS, QUERY_AWARENESS, BROADCAST_STATELESS].includes(type)
+  const step = type === SYNC || type === SYNC_REPLY ? message.readVarUint() : undefined
+  const isKnown =
+    step === undefined ? [AWARENESS, QUERY_AWARENESS, BROADCAST_STATELESS].includes(type) : step <= UPDATE
   // Everything but a query ends with a length and that many bytes.
   const length = type === QUERY_AWARENESS ? 0 : message.readVarUint()
   const end = message.decoder.pos + length
   if (!isKnown || end > bytes.length) throw new Error('malformed message')
-  const isUpdate = step === UPDATE
-  return isSync && end < bytes.length ? { context: Buffer.from(bytes.subarray(end)), isUpdate } : { isUpdate }
+  if (step === undefined) return {}
+  return end < bytes.length ? { step, context: Buffer.from(bytes.subarray(end)) } : { step }
 }
 
 /** Appends a context to a sync message. Hocuspocus ignores bytes after a message, so members that expect none still apply it. */

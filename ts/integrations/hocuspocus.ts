@@ -27,7 +27,7 @@ import { after, performance, type Timer } from '../common/timers.js'
 import type { Held } from '../coordination/lock.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { contextOf, inspect, withContext } from './hocuspocus-wire.js'
+import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspocus-wire.js'
 import { broadcastParts, isPart, isTooLarge, Parts, sendParts } from './parts.js'
 import { topicOf } from './topic.js'
 import { values } from './values.js'
@@ -87,6 +87,17 @@ interface Open {
   isOutdated: boolean
   /** Each removes a subscription or listener. */
   ends: (() => void)[]
+}
+
+/** Hides the changes that wait behind a gap from a synchronous call. Yjs would add them to every reply, however large they are. */
+function withoutPending<T>({ store }: Document, call: () => T): T {
+  const { pendingStructs, pendingDs } = store
+  Object.assign(store, { pendingStructs: null, pendingDs: null })
+  try {
+    return call()
+  } finally {
+    Object.assign(store, { pendingStructs, pendingDs })
+  }
 }
 
 /** For the `extensions` of a Hocuspocus server, beside the one that stores documents. */
@@ -236,22 +247,22 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Fetches once for each new gap: a change that builds on others that this server lacks. A client can send a change whose predecessor never
-   * comes, and each answer to a fetch then carries that change again.
+   * Fetches once for each new gap: a change that builds on others that this server lacks. A client can send changes whose predecessors never
+   * come, so the pauses grow. Also fetches when a gap closes, because the changes that waited for it have not been broadcast.
    */
-  #fillGap(open: Open): void {
+  #watchGap(open: Open): void {
     const { gap } = open
     const { pendingStructs, pendingDs } = open.document.store
     const missing = `${[...(pendingStructs?.missing ?? [])].sort().join(' ')}${pendingDs?.length ?? ''}`
     if (missing === gap.missing) return
     gap.missing = missing
     if (missing === '') Object.assign(gap, { pauseMs: 0, nextAt: 0 })
-    if (missing === '' || gap.timer !== undefined) return
+    gap.timer?.cancel()
     gap.timer = after(Math.max(0, gap.nextAt - performance.now()), () => {
-      gap.timer = undefined
-      if (gap.missing === '') return
-      gap.pauseMs = Math.min(2 * gap.pauseMs || GAP_MS, GAP_MS_MAX)
-      gap.nextAt = performance.now() + gap.pauseMs
+      if (gap.missing !== '') {
+        gap.pauseMs = Math.min(2 * gap.pauseMs || GAP_MS, GAP_MS_MAX)
+        gap.nextAt = performance.now() + gap.pauseMs
+      }
       void this.#fetch(open)
     }).unref()
   }
@@ -272,19 +283,22 @@ export class HearsayDocuments implements Extension {
   async #apply(open: Open, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
     const { document } = open
     const replies: Uint8Array[] = []
+    // A client of this server may have opened a gap that this message closes.
+    this.#watchGap(open)
     try {
-      const { context, isUpdate } = inspect(new this.#module.IncomingMessage(bytes), bytes)
+      const { context, step } = inspect(new this.#module.IncomingMessage(bytes), bytes)
       // The context of a reply may be older than the one here.
-      open.context = isUpdate ? (context ?? open.context) : (open.context ?? context)
+      open.context = step === UPDATE ? (context ?? open.context) : (open.context ?? context)
       const message = new this.#module.IncomingMessage(bytes)
       message.writeVarString(message.readVarString())
       const receiver = new this.#module.MessageReceiver(message, this.#origin(document) as never)
-      await receiver.apply(document, undefined, (reply) => void replies.push(reply))
+      const apply = (): unknown => receiver.apply(document, undefined, (reply) => void replies.push(reply))
+      await (step === STATE_VECTOR ? withoutPending(document, apply) : apply())
     } catch {
       this.#inbound.drop()
       return {}
     }
-    this.#fillGap(open)
+    this.#watchGap(open)
     return { sent: this.#reply(open, from, replies) }
   }
 
