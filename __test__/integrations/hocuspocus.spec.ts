@@ -175,6 +175,8 @@ test('a document that is closed on one server while another reads the database l
     await write(first, 'second ')
     await first.disconnect()
     await until(() => a.documents.size === 0)
+    // No broadcast of the changes is still in flight when the read ends.
+    await tc.clusters[0]?.broadcast('barrier').reached()
   }
   const next = await b.openDirectConnection('notes')
   await until(() => textOf(next) === 'first second ')
