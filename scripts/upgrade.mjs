@@ -12,6 +12,7 @@ import { setup } from './setup.mjs'
 import { checkKeys } from './upgrade/keys.mjs'
 import { checkSavedVotes } from './upgrade/votes.mjs'
 import { checkTracing } from './upgrade/tracing.mjs'
+import { checkRealtime } from './upgrade/realtime.mjs'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -162,6 +163,7 @@ try {
   }
   await checkSavedVotes(folder, older, newer)
   await checkTracing(older, newer)
+  await checkRealtime(folder)
 } catch (error) {
   failed = true
   console.error(`FAILED: ${error.message}`)

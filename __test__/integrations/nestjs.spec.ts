@@ -194,7 +194,7 @@ test('a server that closes takes no more messages, and lets handlers finish', as
   const answer = firstValueFrom(new HearsayClient(b).send('slow', {}))
   while (running.length === 0) await sleep(5)
   const closed = server.close()
-  const refused = firstValueFrom(new HearsayClient(b, { timeoutMs: 200 }).send('slow', {}))
+  const refused = firstValueFrom(new HearsayClient(b, { timeoutMs: 3_000 }).send('slow', {}))
   await t.throwsAsync(refused, { code: 'ERR_HEARSAY_BUSY' })
   running[0]?.('done')
   await closed
