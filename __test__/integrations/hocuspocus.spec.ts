@@ -291,3 +291,27 @@ test('changes of a server that crashes before it stores are stored by another on
   while (database.times === 0) await sleep(5)
   t.is(storedText(database), 'a')
 })
+
+test('an update of another server keeps its origin where Hocuspocus drops it, as version 3 does', async (t) => {
+  await using tc = await createTestCluster(2)
+  class MessageReceiver extends hocuspocus.MessageReceiver {
+    override defaultTransactionOrigin = undefined as never
+  }
+  const { IncomingMessage, OutgoingMessage } = hocuspocus
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const database = new Stored()
+  const contexts: unknown[] = []
+  database.onStoreDocument = async (payload) =>
+    void contexts.push((payload as { lastContext?: unknown }).lastContext)
+  const extension = new HearsayDocuments(b, { IncomingMessage, MessageReceiver, OutgoingMessage })
+  const reader = await new Hocuspocus({
+    extensions: [extension, database],
+    debounce: 0,
+  }).openDirectConnection('notes')
+  t.teardown(() => reader.document?.destroy())
+  const writer = await (serve(t, [a])[0] as Hocuspocus).openDirectConnection('notes', { user: 'writer' })
+  await b.broadcast('barrier').reached()
+  await write(writer, 'a')
+  await until(() => contexts.length > 0)
+  t.deepEqual(contexts, [{ user: 'writer' }])
+})

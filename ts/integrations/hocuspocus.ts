@@ -106,6 +106,7 @@ export class HearsayDocuments implements Extension {
   priority = 1_000
   readonly #cluster: AnyCluster
   readonly #module: HocuspocusModule
+  readonly #isVersion3: boolean
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #timeoutMs: number
@@ -132,6 +133,7 @@ export class HearsayDocuments implements Extension {
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
     }
     this.#module = module
+    this.#isVersion3 = !('isTransactionOrigin' in module)
     this.#space = cluster.namespace(name, { codec: values })
     this.#inbound = new Inbound(this.#space)
     this.#timeoutMs = timeoutMs
@@ -291,9 +293,13 @@ export class HearsayDocuments implements Extension {
       open.context = step === UPDATE ? (context ?? open.context) : (open.context ?? context)
       const message = new this.#module.IncomingMessage(bytes)
       message.writeVarString(message.readVarString())
-      const receiver = new this.#module.MessageReceiver(message, this.#origin(document) as never)
+      const origin = this.#origin(document)
+      const receiver = new this.#module.MessageReceiver(message, origin as never)
       const apply = (): unknown => receiver.apply(document, undefined, (reply) => void replies.push(reply))
-      await (step === STATE_VECTOR ? withoutPending(document, apply) : apply())
+      if (step === STATE_VECTOR) await withoutPending(document, apply)
+      // Version 3 applies an update without its origin, so that it would be broadcast again and not be stored.
+      else if (step === UPDATE && this.#isVersion3) await document.transact(apply, origin)
+      else await apply()
     } catch {
       this.#inbound.drop()
       return {}
@@ -316,7 +322,7 @@ export class HearsayDocuments implements Extension {
    */
   #origin(document: Document): unknown {
     if (!this.#left.has(document) || document.getConnectionsCount() > 0) return ORIGIN
-    return 'isTransactionOrigin' in this.#module ? UNSTORED : UNSTORED_3
+    return this.#isVersion3 ? UNSTORED_3 : UNSTORED
   }
 
   /** Passes on what `document.broadcastStateless` sends. */
