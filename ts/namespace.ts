@@ -1,7 +1,7 @@
 import { types } from 'node:util'
-import { object, show } from './common/check.js'
+import { type Check, integer, object, show } from './common/check.js'
 import { type Codec, codec, decode, encodeBytes } from './common/codec.js'
-import { attempt, HearsayError } from './common/errors.js'
+import { attempt, callAddon, HearsayError } from './common/errors.js'
 import { countMalformed, malformedIn } from './common/malformed.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
 import type { Claiming, ClaimOptions } from './coordination/claimhost.js'
@@ -12,7 +12,12 @@ import { SPACE_TOPICS, type Space, type Topics } from './messages/topics.js'
 import { State, type StateHost } from './state/state.js'
 import { SPACES } from './state/watchers.js'
 
-const namespaceOptions = object({ codec })
+/** Checks a {@link Quota}. Throws `ERR_HEARSAY_OPTION`. @internal */
+export const quota: Check<Quota> = object({
+  entriesMax: integer(1, Number.MAX_SAFE_INTEGER),
+  bytesMax: integer(1, Number.MAX_SAFE_INTEGER),
+})
+const namespaceOptions = object({ codec, quota })
 
 /** Longest name of a namespace in bytes. */
 const NAME_BYTES_MAX = 64
@@ -21,10 +26,23 @@ const RESERVED = 'hearsay/'
 /** Namespaces of one cluster at most. */
 const NAMESPACES_MAX = 1_024
 
+/**
+ * Limits the state of a namespace. A write on this member that would exceed it throws `ERR_HEARSAY_QUOTA`. Deletes, writes that do not grow
+ * the namespace, and entries from other members or from disk are always accepted. Set the same quota on all members.
+ */
+export interface Quota {
+  /** Keys that have a value. Default: no limit. */
+  entriesMax?: number | undefined
+  /** Bytes of keys and values as they are stored. A deleted or expired key counts without its value for another day. Default: no limit. */
+  bytesMax?: number | undefined
+}
+
 /** Options of `cluster.namespace`. */
 export interface NamespaceOptions {
   /** How values and payloads of the namespace are encoded; default: as in the cluster. Every member must use the same codec. */
   codec?: Codec | undefined
+  /** Replaces the quota of the namespace on this member; `{}` removes it. Default: the quota stays as it is, at first none. */
+  quota?: Quota | undefined
 }
 
 /**
@@ -99,7 +117,13 @@ export class Namespaces {
       const message = `namespaces that begin with '${RESERVED}' are hearsay's own`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
     }
-    return this.#open(name, namespaceOptions(options ?? {}, 'namespace').codec)
+    const { codec, quota } = namespaceOptions(options ?? {}, 'namespace')
+    const namespace = this.#open(name, codec)
+    if (quota !== undefined) {
+      const { entriesMax = Number.POSITIVE_INFINITY, bytesMax = Number.POSITIVE_INFINITY } = quota
+      callAddon(this.#host.native(), (native) => native.setQuota(name, entriesMax, bytesMax))
+    }
+    return namespace
   }
 
   /** A namespace that hearsay itself uses. */

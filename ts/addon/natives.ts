@@ -10,9 +10,20 @@ export function isRunning(cluster: object): boolean {
   return natives.has(cluster)
 }
 
-/** The members of a cluster as the addon packs them: equal bytes mean equal members. Undefined unless the cluster runs. */
+/** The live members of a cluster as the addon packs them: equal bytes mean equal members. Undefined unless the cluster runs. */
 export function packedMembers(cluster: object): Buffer | undefined {
   return attempt(() => natives.get(cluster)?.members())
+}
+
+/** Runs synchronous writes that no quota may reject, such as the record of a logout. They still count towards the quota. */
+export function beyondQuota<T>(cluster: object, write: () => T): T {
+  const native = natives.get(cluster)
+  attempt(() => native?.waiveQuotas(true))
+  try {
+    return write()
+  } finally {
+    attempt(() => native?.waiveQuotas(false))
+  }
 }
 
 /** The addon's object of a running cluster, for fault injection. Throws `ERR_HEARSAY_ARGUMENT` for anything else. */

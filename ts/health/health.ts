@@ -1,5 +1,6 @@
 import { readHealth } from '../addon/packed.js'
 import type { Finding } from '../addon/reader.js'
+import { show } from '../common/check.js'
 import { attempt } from '../common/errors.js'
 import { shellWord, utc } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
@@ -53,6 +54,7 @@ export type ProblemCode =
   | 'overload'
   | 'state-differs'
   | 'store-full'
+  | 'quota-reached'
   | 'members-full'
   | 'no-lock-quorum'
   | 'storage-failing'
@@ -100,6 +102,9 @@ function seconds(ms: number | undefined): string {
 }
 
 const megabytes = (bytes: number | undefined): string => `${Math.round((bytes ?? 0) / 1e6)} MB`
+
+const usage = ({ detail, facts }: Finding): string =>
+  `the namespace ${show(detail)} holds ${facts.entries} keys and ${facts.tombstones} deleted keys in ${facts.bytes} bytes`
 
 /** How far a clock is from another one, such as "3 s ahead of" or "3 s behind". */
 function ahead(ms: number | undefined): string {
@@ -239,10 +244,15 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
       : `${member} has had another state than this member for ${seconds(facts.lastingMs)}, and repairs do not end it: it may lack keys for good`,
     'Find out which member lacks keys, for example by `hearsay kv list`, and whether its `limits` are smaller. Start that one again, so that it gets the whole state; if it has `storage`, move that folder away before. Please report it.',
   ],
-  'store-full': ({ facts }) => [
-    facts.refused === 0
+  'quota-reached': (found) => [
+    `a quota rejects writes: ${usage(found)}`,
+    'Delete keys of the namespace, or raise its `quota` on all members. Other namespaces and the state of the application are not affected.',
+  ],
+  'store-full': (found) => [
+    (found.facts.refused === 0
       ? 'the store is full: new keys are refused'
-      : 'the store is full: this member lacks keys that others have, or that are on its disk, and new ones are refused',
+      : 'the store is full: this member lacks keys that others have, or that are on its disk, and new ones are refused') +
+      (found.detail === '' ? '' : `; ${usage(found)}`),
     'Raise `limits.entriesMax` or `limits.storeBytesMax` on all members, to the same value. Deleted keys make room for bytes at once, but still count as entries for a day.',
   ],
   'members-full': ({ own, address, member }) => [
@@ -289,7 +299,13 @@ function notRunning(phase: string): Health {
 
 /** Identifies a problem, so that one that lasts is reported once, whatever its figures are. */
 const keyOf = ({ code, severity, member, evidence }: Problem): string =>
-  [code, severity, member, code === 'work-failing' ? `${evidence.kind} ${evidence.name}` : ''].join(' ')
+  [
+    code,
+    severity,
+    member,
+    code === 'work-failing' ? `${evidence.kind} ${evidence.name}` : '',
+    code === 'quota-reached' ? evidence.detail : '',
+  ].join(' ')
 
 /** What {@link HealthWatch} needs of its cluster. */
 export interface HealthHost {

@@ -13,6 +13,7 @@ mod inbox;
 mod locks;
 mod messaging;
 mod metrics;
+mod quotas;
 mod simulate;
 mod tools;
 mod updates;

@@ -312,6 +312,8 @@ pub enum CallError {
     Name,
     /// The store has reached the limit of this name.
     StoreFull { limit: &'static str },
+    /// The write would take a namespace beyond the limit of this name in its quota.
+    Quota { namespace: String, limit: &'static str, max: usize },
     /// No member has this name.
     UnknownMember,
     /// The member was heard a moment ago.
@@ -349,6 +351,11 @@ impl std::fmt::Display for CallError {
             }
             CallError::Name => f.write_str("name must be 1..128 bytes of printable UTF-8"),
             CallError::StoreFull { limit } => write!(f, "the store is full: it has reached {limit}"),
+            CallError::Quota { namespace, limit, max } => write!(
+                f,
+                "the write would exceed quota.{limit} ({max}) of the namespace '{namespace}' and was not applied: \
+                 delete keys or raise the quota"
+            ),
             CallError::UnknownMember => f.write_str("no such member"),
             CallError::StillLives => {
                 f.write_str("the member is not dead: it still answers, and can leave by itself")

@@ -258,7 +258,22 @@ impl Roster {
     }
 
     pub fn dead_ids(&self) -> impl Iterator<Item = MemberId> + '_ {
-        self.gone.keys().copied().filter(|&id| self.liveness(id) == Some(Liveness::Dead))
+        self.gone.keys().copied().filter(|&id| self.liveness(id) == Some(Liveness::Dead)).take(self.dead)
+    }
+
+    /// This member, the living ones and, if `with_dead`, the dead ones, in the order of [`Roster::iter`].
+    pub fn not_left(&self, with_dead: bool) -> Vec<Member> {
+        let dead = self.dead_ids().take(if with_dead { self.dead } else { 0 });
+        let others = dead.chain([self.me]).filter_map(|id| self.find_slot(id));
+        let mut slots: Vec<u32> = self.living.iter().map(|&(_, slot)| slot).chain(others).collect();
+        slots.sort_unstable();
+        slots.dedup();
+        slots.into_iter().map(|slot| self.member(slot)).collect()
+    }
+
+    /// When this member learned that the member with this id is dead or has left.
+    pub fn gone_since(&self, id: MemberId) -> Option<Mono> {
+        self.gone.get(&id).copied()
     }
 
     /// Dead and left members, each with the time when this member learned of it. The latest come first.

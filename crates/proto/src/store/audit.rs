@@ -2,6 +2,7 @@
 
 use super::Store;
 use super::life::EntryMeta;
+use super::quotas::Quotas;
 use crate::merkle::{LEVEL_MAX, MerkleTree};
 use crate::record::RecordHasher;
 
@@ -15,6 +16,7 @@ impl Store {
         let (mut rows, mut bytes, mut tombstones, mut listed, mut ending) = (0, 0, 0, 0, 0);
         let (mut ephemeral, mut hidden) = (0, 0);
         let mut elements = Vec::with_capacity(self.pages.rows);
+        let mut quotas = Quotas::default();
         let mut from = None;
         for row in self.pages.range(0, u64::MAX) {
             let meta = EntryMeta::of_row(&row);
@@ -26,6 +28,7 @@ impl Store {
                 return Err(format!("the entry at {:016x} has a wrong tag", row.place));
             }
             from = Some(row.place);
+            quotas.count(row.key, row.tombstone, row.bytes(), true);
             rows += 1;
             bytes += row.bytes();
             tombstones += usize::from(row.tombstone);
@@ -44,6 +47,9 @@ impl Store {
         let kept = (self.pages.rows, self.bytes, self.tombstones, self.keys.len, self.ends.len());
         if counted != kept {
             return Err(format!("rows, bytes, tombstones, keys, lifetimes: {kept:?}, counted {counted:?}"));
+        }
+        if quotas.usage() != self.quotas.usage() {
+            return Err(format!("namespaces hold {:?}, counted {:?}", self.quotas.usage(), quotas.usage()));
         }
         if (ephemeral, hidden) != (self.ephemerals.len(), self.ephemerals.hidden) {
             return Err(format!("{ephemeral} ephemeral entries, {hidden} to be hidden: not as kept"));

@@ -26,7 +26,7 @@ impl Gossip {
 
     /// The other living members.
     pub fn peers(&self) -> Vec<Peer> {
-        let living = self.members().into_iter().filter(|member| member.liveness.is_living());
+        let living = self.members_not_left(false).into_iter().filter(|member| member.liveness.is_living());
         living
             .filter(|member| member.id() != self.id())
             .map(|member| Peer {
@@ -62,7 +62,7 @@ impl Gossip {
         self.check_open()?;
         check_tags(tags)?;
         let is_asked = |member: &Member| member.liveness.is_living() && has_tags(&member.profile.tags, tags);
-        let asked = self.members().into_iter().filter(is_asked);
+        let asked = self.members_not_left(false).into_iter().filter(is_asked);
         Ok(asked.map(|member| (member.id(), Arc::clone(member.name()))).collect())
     }
 

@@ -73,6 +73,8 @@ impl Gossip {
                 .collect(),
             backlog: self.backlog_age(now),
             store_full: self.store.refuses(),
+            filled_by: self.store.filled_by(),
+            quotas_reached: self.store.quotas_reached(),
             store_bytes: self.store.bytes(),
             entries_refused: self.reports.entries_refused,
         }
@@ -94,6 +96,9 @@ impl Gossip {
     }
 
     fn lost(&self, now: Now, living: &Places) -> Vec<Lost> {
+        if self.roster.dead() == 0 {
+            return Vec::new();
+        }
         let replaced = self.replaced(now);
         let is_lost = |id| self.roster.liveness(id) == Some(Liveness::Dead) && !replaced.contains(&id);
         let dead = self.roster.gone().filter(|(id, _)| is_lost(*id));
@@ -105,9 +110,9 @@ impl Gossip {
         lost.take(LOST_MAX).collect()
     }
 
-    /// The dead and left members, each with the time since this member learned of it.
-    pub fn gone(&self, now: Now) -> Vec<(MemberId, Duration)> {
-        self.roster.gone().map(|(id, since)| (id, now.mono.since(since))).collect()
+    /// The time since this member learned that the member with this id is dead or has left.
+    pub fn gone_for(&self, now: Now, id: MemberId) -> Option<Duration> {
+        self.roster.gone_since(id).map(|since| now.mono.since(since))
     }
 
     /// Forgets that entries were refused, because the store has room again and anti-entropy brings them.

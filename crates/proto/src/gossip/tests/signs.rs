@@ -68,7 +68,9 @@ fn the_dead_are_named_until_they_or_their_successors_live() {
     let lost = signs(&world, 0).lost;
     assert!(matches!(&lost[..], [one] if &*one.name == "b" && one.address == address(1)));
     assert!(lost.iter().all(|one| one.lasting >= secs(100) && one.lasting < secs(160)));
-    assert_eq!(world.hosts[0].gossip.gone(world.now_of(0)).len(), 1);
+    let gossip = &world.hosts[0].gossip;
+    let gone = gossip.members().into_iter().filter_map(|m| gossip.gone_for(world.now_of(0), m.id()));
+    assert_eq!(gone.count(), 1);
     world.hosts[1].up = true;
     world.run_until(secs(60), |w| w.hosts[0].gossip.living() == 3);
     assert_eq!(signs(&world, 0).lost, []);

@@ -74,6 +74,7 @@ impl Store {
         if let Some(end) = self.end_ms(meta) {
             self.ends.remove(&(end, place));
         }
+        self.quotas.count(row.key, true, bytes, false);
         self.pages.remove(place);
         self.tree.remove(RecordHasher::bucket(place), state.sum());
         self.count(meta, bytes, false);

@@ -81,6 +81,7 @@ impl Store {
             }
             self.tree.replace(bucket, old.sum(), state.sum());
             self.count(held, bytes, false);
+            self.quotas.count(&entry.key, held.tombstone, bytes, false);
         } else {
             self.tree.add(bucket, state.sum());
         }
@@ -92,7 +93,9 @@ impl Store {
         if !listed && lists {
             self.keys.insert(&entry.key, place, &self.pages);
         }
-        self.count(meta, entry.key.len() + entry.value.len(), true);
+        let bytes = entry.key.len() + entry.value.len();
+        self.count(meta, bytes, true);
+        self.quotas.count(&entry.key, meta.tombstone, bytes, true);
         if let Some(end) = held.and_then(|(held, ..)| self.end_ms(held)) {
             self.ends.remove(&(end, place));
         }
@@ -129,6 +132,7 @@ impl Store {
             let hash = self.hasher.version(place, row.key, meta.version);
             if meta.tombstone {
                 let state = self.state_of(&hash, meta);
+                self.quotas.count(row.key, true, bytes, false);
                 self.pages.remove(place);
                 self.tree.remove(RecordHasher::bucket(place), state.sum());
                 self.count(meta, bytes, false);

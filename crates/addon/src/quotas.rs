@@ -1,0 +1,23 @@
+//! Quotas of namespaces.
+
+use hearsay_proto::store::Quota;
+use napi_derive::napi;
+
+use crate::cluster::NativeCluster;
+use crate::convert::JsError;
+
+#[napi]
+impl NativeCluster {
+    /// Limits what local writes let a namespace hold. `Infinity` stands for no limit.
+    #[napi]
+    pub fn set_quota(&self, namespace: String, entries_max: f64, bytes_max: f64) -> Result<(), JsError> {
+        let quota = Quota { entries_max: entries_max as usize, bytes_max: bytes_max as usize };
+        self.update(|gossip, _| gossip.set_quota(namespace.as_bytes(), quota))
+    }
+
+    /// While quotas are waived, writes count towards them but are not rejected.
+    #[napi]
+    pub fn waive_quotas(&self, are_waived: bool) -> Result<(), JsError> {
+        self.update(|gossip, _| gossip.waive_quotas(are_waived))
+    }
+}

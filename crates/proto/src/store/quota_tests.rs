@@ -1,0 +1,82 @@
+//! Quotas of namespaces.
+
+use super::*;
+use crate::entry::NAMESPACED;
+use crate::time::Wall;
+
+const ME: MemberId = MemberId(1);
+
+fn at(ms: u64) -> Now {
+    Now { mono: Mono(ms * 1_000_000), wall: Wall(1_700_000_000_000 + ms) }
+}
+
+fn key(namespace: &str, key: &str) -> Vec<u8> {
+    [NAMESPACED, namespace.as_bytes(), b"\0", key.as_bytes()].concat()
+}
+
+fn bytes(count: usize) -> Arc<[u8]> {
+    vec![1; count].into()
+}
+
+fn store(entries_max: usize, bytes_max: usize) -> Store {
+    let mut store = Store::new(&Config::lan(), RecordHasher::new("store"));
+    store.set_quota(b"a", Quota { entries_max, bytes_max });
+    store
+}
+
+fn rejected(limit: &'static str, max: usize) -> Option<CallError> {
+    Some(CallError::Quota { namespace: "a".into(), limit, max })
+}
+
+#[test]
+fn a_quota_rejects_only_local_growth() {
+    let (mut s, mut other) = (store(2, usize::MAX), store(9, usize::MAX));
+    for name in ["1", "2"] {
+        s.set(at(0), &key("a", name), bytes(1), None, ME).unwrap();
+    }
+    let third = key("a", "3");
+    assert_eq!(s.set(at(0), &third, bytes(1), None, ME).err(), rejected("entriesMax", 2));
+    assert_eq!(s.set_default(at(0), &third, bytes(1), ME).err(), rejected("entriesMax", 2));
+    assert_eq!(s.set_ephemeral(at(0), &third, bytes(1), ME).err(), rejected("entriesMax", 2));
+    assert!(!s.refuses());
+    s.set(at(0), &key("ab", "3"), bytes(1), None, ME).unwrap();
+    s.set(at(0), b"3", bytes(1), None, ME).unwrap();
+    let merged = other.set(at(1), &third, bytes(1), None, MemberId(2)).unwrap();
+    assert!(matches!(s.merge(at(1), &merged), MergedEntry::Accepted { .. }));
+    s.set(at(2), &third, bytes(5), None, ME).unwrap();
+    assert!(s.delete_elsewhere(at(2), &key("a", "4"), ME).is_some());
+    assert!(s.delete(at(2), &third, ME).unwrap().is_some());
+    assert_eq!(s.quotas_reached().len(), 1);
+    assert!(s.delete(at(2), &key("a", "1"), ME).unwrap().is_some());
+    assert_eq!(s.quotas_reached(), []);
+    s.set(at(3), &third, bytes(1), None, ME).unwrap();
+    s.audit().unwrap();
+}
+
+#[test]
+fn deleted_keys_count_as_bytes_until_they_are_forgotten() {
+    let max = 2 * key("a", "1").len() + 10;
+    let mut s = store(usize::MAX, max);
+    s.set(at(0), &key("a", "1"), bytes(5), Some(10), ME).unwrap();
+    s.set(at(0), &key("a", "2"), bytes(5), None, ME).unwrap();
+    assert_eq!(s.set(at(0), &key("a", "2"), bytes(6), None, ME).err(), rejected("bytesMax", max));
+    s.handle_timeout(at(20));
+    s.set(at(20), &key("a", "2"), bytes(10), None, ME).unwrap();
+    s.delete(at(20), &key("a", "2"), ME).unwrap();
+    assert_eq!(s.set(at(20), &key("a", "3"), bytes(0), None, ME).err(), rejected("bytesMax", max));
+    s.audit().unwrap();
+    let later = at(2 * 86_400_000);
+    s.handle_timeout(later);
+    assert_eq!((s.quotas.usage(), s.quotas_reached()), (vec![], vec![]));
+    s.set(later, &key("a", "3"), bytes(0), None, ME).unwrap();
+}
+
+#[test]
+fn a_quota_outlasts_the_dropping_of_stale_entries() {
+    let mut s = store(1, usize::MAX);
+    let stale = s.set(at(0), &key("a", "1"), bytes(1), None, ME).unwrap();
+    s.drop_until(at(1), stale.version.stamp);
+    s.set(at(1), &key("a", "2"), bytes(1), None, ME).unwrap();
+    assert_eq!(s.set(at(1), &key("a", "3"), bytes(1), None, ME).err(), rejected("entriesMax", 1));
+    s.audit().unwrap();
+}

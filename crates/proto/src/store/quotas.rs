@@ -1,0 +1,155 @@
+//! Counts what each namespace holds, and checks local writes against its quota.
+//!
+//! Quotas are local settings. Merges, loads from disk and deletes are counted but never checked, so replicas converge whatever the quotas are.
+
+use std::collections::BTreeMap;
+
+use crate::config::Limits;
+use crate::entry::NAMESPACED;
+use crate::output::CallError;
+
+/// Longest name of a namespace in bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// A quota that has rejected a write is reported until usage falls below this share, so that the report does not flap as keys expire.
+const RELIEVED_PERCENT: usize = 90;
+/// A namespace is named as the cause of a full store if it takes at least this share of a limit.
+const FILLING_PERCENT: usize = 25;
+
+/// The most that local writes let a namespace hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Quota {
+    /// Keys that have a value.
+    pub entries_max: usize,
+    /// Bytes of keys and values. Tombstones count with their keys, so a namespace cannot fill the store with deleted keys either.
+    pub bytes_max: usize,
+}
+
+/// What a namespace holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Usage {
+    /// Keys that have a value.
+    pub entries: usize,
+    /// Deleted and expired keys that are still remembered.
+    pub tombstones: usize,
+    /// Bytes of keys and values, tombstones included.
+    pub bytes: usize,
+}
+
+#[derive(Default)]
+struct Account {
+    usage: Usage,
+    quota: Option<Quota>,
+    is_reached: bool,
+}
+
+/// Usage and quota of each namespace that has entries or a quota.
+#[derive(Default)]
+pub(super) struct Quotas {
+    accounts: BTreeMap<Box<[u8]>, Account>,
+    pub are_waived: bool,
+}
+
+fn namespace_of(key: &[u8]) -> Option<&[u8]> {
+    let rest = key.strip_prefix(NAMESPACED)?;
+    rest.get(..rest.iter().take(NAME_BYTES_MAX + 1).position(|&byte| byte == 0)?)
+}
+
+fn percent(part: usize, whole: usize) -> usize {
+    part.saturating_mul(100) / whole.max(1)
+}
+
+fn text(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).into_owned()
+}
+
+impl Account {
+    fn count(&mut self, tombstone: bool, bytes: usize, added: bool) {
+        let usage = &mut self.usage;
+        let rows = if tombstone { &mut usage.tombstones } else { &mut usage.entries };
+        if added {
+            *rows += 1;
+            usage.bytes += bytes;
+        } else {
+            *rows -= 1;
+            usage.bytes -= bytes;
+        }
+        // A value is only ever removed to be replaced, so usage is final after the addition that follows.
+        if let Some(quota) = self.quota.filter(|_| self.is_reached && (added || tombstone)) {
+            let used = percent(usage.entries, quota.entries_max).max(percent(usage.bytes, quota.bytes_max));
+            self.is_reached = used >= RELIEVED_PERCENT;
+        }
+    }
+}
+
+impl Quotas {
+    pub fn set(&mut self, namespace: &[u8], quota: Quota) {
+        let account = self.accounts.entry(namespace.into()).or_default();
+        account.is_reached &= account.quota == Some(quota);
+        account.quota = Some(quota);
+    }
+
+    /// Counts an entry that is added to the store or removed from it.
+    pub fn count(&mut self, key: &[u8], tombstone: bool, bytes: usize, added: bool) {
+        let Some(name) = namespace_of(key) else { return };
+        let Some(account) = self.accounts.get_mut(name) else {
+            return self.accounts.entry(name.into()).or_default().count(tombstone, bytes, added);
+        };
+        account.count(tombstone, bytes, added);
+        if tombstone && account.quota.is_none() && account.usage == Usage::default() {
+            self.accounts.remove(name);
+        }
+    }
+
+    /// Sets all usage to zero, and keeps the quotas.
+    pub fn clear_usage(&mut self) {
+        self.accounts.retain(|_, account| {
+            *account = Account { quota: account.quota, ..Account::default() };
+            account.quota.is_some()
+        });
+    }
+
+    /// Checks the local write of a value that takes `bytes` with its key. `held` looks up whether the key has a value, and its bytes now.
+    pub fn check(
+        &mut self,
+        key: &[u8],
+        bytes: usize,
+        held: impl FnOnce() -> (bool, usize),
+    ) -> Result<(), CallError> {
+        let Some(name) = namespace_of(key).filter(|_| !self.are_waived) else { return Ok(()) };
+        let Some(Account { usage, quota: Some(quota), is_reached }) = self.accounts.get_mut(name) else {
+            return Ok(());
+        };
+        let (has_value, before) = held();
+        let (limit, max) = if !has_value && usage.entries >= quota.entries_max {
+            ("entriesMax", quota.entries_max)
+        } else if bytes > before && usage.bytes - before + bytes > quota.bytes_max {
+            ("bytesMax", quota.bytes_max)
+        } else {
+            return Ok(());
+        };
+        *is_reached = true;
+        Err(CallError::Quota { namespace: text(name), limit, max })
+    }
+
+    /// The namespaces whose quotas reject writes.
+    pub fn reached(&self) -> Vec<(String, Usage, Quota)> {
+        let reached = self.accounts.iter().filter(|(_, account)| account.is_reached);
+        reached.filter_map(|(name, account)| Some((text(name), account.usage, account.quota?))).collect()
+    }
+
+    /// The namespace that takes the largest share of one of the store's limits, if that share is substantial.
+    pub fn filling(&self, limits: &Limits) -> Option<(String, Usage)> {
+        let share = |usage: Usage| {
+            let rows = percent(usage.entries + usage.tombstones, limits.entries_max);
+            rows.max(percent(usage.bytes, limits.store_bytes_max))
+        };
+        let (name, account) = self.accounts.iter().max_by_key(|(_, account)| share(account.usage))?;
+        (share(account.usage) >= FILLING_PERCENT).then(|| (text(name), account.usage))
+    }
+
+    /// The usage of each namespace that has entries.
+    pub fn usage(&self) -> Vec<(String, Usage)> {
+        let used = self.accounts.iter().filter(|(_, account)| account.usage != Usage::default());
+        used.map(|(name, account)| (text(name), account.usage)).collect()
+    }
+}
