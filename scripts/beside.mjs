@@ -27,6 +27,7 @@ const LIBRARIES = {
   '@nestjs/microservices': [11, 12],
   '@hocuspocus/server': [3, 4],
   unstorage: [1, 1],
+  'better-auth': [1, 1],
   '@nestjs/platform-socket.io': [11, 12],
 }
 /** The libraries whose previous version is refused. The last one is because of the old socket.io-adapter beside it, which it would use. */
@@ -95,6 +96,11 @@ const uses = {
     const connection = await server.openDirectConnection('a')
     await connection.transact((document) => document.getText('t').insert(0, 'text'))
     await connection.disconnect()
+  },
+  'better-auth': async () => {
+    const storage = require('hearsay/better-auth').hearsayStorage(cluster)
+    await storage.set('a', '1')
+    if ((await storage.get('a')) !== '1') throw new Error('the value is lost')
   },
   unstorage: async () => {
     const { hearsayDriver } = require('hearsay/unstorage')

@@ -1,8 +1,9 @@
 import type { EventEmitter } from 'node:events'
 import { types } from 'node:util'
+import { natives } from './addon/natives.js'
 import type { Cluster } from './cluster.js'
 import { show } from './common/check.js'
-import { codeOf, HearsayError } from './common/errors.js'
+import { codeOf, HearsayError, messageOf } from './common/errors.js'
 import type { ClusterEvents } from './members/events.js'
 import type { State } from './state/state.js'
 
@@ -42,7 +43,7 @@ const wholes = new WeakMap<object, Promise<void> | null>()
 
 /**
  * @internal While a member joins, values that it does not have yet would look as if they had been deleted. Returns a promise that resolves
- * when it has the state of those that it sees, or undefined if there is nothing to wait for.
+ * when the member is ready, or undefined if there is nothing to wait for.
  */
 export function untilWhole(cluster: AnyCluster): Promise<void> | undefined {
   const known = wholes.get(cluster)
@@ -50,15 +51,25 @@ export function untilWhole(cluster: AnyCluster): Promise<void> | undefined {
   // Every cluster has these, though the type does not ask for them.
   const whole = cluster as Cluster
   try {
-    // Nobody has more of the state, unless somebody comes.
-    if (whole.size === 1) return undefined
+    const { size } = whole
+    if (natives.get(cluster)?.isReady()) {
+      // A member that is alone may still join others.
+      if (size > 1) wholes.set(cluster, null)
+      return undefined
+    }
   } catch {
     // It has ended, as the caller will notice.
     return undefined
   }
   const wait = whole
     .ready({ timeoutMs: WHOLE_MS })
-    .catch(() => {})
+    .catch((error) => {
+      if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') return
+      process.emitWarning(
+        `integrations now use a state that may be incomplete: ${messageOf(error)}`,
+        'HearsayWarning',
+      )
+    })
     .then(() => void wholes.set(cluster, null))
   wholes.set(cluster, wait)
   return wait

@@ -14,7 +14,7 @@ import { createTestCluster } from '../../ts/testing.js'
 const PATIENT = { timeoutMs: 20_000 }
 const IDS = Array.from({ length: 30 }, (_, n) => `session ${n}`)
 
-type Call = 'get' | 'set' | 'touch' | 'destroy' | 'all' | 'length' | 'clear'
+type Call = 'get' | 'set' | 'touch' | 'destroy' | 'all' | 'ids' | 'length' | 'clear'
 
 /** Calls a store, and gives what it calls back with. */
 function ask(store: HearsaySessions, call: Call, ...given: unknown[]): Promise<SessionData> {
@@ -177,4 +177,91 @@ test('errors reach the callback, and wrong options are refused', async (t) => {
   }
   await tc.stopAll()
   await t.throwsAsync(ask(store, 'get', 'a'), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+const inDays = (days: number) => ({
+  cookie: { expires: new Date(Date.now() + days * 86_400_000) },
+  user: 'ada',
+})
+
+test('logouts without a session leave nothing in the state', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = stores(tc.clusters) as [HearsaySessions, HearsaySessions]
+  for (const sid of IDS) await ask(a, 'destroy', sid)
+  // A slow first request of the same visitor.
+  await ask(b, 'set', IDS[0], inDays(1))
+  t.is(await ask(b, 'get', IDS[0]), null)
+  for (const cluster of tc.clusters) t.like(cluster.metrics().store, { keys: 0, tombstones: 0 })
+})
+
+test('a logout holds after a partition, with a mark that outlasts the session', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters.map((cluster) => new HearsaySessions(cluster)) as [
+    HearsaySessions,
+    HearsaySessions,
+  ]
+  const [here, there] = tc.clusters.map((cluster) => cluster.namespace('express-session').state)
+  if (here === undefined || there === undefined) throw new Error('two members were started')
+  const ttls = new Map<string, number | undefined>()
+  const set = here.set.bind(here)
+  here.set = (key, value, options) => {
+    ttls.set(key, options?.ttlMs)
+    return set(key, value, options)
+  }
+  await ask(a, 'set', 'known', inDays(7))
+  await tc.converged({ timeoutMs: 60_000 })
+  tc.partition([0], [1])
+  for (const sid of ['known', 'unknown']) {
+    await ask(a, 'destroy', sid)
+    await ask(b, 'set', sid, { ...inDays(7), page: 2 })
+  }
+  tc.heal()
+  while (there.has('+known') || there.has('+unknown')) await sleep(20)
+  for (const sid of ['known', 'unknown']) {
+    t.deepEqual([await ask(a, 'get', sid), await ask(b, 'get', sid)], [null, null])
+  }
+  t.true((ttls.get('-known') ?? 0) > 7 * 86_400_000)
+})
+
+test('a quota rejects new sessions, but no logout', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const store = new HearsaySessions(cluster, { quota: { entriesMax: 2 } })
+  for (const sid of ['a', 'b']) await ask(store, 'set', sid, inDays(1))
+  await t.throwsAsync(ask(store, 'set', 'c', inDays(1)), { code: 'ERR_HEARSAY_QUOTA' })
+  await ask(store, 'set', 'b', { ...inDays(1), page: 2 })
+  cluster.namespace('express-session', { quota: { entriesMax: 1 } })
+  await ask(store, 'destroy', 'a')
+  t.deepEqual(cluster.namespace('express-session').state.keys(), ['+b', '-a'])
+  t.deepEqual(await ask(store, 'ids'), ['b'])
+})
+
+test('a set that only moves the expiry a little is not written', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [store] = stores(tc.clusters) as [HearsaySessions]
+  const now = Date.now()
+  // As @fastify/session writes it for each request.
+  const rolled = (hours: number, page = 1) => {
+    const [expires, originalExpires] = [hours, hours - 1].map((h) =>
+      new Date(now + h * 3_600_000).toISOString(),
+    )
+    return { cookie: { expires, originalExpires, path: '/' }, page }
+  }
+  for (const [given, stored] of [
+    [rolled(100), rolled(100)],
+    [rolled(105), rolled(100)],
+    [rolled(106, 2), rolled(106, 2)],
+    [rolled(130, 2), rolled(130, 2)],
+    [rolled(129, 2), rolled(129, 2)],
+  ]) {
+    await ask(store, 'set', 'a', given)
+    t.deepEqual(await ask(store, 'get', 'a'), stored)
+  }
+})
+
+test.serial('an error of a call without a callback is a warning', async (t) => {
+  await using tc = await createTestCluster(1)
+  const warned = once(process, 'warning')
+  stores(tc.clusters)[0]?.set('a', 5)
+  t.regex((await warned)[0].message, /session store failed: a session must be an object/)
 })

@@ -109,3 +109,33 @@ test('the throttler of NestJS blocks a client on all servers for a while, and th
   while ((await b.increment('short', 100_000, 1, 50, 'default')).isBlocked);
   t.pass('the block is over')
 })
+
+test('a flood of keys ends no block and no count of another limiter, and health reports it', async (t) => {
+  await using tc = await createTestCluster(2)
+  const limiters = (keyPrefix: string) =>
+    tc.clusters.map(
+      (storeClient) =>
+        new RateLimiterHearsay({ ...PATIENT, storeClient, keysMax: 50, keyPrefix, points: 3, duration: 600 }),
+    ) as [RateLimiterHearsay, RateLimiterHearsay]
+  const [logins, searches] = [limiters('login'), limiters('search')]
+  await logins[0].consume('ada', 2)
+  await searches[0].block('eve', 600)
+  for (let n = 0; n < 400; n++) await searches[n % 2]?.consume(`name ${n}`)
+  t.is((await logins[1].get('ada'))?.consumedPoints, 2)
+  t.is((await searches[1].get('eve'))?.consumedPoints, 4)
+  const problem = tc.clusters[0]?.health().problems.find(({ code }) => code === 'limiter-full')
+  t.like(problem, { severity: 'warning', evidence: { keysMax: 50, blocks: 0 } })
+  t.true(Number(problem?.evidence.evicted) >= 150)
+})
+
+test('a table full of blocks still counts new clients', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [storeClient] = tc.clusters as [Cluster]
+  const limiter = new RateLimiterHearsay({ storeClient, points: 3, duration: 600, keysMax: 50 })
+  for (let n = 0; n < 100; n++) await limiter.block(`blocked ${n}`, 600)
+  const counts = []
+  for (const key of ['a', 'b', 'a', 'b']) counts.push((await limiter.consume(key)).consumedPoints)
+  t.deepEqual(counts, [1, 1, 2, 2])
+  await t.throwsAsync(limiter.consume('a', Number.NaN), { code: 'ERR_HEARSAY_ARGUMENT' })
+  t.is((await limiter.get('a'))?.consumedPoints, 2)
+})

@@ -1,7 +1,8 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { createStorage, type Storage } from 'unstorage'
 import { type Cache, cache } from '../../ts/cache/index.js'
-import type { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.js'
 import { type DriverOptions, hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster } from '../../ts/testing.js'
 
@@ -56,4 +57,79 @@ test('a server hears what others store, until it ends that', async (t) => {
   await a.setItem('y', 1)
   t.is(await b.getItem('y'), 1)
   t.is(heard.length, 2)
+})
+
+for (const [place, options] of Object.entries(PLACES)) {
+  test(`keys and TTLs of any length work: ${place}`, async (t) => {
+    await using tc = await createTestCluster(1)
+    const driver = hearsayDriver(options(tc.clusters[0] as Cluster))
+    const storage = createStorage({ driver })
+    const base = `pages:${'a'.repeat(57)}${'😀'.repeat(600)}`
+    const keys = [`${base}:1`, `${base}:2`, `${base}x:1`]
+    for (const [n, key] of keys.entries()) await storage.setItem(key, n, { ttl: 1e12 })
+    t.deepEqual(await Promise.all(keys.map((key) => storage.getItem(key))), [0, 1, 2])
+    t.deepEqual((await storage.getKeys('pages')).sort(), keys)
+    t.deepEqual((await storage.getKeys(base)).sort(), keys.slice(0, 2))
+    await storage.removeItem(`${base}:1`)
+    t.false(await storage.hasItem(`${base}:1`))
+    await driver.clear(`${base}:`)
+    t.deepEqual(await storage.getKeys(), keys.slice(2))
+  })
+}
+
+test('a key that fits is stored as it is, under the quota and the default TTL', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const driver = hearsayDriver({ cluster, quota: { entriesMax: 2 }, ttl: 0.05 })
+  const [fits, over] = ['k'.repeat(486), 'k'.repeat(487)]
+  for (const key of [fits, over]) await driver.setItem(key, 'text', { ttl: 600 })
+  t.is(cluster.namespace('unstorage').state.get(fits), 'text')
+  await t.throwsAsync(driver.setItem('third', '3'), { code: 'ERR_HEARSAY_QUOTA' })
+  await driver.setItem(over, 'brief')
+  while (await driver.hasItem(over)) await sleep(10)
+})
+
+test('a server whose seeds are slow reads nothing before it has the items', async (t) => {
+  await using old = await Cluster.start()
+  await hearsayDriver({ cluster: old }).setItem('settings', 'real')
+  let answer = (_seeds: string[]): void => {}
+  const seeds = new Promise<string[]>((resolve) => {
+    answer = resolve
+  })
+  await using young = await Cluster.start({ seeds: () => seeds, joinTimeoutMs: 10 })
+  const read = hearsayDriver({ cluster: young }).getItem('settings')
+  await sleep(50)
+  answer([old.self.address])
+  t.is(await read, 'real')
+})
+
+test.serial('a watcher that throws is reported and hears later changes, until dispose', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const thrown: string[] = []
+  process.setUncaughtExceptionCaptureCallback((error) => thrown.push((error as Error).message))
+  t.teardown(() => process.setUncaughtExceptionCaptureCallback(null))
+  const [storage, witness] = [0, 1].map(() => createStorage({ driver: hearsayDriver({ cluster }) })) as [
+    Storage,
+    Storage,
+  ]
+  const long = 'k'.repeat(600)
+  await storage.setItem(long, 1)
+  const [heard, witnessed]: [string[], string[]] = [[], []]
+  await storage.watch((event, key) => {
+    if (key === 'bad') throw new Error('in the watcher')
+    heard.push(`${event} ${key}`)
+  })
+  await witness.watch((_event, key) => witnessed.push(key))
+  const write = async (key: string) => {
+    await witness.setItem(key, 1)
+    while (!witnessed.includes(key)) await sleep(5)
+  }
+  await write('bad')
+  await witness.removeItem(long)
+  await write('good')
+  await storage.dispose()
+  await write('late')
+  t.deepEqual(heard, [`remove ${long}`, 'update good'])
+  t.deepEqual(thrown, ['in the watcher'])
 })

@@ -1,4 +1,4 @@
-import { spreadToAll } from '../anycluster.js'
+import { spreadToAll, untilWhole } from '../anycluster.js'
 import type { Cluster } from '../cluster.js'
 import { attempt, codeOf } from '../common/errors.js'
 import { isAnything, isNumber, optional, recordOf } from '../common/shapes.js'
@@ -150,8 +150,12 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
     async get(key, softTags) {
       const own = await rendering.get(key)
       const held = await parts()
-      const found = own ?? ((await held?.pages.get(nameOf(key))) as Stored | undefined)
+      // A failed read is a miss: Next.js would fail the request.
+      const found = own ?? ((await held?.pages.get(nameOf(key)).catch(() => undefined)) as Stored | undefined)
       if (held === undefined || found === undefined) return undefined
+      // An instance that is joining gets entries from the others before it knows which of their tags were revalidated.
+      if (own === undefined && held.cluster.size > 1 && untilWhole(held.cluster) !== undefined)
+        return undefined
       const { body, ...entry } = found
       const names = [...entry.tags, ...softTags]
       for (const tags of updating) if (names.some((name) => tags.includes(name))) return undefined

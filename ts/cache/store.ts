@@ -15,8 +15,8 @@ export interface Entry {
   bytes: number
 }
 
-/** What an entry takes on the heap beside its text and its tags: the entry, its place in the map, the headers of its strings. */
-const OVERHEAD_BYTES = 200
+/** What an entry takes on the heap beside its text and its tags: the entry, its place in the map and in the order of eviction, the headers of its strings. */
+const OVERHEAD_BYTES = 264
 /** What each tag of an entry takes besides its text: its places in the list of tags and in the index. */
 const TAG_BYTES = 60
 

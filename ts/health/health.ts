@@ -6,6 +6,7 @@ import { shellWord, utc } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
+import { probed } from './probes.js'
 import { type UnprotectedHandlers, unprotectedOf } from './unprotected.js'
 
 /** What is wrong with the seed function. */
@@ -55,6 +56,7 @@ export type ProblemCode =
   | 'state-differs'
   | 'store-full'
   | 'quota-reached'
+  | 'limiter-full'
   | 'members-full'
   | 'no-lock-quorum'
   | 'storage-failing'
@@ -244,6 +246,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
       : `${member} has had another state than this member for ${seconds(facts.lastingMs)}, and repairs do not end it: it may lack keys for good`,
     'Find out which member lacks keys, for example by `hearsay kv list`, and whether its `limits` are smaller. Start that one again, so that it gets the whole state; if it has `storage`, move that folder away before. Please report it.',
   ],
+  'limiter-full': ({ detail, facts }) => [
+    `the rate limiters of ${show(detail)} have more keys than \`keysMax\` (${facts.keysMax}): ${facts.evicted} open windows were evicted, ${facts.blocks} of them over their limit`,
+    'Raise `keysMax` on all members, or limit by a key that clients cannot choose. The count of an evicted key starts again at 0.',
+  ],
   'quota-reached': (found) => [
     `a quota rejects writes: ${usage(found)}`,
     'Delete keys of the namespace, or raise its `quota` on all members. Other namespaces and the state of the application are not affected.',
@@ -304,7 +310,7 @@ const keyOf = ({ code, severity, member, evidence }: Problem): string =>
     severity,
     member,
     code === 'work-failing' ? `${evidence.kind} ${evidence.name}` : '',
-    code === 'quota-reached' ? evidence.detail : '',
+    code === 'quota-reached' || code === 'limiter-full' ? evidence.detail : '',
   ].join(' ')
 
 /** What {@link HealthWatch} needs of its cluster. */
@@ -358,7 +364,7 @@ export class HealthWatch {
   /** Throws if the member has ended by itself. */
   #evaluate(native: NativeCluster): Health {
     const { live, joined, findings } = readHealth(native.health())
-    const problems = findings.map(problem)
+    const problems = [...findings, ...probed(native)].map(problem)
     const failure = this.#host.storageFailure()
     if (failure !== '') problems.push(ownProblem('storage-failing', failure))
     const seedTrouble = this.#host.seedTrouble()

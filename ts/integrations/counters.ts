@@ -1,12 +1,13 @@
 import { createHash } from 'node:crypto'
 import type { AnyCluster } from '../anycluster.js'
 import { beforeLeaving } from '../common/attached.js'
+import { BoundedMap } from '../common/bounded.js'
 import { attempt, codeOf, HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { isAnything, isString, recordOf } from '../common/shapes.js'
 import { performance, setImmediate, sleep } from '../common/timers.js'
-import { trim } from '../common/trim.js'
 import type { ClusterRing } from '../coordination/ring.js'
+import { addProbe } from '../health/probes.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { type Count, Counts, type Hit, type Told } from './counts.js'
@@ -18,7 +19,7 @@ export interface RateLimitOptions {
   prefix?: string | undefined
   /** Time another server has to answer, in milliseconds; then this one counts alone for a second. Default 250. */
   timeoutMs?: number | undefined
-  /** Keys that this process remembers, for all its limiters; the window that began first is forgotten. Default 100,000. */
+  /** Keys that this process remembers, for all its limiters. Beyond it, the largest limiter loses keys, those within their limit first. Default 100,000. */
   keysMax?: number | undefined
 }
 
@@ -45,8 +46,13 @@ const TAKE_MAX = 200
 /** How many counts are looked at before other work gets its turn. */
 const LOOK_MAX = 1_000
 
+/** Characters of a limiter's name that tell it from others. */
+const LIMITER_MAX = 128
+/** How long after an eviction `health()` warns. */
+const FULL_MS = 60_000
+
 /** The count of a key, as its former owner gives it up: hits, and how long the window still lasts, in milliseconds. */
-type Given = [key: string, hits: number, leftMs: number]
+type Given = [key: string, hits: number, leftMs: number, limiter?: string, limit?: number]
 
 /**
  * Counts by key for the whole cluster. The owner of a key on the ring counts, the others ask it and remember its answer. When a key gets
@@ -71,7 +77,7 @@ export class Counters {
   /** When this server began to count. As long as a window that was open then may last, former owners of its keys know hits. */
   readonly #since = performance.now()
   /** What the former owner of a key knows, while it is asked; `NOTHING` once it has been. */
-  readonly #former = new Map<string, Promise<Count | undefined>>()
+  readonly #former = new BoundedMap<string, Promise<Count | undefined>>(0)
   /** Whether this server gives all its counts to others, because it leaves. */
   #isLeaving = false
   #giving: Promise<void> | undefined
@@ -111,16 +117,26 @@ export class Counters {
       if (from !== this.#name) this.#counts.forget(key)
     })
     this.#space.broadcast(HERE, true)
+    addProbe(cluster, () => {
+      const { windows, blocks, at } = this.#counts.evicted
+      if (performance.now() - at > FULL_MS) return undefined
+      return {
+        code: 'limiter-full',
+        detail: space,
+        facts: { keysMax: this.keysMax, evicted: windows, blocks },
+      }
+    })
     beforeLeaving(cluster, (timeoutMs) => this.#leave(timeoutMs))
   }
 
-  /** Counts this server remembers at most. When it is full, the window that began first is forgotten. */
+  /** Counts this server remembers at most. */
   get keysMax(): number {
     return this.#counts.max
   }
 
   set keysMax(max: number) {
     this.#counts.max = max
+    this.#former.max = max
   }
 
   /** Forgets all counts whose keys begin with `prefix`, here and on the other servers. Never rejects. */
@@ -147,7 +163,13 @@ export class Counters {
   async count(hit: Hit, timeoutMs: number, mustAsk = false): Promise<Count> {
     const key =
       hit.key.length > KEY_MAX ? HASHED + createHash('sha256').update(hit.key).digest('base64url') : hit.key
-    return this.#ask({ ...hit, key }, timeoutMs, mustAsk)
+    const { limiter = '', limit } = hit
+    // JSON has no infinity.
+    const ranked = {
+      limiter: limiter.slice(0, LIMITER_MAX),
+      limit: limit !== undefined && Number.isFinite(limit) ? limit : 1,
+    }
+    return this.#ask({ ...hit, key, ...ranked }, timeoutMs, mustAsk)
   }
 
   /** The members that may own a key, the likeliest first. */
@@ -175,7 +197,7 @@ export class Counters {
       }
       try {
         const count = await this.#inbound.request(owner, COUNT, told, isCounted, { timeoutMs })
-        this.#counts.learn(key, count, owner)
+        this.#counts.learn(key, count, owner, mine)
         return count
       } catch (error) {
         const code = codeOf(error)
@@ -225,7 +247,6 @@ export class Counters {
     }
     const asked = ask().finally(() => this.#former.set(key, NOTHING))
     this.#former.set(key, asked)
-    trim(this.#former, this.keysMax)
     return asked
   }
 
@@ -237,8 +258,9 @@ export class Counters {
   }
 
   #take(given: unknown): boolean {
-    for (const [key, hits, leftMs] of this.#inbound.decode(() => checkGiven(given)))
-      this.#counts.take(key, { hits, leftMs }, this.#name)
+    for (const [key, hits, leftMs, limiter, limit] of this.#inbound.decode(() => checkGiven(given))) {
+      this.#counts.take(key, { hits, leftMs, limiter, limit }, this.#name)
+    }
     // They go on to the next owner if this server leaves itself.
     if (this.#isLeaving) void this.#give()
     return true
@@ -282,11 +304,11 @@ export class Counters {
       if (left % LOOK_MAX === 0) await new Promise(setImmediate)
       const count = this.#counts.find(key)
       if (count === undefined) continue
-      const { hits, leftMs, by } = count
+      const { hits, leftMs, by, limiter, limit } = count
       if (!isLost.has(by)) isLost.set(by, this.#cluster.member(by)?.liveness === 'dead')
       const owner = isLost.get(by) ? this.#heir(key) : undefined
       if (owner === undefined || owner === this.#name) continue
-      getOrMake(parcels, owner, () => []).push([key, hits, leftMs])
+      getOrMake(parcels, owner, () => []).push([key, hits, leftMs, limiter, limit])
     }
     return parcels
   }
@@ -321,9 +343,22 @@ export class Counters {
 const isNumber = (value: unknown): value is number => typeof value === 'number' && value >= 0
 const isCounted = recordOf<Count>({ hits: (hits): hits is number => Number.isFinite(hits), leftMs: isNumber })
 
+const isRanked = (limiter: unknown = '', limit: unknown = 1): boolean =>
+  typeof limiter === 'string' && limiter.length <= LIMITER_MAX && Number.isFinite(limit)
+
 /** Checks a hit that another server has sent. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
 function check(told: unknown): Told {
-  const { key, windowMs, max, known, alone = 0, points = 1, blockMs = 0 } = (told ?? {}) as Partial<Told>
+  const {
+    key,
+    windowMs,
+    max,
+    known,
+    alone = 0,
+    points = 1,
+    blockMs = 0,
+    limiter,
+    limit,
+  } = (told ?? {}) as Partial<Told>
   const right =
     typeof key === 'string' &&
     isNumber(windowMs) &&
@@ -331,6 +366,7 @@ function check(told: unknown): Told {
     Number.isFinite(points) &&
     Number.isFinite(alone) &&
     isNumber(blockMs) &&
+    isRanked(limiter, limit) &&
     (known === undefined || (Number.isFinite(known?.hits) && isNumber(known.leftMs)))
   if (right) return told as Told
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this is no hit')
@@ -339,7 +375,11 @@ function check(told: unknown): Told {
 /** Checks counts that another server gives up. Throws `ERR_HEARSAY_ARGUMENT` if they are malformed. */
 function checkGiven(given: unknown): Given[] {
   const isRight = (one: unknown): boolean =>
-    Array.isArray(one) && typeof one[0] === 'string' && Number.isFinite(one[1]) && isNumber(one[2])
+    Array.isArray(one) &&
+    typeof one[0] === 'string' &&
+    Number.isFinite(one[1]) &&
+    isNumber(one[2]) &&
+    isRanked(one[3], one[4])
   if (Array.isArray(given) && given.every(isRight)) return given
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'these are no counts')
 }

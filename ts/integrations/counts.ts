@@ -1,8 +1,5 @@
 import { performance } from '../common/timers.js'
-import { trim } from '../common/trim.js'
-
-/** How many entries are looked at, to delete those that have ended, when a new one is added. So at most a quarter of them have ended. */
-const SWEEP = 4
+import { LimiterTable, type Window } from './limiter-table.js'
 
 /** Add hits, take one back, only read the count, end the window so that the next hit begins a new one, or begin a window now with `points` hits. */
 export type Act = 'add' | 'undo' | 'read' | 'reset' | 'set'
@@ -15,8 +12,16 @@ export type Over = 'nothing' | 'renew' | 'double' | 'block'
 /** The length of a window that does not end. */
 export const FOREVER_MS: number = Number.MAX_SAFE_INTEGER
 
+/** What decides which keys a full table evicts. Members of older versions send neither field. */
+export interface Ranked {
+  /** The limiter that the key belongs to. */
+  limiter?: string | undefined
+  /** Hits that the limiter allows. Default 1: without a known limit, keys that come again outlast those that came once. */
+  limit?: number | undefined
+}
+
 /** A request to change or read the count of a key. */
-export interface Hit {
+export interface Hit extends Ranked {
   act: Act
   key: string
   windowMs: number
@@ -43,10 +48,7 @@ export interface Told extends Hit {
   isPassedOn?: boolean
 }
 
-interface Entry {
-  hits: number
-  /** By `performance.now()`. */
-  endsAt: number
+interface Entry extends Window {
   /** The member whose count this is. */
   by: string
   /** Hits that were counted here while the owner did not answer, and that it has not been told. */
@@ -55,12 +57,21 @@ interface Entry {
 
 /** The counts that one process remembers, by key. */
 export class Counts {
-  /** At most this many are remembered. When it is full, the window that began first is forgotten. */
-  max = 0
-  /** In the order in which windows began. */
-  readonly #entries = new Map<string, Entry>()
-  /** Goes round all entries: a long window must not keep shorter ones behind it from being deleted. */
-  #sweep = this.#entries.entries()
+  readonly #entries = new LimiterTable<Entry>()
+
+  /** At most this many are remembered. */
+  get max(): number {
+    return this.#entries.max
+  }
+
+  set max(max: number) {
+    this.#entries.max = max
+  }
+
+  /** Open windows that were evicted. */
+  get evicted(): LimiterTable<Window>['evicted'] {
+    return this.#entries.evicted
+  }
 
   /** How many entries there are, ended ones included. */
   get size(): number {
@@ -73,21 +84,25 @@ export class Counts {
   }
 
   /** The count of a key, the member whose count it is, and the hits of it that no owner knows; undefined if its window has ended. */
-  find(key: string): (Count & { by: string; alone: number }) | undefined {
+  find(key: string): (Count & Omit<Entry, 'endsAt'>) | undefined {
     const now = performance.now()
     const entry = this.#live(key, now)
-    return entry && { hits: entry.hits, leftMs: entry.endsAt - now, by: entry.by, alone: entry.alone }
+    if (entry === undefined) return undefined
+    const { hits, endsAt, by, alone, limiter, limit } = entry
+    return { hits, leftMs: endsAt - now, by, alone, limiter, limit }
   }
 
   /** Remembers the count that another member has told. */
-  learn(key: string, { hits, leftMs }: Count, by: string): void {
-    this.#keep(key, { hits, endsAt: performance.now() + leftMs, by, alone: 0 })
+  learn(key: string, { hits, leftMs }: Count, by: string, { limiter = '', limit = 1 }: Ranked): void {
+    // A read of an unknown key must not evict an open window.
+    if (leftMs <= 0) this.#entries.delete(key)
+    else this.#entries.set(key, { hits, endsAt: performance.now() + leftMs, by, alone: 0, limiter, limit })
   }
 
   /** Goes on from a count that another member has given up, or from the one that is remembered here if that is higher. */
-  take(key: string, given: Count, by: string): void {
+  take(key: string, given: Count & Ranked, by: string): void {
     const known = this.find(key)
-    this.learn(key, known !== undefined && known.hits > given.hits ? known : given, by)
+    this.learn(key, known !== undefined && known.hits > given.hits ? known : given, by, known ?? given)
   }
 
   /** Another member counts this key from now on, unless hits have come since it was given `hits`. */
@@ -111,8 +126,16 @@ export class Counts {
   change(told: Told, by: string, isAlone = false): Count {
     const { act, key, windowMs, max, over, known, alone = 0, points = 1, blockMs = 0 } = told
     const now = performance.now()
-    const entry = this.#live(key, now) ?? { hits: 0, endsAt: 0, by, alone: 0 }
-    entry.by = by
+    const live = this.#live(key, now)
+    const { limiter = live?.limiter ?? '', limit = live?.limit ?? 1 } = told
+    const entry = {
+      hits: live?.hits ?? 0,
+      endsAt: live?.endsAt ?? 0,
+      by,
+      alone: live?.alone ?? 0,
+      limiter,
+      limit,
+    }
     if (known !== undefined) {
       const shared = known.hits - alone
       if (shared > entry.hits || entry.endsAt === 0) {
@@ -124,48 +147,26 @@ export class Counts {
     const { hits } = entry
     if (act === 'set') {
       entry.hits = points
-      this.#begin(key, entry, now + windowMs)
+      entry.endsAt = now + windowMs
     } else if (act === 'add' && !(over === 'block' && hits > max)) {
       entry.hits += points
       const excess = entry.hits - max
       const begins = entry.endsAt === 0 || (over === 'renew' && excess > 0)
-      if (over === 'block' && excess > 0) this.#begin(key, entry, now + blockMs)
-      else if (begins) this.#begin(key, entry, now + windowMs)
+      if (over === 'block' && excess > 0) entry.endsAt = now + blockMs
+      else if (begins) entry.endsAt = now + windowMs
       else if (over === 'double' && excess > 0) {
-        this.#begin(key, entry, now + Math.min(windowMs * 2 ** (excess - 1), FOREVER_MS))
+        entry.endsAt = now + Math.min(windowMs * 2 ** (excess - 1), FOREVER_MS)
       }
     } else if (act === 'undo') entry.hits = Math.max(0, hits - 1)
     else if (act === 'reset') entry.endsAt = 0
     entry.alone = isAlone && act !== 'set' ? entry.alone + entry.hits - hits : 0
     if (entry.endsAt === 0) this.#entries.delete(key)
-    else this.#keep(key, entry)
+    else this.#entries.set(key, entry)
     return { hits: entry.hits, leftMs: Math.max(0, entry.endsAt - now) }
   }
 
   #live(key: string, now: number): Entry | undefined {
     const entry = this.#entries.get(key)
     return entry !== undefined && entry.endsAt > now ? entry : undefined
-  }
-
-  #begin(key: string, entry: Entry, endsAt: number): void {
-    entry.endsAt = endsAt
-    this.#entries.delete(key)
-  }
-
-  #keep(key: string, entry: Entry): void {
-    if (!this.#entries.has(key)) {
-      const now = performance.now()
-      for (let looked = 0; looked < SWEEP; looked++) {
-        const next = this.#sweep.next()
-        if (next.done) {
-          this.#sweep = this.#entries.entries()
-          break
-        }
-        const [old, { endsAt }] = next.value
-        if (endsAt <= now) this.#entries.delete(old)
-      }
-      trim(this.#entries, this.max - 1)
-    }
-    this.#entries.set(key, entry)
   }
 }

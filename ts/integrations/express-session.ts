@@ -8,8 +8,10 @@ import type { EventEmitter } from 'node:events'
 import session from 'express-session'
 import { type AnyCluster, untilWhole } from '../anycluster.js'
 import { integer, object, text } from '../common/check.js'
+import { messageOf } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import { nextTick } from '../common/timers.js'
+import { quota as checkQuota, type Quota } from '../namespace.js'
 import { sessionsOf } from './sessions.js'
 
 checkVersion('express-session', 'express-session', ['1.10.0', '2.0.0'])
@@ -22,6 +24,8 @@ export interface SessionsOptions {
   ttlMs?: number | undefined
   /** Time another server has to confirm a write, in milliseconds: 1..60000. A slower one gets it later, with the shared state. Default 500. */
   timeoutMs?: number | undefined
+  /** Limits what sessions add to the shared state. A logout is never rejected. Default: no limit. */
+  quota?: Quota | undefined
 }
 
 /** `SessionData` of express-session, which applications extend. */
@@ -47,11 +51,17 @@ const check = object({
   name: text,
   ttlMs: integer(1, 31_536_000_000_000),
   timeoutMs: integer(1, 60_000),
+  quota: checkQuota,
 })
+
+/** Stands in for a missing callback, so that a lost write does not go unnoticed. */
+function warn(error: unknown): void {
+  if (error) process.emitWarning(`a call of the session store failed: ${messageOf(error)}`, 'HearsayWarning')
+}
 
 /**
  * A store for `session({ store })` of express-session. All errors go to the callbacks: `ERR_HEARSAY_VALUE` for a session that is too large,
- * `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_KEY` for an ID that is too long, and `ERR_HEARSAY_STOPPED` once the cluster has ended.
+ * `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_KEY` for an ID that is too long, and `ERR_HEARSAY_STOPPED` once the cluster has ended.
  */
 export class HearsaySessions extends Store {
   readonly #cluster: AnyCluster
@@ -62,9 +72,11 @@ export class HearsaySessions extends Store {
   /** Throws `ERR_HEARSAY_OPTION`. */
   constructor(cluster: AnyCluster, options: SessionsOptions = {}) {
     super()
-    const { name = 'express-session', ttlMs = 86_400_000, timeoutMs = 500 } = check(options, '')
+    const { name = 'express-session', ttlMs = 86_400_000, timeoutMs = 500, quota } = check(options, '')
     this.#cluster = cluster
     this.#sessions = sessionsOf(cluster, name)
+    this.#sessions.ttlMs = Math.max(this.#sessions.ttlMs, ttlMs)
+    cluster.namespace(name, { quota })
     this.#ttlMs = ttlMs
     this.#timeoutMs = timeoutMs
   }
@@ -74,7 +86,7 @@ export class HearsaySessions extends Store {
     this.#answer(() => this.#sessions.get(sid) ?? null, callback)
   }
 
-  /** Writes a session. Calls back when all servers have it, or after `timeoutMs`. A session that was destroyed in the last hour stays destroyed. */
+  /** Writes a session. Calls back when all servers have it, or after `timeoutMs`. A session that was destroyed stays destroyed. */
   set(sid: string, session: SessionData, callback?: SessionCallback): void {
     this.#answer(() => this.#sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
   }
@@ -99,6 +111,11 @@ export class HearsaySessions extends Store {
     }, callback)
   }
 
+  /** The IDs of all sessions. */
+  ids(callback: (error: unknown, ids?: string[]) => void): void {
+    this.#answer(() => this.#sessions.ids(), callback)
+  }
+
   /** How many sessions there are. */
   length(callback: (error: unknown, length?: number) => void): void {
     this.#answer(() => this.#sessions.ids().length, callback)
@@ -114,7 +131,7 @@ export class HearsaySessions extends Store {
    * that joins waits until it has the sessions of the others, because a missing one ends the login of its user.
    */
   #answer<T>(work: () => T | Promise<T>, callback?: (error: unknown, result?: T) => void): void {
-    const done = callback ?? (() => {})
+    const done = callback ?? warn
     const wait = untilWhole(this.#cluster)
     const begun = wait === undefined ? new Promise<T>((resolve) => resolve(work())) : wait.then(work)
     begun.then(

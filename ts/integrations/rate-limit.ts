@@ -30,6 +30,7 @@ export class HearsayStore {
   readonly #counters: Counters
   readonly #timeoutMs: number
   #windowMs = 60_000
+  #limit: number | undefined
 
   /** Works until the cluster ends; then each process counts alone. */
   constructor(cluster: AnyCluster, options: RateLimitOptions = {}) {
@@ -41,7 +42,8 @@ export class HearsayStore {
   }
 
   /** Called by the limiter. */
-  init({ windowMs }: { windowMs: number }): void {
+  init({ windowMs, limit }: { windowMs: number; limit?: unknown }): void {
+    this.#limit = typeof limit === 'number' ? limit : undefined
     this.#windowMs = windowMs
   }
 
@@ -73,7 +75,7 @@ export class HearsayStore {
 
   #count(act: Act, key: string): Promise<Count> {
     const hit = { act, key: this.prefix + key, windowMs: this.#windowMs, max: 0, over: 'nothing' } as const
-    return this.#counters.count(hit, this.#timeoutMs)
+    return this.#counters.count({ ...hit, limiter: this.prefix, limit: this.#limit }, this.#timeoutMs)
   }
 }
 
@@ -151,7 +153,15 @@ export function fastifyStore(
     }
 
     #count(act: Act, key: string, callback: FastifyCallback, windowMs: number, max: number): void {
-      const hit = { act, key: this.#prefix + key, windowMs, max, over: this.#over }
+      const hit = {
+        act,
+        key: this.#prefix + key,
+        windowMs,
+        max,
+        over: this.#over,
+        limiter: this.#prefix,
+        limit: max,
+      }
       counters
         .count(hit, timeoutMs)
         // The plugin rounds up to seconds: without this rounding, a tiny excess over a whole second would become one more.

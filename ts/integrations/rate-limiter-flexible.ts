@@ -10,6 +10,7 @@ import {
   type RateLimiterStoreAbstract,
 } from 'rate-limiter-flexible'
 import type { AnyCluster } from '../anycluster.js'
+import { wrongArgument } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import { type Counters, countersOf } from './counters.js'
 import { type Act, type Count, FOREVER_MS } from './counts.js'
@@ -22,7 +23,7 @@ export interface LimiterOptions extends Omit<IRateLimiterStoreOptions, 'storeCli
   storeClient: AnyCluster
   /** Time another server has to answer, in milliseconds. Default 250. */
   timeoutMs?: number | undefined
-  /** Keys that this process remembers, for all its limiters; the one that was set first is forgotten. Default 100,000. */
+  /** Keys that this process remembers, for all its limiters. Beyond it, the largest limiter loses keys, those within their limit first. Default 100,000. */
   keysMax?: number | undefined
 }
 
@@ -50,6 +51,8 @@ export class RateLimiterHearsay extends Limiter {
 
   /** Called by rate-limiter-flexible, as are the next ones. */
   protected async _upsert(key: string, points: number, windowMs: number, anew = false): Promise<Count> {
+    // NaN would stay in the count, which then never exceeds the limit.
+    if (!Number.isFinite(Number(points))) throw wrongArgument('points', 'a finite number', points)
     return this.#count(anew ? 'set' : 'add', key, Number(points), windowMs)
   }
 
@@ -73,6 +76,7 @@ export class RateLimiterHearsay extends Limiter {
 
   #count(act: Act, key: string, points = 0, windowMs = 0): Promise<Count> {
     const hit = { act, key, points, windowMs: windowMs || FOREVER_MS, max: 0, over: 'nothing' } as const
-    return this.#counters.count(hit, this.#timeoutMs, this.insuranceLimiter !== undefined)
+    const ranked = { ...hit, limiter: this.keyPrefix, limit: this.points }
+    return this.#counters.count(ranked, this.#timeoutMs, this.insuranceLimiter !== undefined)
   }
 }

@@ -1,6 +1,8 @@
+import { beyondQuota, isRunning } from '../addon/natives.js'
 import type { AnyCluster } from '../anycluster.js'
+import { BoundedMap } from '../common/bounded.js'
 import { checkKey, show } from '../common/check.js'
-import { codeOf, HearsayError } from '../common/errors.js'
+import { attempt, codeOf, HearsayError } from '../common/errors.js'
 import { isAnything, isString, listOf } from '../common/shapes.js'
 import { after, epochMs, performance, type Timer } from '../common/timers.js'
 import { Inbound } from '../messages/inbound.js'
@@ -11,8 +13,11 @@ const WRITTEN = 'written'
 /** Prefixes of keys of the state: of sessions, and of marks that a session was destroyed. */
 const LIVE = '+'
 const GONE = '-'
-/** How long a destroyed session cannot be written again: no request lasts longer. */
+/** How long beyond the end of its TTL a destroyed session cannot be written again: no request lasts longer. */
 const GONE_MS = 3_600_000
+/** Destroyed IDs without a known session that are remembered, and how many of them each sweep looks up in the state. */
+const UNKNOWN_MAX = 10_000
+const UNKNOWN_PER_SWEEP = 500
 /** How long news of another server is kept: within this time the shared state brings the same. */
 const TOLD_MS = 10_000
 const SWEEP_MS = 1_000
@@ -26,7 +31,7 @@ const TTL_MAX_MS = 31_536_000_000_000
 
 /** A session in its JSON form, as far as it is looked at here. */
 export interface Content {
-  cookie?: { expires?: unknown } | undefined
+  cookie?: { expires?: unknown; originalExpires?: unknown } | undefined
 }
 
 interface Written {
@@ -35,8 +40,8 @@ interface Written {
   data: Content
 }
 
-/** What a server tells the others when it has written or destroyed sessions. */
-type News = { gone: string[] } | (Written & { sid: string; ttlMs: number })
+/** What a server tells the others when it has written or destroyed sessions. `unmarked`: it knew no such session, and wrote no mark. */
+type News = { gone: string[]; unmarked?: boolean } | (Written & { sid: string; ttlMs: number })
 
 interface Told {
   at: number
@@ -66,18 +71,28 @@ function endOf({ cookie }: Content, usedAt: number, ttlMs: number): number {
   return Number.isNaN(end) ? usedAt + ttlMs : end
 }
 
+/** The JSON of a session without the expiry of its cookie. */
+const withoutExpiry = (data: Content): string =>
+  JSON.stringify({ ...data, cookie: { ...data.cookie, expires: undefined, originalExpires: undefined } })
+
 /**
  * The sessions of a cluster. The shared state holds them, so they live as long as one member does. As the next request may reach any
  * server, each write is also told to all, and their answers are awaited.
  */
 export class Sessions {
+  /** The longest TTL that the stores of this process give to a session whose cookie has no expiry. */
+  ttlMs = 0
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
   /** What others wrote a moment ago, oldest first. */
-  readonly #told = new Map<string, Told>()
+  readonly #told = new BoundedMap<string, Told>(TOLD_MAX, { weigh: (told, sid) => sizeOf(sid, told) })
+  /**
+   * IDs that were destroyed while no session was known for them, and until when, by `performance.now()`. Any visitor can cause these, so they
+   * get a mark in the shared state only if their session turns up.
+   */
+  readonly #unknown = new BoundedMap<string, number>(UNKNOWN_MAX)
   readonly #doubted = new Map<string, number>()
-  #toldSize = 0
   #sweeper: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -100,6 +115,12 @@ export class Sessions {
     const now = epochMs()
     const left = Math.min(Math.ceil(endOf(data, now, ttlMs) - now), TTL_MAX_MS)
     if (left <= 0) return this.destroy(sid, timeoutMs)
+    // With `rolling`, @fastify/session calls `set` for every request. As in `touch`, a small gain is not worth a write to every server.
+    const found = this.#read(sid)
+    if (found !== undefined) {
+      const gained = endOf(data, now, ttlMs) - endOf(found.data, found.at, ttlMs)
+      if (gained >= 0 && gained < left / 10 && withoutExpiry(found.data) === withoutExpiry(data)) return
+    }
     const written = this.#write(sid, data, left)
     await this.#tell({ sid, ttlMs: left, ...written }, timeoutMs)
   }
@@ -118,7 +139,13 @@ export class Sessions {
 
   /** Ends a session: requests that still run cannot write it again. */
   async destroy(sid: string, timeoutMs: number): Promise<void> {
-    if (!this.#isGone(sid)) await this.#end([sid], timeoutMs)
+    if (this.#isGone(sid)) return
+    if (this.#read(sid) !== undefined) return this.#end([sid], timeoutMs)
+    // This checks the length of the ID.
+    this.#space.state.delete(LIVE + sid)
+    const news = { gone: [sid], unmarked: true }
+    this.#hear(news)
+    await this.#tell(news, timeoutMs)
   }
 
   /** Ends all sessions. */
@@ -151,7 +178,8 @@ export class Sessions {
   #isGone(sid: string): boolean {
     checkKey(sid)
     const told = this.#fresh(sid)
-    return (told !== undefined && told.text === undefined) || this.#space.state.has(GONE + sid)
+    if (told !== undefined && told.text === undefined) return true
+    return this.#unknown.has(sid) || this.#space.state.has(GONE + sid)
   }
 
   #fresh(sid: string): Told | undefined {
@@ -160,7 +188,11 @@ export class Sessions {
   }
 
   #read(sid: string): Written | undefined {
-    if (this.#isGone(sid)) return undefined
+    return this.#isGone(sid) ? undefined : this.#held(sid)
+  }
+
+  /** The newest version of a session, whether it is destroyed or not. */
+  #held(sid: string): Written | undefined {
     const held = this.#inbound.get(LIVE + sid, isWritten)
     const told = this.#fresh(sid)
     if (told?.text === undefined || (held !== undefined && held.at >= told.at)) return held
@@ -173,13 +205,31 @@ export class Sessions {
     return written
   }
 
-  async #end(ids: string[], timeoutMs: number): Promise<void> {
+  /** Deletes a session, and marks it for as long as a copy of it could last, for example on the other side of a partition. */
+  #mark(sid: string): void {
     const { state } = this.#space
+    const held = this.#held(sid)
+    const left = held === undefined ? 0 : Math.max(0, endOf(held.data, held.at, this.ttlMs) - epochMs())
+    state.delete(LIVE + sid)
+    const ttlMs = Math.min(Math.ceil(left) + GONE_MS, TTL_MAX_MS)
+    beyondQuota(this.#cluster, () => state.set(GONE + sid, 1, { ttlMs }))
+  }
+
+  /** Marks a session that was unknown when it was destroyed, if it is known now. Returns whether it did. */
+  #markIfKnown(sid: string): boolean {
+    const isMarked = attempt(() => {
+      if (this.#held(sid) === undefined) return false
+      this.#mark(sid)
+      return true
+    })
+    return isMarked === true
+  }
+
+  async #end(ids: string[], timeoutMs: number): Promise<void> {
     let full: unknown
     for (const sid of ids) {
-      state.delete(LIVE + sid)
       try {
-        state.set(GONE + sid, 1, { ttlMs: GONE_MS })
+        this.#mark(sid)
       } catch (error) {
         // The other sessions are destroyed nevertheless.
         full ??= error
@@ -214,7 +264,10 @@ export class Sessions {
   #hear(news: News): true {
     const now = performance.now()
     if (isObject(news) && 'gone' in news && listOf(isString)(news.gone)) {
-      for (const sid of news.gone) this.#keep(sid, { at: 0, text: undefined, until: now + TOLD_MS })
+      for (const sid of news.gone) {
+        if (news.unmarked === true && !this.#markIfKnown(sid)) this.#unknown.set(sid, now + GONE_MS)
+        this.#keep(sid, { at: 0, text: undefined, until: now + TOLD_MS })
+      }
       return true
     }
     const { sid, ttlMs } = (news ?? {}) as { sid?: unknown; ttlMs?: unknown }
@@ -226,26 +279,20 @@ export class Sessions {
   }
 
   #keep(sid: string, told: Told): void {
-    this.#forget(sid)
     this.#told.set(sid, told)
-    this.#toldSize += sizeOf(sid, told)
-    for (const oldest of this.#told.keys()) {
-      if (this.#toldSize <= TOLD_MAX) break
-      this.#forget(oldest)
-    }
     this.#sweeper ??= after(SWEEP_MS, () => this.#sweep()).unref()
   }
 
-  #forget(sid: string): void {
-    const told = this.#told.get(sid)
-    if (told === undefined) return
-    this.#told.delete(sid)
-    this.#toldSize -= sizeOf(sid, told)
-  }
-
   #sweep(): void {
-    for (const sid of this.#told.keys()) if (this.#fresh(sid) === undefined) this.#forget(sid)
-    this.#sweeper = this.#told.size === 0 ? undefined : after(SWEEP_MS, () => this.#sweep()).unref()
+    const now = performance.now()
+    for (const [sid, { until }] of this.#told) if (until <= now) this.#told.delete(sid)
+    for (let left = Math.min(this.#unknown.size, UNKNOWN_PER_SWEEP); left > 0; left--) {
+      const [sid = '', until = 0] = this.#unknown.oldest() ?? []
+      if (this.#markIfKnown(sid) || until <= now) this.#unknown.delete(sid)
+      else this.#unknown.set(sid, until)
+    }
+    const isIdle = this.#told.size + this.#unknown.size === 0 || !isRunning(this.#cluster)
+    this.#sweeper = isIdle ? undefined : after(SWEEP_MS, () => this.#sweep()).unref()
   }
 }
 

@@ -43,6 +43,8 @@ export class HearsayThrottlerStorage {
         key: `${this.#prefix}${throttlerName} ${key}`,
         windowMs: ttl,
         max: limit,
+        limiter: this.#prefix + throttlerName,
+        limit,
         // Without a duration, a client has to wait until the window is over.
         over: blockDuration > 0 ? 'block' : 'nothing',
         blockMs: Math.max(0, blockDuration),

@@ -7,13 +7,23 @@
 import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../anycluster.js'
 import type { Cache } from '../cache/types.js'
 import { Cluster } from '../cluster.js'
+import { fitsUtf8 } from '../common/check.js'
+import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
+import type { Quota } from '../namespace.js'
 import { leaveNow } from '../operation/leavenow.js'
 import { environmentOptions, nameVariable } from '../options/environment.js'
 import type { State } from '../state/state.js'
+import { SPACES } from '../state/watchers.js'
+import { headOf, isShortened, keyOf, shortened, textOf, toStored } from './long-keys.js'
 
 /** The lifetime of an item in a cache that was given none: a year, so that it stays until it has to make room. */
 const LASTING_MS = 31_536_000_000
+/** The longest TTL in the shared state. */
+const TTL_MAX_MS = 31_536_000_000_000
+/** The longest key of the shared state in bytes, its namespace included, and of a cache in characters. */
+const STATE_KEY_MAX = 512
+const CACHE_KEY_MAX = 1_024
 
 /** How long `clear` waits until all servers have deleted the items. */
 const CLEAR_MS = 500
@@ -28,11 +38,15 @@ export interface DriverOptions {
   name?: string | undefined
   /** A cache of `hearsay/cache` to hold the items instead of the shared state: for many items that may be lost. */
   cache?: Cache<unknown> | undefined
+  /** Limits what the items add to the shared state; a cache has `maxBytes` instead. Default: no limit. */
+  quota?: Quota | undefined
+  /** TTL in seconds of items that are stored without one. Default: none. */
+  ttl?: number | undefined
 }
 
 /** Options of a write. */
 export interface ItemOptions {
-  /** Seconds until the item ends. */
+  /** Seconds until the item expires. In a cache it is capped at a year. */
   ttl?: number | undefined
 }
 
@@ -54,6 +68,8 @@ export interface HearsayDriver {
   clear(base: string): Promise<void>
   /** Tells of changes, whichever server made them, until the returned function is called. Caches tell of none. */
   watch(callback: (event: 'update' | 'remove', key: string) => unknown): Promise<() => void>
+  /** Stops all watchers. The items stay, and the cluster keeps running. */
+  dispose(): void
 }
 
 let own: Promise<Cluster> | undefined
@@ -73,36 +89,55 @@ function ownCluster(): Promise<Cluster> {
 
 /** Makes the `driver` of `createStorage`. */
 export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
-  const { name = 'unstorage', cache } = options
-  return { name: 'hearsay', ...(cache === undefined ? overState(options.cluster, name) : overCache(cache)) }
+  return {
+    name: 'hearsay',
+    ...(options.cache === undefined ? overState(options) : overCache(options.cache, options)),
+  }
 }
 
-function overState(given: DriverOptions['cluster'], name: string): Omit<HearsayDriver, 'name'> {
+const toMs = (ttl: number, maxMs: number): number => Math.min(Math.ceil(ttl * 1_000), maxMs)
+
+function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
+  const { cluster: given, name = 'unstorage', quota } = options
+  const keyBytesMax = STATE_KEY_MAX - Buffer.byteLength(`${SPACES}${name}\0`)
+  const nameOf = (key: string): string => (fitsUtf8(key, keyBytesMax) ? key : shortened(key))
+  const watchers = new Set<AbortController>()
+  let limited: AnyCluster | undefined
   const cluster = async (): Promise<AnyCluster> => checkedCluster(await (given ?? ownCluster()))
   const open = async (): Promise<State> => {
     const member = await cluster()
     await untilWhole(member)
-    return member.namespace(name, { codec: 'json' }).state
+    const { state } = member.namespace(name, { codec: 'json', quota: member === limited ? undefined : quota })
+    limited = member
+    return state
   }
-  const keys = async (base = ''): Promise<string[]> => [...(await open()).keys({ prefix: base })]
-  const remove = async (key: string): Promise<void> => void (await open()).delete(key)
+  const keysIn = (state: State, base = ''): string[] =>
+    state
+      .keys({ prefix: headOf(base) })
+      .map((stored) => (isShortened(stored) ? keyOf(stored, state.get(stored)) : stored))
+      .filter((key) => key.startsWith(base))
   return {
-    hasItem: async (key) => (await open()).has(key),
-    getItem: async (key) => ((await open()).get(key) as string | undefined) ?? null,
-    async setItem(key, value, { ttl } = {}) {
-      const state = await open()
-      const { version } = state.set(key, value, ttl ? { ttlMs: Math.ceil(ttl * 1_000) } : {})
-      await spreadToAll(await cluster(), state, key, version)
+    hasItem: async (key) => (await open()).has(nameOf(key)),
+    async getItem(key) {
+      const stored = nameOf(key)
+      return textOf(stored, (await open()).get(stored))
+    },
+    async setItem(key, value, { ttl = options.ttl } = {}) {
+      const [state, stored] = [await open(), nameOf(key)]
+      const ttlMs = ttl ? toMs(ttl, TTL_MAX_MS) : undefined
+      const { version } = state.set(stored, toStored(stored, key, value), { ttlMs })
+      await spreadToAll(await cluster(), state, stored, version)
     },
     async removeItem(key) {
-      await remove(key)
-      await spreadToAll(await cluster(), await open(), key)
+      const [state, stored] = [await open(), nameOf(key)]
+      state.delete(stored)
+      await spreadToAll(await cluster(), state, stored)
     },
-    getKeys: keys,
+    getKeys: async (base) => keysIn(await open(), base),
     async clear(base) {
-      const all = await keys(base)
-      await Promise.all(all.map(remove))
       const [members, state] = [await cluster(), await open()]
+      const all = keysIn(state, base).map(nameOf)
+      for (const key of all) state.delete(key)
       const end = performance.now() + CLEAR_MS
       for (let from = 0; from < all.length && performance.now() < end; from += TOGETHER) {
         await Promise.all(all.slice(from, from + TOGETHER).map((key) => spreadToAll(members, state, key)))
@@ -110,34 +145,75 @@ function overState(given: DriverOptions['cluster'], name: string): Omit<HearsayD
     },
     async watch(callback) {
       const end = new AbortController()
-      const changes = (await open()).watch('', { signal: end.signal })
-      const tell = async (): Promise<void> => {
-        for await (const { type, key } of changes) callback(type === 'set' ? 'update' : 'remove', key)
+      watchers.add(end)
+      // The callback's errors are caught inside: this one only says that the watch was stopped.
+      tell(await open(), callback, end.signal).catch(() => {})
+      return () => {
+        watchers.delete(end)
+        end.abort()
       }
-      // It ends with the cluster, or by the returned function.
-      tell().catch(() => {})
-      return () => end.abort()
+    },
+    dispose() {
+      for (const end of watchers) end.abort()
+      watchers.clear()
     },
   }
 }
 
-function overCache(cache: Cache<unknown>): Omit<HearsayDriver, 'name'> {
-  const getItem = async (key: string): Promise<string | null> =>
-    ((await cache.get(key)) as string | undefined) ?? null
+/** Reports changes until the cluster stops or the signal is aborted. What the callback throws becomes an uncaught exception. */
+async function tell(
+  state: State,
+  callback: Parameters<HearsayDriver['watch']>[0],
+  signal: AbortSignal,
+): Promise<void> {
+  const changes = state.watch('', { signal })
+  // A delete carries no value, from which a shortened key could be restored.
+  const whole = new Map(
+    state
+      .keys()
+      .filter(isShortened)
+      .map((stored) => [stored, keyOf(stored, state.get(stored))]),
+  )
+  for await (const { type, key: stored, value } of changes) {
+    if (signal.aborted) return
+    const key = whole.get(stored) ?? keyOf(stored, value)
+    if (type !== 'set') whole.delete(stored)
+    else if (key !== stored) whole.set(stored, key)
+    try {
+      callback(type === 'set' ? 'update' : 'remove', key)
+    } catch (error) {
+      throwLater(error)
+    }
+  }
+}
+
+function overCache(cache: Cache<unknown>, options: DriverOptions): Omit<HearsayDriver, 'name'> {
+  const nameOf = (key: string): string =>
+    key.length <= CACHE_KEY_MAX && key.isWellFormed() ? key : shortened(key)
+  const getItem = async (key: string): Promise<string | null> => {
+    const stored = nameOf(key)
+    return textOf(stored, await cache.get(stored))
+  }
   const getKeys = async (base = ''): Promise<string[]> => {
     const keys: string[] = []
-    for await (const [key] of cache.entries({ prefix: base })) keys.push(key)
-    return keys
+    for await (const [stored, value] of cache.entries({ prefix: headOf(base) }))
+      keys.push(keyOf(stored, value))
+    return keys.filter((key) => key.startsWith(base))
   }
   return {
     getItem,
     getKeys,
     hasItem: async (key) => (await getItem(key)) !== null,
-    setItem: (key, value, { ttl } = {}) =>
-      cache.set(key, value, { ttlMs: ttl ? Math.ceil(ttl * 1_000) : LASTING_MS }),
-    removeItem: (key) => cache.delete(key),
-    clear: async (base) => cache.delete(await getKeys(base)),
+    setItem(key, value, { ttl = options.ttl } = {}) {
+      const stored = nameOf(key)
+      return cache.set(stored, toStored(stored, key, value), {
+        ttlMs: ttl ? toMs(ttl, LASTING_MS) : LASTING_MS,
+      })
+    },
+    removeItem: (key) => cache.delete(nameOf(key)),
+    clear: async (base) => cache.delete((await getKeys(base)).map(nameOf)),
     watch: async () => () => {},
+    dispose() {},
   }
 }
 

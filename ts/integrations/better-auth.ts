@@ -1,0 +1,168 @@
+/**
+ * A `secondaryStorage` for better-auth: sessions, verifications and rate limits for all servers.
+ *
+ * @packageDocumentation
+ */
+import { createHash } from 'node:crypto'
+import { beyondQuota } from '../addon/natives.js'
+import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../anycluster.js'
+import { integer, object, text, wrongArgument } from '../common/check.js'
+import { attempt } from '../common/errors.js'
+import { checkVersion } from '../common/supported.js'
+import { epochMs } from '../common/timers.js'
+import { quota as checkQuota, type Quota } from '../namespace.js'
+import { countersOf } from './counters.js'
+import { type Content, sessionsOf } from './sessions.js'
+
+/** Options of {@link hearsayStorage}. */
+export interface AuthStorageOptions {
+  /** Storages of the same name share their data: two applications in one cluster need two. 1..64 bytes. Default `better-auth`. */
+  name?: string | undefined
+  /** Limits what the storage adds to the shared state. Sign-outs and revocations are never rejected. Default: no limit. */
+  quota?: Quota | undefined
+  /** Time the server that counts a rate limit has to answer, in milliseconds: 1..60000. Then this one counts alone. Default 250. */
+  timeoutMs?: number | undefined
+  /** Rate limit keys that this process remembers. Default 100,000. */
+  keysMax?: number | undefined
+}
+
+/** The `secondaryStorage` of better-auth. All TTLs are in seconds. */
+export interface AuthStorage {
+  /** Reads a value from the local replica; null if there is none. */
+  get(key: string): Promise<string | null>
+  /**
+   * Writes a value, and resolves when all servers have it or after half a second.
+   *
+   * @throws `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_STOPPED`.
+   */
+  set(key: string, value: string, ttl?: number): Promise<void>
+  /** Deletes a value, and resolves when all servers have done so or after half a second. A deleted session cannot be written again. */
+  delete(key: string): Promise<void>
+  /**
+   * Takes a value, which at most one caller in the cluster gets. Needs a quorum.
+   *
+   * @throws What `state.update` throws.
+   */
+  getAndDelete(key: string): Promise<string | null>
+  /** Counts a hit in a window of `ttl` seconds, and returns the count. Needs no quorum, except for the replay check of DPoP proofs. */
+  increment(key: string, ttl: number): Promise<number>
+}
+
+/** Prefix of the state keys of values other than sessions. */
+const VALUE = '='
+/** better-auth writes keys with this prefix to sign a user out everywhere. */
+const REVOCATION = 'revoked-sessions-before-'
+/** better-auth accepts a DPoP proof if `increment` returns 1 for a key with this prefix, so that count must be exact. */
+const PROOF = 'dpop-proof:'
+/** How long a write waits for the other servers. */
+const WRITE_MS = 500
+const TTL_MAX_MS = 31_536_000_000_000
+
+const check = object({ name: text, quota: checkQuota, timeoutMs: integer(1, 60_000), keysMax: integer(1) })
+
+/** A session of better-auth in the form of {@link sessionsOf}. */
+interface Session extends Content {
+  text?: string
+}
+
+/** Keys contain what clients send, of any length. */
+const hashOf = (key: string): string => createHash('sha256').update(key, 'utf16le').digest('base64url')
+
+const toMs = (ttl: number): number => Math.min(Math.ceil(ttl * 1_000), TTL_MAX_MS)
+
+/** better-auth stores a session under its token. */
+const isSession = (key: string, value: string): boolean =>
+  attempt(() => JSON.parse(value).session.token === key) === true
+
+/**
+ * Makes the `secondaryStorage` of `betterAuth()`.
+ *
+ * @throws `ERR_HEARSAY_OPTION`, `ERR_HEARSAY_ARGUMENT`, `ERR_HEARSAY_VERSION`.
+ * @example
+ * ```js
+ * betterAuth({ database, secondaryStorage: hearsayStorage(cluster, { quota: { bytesMax: 200_000_000 } }) })
+ * ```
+ */
+export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions = {}): AuthStorage {
+  checkVersion('better-auth', 'better-auth', ['1.7.0', '2.0.0'])
+  const { name = 'better-auth', quota, timeoutMs = 250, keysMax = 100_000 } = check(options, '')
+  const { state } = checkedCluster(cluster).namespace(name, { codec: 'json', quota })
+  const sessions = sessionsOf(cluster, name)
+  const counters = countersOf(cluster, keysMax, name)
+
+  async function setSession(id: string, value: string, ttlMs: number): Promise<void> {
+    const session: Session = { cookie: { expires: epochMs() + ttlMs }, text: value }
+    try {
+      await sessions.set(id, session, ttlMs, WRITE_MS)
+    } catch (error) {
+      // The stored copy has the user's previous role, which must not stay in force.
+      if (sessions.get(id) !== undefined) await sessions.destroy(id, WRITE_MS)
+      throw error
+    }
+  }
+
+  // No method uses `this`: the rate limiter of better-auth calls `increment` unbound.
+  return {
+    async get(key) {
+      await untilWhole(cluster)
+      const id = hashOf(key)
+      return (
+        (sessions.get(id) as Session | undefined)?.text ??
+        (state.get(VALUE + id) as string | undefined) ??
+        null
+      )
+    },
+
+    async set(key, value, ttl) {
+      await untilWhole(cluster)
+      const id = hashOf(key)
+      // As with Redis, a value without a positive TTL does not expire.
+      const ttlMs = ttl !== undefined && ttl > 0 ? toMs(ttl) : undefined
+      if (isSession(key, value)) {
+        // The TTL is rounded down, so it is 0 in the last second of a session.
+        return setSession(id, value, ttlMs ?? (ttl === undefined ? TTL_MAX_MS : 1_000))
+      }
+      const write = (): string => state.set(VALUE + id, value, { ttlMs }).version
+      await spreadToAll(
+        cluster,
+        state,
+        VALUE + id,
+        key.startsWith(REVOCATION) ? beyondQuota(cluster, write) : write(),
+      )
+    },
+
+    async delete(key) {
+      await untilWhole(cluster)
+      const id = hashOf(key)
+      if (state.delete(VALUE + id)) await spreadToAll(cluster, state, VALUE + id)
+      // The key may be that of a session which has not replicated yet. This does not keep other values from being written again.
+      else await sessions.destroy(id, WRITE_MS)
+    },
+
+    async getAndDelete(key) {
+      await untilWhole(cluster)
+      const full = VALUE + hashOf(key)
+      // Guessed tokens cost no lock and leave no tombstone.
+      if (!state.has(full)) return null
+      let taken: string | null = null
+      await state.update(full, (value) => {
+        taken = value ?? null
+        return undefined
+      })
+      return taken
+    },
+
+    async increment(key, ttl) {
+      if (!(ttl > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
+      const windowMs = toMs(ttl)
+      if (key.startsWith(PROOF)) {
+        return (await state.update(VALUE + hashOf(key), (count = 0) => count + 1, {
+          ttlMs: windowMs,
+        })) as number
+      }
+      // better-auth names no limiter, but its rules differ in their windows.
+      const hit = { act: 'add', key, windowMs, max: 0, over: 'nothing', limiter: String(ttl) } as const
+      return (await counters.count(hit, timeoutMs)).hits
+    },
+  }
+}
