@@ -10,9 +10,9 @@ import { parseArgs } from 'node:util'
 import { until as wait } from './demo/until.mjs'
 import { setup } from './setup.mjs'
 import { checkKeys } from './upgrade/keys.mjs'
-import { checkSavedVotes } from './upgrade/votes.mjs'
-import { checkTracing } from './upgrade/tracing.mjs'
 import { checkRealtime } from './upgrade/realtime.mjs'
+import { checkTracing } from './upgrade/tracing.mjs'
+import { checkSavedVotes } from './upgrade/votes.mjs'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,

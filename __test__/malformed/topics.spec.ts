@@ -36,7 +36,11 @@ let rounds = 0
 const spaceOf = ({ space }: Listened): string =>
   space?.prefix.slice('\0hearsay/'.length, -1) ?? 'hearsay/operator'
 const nameOf = (listened: Listened): string => `${spaceOf(listened)} ${listened.topic}`
-const rawSpace = ({ space }: Listened): Space => ({ prefix: space?.prefix ?? '', codec: 'bytes' })
+const rawSpace = ({ space }: Listened): Space => ({
+  name: 'any',
+  prefix: space?.prefix ?? '',
+  codec: 'bytes',
+})
 const counted = (space: string): number => clusters[0]?.metrics().malformed[space] ?? Number.NaN
 
 async function start(name: string): Promise<Cluster> {

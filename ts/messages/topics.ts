@@ -578,7 +578,14 @@ export class Topics {
     if (short.startsWith(SPACE_TOPICS) && short.includes('\0', 1)) {
       throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic of this form belongs to a namespace')
     }
-    if (short === OPERATOR_TOPIC) return { full: short, short, namespace: OPERATOR_SPACE, codec: 'json', undecodable: this.#host.undecodable }
+    if (short === OPERATOR_TOPIC)
+      return {
+        full: short,
+        short,
+        namespace: OPERATOR_SPACE,
+        codec: 'json',
+        undecodable: this.#host.undecodable,
+      }
     return { full: short, short, namespace: undefined, codec: this.#host.codec }
   }
 
