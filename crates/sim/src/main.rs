@@ -29,7 +29,7 @@ const USAGE: &str = "hearsay-sim <command> [options]
                       many or fewer; --without lists | whole | lifetimes]
   messages            random histories of broadcasts, messages to one member, requests and queries [--members N: so many, which pass
                       broadcasts on as in large clusters; --without retention | numbers | repair | bound | farewell | refusals, and with
-                      --members 12 judging]
+                      --members 12 judging; --contexts: broadcasts carry trace context]
   starts              random histories of restarts: whoever is ready has the state [--without present | vouched | skipped]
   locks               random histories of locks [--without RULE; --only deployments: ordinary deployments, whose locks must go on within
                       the documented times; --only foundings: faults just as a group is founded; --only terms: faults just as the
@@ -56,7 +56,7 @@ options: --members N --seed S --seeds COUNT --loss P --duplicate P --reorder P -
          --apart N: in `crash` and `partition-heal` so many members are killed at once, or cut off, instead of half";
 
 /// Options without a value, with a number, and with another value.
-const SWITCHES: &str = "-h --help --json --no-tcp --one-writer --rough --small --wan --without-s7";
+const SWITCHES: &str = "-h --help --contexts --json --no-tcp --one-writer --rough --small --wan --without-s7";
 const NUMBERS: &str = "--apart --bound --crash --crashes --duplicate --histories --hours --keys --loss --members --older --rate --reorder --seed \
                        --seeds --splits --threads --trace --updates --value-bytes";
 const TEXTS: &str = "--case --only --svg --without";
@@ -200,7 +200,12 @@ fn leaves(args: &Arguments) -> Result<bool, String> {
 
 fn messages(args: &Arguments) -> Result<bool, String> {
     let broken = args.without(&Broken::ALL)?;
-    let options = Options { broken, trace: args.count("--trace"), members: args.count("--members") };
+    let options = Options {
+        broken,
+        trace: args.count("--trace"),
+        members: args.count("--members"),
+        contexts: args.has("--contexts"),
+    };
     let summary = hearsay_sim::messages::run_many(args.seeds(), args.threads(), options);
     Ok(args.sum_up(&summary, broken.is_some()))
 }

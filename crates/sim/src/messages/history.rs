@@ -50,6 +50,8 @@ pub struct Options {
     pub members: Option<usize>,
     /// Prints what this host sends, receives and tells its user.
     pub trace: Option<usize>,
+    /// Three of four broadcasts carry their number as trace context. A lost context counts in `lagged`, so that check is less exact.
+    pub contexts: bool,
 }
 
 /// The tags by which queries find every second host.
@@ -71,6 +73,7 @@ struct History {
     ends: BTreeSet<(Mono, Run, End)>,
     /// The network has no faults, and processes only start, leave and are busy. So nothing may be lost or uncertain.
     is_calm: bool,
+    has_contexts: bool,
     log_read: usize,
     /// For each wait for a broadcast when it began, and which members its host saw then.
     views: BTreeMap<(Run, u64), (Mono, BTreeSet<MemberId>)>,
@@ -331,10 +334,8 @@ impl History {
         Some((place, number))
     }
 
-    /// In every second history, three of four broadcasts carry their number as trace context. The other histories check `lagged` exactly,
-    /// because a lost context counts as a lost message.
     fn context_of(&self, number: usize) -> String {
-        if self.world.seed % 2 == 1 && number % 4 != 0 { number.to_string() } else { String::new() }
+        if self.has_contexts && !number.is_multiple_of(4) { number.to_string() } else { String::new() }
     }
 
     /// A broadcast arrives with its own context and no other (`O3`).
@@ -656,8 +657,18 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
     }
     let (check, answers, ends) = (Check::default(), BTreeSet::new(), BTreeSet::new());
     let requests = Requests::new(seed);
-    let mut history =
-        History { world, check, requests, rng, answers, ends, log_read: 0, views: BTreeMap::new(), is_calm };
+    let mut history = History {
+        world,
+        check,
+        requests,
+        rng,
+        answers,
+        ends,
+        log_read: 0,
+        views: BTreeMap::new(),
+        is_calm,
+        has_contexts: options.contexts,
+    };
     let first = if history.rng.chance(0.5) { hosts } else { 1 + history.rng.below(hosts) };
     for host in 0..first {
         history.start(host);

@@ -33,6 +33,15 @@ fn messages_keep_their_promises_where_members_pass_them_on() {
 }
 
 #[test]
+fn each_broadcast_arrives_with_its_own_trace_context() {
+    for (seeds, members) in [(1..11, None), (1..5, Some(12)), (1..2, Some(36))] {
+        let summary = run_many(seeds, 2, Options { members, contexts: true, ..Options::default() });
+        assert!(summary.failures.is_empty(), "{:?}", summary.failures);
+        assert!(summary.figures.of("delivered with context") > 1_000, "{summary}");
+    }
+}
+
+#[test]
 fn a_broken_rule_is_noticed() {
     for (broken, members) in [
         (Broken::Retention, None),
