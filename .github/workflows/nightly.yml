@@ -109,6 +109,25 @@ jobs:
       - run: cargo run --release --locked -p hearsay-sim -- acceptance sync --small
       # All members restart from their disks, without seeds; one comes back and asks for what changed only.
       - run: cargo run --release --locked -p hearsay-sim -- restart --members 100 --seeds 5
+  explore:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    strategy:
+      fail-fast: false
+      matrix:
+        bounds:
+          - --members 4
+          - --members 5
+          - --faults 3
+          - --members 2 --joins 1 --faults 3 --kinds partition,kill
+          - --faults 3 --kinds partition,restart --storage --recovery
+          - --members 3 --joins 1 --kinds partition,restart --storage --recovery
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/rust
+      - run: cargo run --release --locked -p hearsay-explore -- ${{ matrix.bounds }}
   fuzz:
     runs-on: ubuntu-24.04
     timeout-minutes: 330
@@ -160,7 +179,7 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install nightly --profile minimal --component rust-src
       - run: >
-          cargo +nightly test --locked --workspace --exclude hearsay-sim --exclude hearsay-addon
+          cargo +nightly test --locked --workspace --exclude hearsay-sim --exclude hearsay-addon --exclude hearsay-explore
           -Zbuild-std --target x86_64-unknown-linux-gnu
   soak:
     runs-on: ubuntu-24.04
