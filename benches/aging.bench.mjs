@@ -10,8 +10,10 @@ import { hearsayDriver } from '../dist/integrations/unstorage.js'
 
 const DEPARTURES = Number(process.env.DEPARTURES ?? 5_000)
 const BATCHES = 5
-/** Members that start and leave concurrently. */
-const CONCURRENT = 25
+/** Members that start and leave concurrently. Each one costs more the more members are live. */
+const CONCURRENT = 4
+/** A member without writes need not wait for the others. */
+const LEAVE = { timeoutMs: 10 }
 /** The default capacity of a limiter and of a cache's log of deletes. */
 const KEYS = 100_000
 
@@ -72,7 +74,8 @@ async function afterDepartures() {
   const before = await measure()
   let started = 0
   const comeAndGo = async () => {
-    while (started < DEPARTURES) await (await Cluster.start({ ...options, name: `api-${started++}` })).leave()
+    while (started < DEPARTURES)
+      await (await Cluster.start({ ...options, name: `api-${started++}` })).leave(LEAVE)
   }
   await Promise.all(Array.from({ length: CONCURRENT }, comeAndGo))
   await sleep(3_000)

@@ -11,6 +11,7 @@ import { until as wait } from './demo/until.mjs'
 import { setup } from './setup.mjs'
 import { checkKeys } from './upgrade/keys.mjs'
 import { checkRealtime } from './upgrade/realtime.mjs'
+import { checkStores } from './upgrade/stores.mjs'
 import { checkTracing } from './upgrade/tracing.mjs'
 import { checkSavedVotes } from './upgrade/votes.mjs'
 
@@ -164,6 +165,7 @@ try {
   await checkSavedVotes(folder, older, newer)
   await checkTracing(older, newer)
   await checkRealtime(folder)
+  await checkStores(folder)
 } catch (error) {
   failed = true
   console.error(`FAILED: ${error.message}`)
