@@ -120,6 +120,7 @@ test('bad arguments of update get a typed error and change nothing', async (t) =
   const update = cluster.state.update.bind(cluster.state) as (...given: unknown[]) => Promise<unknown>
   const never = () => t.fail('the function ran')
   for (const key of [undefined, 7]) await t.throwsAsync(update(key, never), { code: 'ERR_HEARSAY_ARGUMENT' })
+  for (const key of ['', '\0k', 'k'.repeat(513)]) await t.throwsAsync(update(key, never), { code: 'ERR_HEARSAY_KEY' })
   for (const change of [undefined, 1, {}])
     await t.throwsAsync(update('k', change), { code: 'ERR_HEARSAY_ARGUMENT' })
   const options = [5, { ttlMs: 0 }, { ttl: 5 }, { timeoutMs: 0 }, { signal: {} }, { ephemeral: true }]
@@ -130,4 +131,58 @@ test('bad arguments of update get a typed error and change nothing', async (t) =
   t.is(cluster.state.size, 0)
   await cluster.leave()
   await t.throwsAsync(update('k', never), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('an update of a key that never existed leaves no tombstone', async (t) => {
+  await using cluster = await createTestCluster(2)
+  const [{ state }] = cluster.clusters as [Cluster]
+  t.is(await state.update('missing', (old) => old), undefined)
+  await t.throwsAsync(state.spread('missing'), { code: 'ERR_HEARSAY_KEY', message: /no version/ })
+})
+
+test('values too long for a datagram are updated, and one over the limit fails only its own call', async (t) => {
+  await using cluster = await createTestCluster(3, { limits: { valueBytesMax: 100_000 } })
+  const grow = (text = '') => text + 'x'.repeat(10_000)
+  for (const { state } of cluster.clusters) await state.update('text', grow)
+  const [{ state }] = cluster.clusters as [Cluster]
+  const calls = [state.update('text', (text) => text.repeat(4)), state.update('text', grow).then((text) => text.length)]
+  t.deepEqual((await Promise.allSettled(calls)).map(codeOf), ['ERR_HEARSAY_VALUE', 40_000])
+  for (const member of cluster.clusters) t.is(member.state.get('text'), 'x'.repeat(40_000))
+})
+
+test('fenced writes work while their lock is held, and change nothing after its release', async (t) => {
+  await using cluster = await Cluster.start()
+  const { state } = cluster.namespace('jobs')
+  const lock = await cluster.lock('job')
+  state.set('a', 1, { lock })
+  state.set('b', 1, { lock, ephemeral: true })
+  t.deepEqual([state.delete('b', { lock }), state.delete('b', { lock })], [true, false])
+  t.is(await state.update('a', increment, { lock }), 2)
+  const release = (n: number) => {
+    void lock.release()
+    return n + 100
+  }
+  const calls = [state.update('a', release, { lock }), state.update('a', increment)]
+  t.deepEqual((await Promise.allSettled(calls)).map(codeOf), ['ERR_HEARSAY_LOCK_LOST', 3])
+  const lost = { code: 'ERR_HEARSAY_LOCK_LOST', message: /the lock 'job' is no longer held/ }
+  t.throws(() => state.set('a', 0, { lock }), lost)
+  t.throws(() => state.delete('a', { lock }), lost)
+  await t.throwsAsync(state.update('a', () => t.fail('the function ran'), { lock }), lost)
+  for (const options of [{ lock: lock.token }, { token: lock.token }, lock] as never[]) {
+    t.throws(() => state.set('a', 0, options), { code: 'ERR_HEARSAY_ARGUMENT' })
+    t.throws(() => state.delete('a', options), { code: 'ERR_HEARSAY_ARGUMENT' })
+  }
+  t.deepEqual(state.entries(), [['a', 3]])
+})
+
+test('a schema types the function and the result of update', async (t) => {
+  await using cluster = await Cluster.start<{ state: { orders: number } }>()
+  const number: number = await cluster.state.update('orders', (n = 0) => n + 1)
+  t.is(number, 1)
+  // @ts-expect-error the key may have no value
+  await cluster.state.update('orders', (n) => n + 1)
+  // @ts-expect-error the value must be a number
+  await cluster.state.update('orders', () => 'many')
+  // @ts-expect-error the schema has no such key
+  await cluster.state.update('other', () => 1)
 })
