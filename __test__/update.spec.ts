@@ -120,7 +120,8 @@ test('bad arguments of update get a typed error and change nothing', async (t) =
   const update = cluster.state.update.bind(cluster.state) as (...given: unknown[]) => Promise<unknown>
   const never = () => t.fail('the function ran')
   for (const key of [undefined, 7]) await t.throwsAsync(update(key, never), { code: 'ERR_HEARSAY_ARGUMENT' })
-  for (const key of ['', '\0k', 'k'.repeat(513)]) await t.throwsAsync(update(key, never), { code: 'ERR_HEARSAY_KEY' })
+  for (const key of ['', '\0k', 'k'.repeat(513)])
+    await t.throwsAsync(update(key, never), { code: 'ERR_HEARSAY_KEY' })
   for (const change of [undefined, 1, {}])
     await t.throwsAsync(update('k', change), { code: 'ERR_HEARSAY_ARGUMENT' })
   const options = [5, { ttlMs: 0 }, { ttl: 5 }, { timeoutMs: 0 }, { signal: {} }, { ephemeral: true }]
@@ -145,7 +146,10 @@ test('values too long for a datagram are updated, and one over the limit fails o
   const grow = (text = '') => text + 'x'.repeat(10_000)
   for (const { state } of cluster.clusters) await state.update('text', grow)
   const [{ state }] = cluster.clusters as [Cluster]
-  const calls = [state.update('text', (text) => text.repeat(4)), state.update('text', grow).then((text) => text.length)]
+  const calls = [
+    state.update('text', (text) => text.repeat(4)),
+    state.update('text', grow).then((text) => text.length),
+  ]
   t.deepEqual((await Promise.allSettled(calls)).map(codeOf), ['ERR_HEARSAY_VALUE', 40_000])
   for (const member of cluster.clusters) t.is(member.state.get('text'), 'x'.repeat(40_000))
 })
@@ -167,7 +171,10 @@ test('fenced writes work while their lock is held, and change nothing after its 
   const lost = { code: 'ERR_HEARSAY_LOCK_LOST', message: /the lock 'job' is no longer held/ }
   t.throws(() => state.set('a', 0, { lock }), lost)
   t.throws(() => state.delete('a', { lock }), lost)
-  await t.throwsAsync(state.update('a', () => t.fail('the function ran'), { lock }), lost)
+  await t.throwsAsync(
+    state.update('a', () => t.fail('the function ran'), { lock }),
+    lost,
+  )
   for (const options of [{ lock: lock.token }, { token: lock.token }, lock] as never[]) {
     t.throws(() => state.set('a', 0, options), { code: 'ERR_HEARSAY_ARGUMENT' })
     t.throws(() => state.delete('a', options), { code: 'ERR_HEARSAY_ARGUMENT' })

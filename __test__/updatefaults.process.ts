@@ -19,7 +19,9 @@ function pausedIncrement(n = 0): number {
 const recipes: Record<string, () => Promise<unknown>> = {
   update: () => state.update('orders', pausedIncrement),
   set: () =>
-    cluster.lock('orders', (lock) => state.set('orders', pausedIncrement(state.get('orders') as number), { lock })),
+    cluster.lock('orders', (lock) =>
+      state.set('orders', pausedIncrement(state.get('orders') as number), { lock }),
+    ),
   delete: () =>
     cluster.lock('orders', (lock) => {
       pause()

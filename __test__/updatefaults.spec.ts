@@ -21,32 +21,35 @@ for (const [recipe, aheadS] of [
   ['delete', 0],
   ['fenced update', 8],
 ] as const) {
-  pausable(`a holder that is paused before its ${recipe} overwrites nothing, with a clock ${aheadS} s ahead`, async (t) => {
-    await using tc = await createTestCluster(2, { profile: 'lan' })
-    const [a, b] = tc.clusters as Three
-    const add = (cluster: Cluster) =>
-      recipe === 'update'
-        ? cluster.state.update('orders', increment)
-        : cluster.lock('orders', (lock) => cluster.state.update('orders', increment, { lock }))
-    await add(a)
-    const directory = mkdtempSync(join(tmpdir(), 'hearsay-update-'))
-    t.teardown(() => rmSync(directory, { recursive: true }))
-    const clock = aheadS > 0 ? wallClock(directory) : undefined
-    const child = fork(new URL('updatefaults.process.ts', import.meta.url), [a.self.address, recipe], {
-      env: { ...process.env, ...clock?.env },
-      execArgv: ['--import=@oxc-node/core/register'],
-    })
-    t.teardown(() => void child.kill('SIGKILL'))
-    await once(child, 'message')
-    clock?.setAhead(child.pid, aheadS)
-    child.send('begin')
-    await once(child, 'message')
-    for (let i = 0; i < 10; i++) await add(i % 2 ? a : b)
-    child.kill('SIGCONT')
-    const [outcome] = await once(child, 'message')
-    t.deepEqual(outcome, { code: 'ERR_HEARSAY_LOCK_LOST', mayHaveRun: false, value: 11 })
-    t.deepEqual([a.state.get('orders'), b.state.get('orders')], [11, 11])
-  })
+  pausable(
+    `a holder that is paused before its ${recipe} overwrites nothing, with a clock ${aheadS} s ahead`,
+    async (t) => {
+      await using tc = await createTestCluster(2, { profile: 'lan' })
+      const [a, b] = tc.clusters as Three
+      const add = (cluster: Cluster) =>
+        recipe === 'update'
+          ? cluster.state.update('orders', increment)
+          : cluster.lock('orders', (lock) => cluster.state.update('orders', increment, { lock }))
+      await add(a)
+      const directory = mkdtempSync(join(tmpdir(), 'hearsay-update-'))
+      t.teardown(() => rmSync(directory, { recursive: true }))
+      const clock = aheadS > 0 ? wallClock(directory) : undefined
+      const child = fork(new URL('updatefaults.process.ts', import.meta.url), [a.self.address, recipe], {
+        env: { ...process.env, ...clock?.env },
+        execArgv: ['--import=@oxc-node/core/register'],
+      })
+      t.teardown(() => void child.kill('SIGKILL'))
+      await once(child, 'message')
+      clock?.setAhead(child.pid, aheadS)
+      child.send('begin')
+      await once(child, 'message')
+      for (let i = 0; i < 10; i++) await add(i % 2 ? a : b)
+      child.kill('SIGCONT')
+      const [outcome] = await once(child, 'message')
+      t.deepEqual(outcome, { code: 'ERR_HEARSAY_LOCK_LOST', mayHaveRun: false, value: 11 })
+      t.deepEqual([a.state.get('orders'), b.state.get('orders')], [11, 11])
+    },
+  )
 }
 
 for (const profile of ['local', 'lan', 'wan'] as const) {

@@ -37,7 +37,9 @@ async function measure(kind, size) {
       const datagrams = sum(await all('datagrams'))
       const cpu = cpuMs()
       const callers = everywhere ? children : children.slice(-1)
-      const done = await Promise.all(callers.map((child) => child.call('load', { ...load, prefix: title, ms: MS })))
+      const done = await Promise.all(
+        callers.map((child) => child.call('load', { ...load, prefix: title, ms: MS })),
+      )
       const usedMs = cpuMs() - cpu
       const sent = sum(await all('datagrams')) - datagrams
       const results = done.flatMap(({ results }) => results)
@@ -64,7 +66,9 @@ async function measure(kind, size) {
 }
 
 await setup()
-console.log('| system | load | mean ms | against a single call | calls/s | CPU µs per call | datagrams per call | duplicates |')
+console.log(
+  '| system | load | mean ms | against a single call | calls/s | CPU µs per call | datagrams per call | duplicates |',
+)
 console.log('|---|---|---|---|---|---|---|---|')
 for (const size of sizes) await measure('hearsay', size)
 const why = missing('redis')

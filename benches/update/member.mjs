@@ -1,7 +1,9 @@
 // One process of `npm run bench:update`. Arguments: `hearsay` or `redis`, its name, and where to connect.
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer } from '../../scripts/demo/calls.mjs'
-import { need } from '../messaging/kinds/need.mjs'
 
 const [kind, name, where] = process.argv.slice(2)
 
@@ -16,13 +18,27 @@ async function hearsay() {
   }
 }
 
-function redis() {
-  const { Redis } = need('ioredis')
-  const client = new Redis({ port: Number(where), host: '127.0.0.1', enableAutoPipelining: true })
+/** A client for `INCR` alone, whose reply is one line. It pipelines the commands of one turn of the event loop. */
+async function redis() {
+  const socket = connect({ port: Number(where), host: '127.0.0.1', noDelay: true })
+  await once(socket, 'connect')
+  const waiting = []
+  createInterface({ input: socket }).on('line', (line) => waiting.shift()(Number(line.slice(1))))
+  const increment = (key) =>
+    new Promise((resolve) => {
+      waiting.push(resolve)
+      socket.cork()
+      socket.write(`*2\r\n$4\r\nINCR\r\n$${Buffer.byteLength(key)}\r\n${key}\r\n`)
+      process.nextTick(() => socket.uncork())
+    })
+  return { where, ready: () => {}, increment, datagrams: () => 0 }
+}
+
+const client = new Redis({ port: Number(where), host: '127.0.0.1', enableAutoPipelining: true })
   return { where, ready: () => client.ping(), increment: (key) => client.incr(key), datagrams: () => 0 }
 }
 
-const client = kind === 'redis' ? redis() : await hearsay()
+const client = await (kind === 'redis' ? redis() : hearsay())
 
 /** Each of `callers` increments random ones of `keys` keys for `ms`, and waits `gapMs` between two calls. */
 async function load({ prefix, callers, keys, gapMs, ms }) {

@@ -13,6 +13,9 @@ export interface FenceOptions {
   /**
    * Fences the write with a lock of this member. If the lock was lost or released, nothing is written and the call fails with
    * `ERR_HEARSAY_LOCK_LOST`. The check and the write are one step, so a pause between them does no harm.
+   *
+   * @example
+   * await cluster.lock('import', (lock) => cluster.state.update('cursor', () => cursor, { lock }))
    */
   lock?: Fence | undefined
 }
