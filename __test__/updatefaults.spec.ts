@@ -52,9 +52,9 @@ for (const [recipe, aheadS] of [
   )
 }
 
-for (const profile of ['local', 'lan', 'wan'] as const) {
-  test(`update and spread outlast the detection of a vanished host with the profile ${profile}`, async (t) => {
-    await using tc = await createTestCluster(3, { profile })
+test('update and spread outlast the detection of a vanished host in every profile', async (t) => {
+  const tryProfile = async (profile: 'local' | 'lan' | 'wan') => {
+    await using tc = await createTestCluster(3, { profile, logger: {} })
     const [a, b] = tc.clusters as Three
     await a.state.update('orders', increment)
     tc.isolate(2)
@@ -63,9 +63,10 @@ for (const profile of ['local', 'lan', 'wan'] as const) {
       await a.state.spread('report')
     })
     await Promise.all([fenced, a.state.update('orders', increment)])
-    t.deepEqual([b.state.get('orders'), b.state.get('report'), a.size], [2, 'done', 2])
-  })
-}
+    t.deepEqual([b.state.get('orders'), b.state.get('report'), a.size], [2, 'done', 2], profile)
+  }
+  await Promise.all([tryProfile('local'), tryProfile('lan'), tryProfile('wan')])
+})
 
 test('an update that times out names the silent member and changes nothing', async (t) => {
   await using tc = await createTestCluster(3, { failureDetector: { patienceMs: 600_000 } })

@@ -14,6 +14,7 @@ import { checkRealtime } from './upgrade/realtime.mjs'
 import { checkStores } from './upgrade/stores.mjs'
 import { checkTracing } from './upgrade/tracing.mjs'
 import { checkSavedVotes } from './upgrade/votes.mjs'
+import { tryUpdates } from './upgrade/updates.mjs'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -135,6 +136,7 @@ async function exchange(step) {
   }
   await askEachOther(step)
   await tryNewCalls(step)
+  await tryUpdates(members)
   await until(() => new Set(members.map(({ cluster }) => cluster.root())).size === 1, 'equal roots')
   times.sort((a, b) => a - b)
   const isNew = members.filter((member) => member.isNew).length

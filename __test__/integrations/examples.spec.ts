@@ -50,6 +50,11 @@ const SAYS = {
     'second 429',
   ],
   'node-cron': ['the job ran once for each time', 'a server is killed', 'the job ran once for each time'],
+  'order-numbers': [
+    '12 orders for 5 tickets: numbers 1 2 3 4 5',
+    'a server is killed',
+    '8 orders for 3 tickets: numbers 6 7 8',
+  ],
   'rate-limit': [
     'first 200 4',
     'second 200 3',

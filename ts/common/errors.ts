@@ -65,7 +65,7 @@ const CODES = [
  * | `ERR_HEARSAY_RESPONDER` | a responder threw; its message is this error's, and `cause` also has its `name` and `code` |
  * | `ERR_HEARSAY_TIMEOUT` | what was waited for did not happen in time |
  * | `ERR_HEARSAY_NO_QUORUM` | no lock could be granted in all this time, because voters are missing; the message names them |
- * | `ERR_HEARSAY_LOCK_LOST` | a lock was lost while its function ran; also the reason of the aborted `signal` |
+ * | `ERR_HEARSAY_LOCK_LOST` | a lock was lost while its function ran, or before a write that it fences; also the reason of the aborted `signal` |
  * | `ERR_HEARSAY_STOPPED` | the cluster has left or was stopped |
  * | `ERR_HEARSAY_TIME` | a time given to a failure detector is NaN, infinite or goes backwards |
  * | `ERR_HEARSAY_SEED` | a seed does not resolve or does not answer (only inside `seedFailed`) |
@@ -93,7 +93,7 @@ export class HearsayError extends Error {
   /**
    * Whether the responder or subscriber may have run although a request, a query or a message to one member failed, for example because its
    * answer was lost. If `false`, it has not run and never will for this call, so the call can safely be repeated, also at another member.
-   * `false` for all other errors.
+   * For `state.update` it says whether the change may still take effect, and it is `true` if `state.spread` timed out. `false` for all other errors.
    */
   get mayHaveRun(): boolean {
     return this.#mayHaveRun

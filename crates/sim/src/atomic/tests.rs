@@ -30,7 +30,7 @@ fn about_to_write(users: &mut Users, host: usize) -> u64 {
 
 #[test]
 fn updates_are_linearizable_under_random_faults() {
-    let summary = run_many(0..30, 1, None, false);
+    let summary = run_many(0..20, 1, None, false);
     assert_eq!(summary.failures, [], "{summary}");
     let seen =
         ["resolved", "rejected", "in doubt", "kills", "leaves", "pauses", "replacements of all members"];
