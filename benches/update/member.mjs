@@ -34,10 +34,6 @@ async function redis() {
   return { where, ready: () => {}, increment, datagrams: () => 0 }
 }
 
-const client = new Redis({ port: Number(where), host: '127.0.0.1', enableAutoPipelining: true })
-  return { where, ready: () => client.ping(), increment: (key) => client.incr(key), datagrams: () => 0 }
-}
-
 const client = await (kind === 'redis' ? redis() : hearsay())
 
 /** Each of `callers` increments random ones of `keys` keys for `ms`, and waits `gapMs` between two calls. */
