@@ -28,6 +28,7 @@ const LIBRARIES = {
   '@hocuspocus/server': [3, 4],
   unstorage: [1, 1],
   'better-auth': [1, 1],
+  '@opentelemetry/api': [1, 1],
   '@nestjs/platform-socket.io': [11, 12],
 }
 /** The libraries whose previous version is refused. The last one is because of the old socket.io-adapter beside it, which it would use. */
@@ -102,6 +103,7 @@ const uses = {
     await storage.set('a', '1')
     if ((await storage.get('a')) !== '1') throw new Error('the value is lost')
   },
+  '@opentelemetry/api': () => require('hearsay/opentelemetry').instrument(cluster)(),
   unstorage: async () => {
     const { hearsayDriver } = require('hearsay/unstorage')
     const storage = require('unstorage').createStorage({ driver: hearsayDriver({ cluster }) })

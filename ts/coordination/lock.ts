@@ -76,7 +76,7 @@ export interface LockHost {
   isWhole(): boolean
   /** Waits until it is. Rejects as `Cluster.ready` does. */
   whole(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
-  /** Hears of waits and losses. */
+  /** @internal Hears of waits and losses. */
   observer?: LockObserver
 }
 
@@ -208,6 +208,7 @@ export class Locks {
     this.#host = host
   }
 
+  /** @internal */
   get observer(): LockObserver | undefined {
     return this.#host.observer
   }

@@ -17,7 +17,7 @@ interface Shown {
   readonly leads: boolean
 }
 
-/** What {@link LockObserver} needs of its cluster. */
+/** @internal What {@link LockObserver} needs of its cluster. */
 export interface ObserverHost {
   telemetry: Telemetry
   log(level: LogLevel, fields: object, message: string): void
@@ -45,7 +45,7 @@ export interface LockMetrics {
   leaders: Record<string, number>
 }
 
-/** Reports locks and leader elections to the log, the metrics and tracing. */
+/** @internal Reports locks and leader elections to the log, the metrics and tracing. */
 export class LockObserver {
   readonly #host: ObserverHost
   readonly #candidates = new Set<{ task: string; leads(): boolean }>()

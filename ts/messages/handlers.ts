@@ -32,7 +32,7 @@ export type BoundHandler = (
   context?: string,
 ) => unknown
 
-/** Binds a handler to the current `AsyncLocalStorage` context. Tracing happens inside, so that it replaces only the trace context (`O4`). */
+/** @internal Binds a handler to the current `AsyncLocalStorage` context. Tracing happens inside, so that it replaces only the trace context (`O4`). */
 export function bindHandler(handler: Handler, tracing: Tracing): BoundHandler {
   return bound<BoundHandler>((payload, sender, operation, context) =>
     operation === undefined

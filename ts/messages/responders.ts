@@ -35,7 +35,7 @@ interface Answered extends Reply {
   detailed?: Uint8Array
 }
 
-/** The responders of this member: runs them for requests and queries, and makes their replies. */
+/** @internal The responders of this member: runs them for requests and queries, and makes their replies. */
 export class Responders {
   readonly #host: RespondersHost
   readonly #tracing: Tracing
