@@ -118,17 +118,21 @@ test('held and waiting locks are counted, and waits are timed by outcome', async
   }
 })
 
-test('a lock that expires while the event loop is blocked is logged, also if it is released first', async (t) => {
-  const { lines, logger } = logged()
-  await using a = await Cluster.start({ name: 'a', logger, locks: { blockedMaxMs: 1_000 } })
-  const held = await a.lock('key')
-  const blocker = new Int32Array(new SharedArrayBuffer(4))
-  while (held.valid) Atomics.wait(blocker, 0, 0, 50)
-  await held.release()
-  await a.lock('key', () => {})
-  t.like(lines, [{ message: 'lock lost', key: 'key' }])
-  t.is(a.metrics().locks.lost, 1)
-})
+test.serial(
+  'a lock that expires while the event loop is blocked is logged, also if it is released first',
+  async (t) => {
+    const { lines, logger } = logged()
+    await using a = await Cluster.start({ name: 'a', logger, locks: { blockedMaxMs: 1_000 } })
+    const held = await a.lock('key')
+    const blocker = new Int32Array(new SharedArrayBuffer(4))
+    while (held.valid) Atomics.wait(blocker, 0, 0, 50)
+    await held.release()
+    // The addon's event about the loss must not add a second line.
+    await sleep(100)
+    t.like(lines, [{ message: 'lock lost', key: 'key' }])
+    t.is(a.metrics().locks.lost, 1)
+  },
+)
 
 test('the leader gauge has a bounded number of series', async (t) => {
   await using a = await Cluster.start({ name: 'a' })

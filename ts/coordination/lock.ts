@@ -244,7 +244,7 @@ export class Locks {
     }
   }
 
-  /** Waits for the lock under which `state.update` changes a key, until `signal` is aborted. */
+  /** @internal Waits for the lock under which `state.update` changes a key, until `signal` is aborted. */
   async lockStateKey(key: string, signal: AbortSignal): Promise<KeyLock> {
     // State keys can be longer than the names of locks, and spaces have no limit.
     const held = await this.acquire(UPDATE_SPACE + key, 'update', { timeoutMs: DELAY_MAX_MS, signal }, true)
