@@ -270,8 +270,9 @@ impl Users {
                 Ok((Step::AwaitLock, until))
             }
             Step::Begin => {
+                let members = self.world.hosts.iter_mut().filter_map(|host| host.gossip.as_mut());
+                members.for_each(|gossip| gossip.update_without(without));
                 let begin = |gossip: &mut Gossip, now| {
-                    gossip.update_without(without);
                     if gossip.may_lock(now) {
                         return gossip.begin_update(now, request, key).is_ok();
                     }
