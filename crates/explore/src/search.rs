@@ -114,6 +114,7 @@ enum Step {
 }
 
 #[derive(Clone, Hash)]
+#[allow(clippy::derived_hash_with_manual_eq, reason = "equality is defined by the hash")]
 struct State {
     world: World,
     faults_left: usize,
