@@ -83,6 +83,18 @@ if (why === undefined) {
     t.true(steps.length >= 16)
     t.is(code, 0)
   })
+
+  test('a lock has one holder when an address is reused or firewalls reject a newcomer', async (t) => {
+    t.timeout(300_000)
+    const { code, steps, stderr } = await run(['--exits', '--short'])
+    t.deepEqual(
+      steps.filter((step) => step.ok !== true),
+      [],
+      stderr,
+    )
+    t.is(steps.length, 2)
+    t.is(code, 0)
+  })
 } else {
   test.skip(`${title} (skipped: ${why})`, () => {})
 }

@@ -2,11 +2,12 @@
 // One JSON object per step and line; exit code 1 if a step fails. Needs root, iproute2 and nftables; where namespaces cannot be made
 // it says why and that all is skipped, and ends with 0. `--probe` only looks whether they can: if not, it ends with 2.
 // `--only TEXT,TEXT` runs the steps whose names contain one of the texts, after the join.
-// `--networks` runs the cases of netns/addresses.mjs, paths.mjs and ports.mjs instead, `--starts` those of netns/starts.mjs, and
-// `--case TEXT` those of them whose names contain the text.
+// `--networks` runs the cases of netns/addresses.mjs, paths.mjs and ports.mjs instead, `--starts` those of netns/starts.mjs,
+// `--exits` those of netns/exits.mjs, and `--case TEXT` those of them whose names contain the text.
 import { parseArgs } from 'node:util'
 import { addresses } from './netns/addresses.mjs'
 import { Cluster } from './netns/cluster.mjs'
+import { exits } from './netns/exits.mjs'
 import { Lab, obstacle } from './netns/lab.mjs'
 import { paths } from './netns/paths.mjs'
 import { ports } from './netns/ports.mjs'
@@ -15,7 +16,7 @@ import * as steps from './netns/steps.mjs'
 
 const flag = { type: 'boolean' }
 const text = { type: 'string', default: '' }
-const modes = { long: flag, short: flag, built: flag, probe: flag, networks: flag, starts: flag }
+const modes = { long: flag, short: flag, built: flag, probe: flag, networks: flag, starts: flag, exits: flag }
 const choices = { members: { type: 'string', default: '5,20' }, profile: { type: 'string' } }
 const { values } = parseArgs({ options: { ...modes, ...choices, case: text, only: text } })
 
@@ -90,6 +91,7 @@ async function runCases() {
   const cases = {
     ...(values.networks && { ...addresses, ...paths, ...ports }),
     ...(values.starts && starts),
+    ...(values.exits && exits),
   }
   const waiting = Object.entries(cases).filter(([step]) => step.includes(values.case))
   ok = waiting.length > 0
@@ -126,6 +128,6 @@ async function runSteps(members) {
   await cluster.close()
 }
 
-if (values.networks || values.starts) await runCases()
+if (values.networks || values.starts || values.exits) await runCases()
 else for (const members of values.members.split(',')) await runSteps(Number(members))
 process.exit(ok ? 0 : 1)

@@ -116,8 +116,10 @@ export const starts = {
 
   'start: one of three seeds, the ports of the others refuse': on(3, async (lab) => {
     const one = await lab.serve('m1', seeds)
-    const leadsMs = await until([one], 'ready and leading', ([it]) => it.isReady && it.leads && it.serves)
-    return { leadsMs }
+    await until([one], 'ready', ([it]) => it.isReady && it.serves)
+    await sleep(8_000)
+    check(!(await one.call('status')).leads, 'leads, though the refusals may come from a firewall')
+    return workInTurn([one, await lab.serve('m2', seeds)])
   }),
 
   'start: one of three seeds, the others are silent': on(1, async (lab) => {

@@ -59,6 +59,7 @@ export type ProblemCode =
   | 'limiter-full'
   | 'members-full'
   | 'no-lock-quorum'
+  | 'exit-refuted'
   | 'storage-failing'
 
 /** One thing that is wrong with a member or around it. */
@@ -239,6 +240,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'no-lock-quorum': ({ detail }) => [
     `no lock can be granted: ${detail}`,
     'Start the missing members again. If they certainly no longer run, do what the detail names.',
+  ],
+  'exit-refuted': ({ member, address }) => [
+    `${member} at ${address} counted as exited but is running, so a lock may have had two holders`,
+    'Call `forceLeave` only for processes that have exited, and check `locks.presumeDeadAfterMs`. Behind a service mesh, set `failureDetector.lines: false`.',
   ],
   'state-differs': ({ own, member, detail, facts }) => [
     own

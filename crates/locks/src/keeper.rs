@@ -40,13 +40,27 @@ pub struct Peer {
     pub fresh: bool,
     /// The user has said that the member has ended, by `forceLeave` or `locks.presumeDeadAfterMs` (`L14`).
     pub given_up: bool,
+    /// There is no evidence of the exit, so it shortens no lease (`L14`).
+    pub presumed: bool,
     /// What the disk of the ended member says about its vote (`L22`).
     pub last_vote: Option<LastVote>,
 }
 
 impl Peer {
     pub fn new(presence: Presence, since: Time) -> Peer {
-        Peer { presence, since, leaves: false, fresh: false, given_up: false, last_vote: None }
+        Peer {
+            presence,
+            since,
+            leaves: false,
+            fresh: false,
+            given_up: false,
+            presumed: false,
+            last_vote: None,
+        }
+    }
+
+    pub fn has_exited(&self) -> bool {
+        self.presence == Presence::Ended && !self.presumed
     }
 }
 
@@ -75,6 +89,9 @@ impl Context<'_> {
     }
     pub fn lives(&self, id: MemberId) -> bool {
         id == self.me || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)
+    }
+    pub fn has_exited(&self, id: MemberId) -> bool {
+        self.peers.get(&id).is_some_and(Peer::has_exited)
     }
     pub fn has_ended(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(|p| p.presence == Presence::Ended)
@@ -603,7 +620,7 @@ impl Keeper {
         }
         if let Some(collect) = &mut self.collect {
             if let Some(missing) = &mut collect.missing {
-                missing.retain(|id| !context.has_ended(*id));
+                missing.retain(|id| !context.has_exited(*id));
                 if context.now >= collect.asked + 2 * context.config.retry {
                     collect.asked = context.now;
                     for id in missing.iter() {
@@ -619,7 +636,7 @@ impl Keeper {
             self.looked = context.now;
             let ended = |(id, s): (&MemberId, &Session)| {
                 let over = if s.until > 0 { s.until } else { s.heard + 3 * context.config.poll };
-                let over = context.now >= over && *id != context.me || context.has_ended(*id);
+                let over = context.now >= over && *id != context.me || context.has_exited(*id);
                 (over || s.requests.is_empty() && *id == context.me).then_some(*id)
             };
             for id in self.sessions.iter().filter_map(ended).collect::<Vec<_>>() {

@@ -2,6 +2,7 @@
 
 mod campaign;
 mod client;
+mod exits;
 #[cfg(feature = "explore")]
 mod explore;
 mod former;
@@ -186,6 +187,12 @@ impl Locks {
         let before = self.peers.get(&id).copied();
         // A member that was wrongly taken for ended can come back alive. A report that it is dead says nothing new.
         let ended = before.is_some_and(|p| p.presence == Presence::Ended);
+        if presence == Presence::Ended
+            && let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presumed)
+        {
+            peer.presumed = false;
+            return true;
+        }
         let is_known = before.is_some_and(|p| p.presence == presence) || ended && presence == Presence::Dead;
         if id == self.id || is_known {
             return false;
@@ -383,7 +390,8 @@ impl Locks {
         id == self.id || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)
     }
 
-    fn has_ended(&self, id: MemberId) -> bool {
+    /// Whether this member counts as exited, by evidence or by presumption.
+    pub fn has_ended(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(|p| p.presence == Presence::Ended)
     }
 

@@ -35,7 +35,7 @@ pub const KEPT_MAX: usize = 1 << 20;
 pub const HOLDERS_MAX: usize = 128;
 
 /// Lengthens by 5 % the time for which a member waits until another member's lease or session is over, because clocks differ (`L20`).
-pub(crate) fn stretch(time: Time) -> Time {
+pub fn stretch(time: Time) -> Time {
     time + time / 20
 }
 
@@ -111,7 +111,7 @@ impl LocksConfig {
     }
 
     /// Whether the rule is switched off. Only the simulator is built with the feature `experiments`.
-    pub(crate) fn lacks(&self, rule: LockRule) -> bool {
+    pub fn lacks(&self, rule: LockRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
     }
 }
@@ -170,10 +170,16 @@ pub enum LockRule {
     Poll,
     /// An unknown voter counts as exited only if it was a voter when this member joined (`L17`).
     UnknownVoters,
+    /// A record with the address of another member says nothing about that member (`L14`).
+    FirstHand,
+    /// Another instance at the address of a member shortens no lease (`L14`).
+    AddressWait,
+    /// Refused ports of a seed count only on the member's own machine (`L17`).
+    LocalRefusal,
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 25] = [
+    pub const ALL: [(LockRule, &str); 28] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -199,6 +205,9 @@ impl LockRule {
         (LockRule::SavedTerms, "saved-terms"),
         (LockRule::Poll, "poll"),
         (LockRule::UnknownVoters, "unknown-voters"),
+        (LockRule::FirstHand, "first-hand"),
+        (LockRule::AddressWait, "address-wait"),
+        (LockRule::LocalRefusal, "local-refusal"),
     ];
 }
 

@@ -33,7 +33,8 @@ const USAGE: &str = "hearsay-sim <command> [options]
   starts              random histories of restarts: whoever is ready has the state [--without present | vouched | skipped]
   locks               random histories of locks [--without RULE; --only deployments: ordinary deployments, whose locks must go on within
                       the documented times; --only foundings: faults just as a group is founded; --only terms: faults just as the
-                      voters decide on a term; --trace 0: prints each step]
+                      voters decide on a term; --only exits: stale records, reused addresses and firewalls that reject;
+                      --trace 0: prints each step]
   atomic              randomized tests of state.update, checked for linearizability [--without RULE; --trace 0: prints each step]
   leaves              random histories of members that write and leave: no write is lost silently [--without handover]
   deletes             --histories N random histories of deletes, splits and absences: no value comes back [--without-s7; --rough: more
@@ -179,7 +180,10 @@ fn locks(args: &Arguments) -> Result<bool, String> {
         Some("deployments") => Kind::Deployments,
         Some("foundings") => Kind::Foundings,
         Some("terms") => Kind::Terms,
-        Some(other) => return Err(format!("--only takes deployments, foundings or terms, not {other}")),
+        Some("exits") => Kind::Exits,
+        Some(other) => {
+            return Err(format!("--only takes deployments, foundings, terms or exits, not {other}"));
+        }
     };
     let options = RunOptions { without, trace: args.has("--trace"), kind };
     let summary = hearsay_sim::locks::run_many(args.seeds(), args.threads(), &options);

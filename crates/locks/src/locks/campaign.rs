@@ -49,7 +49,7 @@ impl Locks {
             self.vote.campaign_at = None;
             return;
         }
-        let free = self.has_ended(term.keeper) || term.keeper == self.id;
+        let free = self.has_exited(term.keeper) || term.keeper == self.id;
         let turn =
             term.voters.iter().filter(|v| **v != term.keeper && self.lives(**v)).position(|v| *v == self.id);
         let from = if free { self.now } else { self.now.max(self.vote.lease_until) };

@@ -45,7 +45,8 @@ impl Locks {
         if term.decides(&BTreeSet::new(), |id| unknown.contains(&id)) {
             unknown.clear();
         }
-        self.peers.extend(unknown.into_iter().map(|id| (id, Peer::new(Presence::Ended, self.now))));
+        let presumed = Peer { presumed: true, ..Peer::new(Presence::Ended, self.now) };
+        self.peers.extend(unknown.into_iter().map(|id| (id, presumed)));
         for id in term.voters.iter().chain(&heirs) {
             if let Some(peer) = self.peers.get_mut(id) {
                 peer.fresh = peer.presence == Presence::Ended;

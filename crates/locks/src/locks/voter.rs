@@ -24,7 +24,7 @@ impl Locks {
     }
 
     /// Until when this member knows that it has not been replaced as a voter of its term.
-    fn certain_until(&self) -> Time {
+    pub(super) fn certain_until(&self) -> Time {
         if self.keeper.is_some() && self.votes() {
             // A new keeper comes only after the lease of this one, and cannot replace this voter before `hold` is over. Only a proposal of
             // this keeper itself can do so earlier, if it gives the role to another member or ends the group.
@@ -132,7 +132,7 @@ impl Locks {
             return self.post(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
         // The lease of a keeper does not matter if it has ended, or if it is the one that asks.
-        let free = from == keeper || gone.contains(&keeper) || self.has_ended(keeper);
+        let free = from == keeper || gone.contains(&keeper) || self.has_exited(keeper);
         let lease_until = if self.keeper.is_some() { self.lease_until() } else { self.vote.lease_until };
         // A candidate waits for the first lease by itself. One that heard of the term sooner need not wait for those that heard later.
         let is_bound = self.keeper.is_some() || self.vote.is_bound || from == self.id;

@@ -132,6 +132,11 @@ impl Default for OwnAddress {
 }
 
 impl OwnAddress {
+    /// Whether the host has reported an interface of this machine with this address.
+    pub fn has_interface(&self, ip: IpAddr) -> bool {
+        self.local.as_ref().is_some_and(|local| local.has(ip))
+    }
+
     /// Takes the host's report of its interfaces. The first time the current address stays. Later it changes only if its interface has
     /// gone, or if no member has confirmed it and datagrams to a seed leave from another address.
     pub fn handle_local(

@@ -60,6 +60,7 @@ impl Gossip {
             return;
         }
         self.join.handle_heard(now, sender);
+        self.locks_heard(now, from, sender, &decoded.messages);
         let introduces = |m: &Message| {
             matches!(m, Message::Hello { .. } | Message::Challenge { .. } | Message::Welcome { .. })
                 || matches!(

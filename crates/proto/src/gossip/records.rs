@@ -148,6 +148,7 @@ impl Gossip {
                     self.member_changed(now, id, Some(*was));
                 }
                 if *profile {
+                    self.locks_member(now, id);
                     self.detector.handle_member(now, id, &self.roster, &mut self.rng);
                     if let Some(member) = self.roster.get(id) {
                         self.tell(Event::MemberUpdated(member));

@@ -24,9 +24,8 @@ const LEFT: Duration = ONE;
 const REPLACED: Duration = Duration::from_millis(300);
 /// Longest time without a lock if most voters may have been lost, or if nobody can know whether a process has ended.
 const MOST: Duration = Duration::from_secs(9);
-/// Longest time from the start of all members to the first lock. Nobody runs at half of the seeds, which the founder finds out (`L17`). It
-/// waits if it has not met yet who runs at another one.
-const FIRST: Duration = Duration::from_secs(4);
+/// Longest time from the start of all members to the first lock. The founder waits for the leases of seeds that it has not met (`L17`).
+const FIRST: Duration = Duration::from_secs(7);
 /// Time after which a cluster counts as one in which nobody ever gets the lock again.
 const NEVER: Duration = Duration::from_secs(60);
 
@@ -184,11 +183,14 @@ pub fn run(seed: u64, trace: bool) -> (Figures, Option<String>) {
     let mut c = Cluster::new(rng.u64(), 2 * members, Config::lan(), false);
     c.trace = trace;
     c.hold_for = Some(|rng| between(rng, 1, 20));
+    // The first lock needs more than half of the seeds, so the spare hosts become seeds only afterwards.
+    c.seeds = Some((0..members).collect());
     for host in 0..members {
         c.start(host);
         load(&mut c, between(&mut rng, 0, 500));
     }
     bear(&mut c, "founded", FIRST, |_| ());
+    c.seeds = None;
     // Lines are opened within a second or two. Before, a killed process has no witnesses.
     load(&mut c, Duration::from_secs(3));
     let rounds = if kind == 0 { ROUNDS } else { 2 };

@@ -31,6 +31,7 @@ fn begin(seed: u64, options: &RunOptions) -> Beginning {
     config.locks.without = options.without;
     let mut c = Cluster::new(rng.u64(), hosts, config, true);
     c.trace = options.trace;
+    c.rejects = seed % 3 == 1;
     c.check.borrow_mut().same_seeds = true;
     c.world.network.draw_quality(&mut rng, &[0.0, 0.0, 0.03]);
     if unseen > 0 && rng.chance(0.7) {
@@ -43,7 +44,7 @@ fn begin(seed: u64, options: &RunOptions) -> Beginning {
             c.run_for(Duration::from_secs(6));
         }
     }
-    c.world.network.partition(|host| u32::from(host < unseen));
+    c.partition(&(0..hosts).map(|host| u32::from(host < unseen)).collect::<Vec<_>>());
     (unseen..hosts).for_each(|host| c.start(host));
     c.run_between(0, 1_500);
     let first = unseen + rng.below(hosts - unseen);

@@ -39,9 +39,11 @@ pub enum Kind {
     Foundings,
     /// Faults just as the voters decide on a term.
     Terms,
+    /// Faults that make a running member look as if it had exited.
+    Exits,
 }
 
-fn hold_for(rng: &mut Rng) -> Duration {
+pub(super) fn hold_for(rng: &mut Rng) -> Duration {
     match rng.below(10) {
         0..6 => between(rng, 1, 300),
         6..9 => between(rng, 300, 5_000),
@@ -60,7 +62,7 @@ fn lock_somewhere(c: &mut Cluster) {
 }
 
 /// Locks are used for a random time between these, in ms.
-fn lock_between(c: &mut Cluster, low: usize, high: usize) {
+pub(super) fn lock_between(c: &mut Cluster, low: usize, high: usize) {
     let time = between(&mut c.rng, low, high);
     lock_for(c, time);
 }
@@ -88,7 +90,7 @@ fn start_missing(c: &mut Cluster, chance: f64) {
 }
 
 /// Causes a random fault, or ends the faults of the network and all pauses.
-fn happen(c: &mut Cluster) {
+pub(super) fn happen(c: &mut Cluster) {
     let host = c.rng.below(c.hosts());
     let other = c.rng.below(c.hosts());
     let lives = c.world.is_up(host);
@@ -370,6 +372,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     config.locks.without = options.without;
     let mut c = Cluster::new(rng.u64(), hosts, config, true);
     c.trace = options.trace;
+    c.rejects = Rng::from_number(!seed).chance(0.3);
     c.check.borrow_mut().same_seeds = true;
     c.world.network.draw_quality(&mut rng, &[0.0, 0.01, 0.03, 0.2]);
     c.world.network.reorder_by = Duration::from_secs([1, 3, 10][rng.below(3)]);

@@ -4,6 +4,7 @@ mod calm;
 mod check;
 mod cluster;
 mod deployment;
+mod exits;
 mod founding;
 mod history;
 mod terms;
@@ -24,6 +25,7 @@ pub fn run_many(seeds: Range<u64>, threads: usize, options: &RunOptions) -> Summ
         Kind::Random => run(seed, options),
         Kind::Deployments => deployment::run(seed, options.trace),
         Kind::Foundings => founding::run(seed, options),
+        Kind::Exits => exits::run(seed, options),
         Kind::Terms => terms::run(seed, options),
     })
 }

@@ -1,4 +1,5 @@
 mod anew;
+mod exits;
 
 use std::time::Duration;
 
@@ -71,6 +72,7 @@ fn kill_often(seed: u64) -> Option<String> {
     network.loss = crate::Loss::Independent(0.05);
     (network.reorder, network.reorder_by) = (0.05, Duration::from_millis(300));
     c.hold_for = Some(|rng| between(rng, 1, 20));
+    c.seeds = Some((0..members).collect());
     (0..members).for_each(|host| c.start(host));
     for _ in 0..40 {
         let living = c.living();
@@ -193,8 +195,8 @@ fn first_lock(is_third_in_sight: bool) -> Duration {
 }
 
 #[test]
-fn a_founder_waits_for_seeds_only_if_somebody_may_run_there() {
-    assert!(first_lock(true) < Duration::from_secs(1));
+fn a_founder_waits_for_the_leases_at_a_remote_seed_that_refuses_or_is_silent() {
+    assert!(first_lock(true) > Duration::from_secs(5), "the refusal may come from a firewall");
     assert!(first_lock(false) > Duration::from_secs(5), "it may hold a lock of a group that has just ended");
 }
 
@@ -301,9 +303,7 @@ fn locks_without(members: usize, left: usize, given_up: usize) -> bool {
     (left..members).for_each(|host| c.crash(host));
     c.run_for(Duration::from_secs(15));
     for host in left..left + given_up {
-        c.world.command(0, |gossip, now| {
-            assert_eq!(gossip.force_leave(now, &format!("m{host}")), Ok(()));
-        });
+        assert!(c.world.give_up(0, host));
     }
     c.run_for(Duration::from_secs(10));
     let problem = c.world.gossip(0).and_then(|gossip| gossip.locks_problem());

@@ -101,6 +101,13 @@ impl Detector {
         !self.lines.doubtful.contains(&id) && self.lines.gone.insert(id)
     }
 
+    /// A member has answered although witnesses have seen its process exit. Their verdict is dropped, and not taken over again.
+    pub fn doubt_end(&mut self, id: MemberId) {
+        if self.lines.gone.remove(&id) {
+            self.lines.doubtful.insert(id);
+        }
+    }
+
     /// Whether the process of this dead member has ended, as witnesses have seen.
     pub fn was_gone(&self, id: MemberId) -> bool {
         self.lines.gone.contains(&id)

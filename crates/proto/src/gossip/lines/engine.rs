@@ -26,7 +26,8 @@ impl Gossip {
 
     /// The address to which a line to this member is opened.
     pub fn line_address(&self, id: MemberId) -> Option<SocketAddr> {
-        self.roster.profile(id).map(|p| self.observed_addresses.stream_to(p.address))
+        let address = self.roster.profile(id).map(|p| p.address).or(self.replaced_address(id))?;
+        Some(self.observed_addresses.stream_to(address))
     }
 
     /// The packet by which this member names itself on a line. The host is to encrypt it like a datagram.
@@ -73,7 +74,11 @@ impl Gossip {
 
     /// The host has found that the process of a member has ended. This member becomes a witness of that.
     pub fn handle_process_ended(&mut self, now: Now, id: MemberId) {
-        if !self.has_stopped() && self.roster.is_living(id) {
+        if self.has_stopped() {
+            return;
+        }
+        self.locks_witnessed(now, id, None);
+        if self.roster.is_living(id) {
             self.note_process_ended(id);
             self.accuse_as(now, id, Accuser::witness(self.roster.my_id()));
         }
@@ -90,7 +95,7 @@ impl Gossip {
     pub(crate) fn handle_end_confirmed(&mut self, now: Now, claim: &Claim) {
         if self.detector.confirm_end(claim.id) {
             self.rumors.put_claim(now, claim.clone(), &mut self.rng);
-            self.locks_member(now, claim.id, false);
+            self.locks_member(now, claim.id);
         }
     }
 

@@ -1,7 +1,5 @@
-//! Connects the locks with the rest of the member: tells them which members live or have ended, sends their messages, and passes their
-//! events to the user.
+//! Connects the locks with the rest of the member: sends their messages, and passes their events to the user.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +9,7 @@ use hearsay_locks::{LocksState, VoterState};
 
 use crate::budget::Class;
 use crate::gossip::Gossip;
-use crate::member::{HAS_LOCKS, Liveness, MemberId};
+use crate::member::{Liveness, MemberId};
 use crate::output::{CallError, Event, LockRefusal};
 use crate::persistence::rows::{Acquaintance, Write};
 use crate::persistence::votes;
@@ -23,6 +21,10 @@ const NAMED_MAX: usize = 20;
 
 /// Time after a join in which a member meets the others, if it ever does.
 const MEET_MAX: Time = 5_250_000;
+
+/// Shortest pause of this process that can explain why a lock was not granted, and for how long after the pause it can.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_EXPLAINS: Duration = Duration::from_secs(2);
 
 /// Time after which locks do not go on by themselves any more, once the missing voters are dead or have ended.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
@@ -62,6 +64,10 @@ impl Gossip {
     /// Sets how long the machine has slept in total, as [`Now::mono`] stands still meanwhile. Call it before each input.
     pub fn set_slept(&mut self, slept: Duration) {
         let slept = Time::try_from(slept.as_micros()).unwrap_or(0);
+        let more = Duration::from_micros(slept.saturating_sub(self.locking.slept));
+        if more >= PAUSE_MIN {
+            self.locking.pause = Some((self.waits_until, more));
+        }
         self.locking.slept = self.locking.slept.max(slept);
     }
 
@@ -94,10 +100,10 @@ impl Gossip {
     }
 
     /// Seeds at which somebody may run whom this member has never met.
-    fn strangers(&self) -> Vec<String> {
+    pub(crate) fn strangers(&self) -> Vec<String> {
         let mut strangers = self.seeds_in_sight().1;
         if !strangers.is_empty() {
-            let known = self.locking.addresses.values().flatten().copied().collect();
+            let known = self.locking.evidence.addresses().collect();
             strangers.retain(|seed| !self.join.knows_seed(&self.roster, seed, &known));
         }
         strangers
@@ -128,16 +134,16 @@ impl Gossip {
         Duration::from_micros(self.locking.locks.attend(at))
     }
 
-    /// Whether this member has met the rest of the cluster: after it had asked its seeds, each was a living member, or nobody ran there. Who
-    /// starts together with others may see a part of them first. True at the latest some seconds after the join, as a seed may be gone for
-    /// good.
+    /// Whether this member has met the rest of the cluster: after it had asked its seeds, each was a living member or refused. Members
+    /// that start together may see a part of the others first. True at the latest some seconds after the join, as a seed may never come back.
+    /// So this is no guarantee, and refusals of other machines may shorten the wait, unlike that of the locks.
     pub fn has_met(&mut self, now: Now) -> bool {
         if !self.locking.has_met {
             let at = self.locking.time(now);
             self.locking.locks.await_unseen(at);
-            let joined = self.look_for_unseen(at);
-            let sees_rest = joined.vacant_at > joined.at || at >= joined.at + MEET_MAX;
-            self.locking.has_met = joined.sees_all || joined.at > 0 && sees_rest;
+            let joined_at = self.look_for_unseen(at).at;
+            let sees_rest = self.seeds_refused_at() > joined_at || at >= joined_at + MEET_MAX;
+            self.locking.has_met = self.locking.unseen.is_empty() || joined_at > 0 && sees_rest;
         }
         self.locking.has_met
     }
@@ -192,6 +198,10 @@ impl Gossip {
 
     /// Which voters have not been heard lately, as text for the user. They count as living for some time.
     fn locks_silent(&self, now: Now) -> String {
+        // After a pause of this process, all others look silent.
+        if let Some((_, pause)) = self.locking.pause.filter(|(at, _)| now.mono.since(*at) < PAUSE_EXPLAINS) {
+            return format!("this process was paused for {:.0} s; try again", pause.as_secs_f64());
+        }
         let voters = self.locks_state().map_or(Vec::new(), |state| state.voters);
         let threshold = self.config.detector.threshold;
         let is_silent =
@@ -238,6 +248,7 @@ impl Gossip {
     pub(crate) fn locks_timeout(&mut self, now: Now) {
         let at = self.locking.time(now);
         self.tell_locks_joined(at);
+        self.evidence_timeout(now);
         self.locking.locks.handle_timeout(at);
         self.greet_unseen(now);
     }
@@ -251,63 +262,9 @@ impl Gossip {
         self.locking.locks.handle(at, from, message);
     }
 
-    /// Tells the locks that the liveness of a member has changed, or that the member is new.
-    pub(crate) fn locks_member(&mut self, now: Now, id: MemberId, is_new: bool) {
-        self.tell_locks_of_line(id);
-        let Some(profile) = self.roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else { return };
-        let Some((incarnation, liveness)) = self.roster.live(id) else { return };
-        let known = self.locking.incarnations.remove(&id);
-        let given_up = liveness == Liveness::Left && known == Some(incarnation);
-        if liveness != Liveness::Left {
-            self.locking.incarnations.insert(id, incarnation);
-        }
-        if self.locking.addresses.get(&id) == Some(&None) && !given_up {
-            return;
-        }
-        let (address, is_forwarded) = (profile.address, profile.is_forwarded());
-        let presence = match self.roster.liveness(id) {
-            Some(Liveness::Alive | Liveness::Suspect) => Presence::Alive,
-            Some(Liveness::Left) => Presence::Ended,
-            // Witnesses have seen that the process has ended (`D16`). If it is behind a proxy, they may only have seen the proxy end.
-            Some(Liveness::Dead) if self.detector.was_gone(id) && !is_forwarded => Presence::Ended,
-            _ => Presence::Dead,
-        };
-        let at = self.locking.time(now);
-        if is_new {
-            // A member that is heard of only after its own end may be older than the one that has its address now, unless it has taken the
-            // name of that one.
-            let is_newer = |other: MemberId| {
-                presence == Presence::Alive || self.roster.successor(other).is_some_and(|m| m.id() == id)
-            };
-            let at_address = |(other, known): (&MemberId, &Option<SocketAddr>)| {
-                let known = known.map(|known| self.roster.profile(*other).map_or(known, |p| p.address));
-                (known == Some(address) && *other != id && is_newer(*other)).then_some(*other)
-            };
-            for ended in self.locking.addresses.iter().filter_map(at_address).collect::<Vec<_>>() {
-                self.locking.locks.handle_peer(at, ended, Presence::Ended);
-                self.locking.addresses.insert(ended, None);
-            }
-        }
-        self.locking.addresses.insert(id, Some(address));
-        self.locking.locks.handle_peer(at, id, presence);
-        if given_up {
-            self.locking.locks.give_up(at, id);
-        }
-    }
-
-    /// A newer member has taken the name of `old`, which counts as dead. Only its address can show that its process has ended.
-    pub(crate) fn locks_replaced(&mut self, now: Now, old: MemberId) {
-        self.locking.incarnations.remove(&old);
-        if self.locking.addresses.get(&old).is_some_and(Option::is_some) {
-            let at = self.locking.time(now);
-            self.locking.locks.handle_peer(at, old, Presence::Dead);
-        }
-    }
-
     /// Forgets a member that is dead or has left.
     pub(crate) fn locks_forget(&mut self, id: MemberId) {
-        self.locking.addresses.remove(&id);
-        self.locking.incarnations.remove(&id);
+        self.locking.evidence.forget(id);
         self.locking.locks.forget(id);
     }
 
@@ -339,7 +296,7 @@ impl Gossip {
 
     /// Sends the term that this member knows beside a heartbeat, if that is due.
     pub(crate) fn locks_beside_beat(&mut self, now: Now, to: MemberId) {
-        if self.locking.addresses.contains_key(&to) {
+        if self.locking.evidence.is_addressable(to) {
             let at = self.locking.time(now);
             if let Some(message) = self.locking.locks.beside_beat(at) {
                 self.post(to, Message::Locks(Box::new(message)), Class::Detector);
@@ -355,9 +312,12 @@ impl Gossip {
 
     /// Sends a message of the locks, or tells the user one event. False if there is none.
     pub(crate) fn run_locks(&mut self, now: Now) -> bool {
+        let late = now.mono.since(self.waits_until.min(now.mono));
+        if late >= PAUSE_MIN {
+            self.locking.pause = Some((now.mono, late));
+        }
         if let Some((to, message)) = self.locking.locks.poll_message() {
-            if self.locking.addresses.get(&to) == Some(&None) {
-                // Another process has its address.
+            if self.locking.evidence.is_contested(to) {
                 return true;
             }
             let message = Message::Locks(Box::new(message));

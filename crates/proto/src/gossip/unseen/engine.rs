@@ -1,10 +1,13 @@
 //! Looks for somebody at the seeds that are no living members.
 
+use std::net::SocketAddr;
+
 use hearsay_locks::Joined;
-use hearsay_locks::types::{MS, Time};
+use hearsay_locks::types::{LockRule, MS, Time};
 
 use super::SeedLook;
 use crate::gossip::Gossip;
+use crate::gossip::locks::refusal_counts;
 use crate::member::{HAS_LOCKS, MemberId};
 use crate::time::Now;
 
@@ -28,11 +31,24 @@ const ANSWER: Time = 100 * MS;
 const EVERY: Time = 300 * MS;
 
 impl Gossip {
-    /// How many seeds are living members, this one included, and those at which somebody else may run. Where both ports refused just now,
-    /// nobody does.
+    /// How many seeds are living members, this one included, and those at which somebody else may run. None does at a seed on this
+    /// machine whose ports refused just now.
     pub(crate) fn seeds_in_sight(&self) -> (usize, Vec<String>) {
         let unseen = &self.locking.unseen;
-        self.join.census(&self.roster, &|at| unseen.has_refused(at, LOOKS_VALID * unseen.every))
+        let is_vacant = |at| unseen.has_refused(at, LOOKS_VALID * unseen.every) && self.trusts_refusal(at);
+        self.join.census(&self.roster, &is_vacant)
+    }
+
+    fn trusts_refusal(&self, seed: SocketAddr) -> bool {
+        refusal_counts(seed, &self.roster.me().profile, self.own_address.has_interface(seed.ip()))
+            || self.config.locks.lacks(LockRule::LocalRefusal)
+    }
+
+    /// The time after which each seed that is no living member has refused, on any machine; 0 if one has not.
+    pub(crate) fn seeds_refused_at(&self) -> Time {
+        let addresses = &self.locking.unseen.addresses;
+        let unseen = addresses.iter().filter(|(at, _)| self.join.living_at(**at, &self.roster).is_none());
+        if addresses.len() > LOOKS_MAX { 0 } else { unseen.map(|(_, at)| *at).min().unwrap_or(Time::MAX) }
     }
 
     /// Notes whether this member has ever seen more than half of its seeds. From then on it knows the cluster, and its list of members tells
@@ -58,14 +74,19 @@ impl Gossip {
     pub(crate) fn look_for_unseen(&mut self, at: Time) -> Joined {
         if self.locking.locks.lacks_group_at(at) {
             self.locking.unseen.set(self.join.addresses_to_find(&self.roster));
+            let is_name = |seed: &String| seed.parse::<SocketAddr>().is_err();
+            self.locking.unseen.has_unresolved =
+                !self.join.knows_seeds() && self.strangers().iter().any(is_name);
         }
+        let has_unresolved = self.locking.unseen.has_unresolved;
         let (mut newcomers, mut vacant_at) = (Vec::new(), 0);
         if self.locking.unseen.addresses.len() <= LOOKS_MAX && self.locking.locks.awaits_unseen() {
-            vacant_at = Time::MAX;
+            vacant_at = if has_unresolved { 0 } else { Time::MAX };
             for (&at, &vacant) in &self.locking.unseen.addresses {
                 match self.join.living_at(at, &self.roster) {
                     Some(id) => newcomers.push(id),
-                    None => vacant_at = vacant_at.min(vacant),
+                    None if self.trusts_refusal(at) => vacant_at = vacant_at.min(vacant),
+                    None => vacant_at = 0,
                 }
             }
             let has_locks =
@@ -81,7 +102,7 @@ impl Gossip {
         Joined {
             ready: (self.join.has_compared() || is_alone) && self.may_found_group(at),
             at: self.locking.joined_at,
-            sees_all: self.locking.unseen.addresses.is_empty(),
+            sees_all: self.locking.unseen.is_empty() && !has_unresolved,
             vacant_at,
             newcomers,
         }
@@ -138,7 +159,7 @@ impl Gossip {
         }
     }
 
-    /// The host has found that no process has this address: both ports refuse.
+    /// The host has found that both ports of this address refuse.
     pub fn handle_nobody_at(&mut self, now: Now, look: SeedLook) {
         if let Some(vacant) = self.locking.unseen.addresses.get_mut(&look.at) {
             *vacant = look.asked.max(*vacant);

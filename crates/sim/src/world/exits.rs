@@ -1,0 +1,78 @@
+//! Checks in every simulation that no running member counts as exited at another one (`L14`). The exceptions are those of
+//! `docs/protocol/exit-evidence.md`: an operator gave the member up, or it has lost its address and counts as exited for revival only.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hearsay_proto::member::{Liveness, MemberId};
+use hearsay_proto::{Event, Gossip};
+
+use super::World;
+
+#[derive(Default)]
+pub(super) struct Exits {
+    /// The host of each member that has ever run.
+    hosts: BTreeMap<MemberId, usize>,
+    given_up: BTreeSet<MemberId>,
+    /// Members whose address went to another process while they ran.
+    displaced: BTreeSet<MemberId>,
+}
+
+impl World {
+    /// Calls `forceLeave` on `host` for each process of `other` that it knows. Returns whether there was one, and all calls succeeded.
+    pub fn give_up(&mut self, host: usize, other: usize) -> bool {
+        let known = self.instances_of(host, other);
+        self.exits.given_up.extend(&known);
+        let give_up = |id: &MemberId| {
+            let done = self.command(host, |g, now| g.name_of(*id).map(|name| g.force_leave(now, &name)));
+            done == Some(Some(Ok(())))
+        };
+        !known.is_empty() && known.iter().all(give_up)
+    }
+
+    /// Whether the member of `host` has a record of any process of `other`.
+    pub fn knows_host(&self, host: usize, other: usize) -> bool {
+        !self.instances_of(host, other).is_empty()
+    }
+
+    fn instances_of(&self, host: usize, other: usize) -> Vec<MemberId> {
+        let is_known = |id: &MemberId| self.gossip(host).is_some_and(|gossip| gossip.name_of(*id).is_some());
+        self.exits.hosts.iter().filter(|(_, at)| **at == other).map(|(id, _)| *id).filter(is_known).collect()
+    }
+
+    pub(super) fn note_displaced(&mut self, host: usize) {
+        self.exits.displaced.extend(self.gossip(host).map(Gossip::id));
+    }
+
+    /// Checks the verdict behind an event, also where members have no locks.
+    pub(super) fn check_exit_event(&mut self, host: usize, event: &Event) {
+        if let Event::MemberDied(member) | Event::MemberLeft(member) = event
+            && self.gossip(host).is_some_and(|gossip| gossip.has_exit_evidence(member.id()))
+            && let Some(failure) = self.wrong_exit(host, member.id())
+        {
+            self.checker.fail(failure);
+        }
+    }
+
+    /// Checks all members that the locks of a host count as exited, after each of its inputs.
+    pub(super) fn check_exits(&mut self, host: usize) {
+        let Some(gossip) = self.hosts[host].gossip.as_ref() else { return };
+        self.exits.hosts.entry(gossip.id()).or_insert(host);
+        if let Some(failure) = gossip.locks_exited().find_map(|id| self.wrong_exit(host, id)) {
+            self.checker.fail(failure);
+        }
+    }
+
+    /// The violation, if the member `id`, which counts as exited at `host`, runs and no exception applies.
+    fn wrong_exit(&self, host: usize, id: MemberId) -> Option<String> {
+        let other = *self.exits.hosts.get(&id)?;
+        let me = self.gossip(other).filter(|gossip| gossip.id() == id)?.me()?;
+        let config = self.configs.get(&host).unwrap_or(&self.config);
+        let is_excused = !self.checker.trusts_members
+            || me.liveness == Liveness::Left
+            || self.exits.given_up.contains(&id)
+            || config.locks.presume_dead_after.is_some()
+            || self.exits.displaced.contains(&id) && !self.gossip(host)?.has_exit_evidence(id);
+        (!is_excused)
+            .then(|| format!("host {host} at {:?}: the running {} counts as exited", self.now, me.name()))
+    }
+}
