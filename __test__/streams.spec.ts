@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import { createSocket } from 'node:dgram'
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
@@ -69,6 +70,36 @@ test('a recorded stream reveals nothing, and its replay runs nothing and gets no
   serve(restarted)
   t.is(await replayAll(nextPort), 0, 'after a restart')
   t.is(runs, 4)
+})
+
+test('acknowledgements that are replayed to another member are dropped', async (t) => {
+  using recorder = await startRecorder()
+  const [first, port] = await startBehind(recorder.address)
+  await using receiver = first
+  recorder.target = port
+  await using sender = await Cluster.start({ keys, seeds: [recorder.address] })
+  await using other = await Cluster.start({ keys, seeds: [recorder.address] })
+  for (const member of [receiver, sender, other]) await member.waitFor({ members: 3, timeoutMs })
+  for (const member of [receiver, sender, other]) await member.lock('a', () => {})
+  receiver.state.set('key', 1)
+  await receiver.state.spread('key', { others: 2, timeoutMs })
+  t.true((receiver.metrics().messagesReceived.seen ?? 0) >= 2)
+
+  const before = other.metrics()
+  const socket = createSocket('udp4')
+  t.teardown(() => socket.close())
+  for (const bytes of [...recorder.datagrams]) {
+    await new Promise((sent) => socket.send(bytes, portOf(other.self.address), '127.0.0.1', sent))
+  }
+  // A datagram that is too short marks the end of the replay.
+  while (other.metrics().dropped.size === before.dropped.size) {
+    socket.send('end', portOf(other.self.address), '127.0.0.1')
+    await sleep(50)
+  }
+  await sleep(50)
+  const after = other.metrics()
+  t.is(after.messagesReceived.seen, before.messagesReceived.seen)
+  t.true(after.dropped.replay > before.dropped.replay)
 })
 
 test('idle connections do not keep a new member out, and health reports them', async (t) => {

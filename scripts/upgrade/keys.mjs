@@ -12,16 +12,19 @@ const timeoutMs = 30_000
 const LARGE = 'x'.repeat(50_000)
 
 /**
- * Every member writes a large value, broadcasts, and sends a request to every member.
+ * Every member writes a large value, broadcasts, takes a lock, and sends a request to every member.
  * @param {Member[]} members
  * @param {string} step
  */
 async function exchange(members, step) {
+  const others = members.length - 1
   const names = members.map(({ cluster }) => cluster.self.name)
   for (const { cluster } of members) await cluster.waitFor({ members: members.length, timeoutMs })
   for (const { cluster } of members) {
     cluster.state.set(`${step}/${cluster.self.name}`, LARGE)
     cluster.broadcast('news', `${step}/${cluster.self.name}`)
+    if (others > 0) await cluster.state.spread(`${step}/${cluster.self.name}`, { others, timeoutMs })
+    await cluster.lock('upgrade', () => {})
     for (const name of names) {
       const length = await cluster.request(name, 'length', LARGE, { timeoutMs })
       if (length !== LARGE.length) throw new Error(`${name} answered ${length} at '${step}'`)
@@ -69,7 +72,9 @@ export async function checkKeys(older, newer) {
     }
     for (const { cluster } of members.splice(0, 3)) await cluster.leave()
     await join(older, 'rolled-back', [newKey])
-    console.log('with keys: joins, values, broadcasts and requests work both ways, also during a rotation')
+    console.log(
+      'with keys: joins, values, broadcasts, locks and requests work both ways, also during a rotation',
+    )
   } finally {
     await Promise.all(members.map(({ cluster }) => cluster.stop()))
   }

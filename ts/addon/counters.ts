@@ -79,7 +79,7 @@ export interface Counters {
     unauthentic: number
     /** Datagrams and streams that are too short for header and seal, or over the limit. */
     size: number
-    /** Datagrams and streams seen before, or too old to tell. */
+    /** Datagrams and streams seen before, too old to tell, or meant for another process, as after a restart. */
     replay: number
     /** Datagrams dropped on purpose by fault injection, both ways. */
     fault: number

@@ -69,7 +69,7 @@ counters! {
         dropped_unauthentic,
         /// Datagrams and streams that are too short for header and seal, or over the limit.
         dropped_size,
-        /// Datagrams and streams seen before, or too old to tell.
+        /// Datagrams and streams seen before, too old to tell, or meant for another process, as after a restart.
         dropped_replay,
         /// Datagrams dropped on purpose by fault injection, both ways.
         dropped_fault,

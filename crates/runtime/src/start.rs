@@ -151,7 +151,9 @@ async fn begin(
         gossip.await_seeds(now_since(origin));
     }
     let forwarded = if interfaces::is_own(address, local) { 0 } else { IS_FORWARDED };
-    gossip.add_abilities(HAS_LOCKS | HAS_NOISE | READS_CONTEXT | forwarded | if has_lines { HAS_LINES } else { 0 });
+    let noise = if keys.is_empty() { 0 } else { HAS_NOISE };
+    gossip
+        .add_abilities(HAS_LOCKS | noise | READS_CONTEXT | forwarded | if has_lines { HAS_LINES } else { 0 });
     getrandom::fill(&mut seed).map_err(|error| Error::System(std::io::Error::other(error)))?;
     let Sockets { udp, tcp, receive_buffer_bytes, send_buffer_bytes, .. } = sockets;
     let udp = test_parts.udp.unwrap_or(udp);

@@ -1,15 +1,17 @@
 //! What the host needs to choose the handshake of a stream (`H3`): the process behind an address, and whether a member that lacks the Noise
-//! handshake is running now.
+//! handshake is running now. Also binds datagrams to their receiver (`H6`).
 
 mod engine;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::time::Mono;
+use crate::wire::HEADER_BOUND;
 
 /// An answer to a challenge is valid for this long after the challenge was first sent.
 const VALID_FOR: Duration = Duration::from_secs(5);
@@ -72,6 +74,12 @@ impl Handshakes {
         let challenge = self.challenges.get_mut(&from).filter(|challenge| challenge.seq == seq);
         challenge.map(|challenge| challenge.is_answered = true).is_some()
     }
+}
+
+/// This plain datagram, marked so that the host authenticates it for one process.
+pub(crate) fn bind(plain: &[u8], to: MemberId) -> Option<Arc<[u8]>> {
+    let [version, flags, rest @ ..] = plain else { return None };
+    Some([&[*version, flags | HEADER_BOUND], rest, &to.0.to_le_bytes()].concat().into())
 }
 
 #[cfg(test)]

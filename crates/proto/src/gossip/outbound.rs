@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::budget::Class;
+use crate::member::MemberId;
 use crate::output::{Output, StreamId};
 use crate::wire::Message;
 
@@ -24,6 +25,8 @@ struct QueuedMessage {
     message: Message,
     bytes: usize,
     class: Class,
+    /// The only process that may accept it (`H6`).
+    bound_to: Option<MemberId>,
 }
 
 /// Messages that wait to be sent, in one queue for each address. The addresses take turns.
@@ -44,6 +47,7 @@ struct Batch {
     bytes: usize,
     /// The class of the message that may be held back the least, to which the whole datagram is charged.
     class: Class,
+    bound_to: Option<MemberId>,
 }
 
 impl Outbox {
@@ -88,12 +92,19 @@ impl Outbox {
     fn take(&mut self, to: SocketAddr, room: usize) -> Option<Batch> {
         let posts = self.waiting.get_mut(&to)?;
         let first = posts.pop_front()?;
-        let mut taken = Batch { messages: vec![first.message], bytes: first.bytes, class: first.class };
-        while posts.front().is_some_and(|post| taken.bytes + post.bytes <= room)
-            && let Some(post) = posts.pop_front()
+        let mut taken = Batch {
+            messages: vec![first.message],
+            bytes: first.bytes,
+            class: first.class,
+            bound_to: first.bound_to,
+        };
+        while posts.front().is_some_and(|post| {
+            taken.bytes + post.bytes <= room && post.bound_to.zip(taken.bound_to).is_none_or(|(a, b)| a == b)
+        }) && let Some(post) = posts.pop_front()
         {
             taken.messages.push(post.message);
             taken.bytes += post.bytes;
+            taken.bound_to = taken.bound_to.or(post.bound_to);
             taken.class = taken.class.min(post.class);
         }
         self.len -= taken.messages.len();

@@ -41,6 +41,9 @@ pub const HEADER_RELAYS: u8 = 2;
 pub const HEADER_CLUSTER: u8 = 4;
 /// Flag of [`Header`]: the sender is not ready, so it may lack entries (`J1`). Members of the last release never say so.
 pub const HEADER_UNREADY: u8 = 8;
+/// Flag of the header: the datagram is for one process (`H6`). The host gets it with the receiver's id as its last 8 bytes, which it
+/// authenticates and does not send.
+pub const HEADER_BOUND: u8 = 0x40;
 
 /// Most identities in a CLUSTER.
 pub const CLUSTER_IDS_MAX: usize = 8;
@@ -69,7 +72,7 @@ pub struct Cluster {
 pub struct Header {
     /// Wire version.
     pub version: u8,
-    /// Bit flags: [`HEADER_FEEDBACK`], [`HEADER_RELAYS`], [`HEADER_CLUSTER`], [`HEADER_UNREADY`]; unknown ones are ignored.
+    /// Bit flags: [`HEADER_FEEDBACK`], [`HEADER_RELAYS`], [`HEADER_CLUSTER`], [`HEADER_UNREADY`], [`HEADER_BOUND`]; unknown ones are ignored.
     pub flags: u8,
     /// Hash of the cluster's label. Datagrams with another one are dropped.
     pub label: u16,

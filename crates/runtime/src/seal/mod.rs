@@ -7,8 +7,8 @@
 //! frame, unsealed     length u32 | header | body | checksum u64
 //! ```
 //! Sealed with ChaCha20-Poly1305 (RFC 8439) under a subkey of the cluster key: BLAKE3 in its key derivation mode over
-//! (key, sender id), so a counter must only be unique per sender id. The nonce is the counter, the additional data label
-//! and header. The checksum is BLAKE3 keyed with the label, cut to 64 bits: it keeps clusters apart and finds damage, but
+//! (key, sender id), so a counter must only be unique per sender id. The nonce is the counter, the additional data label,
+//! header and, with [`HEADER_BOUND`], the receiver's id. The checksum is BLAKE3 keyed with the label, cut to 64 bits: it keeps clusters apart and finds damage, but
 //! it is no protection against attackers.
 
 mod chunk;
@@ -24,7 +24,7 @@ mod window;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use hearsay_proto::wire::{self, HEADER_BYTES};
+use hearsay_proto::wire::{self, HEADER_BOUND, HEADER_BYTES};
 use tokio::sync::watch;
 
 use crate::error::Error;
@@ -46,6 +46,8 @@ pub(crate) const SEALED_BYTES: usize = COUNTER_BYTES + TAG_BYTES;
 pub(crate) const CHECKSUM_BYTES: usize = 8;
 
 const COUNTER_BYTES: usize = 8;
+/// Bytes of the label's hash and the header.
+const AAD_BYTES: usize = 32 + HEADER_BYTES;
 
 /// Why bytes from the wire were dropped here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,7 +58,7 @@ pub(crate) enum Cause {
     Label,
     /// No key fits, or the checksum is wrong.
     Unauthentic,
-    /// Seen before, or too old to tell.
+    /// Seen before, too old to tell, or meant for another process.
     Replay,
 }
 
@@ -91,6 +93,8 @@ struct KeyRing {
     counter: u64,
     /// Id of this member, and the cipher for what it sends.
     own: Option<(u64, Cipher)>,
+    /// The sender id of the latest own datagram. Other members learn an id only from datagrams, so they bind theirs to this one.
+    own_id: u64,
     peers: Peers,
     /// Number of the latest Noise handshake that this member began.
     offers: u64,
@@ -116,6 +120,7 @@ impl Sealer {
                 keys: key::replace(&[], keys),
                 counter,
                 own: None,
+                own_id: 0,
                 peers: Peers::new(peers_max),
                 offers: counter,
                 openers: Peers::new(peers_max),
@@ -176,15 +181,21 @@ impl Sealer {
         if id == 0 {
             return Err(Unsealable);
         }
-        let aad = self.aad(header);
+        let (body, receiver) = match body.split_last_chunk() {
+            Some((body, receiver)) if is_bound(header) => (body, u64::from_le_bytes(*receiver)),
+            _ => (body, 0),
+        };
+        let (aad, aad_bytes) = self.aad(header, receiver);
+        let aad = aad.get(..aad_bytes).ok_or(Unsealable)?;
         let mut ring = lock(ring);
+        ring.own_id = id;
         let counter = ring.counter;
         ring.counter = counter.checked_add(1).ok_or(Unsealable)?;
         out.extend_from_slice(&counter.to_le_bytes());
         out.extend_from_slice(body);
         let cipher = ring.own_cipher(id).ok_or(Unsealable)?;
         let text = out.get_mut(HEADER_BYTES + COUNTER_BYTES..).ok_or(Unsealable)?;
-        let tag = cipher.encrypt(counter, &aad, text).ok_or(Unsealable)?;
+        let tag = cipher.encrypt(counter, aad, text).ok_or(Unsealable)?;
         out.extend_from_slice(&tag);
         Ok(())
     }
@@ -212,11 +223,16 @@ impl Sealer {
         let (text, tag) = rest.split_at_mut_checked(rest.len() - TAG_BYTES).ok_or(Cause::Size)?;
         let counter = u64::from_le_bytes((&*counter_bytes).try_into().map_err(|_| Cause::Size)?);
         let tag = (&*tag).try_into().map_err(|_| Cause::Size)?;
-        let aad = self.aad(header);
         let id = sender(header);
-        let key = if id == 0 { None } else { lock(ring).open(id, counter, &aad, text, tag)? };
+        let key = {
+            let mut ring = lock(ring);
+            let (aad, aad_bytes) = self.aad(header, ring.own_id);
+            let aad = aad.get(..aad_bytes).ok_or(Cause::Size)?;
+            if id == 0 { None } else { ring.open(id, counter, aad, text, tag)? }
+        };
         if key.is_none() {
-            return Err(self.refuse(header));
+            // After a restart, datagrams for the previous process still arrive. They are no sign of a wrong key.
+            return Err(if is_bound(header) { Cause::Replay } else { self.refuse(header) });
         }
         // Moves the header next to the body, so that the plain datagram is one piece again.
         datagram.copy_within(..HEADER_BYTES, COUNTER_BYTES);
@@ -249,12 +265,15 @@ impl Sealer {
         *blake3::keyed_hash(&self.label, plain).as_bytes().first_chunk().unwrap_or(&[0; CHECKSUM_BYTES])
     }
 
-    fn aad(&self, header: &[u8]) -> [u8; 32 + HEADER_BYTES] {
-        let mut aad = [0; 32 + HEADER_BYTES];
+    /// The additional data of a datagram, and its length: only that of a bound datagram includes the receiver.
+    fn aad(&self, header: &[u8], receiver: u64) -> ([u8; AAD_BYTES + 8], usize) {
+        let mut aad = [0; AAD_BYTES + 8];
         let (label, rest) = aad.split_at_mut(32);
+        let (own_header, id) = rest.split_at_mut(HEADER_BYTES);
         label.copy_from_slice(&self.label);
-        rest.copy_from_slice(header);
-        aad
+        own_header.copy_from_slice(header);
+        id.copy_from_slice(&receiver.to_le_bytes());
+        (aad, if is_bound(header) { AAD_BYTES + 8 } else { AAD_BYTES })
     }
 }
 
@@ -364,6 +383,10 @@ fn subkey(key: &[u8; 32], id: u64) -> Cipher {
     let mut hasher = blake3::Hasher::new_derive_key("hearsay v1 datagram subkey");
     hasher.update(key).update(&id.to_le_bytes());
     Cipher::new(hasher.finalize().as_bytes())
+}
+
+fn is_bound(header: &[u8]) -> bool {
+    header.get(1).is_some_and(|flags| flags & HEADER_BOUND != 0)
 }
 
 fn sender(header: &[u8]) -> u64 {

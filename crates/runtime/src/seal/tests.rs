@@ -52,7 +52,11 @@ fn every_flipped_bit_is_found() {
         for bit in 0..wire.len() * 8 {
             let mut bad = wire.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            let cause = if (16..32).contains(&bit) { Cause::Label } else { Cause::Unauthentic };
+            let cause = match bit {
+                16..32 => Cause::Label,
+                _ if is_bound(&bad) && !keys.is_empty() => Cause::Replay,
+                _ => Cause::Unauthentic,
+            };
             assert_eq!(opened(&b, &bad), Err(cause), "bit {bit}");
         }
         assert!(opened(&b, &wire).is_ok());
@@ -109,6 +113,23 @@ fn a_replay_is_dropped_and_disorder_within_the_window_is_not() {
     *forged.last_mut().unwrap() ^= 1;
     assert_eq!(opened(&b, &forged), Err(Cause::Unauthentic));
     assert!(opened(&b, &wires[600]).is_ok(), "a forgery does not use up the counter");
+}
+
+#[test]
+fn a_bound_datagram_opens_only_at_its_receiver() {
+    let [a, b, c] = [1, 2, 3].map(|id| {
+        let member = sealer("x", &[KEY]);
+        sealed(&member, &plain(id, b""));
+        member
+    });
+    let mut message = plain(1, b"grant");
+    message[1] = HEADER_BOUND;
+    let wire = sealed(&a, &[&message[..], &2u64.to_le_bytes()].concat());
+    assert_eq!(wire.len(), message.len() + SEALED_BYTES, "the id is not sent");
+    assert_eq!(opened(&c, &wire), Err(Cause::Replay));
+    assert_eq!(opened(&c, &[&[1, 0], &wire[2..]].concat()), Err(Cause::Unauthentic), "without the flag");
+    b.set_keys(&[OTHER, KEY]).unwrap();
+    assert_eq!(opened(&b, &wire), Ok(message));
 }
 
 #[test]

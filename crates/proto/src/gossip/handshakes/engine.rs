@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use hearsay_locks::Body;
+
 use super::{SaltedVerdict, StreamReceiver};
 use crate::budget::Class;
 use crate::gossip::Gossip;
@@ -43,6 +45,19 @@ impl Gossip {
                 SaltedVerdict::Challenged
             }
         }
+    }
+
+    /// The process to which the datagram of this message is bound. Grants, acknowledgements and answers refer to numbers that only their
+    /// receiver has chosen, so a replay would mislead another member. Heartbeats and the like stay unbound, because they also find the
+    /// process that has replaced their receiver.
+    pub(crate) fn binding(&self, to: MemberId, message: &Message) -> Option<MemberId> {
+        let is_personal = match message {
+            Message::Locks(locks) => !matches!(locks.body, Body::Ask { .. } | Body::Term(_) | Body::Known),
+            Message::Done { .. } | Message::Answer { .. } | Message::Leaving(_) | Message::Seen(_) => true,
+            _ => false,
+        };
+        let has_noise = |id| self.roster.profile(id).is_some_and(|p| p.revision & HAS_NOISE != 0);
+        (is_personal && has_noise(to) && has_noise(self.roster.my_id())).then_some(to)
     }
 
     /// The NOTED frame that answers this frame, if it is an INQUIRY. Changes nothing, so the frame may be a replay.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::{Batch, OUTBOX_MAX, QueuedMessage, ReadyOutput};
 use crate::budget::{Class, DATAGRAM_OVERHEAD};
-use crate::gossip::Gossip;
+use crate::gossip::{Gossip, handshakes};
 use crate::member::{Claim, MemberId};
 use crate::output::StreamId;
 use crate::record::{RumorId, Tree};
@@ -29,10 +29,14 @@ impl Gossip {
     /// Queues a message for an address. If it is too long for the path, it is split, or a record is only announced and then asked for
     /// over a stream. Messages that cannot be split and those beyond [`OUTBOX_MAX`] are dropped and counted.
     pub(crate) fn post_to(&mut self, to: SocketAddr, message: Message, class: Class) {
+        self.queue_message(to, None, message, class);
+    }
+
+    fn queue_message(&mut self, to: SocketAddr, bound_to: Option<MemberId>, message: Message, class: Class) {
         let bytes = wire::message_bytes(&message);
         if bytes > self.config.base_room() && bytes > self.room_to(to) {
             for part in self.split(message) {
-                self.post_to(to, part, class);
+                self.queue_message(to, bound_to, part, class);
             }
             return;
         }
@@ -40,7 +44,7 @@ impl Gossip {
             self.traffic.dropped_overload += 1;
             return;
         }
-        self.outbox.push(to, QueuedMessage { message, bytes, class });
+        self.outbox.push(to, QueuedMessage { message, bytes, class, bound_to });
     }
 
     /// The address to which datagrams for a member go: that in its record, unless it answers only at another one.
@@ -53,7 +57,7 @@ impl Gossip {
         if let Some(address) = self.address_of(to)
             && to != self.roster.my_id()
         {
-            self.post_to(address, message, class);
+            self.queue_message(address, self.binding(to, &message), message, class);
         }
     }
 
@@ -65,7 +69,7 @@ impl Gossip {
             self.pack_for(now, address);
         }
         for message in messages {
-            self.post_to(address, message, class);
+            self.queue_message(address, self.binding(to, &message), message, class);
         }
         self.pack_for(now, address);
     }
@@ -151,9 +155,14 @@ impl Gossip {
     }
 
     pub(crate) fn transmit(&mut self, to: SocketAddr, plain: Arc<[u8]>) {
+        self.transmit_bound(to, None, plain);
+    }
+
+    fn transmit_bound(&mut self, to: SocketAddr, bound_to: Option<MemberId>, plain: Arc<[u8]>) {
         self.traffic.datagrams_sent += 1;
         wire::count_kinds(&plain, Framing::Datagram, &mut self.messages.sent);
         self.traffic.bytes_sent += (plain.len() + self.config.seal_bytes) as u64;
+        let plain = bound_to.and_then(|id| handshakes::bind(&plain, id)).unwrap_or(plain);
         self.ready.push_back(ReadyOutput::Datagram(to, plain));
     }
 
@@ -162,7 +171,7 @@ impl Gossip {
         let base = self.config.base_room();
         let may_be_long = self.config.room() > base && self.outbox.bytes(to) > base;
         let room = if may_be_long { self.room_to(to) } else { base };
-        let Some(Batch { mut messages, bytes, class }) = self.outbox.take(to, room) else { return };
+        let Some(Batch { mut messages, bytes, class, bound_to }) = self.outbox.take(to, room) else { return };
         let wire_bytes = bytes + HEADER_BYTES + self.config.seal_bytes + DATAGRAM_OVERHEAD;
         if !self.budget.try_spend(now.mono, class, wire_bytes) {
             self.traffic.dropped_overload += 1;
@@ -170,7 +179,7 @@ impl Gossip {
         }
         messages.sort_by_key(order_in_datagram);
         if let Some(bytes) = self.encode(messages) {
-            self.transmit(to, bytes);
+            self.transmit_bound(to, bound_to, bytes);
         }
     }
 
