@@ -146,7 +146,16 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [decode_datagram, decode_frame, round_trip, gossip_inputs, gossip_pair]
+        target:
+          - decode_datagram
+          - decode_frame
+          - round_trip
+          - gossip_inputs
+          - gossip_pair
+          - message_frames
+          - stream_handshake
+          - stream_frames
+          - storage_rows
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -155,12 +164,17 @@ jobs:
         run: |
           rustup toolchain install nightly --profile minimal
           cargo +nightly install --locked cargo-fuzz@0.13.2
+      - name: Generate a starting corpus
+        env:
+          HEARSAY_FUZZ_SEED: ${{ github.run_number }}
+          TARGET: ${{ matrix.target }}
+        run: cargo +nightly run --locked -p hearsay-fuzz --example corpus -- "$TARGET" target/corpus
       # Coverage leads the way where the seeded harness of `cargo test` only draws; a crash is kept as an artifact.
       - name: An hour
         env:
           HEARSAY_FUZZ_TARGET: ${{ matrix.target }}
         run: >
-          cargo +nightly fuzz run --fuzz-dir crates/fuzz/libfuzzer any --
+          cargo +nightly fuzz run --fuzz-dir crates/fuzz/libfuzzer any target/corpus --
           -max_total_time=3600 -max_len=65536 -timeout=30
       - if: failure()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0

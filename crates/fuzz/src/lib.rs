@@ -10,4 +10,5 @@ pub mod messages;
 pub mod mutate;
 mod records;
 pub mod storage;
+pub mod streams;
 pub mod targets;

@@ -22,9 +22,10 @@ use crate::records::{put, records, sometimes_damaged};
 const STEPS_MAX: usize = 400;
 /// More frames at one instant mean an endless loop.
 const FRAMES_MAX: usize = 10_000;
+pub(crate) const START: Mono = Mono(1_000_000_000);
 const ME: MemberId = MemberId(8);
-/// The member subscribes to the first two, and responds to the first.
-const TOPICS: [&str; 4] = ["a", "b", "c", REQUEST_TOPIC];
+/// The member subscribes to the first two, and responds to the first. The last three are internal.
+const TOPICS: [&str; 6] = ["a", "b", "c", REQUEST_TOPIC, "\0hearsay/query\0", "\0hearsay/context\0"];
 
 const ACCEPT: u8 = 0;
 const FRAME: u8 = 1;
@@ -64,7 +65,7 @@ impl Sink for Reach {
     }
 }
 
-struct Unsealed;
+pub(crate) struct Unsealed;
 
 impl Seal for Unsealed {
     fn seal(&self, _: &ChunkName, _: &mut Vec<u8>) {}
@@ -75,6 +76,15 @@ impl Seal for Unsealed {
 
 fn address(id: MemberId) -> SocketAddr {
     ([10, 0, 0, id.0 as u8], 7946).into()
+}
+
+pub(crate) fn messenger() -> Messenger {
+    let mut config = Config::lan();
+    config.limits.value_bytes_max = 4_096;
+    // Small limits, so that short inputs reach relaying and eviction.
+    let settings =
+        Settings { fanout: 4, log_bytes_max: 8 << 10, queue_bytes_max: 8 << 10, ..Settings::new(&config) };
+    Messenger::new(settings, ME, "me".into(), START, Rng::from_number(1))
 }
 
 /// A messenger, and the streams that its host would have.
@@ -89,17 +99,7 @@ struct Host {
 
 impl Host {
     fn new() -> Host {
-        let mut config = Config::lan();
-        config.limits.value_bytes_max = 4_096;
-        // Small limits, so that short inputs reach relaying and eviction.
-        let settings = Settings {
-            fanout: 4,
-            log_bytes_max: 8 << 10,
-            queue_bytes_max: 8 << 10,
-            ..Settings::new(&config)
-        };
-        let now = Mono(0) + Duration::from_secs(1);
-        let mut messenger = Messenger::new(settings, ME, "me".into(), now, Rng::from_number(1));
+        let (mut messenger, now) = (messenger(), START);
         assert!(messenger.subscribe("a").and(messenger.subscribe("b")).and(messenger.respond("a")).is_ok());
         let mut host = Host {
             messenger,
@@ -155,7 +155,7 @@ impl Host {
                         drop(messenger.publish(now, TOPICS[usize::from(number % 3)], bytes, &Unsealed))
                     }
                     ASK => drop(messenger.ask(now, (from, "m".into()), "a", bytes, Duration::from_secs(5))),
-                    SUBSCRIBE if number % 2 == 0 => drop(messenger.subscribe("c")),
+                    SUBSCRIBE if number.is_multiple_of(2) => drop(messenger.subscribe("c")),
                     SUBSCRIBE => messenger.unsubscribe("c"),
                     CLOSE => self.close(from),
                     VIEW => self.set_view(u64::from(number % 8)),
@@ -247,7 +247,7 @@ fn span(maker: &mut Maker) -> Option<(u64, u64)> {
 }
 
 /// The head of a chunk, and its text.
-fn chunk(maker: &mut Maker, sender: MemberId) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn chunk(maker: &mut Maker, sender: MemberId) -> (Vec<u8>, Vec<u8>) {
     let count = 1 + maker.below(3) as u32;
     let mut text = Vec::new();
     text.short_text("m");
@@ -271,7 +271,7 @@ fn chunk(maker: &mut Maker, sender: MemberId) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// A request, an answer, or messages of the engine.
-fn direct(maker: &mut Maker) -> Vec<u8> {
+pub(crate) fn direct(maker: &mut Maker) -> Vec<u8> {
     let use_of = maker.pick([1, 1, 2, 3, 16, 18, 255, 255, 77]);
     let payload = match use_of {
         3 => maker.rng.u32().to_le_bytes().to_vec(),

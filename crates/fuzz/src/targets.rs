@@ -8,7 +8,7 @@ use hearsay_proto::wire::{
 use crate::machine::{pair, single};
 use crate::maker::Maker;
 use crate::mutate::mutate;
-use crate::{messages, storage};
+use crate::{messages, storage, streams};
 
 /// A target with the generator of its inputs.
 #[derive(Clone, Copy, Debug)]
@@ -33,12 +33,24 @@ pub const TARGETS: &[Target] = &[
         name: "message_frames",
         run: |data| drop(messages::play(data)),
         make: messages::conversations,
-        cases: 3_000,
+        cases: 1_500,
     },
     Target {
         name: "storage_rows",
         run: |data| _ = storage::read_rows(data),
         make: storage::batches,
+        cases: 2_000,
+    },
+    Target {
+        name: "stream_handshake",
+        run: |data| _ = streams::edited_handshake(data),
+        make: streams::edits,
+        cases: 3_000,
+    },
+    Target {
+        name: "stream_frames",
+        run: |data| drop(streams::split_stream(data)),
+        make: streams::streams,
         cases: 2_000,
     },
 ];

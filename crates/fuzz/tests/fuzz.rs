@@ -8,7 +8,7 @@ use hearsay_fuzz::harness::{attempt, hunt, setting};
 use hearsay_fuzz::machine::{Reach, pair, single};
 use hearsay_fuzz::maker::Maker;
 use hearsay_fuzz::targets::{TARGETS, Target, canary, datagrams, decode_datagram, scripts};
-use hearsay_fuzz::{messages, storage};
+use hearsay_fuzz::{messages, storage, streams};
 use hearsay_proto::Config;
 use hearsay_sim::world::World;
 
@@ -75,6 +75,39 @@ fn stores_are_neither_all_read_nor_all_rejected() {
         (0..200).filter_map(|seed| storage::read_rows(&storage::batches(&mut Maker::new(seed)))).collect();
     assert!((60..170).contains(&read.len()), "{}", read.len());
     assert!(read.iter().sum::<usize>() > 300);
+}
+
+#[test]
+fn a_handshake_survives_any_edits_and_accepts_none_with_keys() {
+    hold("stream_handshake");
+}
+
+#[test]
+fn the_splitter_finds_the_same_frames_however_a_stream_arrives() {
+    hold("stream_frames");
+}
+
+#[test]
+fn streams_get_past_the_handshake_and_the_first_frame() {
+    use hearsay_runtime::fuzzing::Protection::{Checksum, Noise, Salted};
+    let inputs = |make: fn(&mut Maker) -> Vec<u8>, protection| {
+        (0..)
+            .map(move |seed| make(&mut Maker::new(seed)))
+            .filter(move |input| streams::protection(input) == protection)
+            .take(100)
+    };
+    for protection in [Checksum, Noise] {
+        let open = inputs(streams::edits, protection)
+            .filter(|input| streams::edited_handshake(input).is_open)
+            .count();
+        assert!((25..75).contains(&open), "{protection:?}: {open}");
+    }
+    for protection in [Checksum, Salted, Noise] {
+        let chunks: usize = inputs(streams::streams, protection)
+            .map(|input| streams::split_stream(&input).chunks.len())
+            .sum();
+        assert!(chunks > 80, "{protection:?}: {chunks}");
+    }
 }
 
 #[test]

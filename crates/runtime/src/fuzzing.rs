@@ -1,3 +1,158 @@
-//! Entry points into the private readers of this crate, for the targets of `crates/fuzz`.
+//! Entry points into the private readers of this crate, for the targets of `crates/fuzz`. No bytes pass through a socket or a file.
 
+#![allow(clippy::unwrap_used, reason = "a target reports a failure by a panic")]
+
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll, Waker};
+
+use hearsay_messages::{Announced, Malformed};
+use hearsay_proto::gossip::StreamReceiver;
+use hearsay_proto::member::MemberId;
+use hearsay_proto::wire::{Header, begin, label_hash};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, join};
+
+use crate::messages::frames::Frames;
+pub use crate::messages::frames::Piece;
+use crate::seal::{FrameSealer, Preamble, Purpose, Sealer};
+use crate::shared::{Shared, without_driver};
+use crate::socket::{Sockets, bind};
 pub use crate::storage::fuzzing::{MemoryStore, encode_rows};
+use crate::stream::handshake::{Accepted, Opened, accept, open};
+
+const LABEL: &str = "x";
+const OPENER: MemberId = MemberId(1);
+/// Longest plain frame that the readers here take.
+pub const FRAME_BYTES_MAX: usize = 2_048;
+
+/// How a stream is protected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Protection {
+    /// A cluster without keys.
+    Checksum,
+    /// The handshake of members that lack the Noise handshake.
+    Salted,
+    Noise,
+}
+
+impl Protection {
+    fn keys(self) -> &'static [[u8; 32]] {
+        if self == Protection::Checksum { &[] } else { &[[1; 32], [2; 32]] }
+    }
+}
+
+fn plain(sender: MemberId, flags: u8, body: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::new();
+    begin(&Header { flags, ..Header::new(label_hash(LABEL), sender) }, &mut plain);
+    plain.extend_from_slice(body);
+    plain
+}
+
+/// Both ends of a message stream after its handshake.
+pub struct MessageStream {
+    sealer: Sealer,
+    writer: FrameSealer,
+    frames: Frames,
+}
+
+impl MessageStream {
+    pub fn new(protection: Protection) -> MessageStream {
+        let sealer = Sealer::new(LABEL, protection.keys(), 0, 4).unwrap();
+        let (writer, opener) = if protection == Protection::Noise {
+            let (offer, bytes) = sealer.offer(Purpose::Messages, (OPENER.0, 1), 2).unwrap();
+            let (preamble, rest) = bytes.split_first_chunk().unwrap();
+            let (accepted, reply) =
+                sealer.reply(&Preamble::decode(preamble).unwrap(), rest.try_into().unwrap(), 2).unwrap();
+            (offer.finish(reply[..].try_into().unwrap()).unwrap().sealer, accepted.opener)
+        } else {
+            let (mut writer, preamble) =
+                sealer.begin_salted(Purpose::Messages, (OPENER.0, 1), [3; 16], None).unwrap();
+            let mut first = sealer.seal_frame(&mut writer, &plain(OPENER, 0, &[])).unwrap().split_off(4);
+            (writer, sealer.open_salted(&Preamble::decode(&preamble).unwrap(), None, &mut first).unwrap())
+        };
+        MessageStream { sealer, writer, frames: Frames::new(opener, FRAME_BYTES_MAX) }
+    }
+
+    /// The next frame as it goes on the stream. `flags` are those of its header.
+    pub fn seal(&mut self, flags: u8, body: &[u8]) -> Vec<u8> {
+        self.sealer.seal_frame(&mut self.writer, &plain(OPENER, flags, body)).unwrap()
+    }
+
+    /// Passes bytes to the frame splitter. False if the stream has to be closed.
+    pub fn read(
+        &mut self,
+        bytes: &[u8],
+        each: impl FnMut(Piece<'_>) -> Result<Option<Announced>, Malformed>,
+    ) -> bool {
+        self.frames.take(&self.sealer, bytes, each).is_ok()
+    }
+}
+
+/// How a handshake ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Handshaken {
+    /// The acceptor took the stream.
+    pub is_accepted: bool,
+    /// The acceptor wrote something.
+    pub is_answered: bool,
+    /// The opener read the acceptor's first frame.
+    pub is_open: bool,
+}
+
+/// What all handshakes share: a member needs a bound address and the thread of its process, and timeouts need a runtime.
+static HOST: LazyLock<(Sockets, Arc<Shared>, tokio::runtime::Runtime)> = LazyLock::new(|| {
+    let sockets = bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+    let shared = without_driver(&sockets, &[]);
+    (sockets, shared, tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap())
+});
+
+/// The result of a future, unless it waits.
+fn poll_once<T>(future: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+    match future.poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => Some(result),
+        Poll::Pending => None,
+    }
+}
+
+/// Runs both ends of a handshake. `on_offer` and `on_answer` may change the bytes of each direction, after which that direction ends.
+pub fn handshake(
+    protection: Protection,
+    is_for_messages: bool,
+    on_offer: impl FnOnce(&mut Vec<u8>),
+    on_answer: impl FnOnce(&mut Vec<u8>),
+) -> Handshaken {
+    let (sockets, _, runtime) = &*HOST;
+    let _timers = runtime.enter();
+    let shared = without_driver(sockets, protection.keys());
+    let id = shared.with(|gossip, _| gossip.id()).unwrap();
+    let (mut socket, mut network) = duplex(1 << 20);
+    let mut opener = pin!(async {
+        let purpose = if is_for_messages { Purpose::Messages } else { Purpose::Gossip };
+        let to = StreamReceiver { id, has_noise: protection == Protection::Noise };
+        let Opened { mut sealer, inbound, unsent } =
+            open(&shared, &mut socket, purpose, OPENER, to).await.ok()?;
+        let first = shared.sealer.seal_frame(&mut sealer, &plain(OPENER, 0, &[1])).ok()?;
+        socket.write_all(&[unsent, first].concat()).await.ok()?;
+        inbound.read_first(&shared, &mut socket, FRAME_BYTES_MAX).await.ok()
+    });
+    assert!(poll_once(opener.as_mut()).is_none(), "the opener waits for an answer");
+    let (mut offer, mut answer) = (Vec::with_capacity(256), Vec::new());
+    poll_once(pin!(network.read_buf(&mut offer))).unwrap().unwrap();
+    on_offer(&mut offer);
+
+    // An acceptor that waits has challenged a sender that it does not know.
+    let accepted =
+        poll_once(pin!(accept(&shared, &mut join(&offer[..], &mut answer), sockets.local, FRAME_BYTES_MAX)))
+            .flatten();
+    let is_accepted = accepted.is_some();
+    if let Some(Accepted { mut session, unsent, .. }) = accepted {
+        answer.extend(unsent);
+        answer.extend(shared.sealer.seal_frame(&mut session.sealer, &plain(id, 0, &[2])).unwrap());
+    }
+    let is_answered = !answer.is_empty();
+    on_answer(&mut answer);
+    poll_once(pin!(network.write_all(&answer))).unwrap().unwrap();
+    poll_once(pin!(network.shutdown())).unwrap().unwrap();
+    Handshaken { is_accepted, is_answered, is_open: poll_once(opener).unwrap().is_some() }
+}

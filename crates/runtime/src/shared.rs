@@ -195,7 +195,8 @@ impl Shared {
 }
 
 /// The shared part of a member that has no driver, for unit tests.
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzzing"))]
+#[allow(clippy::unwrap_used, reason = "for tests")]
 pub(crate) fn without_driver(sockets: &crate::socket::Sockets, keys: &[[u8; 32]]) -> Arc<Shared> {
     use hearsay_proto::{Config, gossip::Identity, member::Tags};
 

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 
 use hearsay_proto::gossip::{SaltedVerdict, StreamReceiver};
 use hearsay_proto::member::MemberId;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::read::read_sealed;
 use crate::metrics::Count;
@@ -61,7 +60,7 @@ pub(crate) struct Accepted {
 /// Runs the opener's handshake. The receiver's record alone selects it, so no failure leads to the weaker one.
 pub(crate) async fn open(
     shared: &Shared,
-    socket: &mut TcpStream,
+    socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     purpose: Purpose,
     me: MemberId,
     to: StreamReceiver,
@@ -126,7 +125,7 @@ fn refused(shared: &Shared, cause: Cause) -> Failure {
 /// Runs the acceptor's handshake. None if the connection is to be closed. The caller limits the time.
 pub(crate) async fn accept(
     shared: &Shared,
-    socket: &mut TcpStream,
+    socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     from: SocketAddr,
     frame_bytes_max: usize,
 ) -> Option<Accepted> {
