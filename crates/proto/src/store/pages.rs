@@ -1,29 +1,31 @@
-//! The entries, packed into pages in the order of their places (hashes of keys). This needs few allocations, and the entries of a range
-//! of buckets lie side by side.
+//! The entries, packed into pages by ranges of their places (hashes of keys). A write appends its row to the page, or overwrites the
+//! older one, so it allocates nothing and moves no other row. A page is rewritten when it is full or has too many outdated bytes.
 //!
 //! ```text
-//! row: place u64 | tag u32 | stamp u64 | writer u64 | meta u16 | value length u16 | [ttl u64] | key | value
+//! row: tag u32 | stamp u64 | writer u64 | meta u16 | value length u16 | [ttl u64] | key | value
 //! meta = key length (10 bits) | is a tombstone | a ttl follows | the value is stored outside of the page
 //! ```
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use super::slots::Slots;
 use super::unsaved::Unsaved;
 use crate::entry::{Entry, Version};
 use crate::member::MemberId;
 use crate::record::{RecordHasher, RumorId};
 use crate::time::Stamp;
 
-/// A page that grows beyond this is split.
-const PAGE_BYTES: usize = 4 * 1024;
-/// A page that shrinks below this is joined with the one before it, unless the result would be nearly full.
-const PAGE_BYTES_MIN: usize = 512;
-/// A growing page reserves this much more than it needs.
-const STEP_BYTES: usize = 256;
+/// A page with more valid bytes is split. Rewriting one takes well under a millisecond. Unit tests split pages after a few rows.
+const PAGE_BYTES: usize = if cfg!(test) { 2 << 10 } else { 256 << 10 };
+/// A growing page reserves an eighth more than it needs.
+const SPARE_SHARE: usize = 8;
+/// A page is rewritten when over a quarter of its bytes are outdated.
+const OUTDATED_SHARE: usize = 4;
 /// Values of this length or more are stored outside of the pages, and are not copied for readers.
 const LARGE_BYTES: usize = 1024;
-const HEAD_BYTES: usize = 32;
+const HEAD_BYTES: usize = 24;
 const KEY_MASK: u16 = 0x3ff;
 const TOMBSTONE: u16 = 0x400;
 const TTL: u16 = 0x800;
@@ -44,17 +46,21 @@ pub(super) struct Row<'a> {
     large_value: Option<&'a Arc<[u8]>>,
 }
 
-impl Row<'_> {
+impl<'a> Row<'a> {
     pub fn rumor(&self) -> RumorId {
         RumorId { bucket: RecordHasher::bucket(self.place), tag: self.tag }
     }
 
     pub fn bytes(&self) -> usize {
-        self.key.len() + self.large_value.map_or(self.value.len(), |v| v.len())
+        self.key.len() + self.value().len()
+    }
+
+    pub fn value(&self) -> &'a [u8] {
+        self.large_value.map_or(self.value, |apart| apart)
     }
 
     pub fn has_value(&self, value: &[u8]) -> bool {
-        self.large_value.map_or(self.value, |apart| apart) == value
+        self.value() == value
     }
 
     pub fn entry(&self) -> Arc<Entry> {
@@ -68,43 +74,77 @@ impl Row<'_> {
     }
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
-    bytes.get(at..at + 8)?.first_chunk().map(|b| u64::from_le_bytes(*b))
+fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+    bytes.get(at..)?.first_chunk().copied()
 }
 
-fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
-    bytes.get(at..at + 2)?.first_chunk().map(|b| u16::from_le_bytes(*b))
+/// The rows of a range of places, in the order in which they were written.
+struct Page {
+    slots: Slots,
+    bytes: Vec<u8>,
+    /// Bytes of rows that were replaced or removed.
+    outdated: usize,
 }
 
-fn tag(row: &[u8]) -> Option<u32> {
-    row.get(8..12)?.first_chunk().map(|b| u32::from_le_bytes(*b))
-}
-
-/// Place and length of the row at the beginning of `bytes`.
-fn row_head(bytes: &[u8]) -> Option<(u64, usize)> {
-    let meta = u16_at(bytes, 28)?;
-    let ttl = if meta & TTL != 0 { 8 } else { 0 };
-    let len = HEAD_BYTES + ttl + usize::from(meta & KEY_MASK) + usize::from(u16_at(bytes, 30)?);
-    Some((u64_at(bytes, 0)?, len))
-}
-
-/// Offset and length of the row of a place. If there is none, the offset at which it belongs, and 0.
-fn seek(page: &[u8], place: u64) -> (usize, usize) {
-    let mut at = 0;
-    while let Some((here, len)) = page.get(at..).and_then(row_head) {
-        if here >= place {
-            return (at, if here == place { len } else { 0 });
+impl Page {
+    /// A page with these rows, which are sorted by place.
+    fn of(range: RangeInclusive<u64>, rows: &[(u64, &[u8])]) -> Page {
+        let len: usize = rows.iter().map(|(_, row)| row.len()).sum();
+        let (mut slots, mut bytes) = (Slots::new(range, rows.len()), Vec::with_capacity(len + len / SPARE_SHARE));
+        for (place, row) in rows {
+            slots.add(*place, bytes.len() as u32);
+            bytes.extend_from_slice(row);
         }
-        at += len;
+        Page { slots, bytes, outdated: 0 }
     }
-    (at, 0)
+
+    fn valid_bytes(&self) -> usize {
+        self.bytes.len() - self.outdated
+    }
+
+    fn row_at(&self, offset: u32) -> Option<&[u8]> {
+        let row = self.bytes.get(offset as usize..)?;
+        let (meta, value) = (u16::from_le_bytes(bytes_at(row, 20)?), u16::from_le_bytes(bytes_at(row, 22)?));
+        let ttl = if meta & TTL != 0 { 8 } else { 0 };
+        row.get(..HEAD_BYTES + ttl + usize::from(meta & KEY_MASK) + usize::from(value))
+    }
+
+    fn rows_from(&self, first: u64) -> impl Iterator<Item = (u64, &[u8])> {
+        self.slots.from(first).filter_map(|(place, offset)| Some((place, self.row_at(offset)?)))
+    }
+
+    /// Stores the row that consists of these parts. Returns whether the place is new.
+    fn put(&mut self, place: u64, parts: [&[u8]; 4]) -> bool {
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        let old = self.slots.get(place).and_then(|offset| Some((offset as usize, self.row_at(offset)?.len())));
+        match old {
+            Some((mut at, old_len)) if len <= old_len => {
+                for part in parts {
+                    self.bytes[at..at + part.len()].copy_from_slice(part);
+                    at += part.len();
+                }
+                self.outdated += old_len - len;
+            }
+            _ => {
+                if self.bytes.capacity() - self.bytes.len() < len {
+                    self.bytes.reserve_exact(len + self.bytes.len() / SPARE_SHARE);
+                }
+                self.slots.insert(place, self.bytes.len() as u32);
+                parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
+                self.outdated += old.map_or(0, |(_, old_len)| old_len);
+            }
+        }
+        old.is_none()
+    }
 }
 
 /// All entries by place, which is the hash of the key. Of two keys with the same hash only one can be held.
 #[derive(Default)]
 pub(super) struct Pages {
-    /// The pages, each by the smallest place that belongs to it. That of the first page is 0.
-    pages: BTreeMap<u64, Vec<u8>>,
+    /// The pages in the order of their ranges, which cover all places.
+    pages: Vec<Page>,
+    /// The first place of each page, apart from the pages so that a search stays in the CPU's cache.
+    firsts: Vec<u64>,
     /// By place the values that are stored outside of the pages.
     large_values: BTreeMap<u64, Arc<[u8]>>,
     pub rows: usize,
@@ -113,84 +153,56 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    fn parse<'a>(&'a self, bytes: &'a [u8]) -> Option<(Row<'a>, usize)> {
-        let (place, len) = row_head(bytes)?;
-        let bytes = bytes.get(..len)?;
-        let meta = u16_at(bytes, 28)?;
-        let (ttl_ms, at) =
-            if meta & TTL != 0 { (u64_at(bytes, HEAD_BYTES), HEAD_BYTES + 8) } else { (None, HEAD_BYTES) };
+    fn parse<'a>(&'a self, place: u64, bytes: &'a [u8]) -> Option<Row<'a>> {
+        let number_at = |at| bytes_at(bytes, at).map(u64::from_le_bytes);
+        let meta = u16::from_le_bytes(bytes_at(bytes, 20)?);
+        let (ttl_ms, at) = if meta & TTL != 0 { (number_at(HEAD_BYTES), HEAD_BYTES + 8) } else { (None, HEAD_BYTES) };
         let (key, value) = bytes.get(at..)?.split_at_checked(usize::from(meta & KEY_MASK))?;
-        let row = Row {
+        Some(Row {
             place,
-            tag: tag(bytes)?,
-            version: Version { stamp: Stamp(u64_at(bytes, 12)?), writer: MemberId(u64_at(bytes, 20)?) },
+            tag: u32::from_le_bytes(bytes_at(bytes, 0)?),
+            version: Version { stamp: Stamp(number_at(4)?), writer: MemberId(number_at(12)?) },
             tombstone: meta & TOMBSTONE != 0,
             ttl_ms,
             key,
             value,
             large_value: if meta & LARGE != 0 { self.large_values.get(&place) } else { None },
-        };
-        Some((row, len))
+        })
+    }
+
+    fn index_of(&self, place: u64) -> usize {
+        self.firsts.partition_point(|first| *first <= place).saturating_sub(1)
     }
 
     pub fn get(&self, place: u64) -> Option<Row<'_>> {
-        let (_, page) = self.pages.range(..=place).next_back()?;
-        let (at, len) = seek(page, place);
-        if len == 0 {
-            return None;
-        }
-        page.get(at..).and_then(|bytes| self.parse(bytes)).map(|(row, _)| row)
+        let page = self.pages.get(self.index_of(place))?;
+        self.parse(place, page.row_at(page.slots.get(place)?)?)
     }
 
     /// The first row whose version has this rumor id.
     pub fn find(&self, id: RumorId) -> Option<Row<'_>> {
-        self.find_from(u64::from(id.bucket) << 48, id)
+        self.find_all(id).next()
     }
 
     /// All rows whose versions have this rumor id. More than one is rare: among 16 million entries there are two with one id in every third
     /// cluster.
     pub fn find_all(&self, id: RumorId) -> impl Iterator<Item = Row<'_>> {
-        let next = move |row: &Row<'_>| self.find_from(row.place.checked_add(1)?, id);
-        std::iter::successors(self.find(id), next)
-    }
-
-    /// The first row from the place `first` on whose version has this rumor id.
-    fn find_from(&self, first: u64, id: RumorId) -> Option<Row<'_>> {
-        let last = u64::from(id.bucket) << 48 | u64::MAX >> 16;
-        if first > last {
-            return None;
-        }
-        let (&from, page) = self.pages.range(..=last).next_back()?;
-        if from > first {
-            return self.range(first, last).find(|row| row.tag == id.tag);
-        }
-        // The quick way for a bucket that lies in one page, as nearly all do.
-        let mut at = seek(page, first).0;
-        loop {
-            let bytes = page.get(at..)?;
-            let (_, len) = row_head(bytes).filter(|(place, _)| *place <= last)?;
-            if tag(bytes)? == id.tag {
-                return self.parse(bytes).map(|(row, _)| row);
-            }
-            at += len;
-        }
+        let first = u64::from(id.bucket) << 48;
+        let tagged = self.offsets(first, first | u64::MAX >> 16).filter(move |(page, _, offset)| {
+            bytes_at(&page.bytes, *offset as usize) == Some(id.tag.to_le_bytes())
+        });
+        tagged.filter_map(|(page, place, offset)| self.parse(place, page.row_at(offset)?))
     }
 
     /// Rows from the first place to the last, inclusive, in order of place.
     pub fn range(&self, first: u64, last: u64) -> impl Iterator<Item = Row<'_>> {
-        let from = self.pages.range(..=first).next_back().map_or(0, |(&place, _)| place);
-        self.pages
-            .range(from..)
-            .take_while(move |(place, _)| **place <= last)
-            .flat_map(move |(_, page)| {
-                let mut at = seek(page, first).0;
-                std::iter::from_fn(move || {
-                    let (row, len) = page.get(at..).and_then(|bytes| self.parse(bytes))?;
-                    at += len;
-                    Some(row)
-                })
-            })
-            .take_while(move |row| row.place <= last)
+        self.offsets(first, last).filter_map(|(page, place, offset)| self.parse(place, page.row_at(offset)?))
+    }
+
+    fn offsets(&self, first: u64, last: u64) -> impl Iterator<Item = (&Page, u64, u32)> {
+        let pages = self.pages.get(self.index_of(first)..).unwrap_or_default();
+        let all = pages.iter().flat_map(move |page| page.slots.from(first).map(move |(place, offset)| (page, place, offset)));
+        all.take_while(move |(_, place, _)| *place <= last)
     }
 
     /// Stores an entry at its place, and replaces the one that is there.
@@ -199,30 +211,31 @@ impl Pages {
             unsaved.note(place, false);
         }
         let large = entry.value.len() >= LARGE_BYTES;
-        let value: &[u8] = if large { &[] } else { &entry.value };
-        let mut row = Vec::with_capacity(HEAD_BYTES + 8 + entry.key.len() + value.len());
-        row.extend_from_slice(&place.to_le_bytes());
-        row.extend_from_slice(&tag.to_le_bytes());
-        row.extend_from_slice(&entry.version.stamp.0.to_le_bytes());
-        row.extend_from_slice(&entry.version.writer.0.to_le_bytes());
-        let flag = |on: bool, bit: u16| if on { bit } else { 0 };
-        let meta = (entry.key.len() as u16 & KEY_MASK)
-            | flag(entry.tombstone, TOMBSTONE)
-            | flag(entry.ttl_ms.is_some(), TTL)
-            | flag(large, LARGE);
-        row.extend_from_slice(&meta.to_le_bytes());
-        row.extend_from_slice(&(value.len() as u16).to_le_bytes());
-        if let Some(ttl) = entry.ttl_ms {
-            row.extend_from_slice(&ttl.to_le_bytes());
-        }
-        row.extend_from_slice(&entry.key);
-        row.extend_from_slice(value);
         if large {
             self.large_values.insert(place, entry.value.clone());
         } else {
             self.large_values.remove(&place);
         }
-        self.replace(place, &row);
+        let value: &[u8] = if large { &[] } else { &entry.value };
+        let flag = |on: bool, bit: u16| if on { bit } else { 0 };
+        let meta = (entry.key.len() as u16 & KEY_MASK)
+            | flag(entry.tombstone, TOMBSTONE)
+            | flag(entry.ttl_ms.is_some(), TTL)
+            | flag(large, LARGE);
+        let mut head = [0; HEAD_BYTES];
+        head[..4].copy_from_slice(&tag.to_le_bytes());
+        head[4..12].copy_from_slice(&entry.version.stamp.0.to_le_bytes());
+        head[12..20].copy_from_slice(&entry.version.writer.0.to_le_bytes());
+        head[20..22].copy_from_slice(&meta.to_le_bytes());
+        head[22..].copy_from_slice(&(value.len() as u16).to_le_bytes());
+        let ttl = entry.ttl_ms.map(u64::to_le_bytes);
+        if self.pages.is_empty() {
+            (self.pages, self.firsts) = (vec![Page::of(0..=u64::MAX, &[])], vec![0]);
+        }
+        let index = self.index_of(place);
+        let is_new = self.pages[index].put(place, [&head, ttl.as_ref().map_or(&[], |ttl| ttl), &entry.key, value]);
+        self.rows += usize::from(is_new);
+        self.tidy(index);
     }
 
     /// Removes the entry at this place.
@@ -231,54 +244,31 @@ impl Pages {
             unsaved.note(place, true);
         }
         self.large_values.remove(&place);
-        self.replace(place, &[]);
-        self.join_small_page(place);
+        let index = self.index_of(place);
+        let Some(page) = self.pages.get_mut(index) else { return };
+        let Some(offset) = page.slots.remove(place) else { return };
+        page.outdated += page.row_at(offset).map_or(0, <[u8]>::len);
+        self.rows -= 1;
+        self.tidy(index);
     }
 
-    fn replace(&mut self, place: u64, row: &[u8]) {
-        if self.pages.is_empty() {
-            self.pages.insert(0, Vec::new());
-        }
-        let Some((_, page)) = self.pages.range_mut(..=place).next_back() else { return };
-        let (at, old) = seek(page, place);
-        self.rows = self.rows + usize::from(!row.is_empty()) - usize::from(old > 0);
-        let more = row.len().saturating_sub(old);
-        if page.capacity() - page.len() < more {
-            page.reserve_exact(more + STEP_BYTES);
-        }
-        page.splice(at..at + old, row.iter().copied());
-        if page.len() <= PAGE_BYTES {
+    /// Splits a page that is too large. Rewrites one with too many outdated bytes, together with the page before it if both are small.
+    fn tidy(&mut self, index: usize) {
+        let page = &self.pages[index];
+        let is_full = page.valid_bytes() > PAGE_BYTES && page.slots.len() > 1;
+        if !is_full && page.outdated <= page.bytes.len() / OUTDATED_SHARE {
             return;
         }
-        let mut middle = 0;
-        while let Some((_, len)) = page.get(middle..).and_then(row_head) {
-            if middle > 0 && middle + len > page.len() / 2 {
-                break;
-            }
-            middle += len;
-        }
-        if let Some((first, _)) = page.get(middle..).and_then(row_head) {
-            let upper = page.split_off(middle);
-            page.shrink_to(middle + STEP_BYTES);
-            self.pages.insert(first, upper);
-        }
-    }
-
-    /// Appends a page that has become small to the one before it.
-    fn join_small_page(&mut self, place: u64) {
-        let Some((&first, page)) = self.pages.range(..=place).next_back() else { return };
-        let len = page.len();
-        if first == 0 || len > PAGE_BYTES_MIN {
-            return;
-        }
-        let fits = |before: &Vec<u8>| before.len() + len <= PAGE_BYTES * 3 / 4;
-        if !self.pages.range(..first).next_back().is_some_and(|(_, before)| fits(before)) {
-            return;
-        }
-        let page = self.pages.remove(&first).unwrap_or_default();
-        if let Some((_, before)) = self.pages.range_mut(..first).next_back() {
-            before.reserve_exact(page.len());
-            before.extend_from_slice(&page);
-        }
+        let joins = |before: &usize| self.pages[*before].valid_bytes() + page.valid_bytes() <= PAGE_BYTES / 2;
+        let from = index.checked_sub(1).filter(joins).unwrap_or(index);
+        let (first, last) = (self.firsts[from], *page.slots.range().end());
+        let rows: Vec<(u64, &[u8])> = self.pages[from..=index].iter().flat_map(|page| page.rows_from(0)).collect();
+        let (lower, upper) = rows.split_at(if is_full { rows.len() / 2 } else { rows.len() });
+        let pages = match upper.first() {
+            Some(&(middle, _)) => vec![Page::of(first..=middle - 1, lower), Page::of(middle..=last, upper)],
+            None => vec![Page::of(first..=last, lower)],
+        };
+        self.firsts.splice(from..=index, pages.iter().map(|page| *page.slots.range().start()));
+        self.pages.splice(from..=index, pages);
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::changelog::ChangeLog;
 use crate::entry::Version;
 use crate::merkle::Delta;
 use crate::record::{RecordHasher, RumorId};
@@ -81,7 +82,7 @@ pub(super) struct Timeline {
     /// By second the sum of the hashes that its changes added, less those that they removed.
     sums: BTreeMap<u32, u128>,
     /// The changes by place and second.
-    log: BTreeMap<(u64, u32), Change>,
+    log: ChangeLog<Change>,
     /// Places of the changes of each second. Some of these changes may have been dropped from the log since.
     by_second: BTreeMap<u32, Vec<u64>>,
     /// Changes in the log by which an entry was removed for good.
@@ -116,6 +117,7 @@ impl Timeline {
             for place in places {
                 self.unlog(place, second);
             }
+            self.log.shrink();
         }
         let oldest = now.minus(SUMS_SECS).0;
         while self.sums.first_key_value().is_some_and(|(&s, _)| s < oldest) {
@@ -123,10 +125,13 @@ impl Timeline {
         }
     }
 
-    /// The logged changes of a key, each with its second.
+    /// The logged changes of a key, each with its second, in no order.
     fn changes_of(&self, place: u64) -> impl Iterator<Item = (u32, &Change)> {
-        let later = self.log.range((place, 0)..);
-        later.take_while(move |((p, _), _)| *p == place).map(|((_, second), change)| (*second, change))
+        self.log.near(place).filter(move |(p, ..)| *p == place).map(|(_, second, change)| (second, change))
+    }
+
+    fn last_change(&self, place: u64) -> Option<(u32, &Change)> {
+        self.changes_of(place).max_by_key(|(second, _)| *second)
     }
 
     /// Whether the log has a change of this key. If not, the key's current state is older than the log, and older versions do not matter.
@@ -141,11 +146,11 @@ impl Timeline {
 
     /// The last state of a key that the store no longer holds, if the log has it.
     pub fn last_state(&self, place: u64) -> Option<KeyState> {
-        if self.may_have_gone_keys() { self.changes_of(place).last().map(|(_, c)| c.after) } else { None }
+        if self.may_have_gone_keys() { self.last_change(place).map(|(_, c)| c.after) } else { None }
     }
 
     fn unlog(&mut self, place: u64, second: u32) {
-        let change = self.log.remove(&(place, second));
+        let change = self.log.remove(place, second);
         self.logged_removals -= usize::from(change.is_some_and(|change| !change.after.is_counted()));
     }
 
@@ -156,7 +161,8 @@ impl Timeline {
 
     /// Takes the changes of a key out of the log and the sums.
     fn take_changes(&mut self, place: u64) -> Vec<(u32, Change)> {
-        let changes: Vec<(u32, Change)> = self.changes_of(place).map(|(second, c)| (second, *c)).collect();
+        let mut changes: Vec<(u32, Change)> = self.changes_of(place).map(|(second, c)| (second, *c)).collect();
+        changes.sort_unstable_by_key(|(second, _)| *second);
         for (second, change) in &changes {
             self.unlog(place, *second);
             self.add_to_sum(*second, sum_of(change.before.as_ref()), change.after.sum());
@@ -167,6 +173,14 @@ impl Timeline {
     /// Inserts states into a key's past, each from its second on. `current` is the state that the key had until now.
     pub fn insert(&mut self, place: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
         let may_have_changes = current.is_some() || self.may_have_gone_keys();
+        if let [(second, state)] = *states {
+            let last = if may_have_changes { self.last_change(place).map(|(s, c)| (s, c.after)) } else { None };
+            let is_newest = current.is_none_or(|held| held.order() < state.order());
+            let follows = |(s, after): (u32, KeyState)| s <= second && s > self.horizon && Some(after) == current;
+            if is_newest && last.is_none_or(follows) {
+                return self.append(place, second, current, state);
+            }
+        }
         let old = if may_have_changes { self.take_changes(place) } else { Vec::new() };
         let whole = old.last().is_none_or(|(_, c)| {
             Some(c.after) == current || (!c.after.is_counted() && current.is_none_or(|f| !f.is_counted()))
@@ -197,18 +211,38 @@ impl Timeline {
         let mut before = base;
         for (second, after, replaced_tag) in events {
             self.add_to_sum(second, after.sum(), sum_of(before.as_ref()));
-            if second > self.horizon {
-                if self.log.len() < self.log_max {
-                    self.logged_removals += usize::from(!after.is_counted());
-                    self.log.insert((place, second), Change { before, after, replaced_tag });
-                    if old.iter().all(|(s, _)| *s != second) {
-                        self.by_second.entry(second).or_default().push(place);
-                    }
-                } else {
-                    self.last_lost = self.last_lost.max(second);
-                }
-            }
+            let is_listed = old.iter().any(|(s, _)| *s == second);
+            self.log_change(place, second, Change { before, after, replaced_tag }, is_listed);
             before = Some(after);
+        }
+    }
+
+    /// The usual case of [`Timeline::insert`], without allocations: one state that follows all others of its key.
+    fn append(&mut self, place: u64, second: u32, before: Option<KeyState>, after: KeyState) {
+        self.add_to_sum(second, after.sum(), sum_of(before.as_ref()));
+        match before.and_then(|_| self.log.get_mut(place, second)) {
+            Some(change) => {
+                self.logged_removals += usize::from(!after.is_counted());
+                self.logged_removals -= usize::from(!change.after.is_counted());
+                (change.replaced_tag, change.after) = (change.after.tag, after);
+            }
+            None => self.log_change(place, second, Change { before, after, replaced_tag: after.tag }, false),
+        }
+    }
+
+    /// `is_listed`: `by_second` has the place already.
+    fn log_change(&mut self, place: u64, second: u32, change: Change, is_listed: bool) {
+        if second <= self.horizon {
+            return;
+        }
+        if self.log.len() >= self.log_max {
+            self.last_lost = self.last_lost.max(second);
+            return;
+        }
+        self.logged_removals += usize::from(!change.after.is_counted());
+        self.log.insert(place, second, change);
+        if !is_listed {
+            self.by_second.entry(second).or_default().push(place);
         }
     }
 
@@ -233,14 +267,15 @@ impl Timeline {
         let later = || self.by_second.range(settled.0.saturating_add(1)..);
         if later().map(|(_, places)| places.len()).sum::<usize>() > self.log.len() / SCAN_SHARE {
             // Looking up each change would take several times as long as reading the whole log.
-            let all = self.log.iter().filter(|((_, second), _)| *second > settled.0);
-            return all.map(|((place, _), change)| (*place, change)).collect();
+            let mut all: Vec<_> = self.log.iter().filter(|(_, second, _)| *second > settled.0).collect();
+            all.sort_unstable_by_key(|(place, second, _)| (*place, *second));
+            return all.into_iter().map(|(place, _, change)| (place, change)).collect();
         }
         let mut keys: Vec<(u64, u32)> =
             later().flat_map(|(&second, places)| places.iter().map(move |&place| (place, second))).collect();
         keys.sort_unstable();
         keys.dedup();
-        keys.into_iter().filter_map(|key| Some((key.0, self.log.get(&key)?))).collect()
+        keys.into_iter().filter_map(|key| Some((key.0, self.log.get(key.0, key.1)?))).collect()
     }
 
     /// What a view of the second `settled` has to undo.
@@ -266,12 +301,9 @@ impl Timeline {
 
     /// The place of a key of which the log knows this version.
     pub fn find(&self, id: RumorId) -> Option<u64> {
-        let first = u64::from(id.bucket) << 48;
-        self.log
-            .range((first, 0)..=(first | u64::MAX >> 16, u32::MAX))
-            .find(|(_, c)| {
-                c.after.tag == id.tag || c.replaced_tag == id.tag || c.before.is_some_and(|f| f.tag == id.tag)
-            })
-            .map(|((place, _), _)| *place)
+        let knows = |c: &Change| {
+            c.after.tag == id.tag || c.replaced_tag == id.tag || c.before.is_some_and(|f| f.tag == id.tag)
+        };
+        self.log.near(u64::from(id.bucket) << 48).filter(|(.., c)| knows(c)).map(|(place, ..)| place).min()
     }
 }

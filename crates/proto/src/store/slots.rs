@@ -1,0 +1,155 @@
+//! The index of one page: a hash table that keeps its places in order (Amble and Knuth, "Ordered hash tables", 1974). Places are hashes
+//! already, so the slot of a place follows from its position in the page's range, and a lookup usually reads one cache line.
+
+use std::ops::RangeInclusive;
+
+/// The table grows when more than 5 of 6 slots are used, and then has 3 slots for every 2 places.
+const LOAD_MAX: (usize, usize) = (5, 6);
+const LOAD_NEW: (usize, usize) = (2, 3);
+/// Slots reserved behind the last home, for places that were displaced from there.
+const OVERFLOW: usize = 8;
+
+/// A place and the offset of its row. Packed, because padding would cost four bytes for each entry.
+#[derive(Clone, Copy)]
+#[repr(C, packed(4))]
+struct Slot {
+    place: u64,
+    offset: u32,
+}
+
+const EMPTY: Slot = Slot { place: u64::MAX, offset: u32::MAX };
+
+impl Slot {
+    fn is_used(&self) -> bool {
+        self.offset != EMPTY.offset
+    }
+}
+
+/// Offsets by place. Used slots are sorted by place, and no empty slot lies between a place and its home.
+pub(super) struct Slots {
+    slots: Vec<Slot>,
+    range: RangeInclusive<u64>,
+    homes: usize,
+    /// Homes per place, as a fixed-point number with 64 fractional bits.
+    scale: u128,
+    len: usize,
+}
+
+impl Slots {
+    /// An empty table with room for `len` places of this range.
+    pub fn new(range: RangeInclusive<u64>, len: usize) -> Slots {
+        let homes = len * LOAD_NEW.1 / LOAD_NEW.0 + 2;
+        let scale = ((homes as u128) << 64) / (u128::from(range.end() - range.start()) + 1);
+        let mut slots = Vec::with_capacity(homes + OVERFLOW);
+        slots.resize(homes, EMPTY);
+        Slots { slots, range, homes, scale, len: 0 }
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn range(&self) -> RangeInclusive<u64> {
+        self.range.clone()
+    }
+
+    fn home(&self, place: u64) -> usize {
+        ((u128::from(place.saturating_sub(*self.range.start())) * self.scale) >> 64) as usize
+    }
+
+    /// The slot that has this place, or at which it belongs.
+    fn seek(&self, place: u64) -> usize {
+        let mut at = self.home(place);
+        while self.slots.get(at).is_some_and(|slot| { slot.place } < place) {
+            at += 1;
+        }
+        at
+    }
+
+    fn find(&self, place: u64) -> Option<(usize, u32)> {
+        let at = self.seek(place);
+        self.slots.get(at).filter(|slot| slot.is_used() && { slot.place } == place).map(|slot| (at, slot.offset))
+    }
+
+    pub fn get(&self, place: u64) -> Option<u32> {
+        self.find(place).map(|(_, offset)| offset)
+    }
+
+    /// Places and offsets from `first` on, in order.
+    pub fn from(&self, first: u64) -> impl Iterator<Item = (u64, u32)> {
+        let slots = self.slots.get(self.seek(first)..).unwrap_or_default();
+        slots.iter().filter(|slot| slot.is_used()).map(|slot| (slot.place, slot.offset))
+    }
+
+    /// Sets the offset of a place of this table's range.
+    pub fn insert(&mut self, place: u64, offset: u32) {
+        if let Some((at, _)) = self.find(place) {
+            self.slots[at].offset = offset;
+            return;
+        }
+        if self.len * LOAD_MAX.1 >= self.homes * LOAD_MAX.0 {
+            let mut larger = Slots::new(self.range(), self.len + 1);
+            self.from(0).for_each(|(place, offset)| larger.add(place, offset));
+            *self = larger;
+        }
+        self.add(place, offset);
+    }
+
+    /// Adds a place that the table lacks, and moves the larger ones behind it up to the next empty slot.
+    pub fn add(&mut self, place: u64, offset: u32) {
+        self.len += 1;
+        let (at, mut moving) = (self.seek(place), Slot { place, offset });
+        for slot in self.slots.iter_mut().skip(at) {
+            moving = std::mem::replace(slot, moving);
+            if !moving.is_used() {
+                return;
+            }
+        }
+        if self.slots.len() == self.slots.capacity() {
+            self.slots.reserve_exact(OVERFLOW.max(self.slots.len() - self.homes));
+        }
+        self.slots.push(moving);
+    }
+
+    /// Removes a place and returns its offset.
+    pub fn remove(&mut self, place: u64) -> Option<u32> {
+        let (mut gap, offset) = self.find(place)?;
+        while let Some(&next) = self.slots.get(gap + 1).filter(|next| next.is_used() && self.home(next.place) <= gap) {
+            self.slots[gap] = next;
+            gap += 1;
+        }
+        self.slots[gap] = EMPTY;
+        self.len -= 1;
+        Some(offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::rng::Rng;
+
+    #[test]
+    fn slots_agree_with_a_sorted_map_also_when_places_crowd() {
+        for (seed, mask) in (0..).zip([u64::MAX, 0xff, 0xf000_0000_0000_00ff, 0x0fff << 52]) {
+            let mut rng = Rng::from_number(seed);
+            let (mut slots, mut model) = (Slots::new(0..=u64::MAX, 0), BTreeMap::new());
+            let places: Vec<u64> = (0..300).flat_map(|_| [rng.u64() & mask, !(rng.u64() & mask)]).chain([0, u64::MAX]).collect();
+            for step in 0..4_000 {
+                let place = places[rng.u64() as usize % places.len()];
+                if rng.u64().is_multiple_of(3) {
+                    assert_eq!(slots.remove(place), model.remove(&place));
+                } else {
+                    slots.insert(place, step);
+                    model.insert(place, step);
+                }
+                let other = places[rng.u64() as usize % places.len()];
+                assert_eq!((slots.get(other), slots.len()), (model.get(&other).copied(), model.len()));
+                assert!(slots.from(other).take(9).eq(model.range(other..).take(9).map(|(p, o)| (*p, *o))));
+            }
+            assert!(slots.from(0).eq(model));
+        }
+    }
+}
