@@ -16,12 +16,14 @@ test('the example of the README runs from the packed file, as it says', async (t
   const folder = mkdtempSync(join(tmpdir(), 'hearsay-readme-'))
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
   const npm = (args: string[], cwd: string) => run('npm', args, { cwd, shell: process.platform === 'win32' })
-  const { stdout: packed } = await npm(['pack', '--ignore-scripts', '--pack-destination', folder], root)
+  const { stdout: packed } = await run(process.execPath, [join(root, 'scripts/pack.mjs'), folder])
   await npm(['init', '-y'], folder)
   await npm(
     ['install', '--offline', '--no-audit', '--no-fund', `./${packed.trim().split('\n').at(-1)}`],
     folder,
   )
+  const installed = JSON.parse(readFileSync(join(folder, 'node_modules/hearsay/package.json'), 'utf8'))
+  t.is(installed.scripts, undefined, 'npm warns of install scripts')
   writeFileSync(join(folder, 'example.mjs'), example)
   const { stdout, stderr } = await run(process.execPath, ['example.mjs'], { cwd: folder, timeout: 60_000 })
   t.is(stderr, '')

@@ -177,6 +177,12 @@ if (code === 0) {
     const root = posix.relative(posix.dirname(`dist/${name}`), '.')
     const files = ['package.json', 'native/hearsay.cjs'].map((file) => `require('${root}/${file}')`)
     appendFileSync(join(DIST, `${name}.cjs`), `0 && (${files.join(', ')})\n`)
+    // Nitro resolves the package as a bundler does, but only copies what that file refers to, and Node.js then loads the other one. Bundlers
+    // do not follow a computed path.
+    appendFileSync(
+      join(DIST, `${name}.bundle.js`),
+      `0 && import(/* @vite-ignore */ './' + '${posix.basename(name)}.js')\n`,
+    )
     const names = metafile?.outputs[`dist/${name}.cjs`]?.exports ?? []
     const named = names.map((one) => (one === 'default' ? defaultOf(name) : one)).join(', ')
     writeFileSync(join(DIST, `${name}.js`), `export { ${named} } from './${posix.basename(name)}.cjs'\n`)

@@ -11,7 +11,7 @@ const NEEDS = 'Node.js 20.19 or later on Linux, macOS or Windows'
 const BUILD = shellBlock(
   [
     'npm run setup                  # once, in a clone: needs Rust 1.90 and a C compiler, and takes some minutes',
-    'npm pack --ignore-scripts      # writes hearsay-0.1.0.tgz',
+    'npm run pack                   # writes hearsay-0.1.0.tgz',
     'cd ../my-app && npm install ../hearsay/hearsay-0.1.0.tgz',
   ].join('\n'),
 )

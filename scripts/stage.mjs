@@ -53,6 +53,14 @@ export async function stage(folder, binaries = join(ROOT, 'native')) {
   return { root, platforms }
 }
 
+/** Writes the library into `folder` as one package that contains the binaries of `native`. */
+export function stageWithBinary(folder) {
+  for (const name of [...FILES, COMPILED_IN, 'native'])
+    cpSync(join(ROOT, name), join(folder, name), { recursive: true })
+  const manifest = read(folder)
+  write(folder, { ...published(manifest), files: manifest.files })
+}
+
 /**
  * Packs folders into tarballs.
  *

@@ -205,6 +205,32 @@ ${START}  return Response.json({ code })
       { line: ['grep', '-r', 'ERR_HEARSAY_KEY', '.next/server/app/members.body'], says: /ERR_HEARSAY_KEY/ },
     ],
   },
+  // The output is copied away from node_modules, as a Dockerfile does it.
+  nitro: {
+    packages: ['nitropack@2.14.0'],
+    files: {
+      'nitro.config.mjs': "export default { compatibilityDate: '2025-01-01' }\n",
+      'plugins/storage.mjs': `${byImport}import { hearsayDriver } from 'hearsay/unstorage'
+export default defineNitroPlugin(async () => {
+  useStorage().mount('shared', hearsayDriver({ cluster: Cluster.start() }))
+  await useStorage('shared').setItem('state', 'stopped')
+  console.log(await useStorage('shared').getItem('state'))
+  process.exit(0)
+})
+`,
+      'copied.mjs': `import { execFileSync } from 'node:child_process'
+import { cpSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+const cwd = mkdtempSync(join(tmpdir(), 'hearsay-output-'))
+process.on('exit', () => rmSync(cwd, { recursive: true }))
+cpSync('.output', cwd, { recursive: true, dereference: true })
+const env = { ...process.env, HOST: '127.0.0.1', NITRO_UNIX_SOCKET: join(cwd, 'http.sock') }
+execFileSync(process.execPath, ['server/index.mjs'], { cwd, env, stdio: 'inherit' })
+`,
+    },
+    runs: [{ line: ['nitro', 'build'] }, { line: ['node', 'copied.mjs'], says: stopped }],
+  },
   'next-tags': nextExample('next', /no instance serves the old price/),
   'next-cache': nextExample('next-cache', /both instances share what one has rendered/),
   // This case compiles the addon, which takes some minutes.

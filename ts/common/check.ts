@@ -53,7 +53,8 @@ export function checkName(name: unknown): asserts name is string {
 
 const warnedOf = new Set<string>()
 
-function warnOnce(subject: string, text: () => string): void {
+/** Emits a process warning, once for each subject. */
+export function warnOnce(subject: string, text: () => string): void {
   if (warnedOf.has(subject)) return
   warnedOf.add(subject)
   process.emitWarning(text(), 'HearsayWarning')

@@ -1,6 +1,7 @@
 import type cluster from 'node:cluster'
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { warnOnce } from '../common/check.js'
 import { codeOf, type HearsayError } from '../common/errors.js'
 import type { Waiters } from './ready.js'
 
@@ -13,6 +14,9 @@ const STEM_BYTES_MAX = 119
 
 /** Name conflicts after which a start tries another name, because the other process has the same configuration. */
 const resolvable = new WeakSet<object>()
+
+/** The option `bind` of each running member of this thread that has a fixed port. */
+const binds = new Map<Neighbours, string>()
 
 /** One attempt to start a member. */
 interface Start<T> {
@@ -48,6 +52,16 @@ export class Neighbours {
   /** Compares the address `bind` of the options with `local`, which the member has bound. */
   started(bind: string, local: string): void {
     this.#hasOtherPort = portOf(bind) !== '0' && portOf(bind) !== portOf(local)
+    if (this.#hasOtherPort && [...binds.values()].includes(bind)) {
+      const text = `this thread already runs a member at ${bind}, which keeps running beside the new one. After a hot reload, keep the cluster in globalThis and await its leave() before you start again`
+      warnOnce(`bind ${bind}`, () => text)
+    }
+    if (portOf(bind) !== '0') binds.set(this, bind)
+  }
+
+  /** The member has stopped, or has failed to start. */
+  stopped(): void {
+    binds.delete(this)
   }
 
   /**
