@@ -1,7 +1,7 @@
 import { errorMonitor, once } from 'node:events'
 import { runInNewContext } from 'node:vm'
 import test from 'ava'
-import { encode } from '../ts/common/codec.js'
+import { decode, encode } from '../ts/common/codec.js'
 import type { Cluster } from '../ts/index.js'
 import { createTestCluster } from '../ts/testing.js'
 
@@ -119,4 +119,21 @@ test.serial('a bigint is taken if the application says how JSON has it', (t) => 
   }
   t.teardown(() => delete prototype.toJSON)
   t.is(encode('json', 'the value', { id: 7n }), '{"id":"7"}')
+})
+
+test.serial('a value that can be encoded costs no stack trace', (t) => {
+  const original = globalThis.Error
+  let made = 0
+  globalThis.Error = new Proxy(original, {
+    construct(target, args) {
+      made++
+      return Reflect.construct(target, args)
+    },
+  })
+  try {
+    decode('json', 'the value', encode('json', 'the value', { a: [1, 'text'] }) as string)
+  } finally {
+    globalThis.Error = original
+  }
+  t.is(made, 0)
 })

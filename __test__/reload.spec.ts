@@ -9,7 +9,7 @@ const reloads = (between: string) => `
   const started = []
   for (let save = 0; save < 3; save++) {
     ${between}
-    started.push((globalThis.cluster = await Cluster.start({ name: 'web', bind })))
+    started.push((globalThis.hearsay = await Cluster.start({ name: 'web', bind })))
   }
   await Promise.all(started.map((cluster) => cluster.stop()))
 `
@@ -21,7 +21,7 @@ test('a thread that starts a second member with the same bind is warned once', a
 })
 
 test('a module that leaves before it starts again is not warned', async (t) => {
-  const { code, stderr } = await child(reloads('await globalThis.cluster?.leave()'))
+  const { code, stderr } = await child(reloads('await globalThis.hearsay?.leave()'))
   t.is(code, 0, stderr)
   t.notRegex(stderr, /HearsayWarning/)
 })

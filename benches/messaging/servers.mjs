@@ -100,18 +100,18 @@ export async function startProcesses(kind, count, program, more = [], env = {}) 
   }
 }
 
-/** Starts the server of this kind; undefined if the kind has none. */
-export async function startServer(kind) {
+/** Starts the server of this kind; undefined if the kind has none. A given `directory` is kept when it stops. */
+export async function startServer(kind, directory) {
   const server = SERVERS[kind]
   if (server === undefined) return undefined
   const [port, peers] = [await freePort(), await freePort()]
-  const folder = mkdtempSync(join(tmpdir(), `hearsay-bench-${kind}-`))
+  const folder = directory ?? mkdtempSync(join(tmpdir(), `hearsay-bench-${kind}-`))
   const child = spawn(programOf(server), server.args(port, folder, peers), { stdio: 'ignore' })
   const end = () => child.kill()
   process.once('exit', end)
   for (let tries = 0; !(await answers(port)); tries++) {
-    if (tries === 100) throw new Error(`${server.program} does not answer`)
-    await sleep(100)
+    if (tries === 2_000) throw new Error(`${server.program} does not answer`)
+    await sleep(5)
   }
   return {
     port,
@@ -120,7 +120,7 @@ export async function startServer(kind) {
       process.off('exit', end)
       child.kill()
       if (child.exitCode === null && child.signalCode === null) await once(child, 'exit')
-      rmSync(folder, { recursive: true, force: true })
+      if (directory === undefined) rmSync(folder, { recursive: true, force: true })
     },
   }
 }

@@ -17,6 +17,8 @@ use hearsay_proto::time::{Mono, Now, Wall};
 thread_local! {
     /// Bytes that this thread has allocated, less those that it has freed.
     static BYTES: Cell<isize> = const { Cell::new(0) };
+    /// Allocations of this thread.
+    static CALLS: Cell<usize> = const { Cell::new(0) };
 }
 
 struct Counted;
@@ -27,6 +29,7 @@ static ALLOCATOR: Counted = Counted;
 // SAFETY: the allocator of the system does everything.
 unsafe impl GlobalAlloc for Counted {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        CALLS.set(CALLS.get() + 1);
         BYTES.set(BYTES.get() + layout.size() as isize);
         // SAFETY: the caller's promises are those that the system's allocator needs.
         unsafe { System.alloc(layout) }
@@ -76,4 +79,25 @@ fn the_store_needs_at_most_sixty_bytes_beside_each_key_and_value() {
     let over = (bytes as f64 - store.bytes() as f64) / KEYS as f64;
     println!("{over:.1} B beside each key and value");
     assert!(store.len() == KEYS && over <= 60.0, "{over:.1} B beside each key and value");
+}
+
+#[test]
+fn a_write_takes_three_allocations_and_a_read_none() {
+    const KEYS: usize = 20_000;
+    let now = Now { mono: Mono(0), wall: Wall(1_700_000_000_000) };
+    let mut store = Store::new(&Config::lan(), RecordHasher::new("heap"));
+    let value: Arc<[u8]> = Arc::from([b'v'; 100]);
+    let keys: Vec<String> = (0..KEYS).map(|n| format!("user/{:09}", n * 7_919 % KEYS)).collect();
+    for round in ["new", "existing"] {
+        let before = CALLS.get();
+        for key in &keys {
+            store.set(now, key.as_bytes(), value.clone(), None, MemberId(7)).unwrap();
+        }
+        // The entry that is returned, its key, and its phases. Pages and indexes grow rarely.
+        let each = (CALLS.get() - before) as f64 / KEYS as f64;
+        assert!(each < 3.25, "{each:.2} allocations for each {round} key");
+    }
+    let before = CALLS.get();
+    assert!(keys.iter().all(|key| store.value(now, key.as_bytes()) == Some(&value)));
+    assert_eq!(CALLS.get(), before);
 }

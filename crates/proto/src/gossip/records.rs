@@ -321,7 +321,7 @@ impl Gossip {
 
     /// Spreads an entry that this member has written. Returns true if too many wait already and it is left to anti-entropy.
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
-        let id = self.roster.hasher().entry_rumor(&entry);
+        let id = self.store.rumor_of(&entry);
         self.prolong_leave(now);
         self.handover_changed(now, &entry, id);
         let record = Record::Entry(entry.clone());

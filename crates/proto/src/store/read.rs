@@ -43,6 +43,17 @@ impl Store {
         self.live_row(now, key).map(|row| row.entry())
     }
 
+    /// The live value of a key, without a copy.
+    pub fn value(&self, now: Now, key: &[u8]) -> Option<&[u8]> {
+        self.live_row(now, key).map(|row| row.value())
+    }
+
+    /// The rumor id of an entry. For the version that is held this takes one hash instead of three.
+    pub fn rumor_of(&self, entry: &Entry) -> RumorId {
+        let held = self.row_of(&entry.key).filter(|row| row.version == entry.version);
+        held.map_or_else(|| self.hasher.entry_rumor(entry), |row| row.rumor())
+    }
+
     /// At most `count` entries of users that have a value, whose key begins with `prefix` and is greater than `after`, in the order of
     /// keys. Entries of namespaces are left out unless `prefix` is that of namespaces.
     pub fn scan(&self, now: Now, prefix: &[u8], after: Option<&[u8]>, count: usize) -> Vec<Arc<Entry>> {
