@@ -34,6 +34,7 @@ const FOLDERS = [
   '.',
   'cache',
   'presence',
+  'counters',
   'integrations',
   'cli',
 ]

@@ -55,6 +55,7 @@ const SAYS = {
     'a server is killed',
     '8 orders for 3 tickets: numbers 6 7 8',
   ],
+  'page-views': ['3 servers report {"home":3}', 'a server is killed', '2 servers report {"home":5}'],
   'rate-limit': [
     'first 200 4',
     'second 200 3',

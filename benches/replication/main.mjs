@@ -41,7 +41,8 @@ async function hearsay(options) {
   const bytesAtFirst = (usage(b.child.pid).ownBytes - before) / KEYS
   await sleep(SETTLE_MS)
   const bytes = (usage(b.child.pid).ownBytes - before) / KEYS
-  const fill = (member, more) => seconds(() => member.call('start', { ...options, ...more }).then(() => member.call('has', KEYS)))
+  const fill = (member, more) =>
+    seconds(() => member.call('start', { ...options, ...more }).then(() => member.call('has', KEYS)))
   const copy = await fill(late, { seeds })
   await Promise.all([a, b, c, late].map((member) => member.kill()))
   const stored = { name: 'stored', storage: { path: mkdtempSync(join(scratch, 'hearsay-')) } }
@@ -117,6 +118,10 @@ console.table(Object.fromEntries(Object.entries(ROWS).map(([name, title]) => [ti
 const [alone] = await members(1)
 await alone.call('start', {})
 const calls = Object.entries(await alone.call('calls', 200_000))
-const compared = ([ours, floor]) => ({ 'hearsay, ns': round(ours), 'Map with JSON, ns': round(floor), ratio: round(ours / floor) })
+const compared = ([ours, floor]) => ({
+  'hearsay, ns': round(ours),
+  'Map with JSON, ns': round(floor),
+  ratio: round(ours / floor),
+})
 console.table(Object.fromEntries(calls.map(([call, figures]) => [call, compared(figures)])))
 await alone.kill()

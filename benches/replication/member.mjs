@@ -35,7 +35,9 @@ answer({
     const keys = Array.from({ length: count }, (_, i) => keyOf((i * 7_919) % count))
     const [{ state }, map] = [cluster, new Map()]
     return {
-      set: [(key) => state.set(key, VALUE), (key) => map.set(key, JSON.stringify(VALUE))].map((call) => nsEach(keys, call)),
+      set: [(key) => state.set(key, VALUE), (key) => map.set(key, JSON.stringify(VALUE))].map((call) =>
+        nsEach(keys, call),
+      ),
       get: [(key) => state.get(key), (key) => JSON.parse(map.get(key))].map((call) => nsEach(keys, call)),
     }
   },

@@ -57,6 +57,7 @@ export type ProblemCode =
   | 'store-full'
   | 'quota-reached'
   | 'limiter-full'
+  | 'counters-stalled'
   | 'members-full'
   | 'no-lock-quorum'
   | 'exit-refuted'
@@ -255,6 +256,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     `the rate limiters of ${show(detail)} have more keys than \`keysMax\` (${facts.keysMax}): ${facts.evicted} open windows were evicted, ${facts.blocks} of them over their limit`,
     'Raise `keysMax` on all members, or limit by a key that clients cannot choose. The count of an evicted key starts again at 0.',
   ],
+  'counters-stalled': ({ detail, facts }) => [
+    `${facts.unwritten === 0 ? 'old entries cannot be folded' : `additions to ${facts.unwritten} keys are only in memory`} in the counters ${detail}`,
+    'Remove the cause that the message names. hearsay retries by itself; a crash before then loses the additions that are only in memory.',
+  ],
   'quota-reached': (found) => [
     `a quota rejects writes: ${usage(found)}`,
     'Delete keys of the namespace, or raise its `quota` on all members. Other namespaces and the state of the application are not affected.',
@@ -315,7 +320,7 @@ const keyOf = ({ code, severity, member, evidence }: Problem): string =>
     severity,
     member,
     code === 'work-failing' ? `${evidence.kind} ${evidence.name}` : '',
-    code === 'quota-reached' || code === 'limiter-full' ? evidence.detail : '',
+    ['quota-reached', 'limiter-full', 'counters-stalled'].includes(code) ? evidence.detail : '',
   ].join(' ')
 
 /** What {@link HealthWatch} needs of its cluster. */

@@ -1,0 +1,159 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { ClusterCounters } from '../../ts/counters/counters.js'
+import { type Counters, counters } from '../../ts/counters/index.js'
+import { Cluster } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { seeded } from '../seeded.js'
+import { DAY } from './model.js'
+
+const timeoutMs = 90_000
+const defaults = { profile: 'lan' } as const
+
+async function until(what: string, holds: () => boolean): Promise<void> {
+  for (const end = Date.now() + timeoutMs; !holds(); await sleep(20)) {
+    if (Date.now() > end) throw new Error(`timed out waiting until ${what}`)
+  }
+}
+const allHave = (sets: Counters[], key: string, sum: number) =>
+  until(`${key} is ${sum}`, () => sets.every((set) => set.get(key) === sum))
+
+test('both sides of a partition count, the sums merge, and leave loses nothing', async (t) => {
+  await using members = await createTestCluster(3, defaults)
+  const sets = members.clusters.map((cluster) => counters(cluster, 'views'))
+  const [a, b, c] = sets as [Counters, Counters, Counters]
+  t.is(counters(members.clusters[0] as Cluster, 'views'), a)
+  members.isolate(2)
+  a.add('page/1')
+  b.add('page/1', 10)
+  c.add('page/1', -3)
+  t.is(c.get('page/1'), -3)
+  await allHave([a, b], 'page/1', 11)
+  members.heal()
+  await allHave(sets, 'page/1', 8)
+  c.add('page/2', 5)
+  c.add('other', 1)
+  await members.clusters[2]?.leave({ timeoutMs })
+  await allHave([a, b], 'page/2', 5)
+  t.deepEqual(a.entries({ prefix: 'page/' }), [
+    ['page/1', 8],
+    ['page/2', 5],
+  ])
+  t.throws(() => c.add('page/1'), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('concurrent deletes subtract once, and later additions stay', async (t) => {
+  await using members = await createTestCluster(3, defaults)
+  const sets = members.clusters.map((cluster) => counters(cluster, 'votes'))
+  const [a, b, c] = sets as [Counters, Counters, Counters]
+  for (const set of sets) set.add('yes', 4)
+  await allHave(sets, 'yes', 12)
+  a.add('yes', 100)
+  await Promise.all([a.delete('yes', { timeoutMs }), b.delete('yes', { timeoutMs })])
+  t.deepEqual([a.get('yes'), a.entries()], [0, []])
+  const deleted = a.delete('yes', { timeoutMs })
+  c.add('yes', 1)
+  await deleted
+  c.add('yes', 10)
+  await until('all agree', () => sets.every((set) => set.get('yes') === c.get('yes')))
+  t.true([10, 11].includes(a.get('yes')))
+})
+
+test('no sum is too high and none is lost through folds, partitions, leaves and restarts from disk', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-counters-'))
+  const random = seeded(Number(process.env.SEED ?? 1))
+  const members = await createTestCluster(3, (i) => ({
+    ...defaults,
+    storage: { path: join(directory, `${i}`) },
+  }))
+  t.teardown(() => members.stopAll().then(() => rmSync(directory, { recursive: true })))
+  let [now, added] = [Date.now(), 0]
+  const open = (cluster: Cluster) => new ClusterCounters(cluster, 'views', undefined, () => now)
+  const places = members.clusters.map((cluster, index) => ({ index, cluster, set: open(cluster) }))
+  const restart = async (place: number) => {
+    const cluster = await members.add({ storage: { path: join(directory, `${place}`) } })
+    await cluster.ready({ timeoutMs })
+    places[place] = { index: members.clusters.length - 1, cluster, set: open(cluster) }
+  }
+  const sets = () => places.map(({ set }) => set)
+  for (let step = 0; step < 12; step++, now += DAY / 3) {
+    const place = Math.floor(random() * 3)
+    const { index, cluster } = places[place] as (typeof places)[number]
+    if (step % 4 === 1) members.isolate(index)
+    for (const set of sets()) set.add('hits', 2)
+    added += 6
+    if (step % 4 === 3) await cluster.leave({ timeoutMs }).then(() => restart(place))
+    await sleep(150)
+    members.heal()
+    await allHave(sets(), 'hits', added)
+    const folded = Promise.all(sets().map((set) => set.foldIfDue()))
+    for (const set of sets()) t.true(set.get('hits') <= added)
+    await folded
+  }
+  await Promise.all(places.map(({ cluster }) => cluster.stop()))
+  now += 7 * DAY
+  for (const place of [0, 1, 2]) await restart(place)
+  await allHave(sets(), 'hits', added)
+  await places[0]?.set.foldIfDue()
+  const { state } = (places[0] as (typeof places)[number]).cluster.namespace('counters/views')
+  t.deepEqual(state.keys(), ['\0', 'hits\0'])
+  await allHave(sets(), 'hits', added)
+})
+
+test('get does not read the parts again, and sums stay exact beyond 2^53', async (t) => {
+  await using cluster = await Cluster.start()
+  const set = counters(cluster, 'bytes')
+  const { state } = cluster.namespace('counters/bytes')
+  const entries = state.entries.bind(state)
+  let scans = 0
+  state.entries = (options) => {
+    scans++
+    return entries(options) as never
+  }
+  const began = performance.now()
+  for (const amount of [Number.MAX_SAFE_INTEGER, 2, Number.MAX_SAFE_INTEGER]) set.add('big', amount)
+  await until('it is written', () => set.get('big') > 2 ** 53 && state.size === 1)
+  for (let i = 0; i < 1_000; i++) set.get('big')
+  t.true(scans <= 1 + (performance.now() - began) / 1_000, `${scans} scans`)
+  for (let i = 0; i < 2; i++) set.add('big', -Number.MAX_SAFE_INTEGER)
+  t.is(set.get('big'), 2)
+})
+
+test.serial('additions wait in memory while the state is full, and health says so', async (t) => {
+  await using cluster = await Cluster.start({ logger: {} })
+  const set = counters(cluster, 'views')
+  const { state } = cluster.namespace('counters/views', { quota: { entriesMax: 1 } })
+  const stalled = () => cluster.health().problems.find(({ code }) => code === 'counters-stalled')
+  for (let i = 0; i <= 100_000; i++) set.add(`page/${i}`)
+  t.throws(() => set.add('one more'), { code: 'ERR_HEARSAY_BUSY' })
+  t.regex(stalled()?.message ?? '', /additions to 100000 keys are only in memory/)
+  t.deepEqual([set.get('page/7'), set.get('one more')], [1, 0])
+  cluster.namespace('counters/views', { quota: {} })
+  await until('all is written', () => stalled() === undefined)
+  t.deepEqual([state.size, set.get('page/7')], [100_001, 1])
+})
+
+test('wrong arguments get a typed error and change nothing, and malformed entries are ignored', async (t) => {
+  await using cluster = await Cluster.start()
+  const set = counters(cluster, 'views', { ttlMs: DAY })
+  const [key, argument] = [{ code: 'ERR_HEARSAY_KEY' }, { code: 'ERR_HEARSAY_ARGUMENT' }]
+  for (const wrong of ['', 'a\0b', 'x'.repeat(257), '\ud800', 1]) {
+    t.throws(() => set.add(wrong as string), key)
+    t.throws(() => set.get(wrong as string), key)
+    await t.throwsAsync(set.delete(wrong as string), key)
+  }
+  for (const amount of [0.5, Number.NaN, 2 ** 53, '1', null])
+    t.throws(() => set.add('a', amount as number), argument)
+  t.throws(() => set.entries({ prefix: 'a\0' }), argument)
+  for (const name of ['', 'x'.repeat(56), undefined])
+    t.throws(() => counters(cluster, name as string), argument)
+  t.throws(() => counters(cluster, 'views', { ttlMs: 1 }), argument)
+  t.throws(() => counters(cluster, 'more', { ttl: 1 } as never), { code: 'ERR_HEARSAY_OPTION' })
+  const { state } = cluster.namespace('counters/views')
+  for (const stateKey of ['\0', 'a\0', 'a\x001\0run']) state.set(stateKey, { of: 'another version' })
+  t.deepEqual([set.entries(), set.get('a')], [[], 0])
+  t.true((cluster.metrics().malformed['counters/views'] ?? 0) > 0)
+})

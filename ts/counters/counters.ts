@@ -1,0 +1,188 @@
+import { randomBytes } from 'node:crypto'
+import { beforeLeaving } from '../common/attached.js'
+import { argument, fitsUtf8, integer, object, only, show } from '../common/check.js'
+import { attempt, codeOf, HearsayError, messageOf } from '../common/errors.js'
+import { isAnything } from '../common/shapes.js'
+import { after, performance, type Timer } from '../common/timers.js'
+import { signal, type WaitOptions } from '../common/wait.js'
+import { addProbe } from '../health/probes.js'
+import { Inbound } from '../messages/inbound.js'
+import type { Namespace } from '../namespace.js'
+import { Ledger } from './ledger.js'
+import { Sums } from './sums.js'
+import type { Counters, CountersCluster } from './types.js'
+
+const KEY_BYTES_MAX = 256
+const FLUSH_INTERVAL_MS = 100
+const FLUSH_RETRY_MS = 1_000
+/** A flush gives up after this many rejected writes, because each costs an error with a stack trace. */
+const FLUSH_FAILURES_MAX = 256
+/** Counters with additions that are not written yet. */
+const PENDING_MAX = 100_000
+/** Each member checks this often, on average, whether a period is due to be folded. */
+const FOLD_CHECK_INTERVAL_MS = 120_000
+const DELETE_TIMEOUT_MS = 30_000
+
+const isKeyText = (text: unknown): text is string => fitsUtf8(text, KEY_BYTES_MAX) && !text.includes('\0')
+const amountCheck = only<number>('a safe integer', Number.isSafeInteger)
+const entriesOptions = object({ prefix: only<string>('the start of a key', isKeyText) })
+const deleteOptions = object({ timeoutMs: integer(1, 2_147_483_647), signal })
+
+function checkKey(key: unknown): void {
+  if (key !== '' && isKeyText(key)) return
+  const text = `the key of a counter must be a string of 1 to ${KEY_BYTES_MAX} bytes without U+0000, got ${show(key)}`
+  throw new HearsayError('ERR_HEARSAY_KEY', text)
+}
+
+/** @internal Batches the additions of one member (N2), and takes its turn at folding. */
+export class ClusterCounters implements Counters {
+  readonly #space: Namespace
+  readonly #ledger: Ledger
+  readonly #sums: Sums
+  readonly #pending = new Map<string, bigint>()
+  #flushTimer: Timer | undefined
+  #foldTimer: Timer | undefined
+  /** From the start of `leave` on, additions are written immediately. */
+  #isClosing = false
+  #flushError: unknown
+  #foldError: unknown
+
+  constructor(cluster: CountersCluster, name: string, ttlMs: number | undefined, now: () => number) {
+    this.#space = cluster.namespace(`counters/${name}`, { codec: 'json' })
+    const inbound = new Inbound(this.#space)
+    const run = randomBytes(8).toString('base64url')
+    this.#ledger = new Ledger({ state: this.#space.state, inbound, now, run, ttlMs })
+    this.#sums = new Sums(this.#ledger, inbound)
+    const refresh = (stateKey: string): void => attempt(() => this.#sums.refresh(stateKey))
+    const stopped = (): void => this.#stopped()
+    inbound.watch('', isAnything, refresh).then(stopped, stopped)
+    beforeLeaving(cluster, async () => this.#close())
+    addProbe(cluster, () => {
+      const error = this.#flushError ?? this.#foldError
+      if (error === undefined) return undefined
+      const facts = { unwritten: this.#flushError === undefined ? 0 : this.#pending.size }
+      return { code: 'counters-stalled', detail: `${show(name)}: ${messageOf(error)}`, facts }
+    })
+    this.#scheduleFold()
+  }
+
+  add(key: string, amount: number = 1): void {
+    const pending = this.#pending.get(key)
+    if (pending === undefined) checkKey(key)
+    const added = BigInt(argument(amountCheck, amount, 'amount'))
+    if (this.#isClosing) {
+      this.#sums.refresh(this.#ledger.write(key, added))
+      return
+    }
+    if (pending === undefined) this.#makeRoom()
+    this.#pending.set(key, (pending ?? 0n) + added)
+    this.#flushTimer ??= after(FLUSH_INTERVAL_MS, () => this.#flush())
+  }
+
+  get(key: string): number {
+    checkKey(key)
+    return Number(this.#sums.get(key) + (this.#pending.get(key) ?? 0n))
+  }
+
+  entries(options?: { prefix?: string | undefined }): [string, number][] {
+    const { prefix = '' } = argument(entriesOptions, options ?? {}, 'entries')
+    const keys = this.#ledger.keys(prefix)
+    for (const key of this.#pending.keys()) if (key.startsWith(prefix)) keys.add(key)
+    const sumOf = (key: string): number => Number(this.#ledger.read(key).sum + (this.#pending.get(key) ?? 0n))
+    const entries = [...keys].sort().map((key): [string, number] => [key, sumOf(key)])
+    return entries.filter(([, sum]) => sum !== 0)
+  }
+
+  async delete(key: string, options?: WaitOptions): Promise<void> {
+    checkKey(key)
+    const { timeoutMs = DELETE_TIMEOUT_MS, signal } = argument(deleteOptions, options ?? {}, 'delete')
+    const deadline = performance.now() + timeoutMs
+    this.#write(key)
+    await this.#ledger.reset(key, () => ({
+      signal,
+      timeoutMs: Math.max(1, Math.ceil(deadline - performance.now())),
+    }))
+    this.#sums.refresh(`${key}\0`)
+  }
+
+  /** Folds the periods that are due, unless another member has done so. A failure is reported in `health()`, and retried later. */
+  async foldIfDue(): Promise<void> {
+    const ledger = this.#ledger
+    let isFolding = false
+    try {
+      // Without any counter no lock is taken, so an unused set causes no traffic.
+      if (ledger.isFoldDue && ledger.keys().size > 0) {
+        await this.#space.lock('fold', async () => {
+          isFolding = true
+          if (ledger.isFoldDue) await ledger.fold()
+        })
+      }
+      this.#foldError = undefined
+    } catch (error) {
+      // While another member is still folding, the lock times out.
+      this.#foldError = isFolding || codeOf(error) !== 'ERR_HEARSAY_TIMEOUT' ? error : undefined
+    }
+  }
+
+  #scheduleFold(): void {
+    if (this.#isClosing) return
+    const delayMs = FOLD_CHECK_INTERVAL_MS * 2 * Math.random()
+    this.#foldTimer = after(delayMs, () => void this.foldIfDue().then(() => this.#scheduleFold()))
+    this.#foldTimer.unref()
+  }
+
+  #makeRoom(): void {
+    // Throws if the member has stopped, which the watcher reports only a turn later.
+    if (this.#flushTimer === undefined) this.#space.state.has('\0')
+    if (this.#pending.size < PENDING_MAX) return
+    if (this.#flushError === undefined) this.#flush()
+    if (this.#pending.size < PENDING_MAX) return
+    const text = `additions to ${PENDING_MAX} counters cannot be written, so this one was not counted: ${messageOf(this.#flushError)}`
+    throw new HearsayError('ERR_HEARSAY_BUSY', text, { cause: this.#flushError })
+  }
+
+  #write(key: string): void {
+    const amount = this.#pending.get(key) ?? 0n
+    const partKey = amount === 0n ? undefined : this.#ledger.write(key, amount)
+    this.#pending.delete(key)
+    if (partKey !== undefined) this.#sums.refresh(partKey)
+  }
+
+  #flush(): void {
+    this.#flushTimer?.cancel()
+    this.#flushTimer = undefined
+    this.#flushError = undefined
+    let failures = 0
+    for (const [key, amount] of [...this.#pending]) {
+      try {
+        this.#write(key)
+      } catch (error) {
+        this.#flushError = error
+        // A full state still accepts the counters whose parts exist, so the others come first next time.
+        this.#pending.delete(key)
+        this.#pending.set(key, amount)
+        if (++failures === FLUSH_FAILURES_MAX && !this.#isClosing) break
+      }
+    }
+    if (this.#flushError === undefined || this.#isClosing) return
+    this.#flushTimer = after(FLUSH_RETRY_MS, () => this.#flush())
+    this.#flushTimer.unref()
+  }
+
+  #close(): void {
+    this.#isClosing = true
+    this.#foldTimer?.cancel()
+    this.#flush()
+    if (this.#pending.size === 0) return
+    const text = `additions to ${this.#pending.size} counters were not written before the member left: ${messageOf(this.#flushError)}`
+    process.emitWarning(text, 'HearsayWarning')
+  }
+
+  #stopped(): void {
+    this.#isClosing = true
+    this.#flushTimer?.cancel()
+    this.#foldTimer?.cancel()
+    this.#pending.clear()
+    this.#sums.clear()
+  }
+}

@@ -1,0 +1,168 @@
+// How counters are stored in the shared state (docs/protocol/counters.md):
+//   KEY \0 PERIOD \0 RUN   a part: what one process instance has added in one period
+//   KEY \0                 the base: [upTo, sum], the sum of all parts up to that period
+//   \0                     the floor: upTo of every counter that has no base
+// Sums are decimal strings, so that they stay exact beyond 2^53.
+
+import { type Shape, tupleOf } from '../common/shapes.js'
+import type { WaitOptions } from '../common/wait.js'
+import type { Inbound } from '../messages/inbound.js'
+import type { State } from '../state/state.js'
+
+export const PERIOD_MS = 43_200_000
+/** A period is folded this long after its end: 12 hours for a partition, and one for the repair after it. */
+const FOLD_AFTER_MS = 46_800_000
+/** Counters that are folded concurrently. */
+const FOLD_BATCH = 32
+export const FLOOR_KEY = '\0'
+
+type Base = [upTo: number, sum: string]
+
+const isPeriod = (value: unknown): value is number => Number.isSafeInteger(value)
+export const isSum = (value: unknown): value is string =>
+  typeof value === 'string' && /^-?\d{1,40}$/.test(value)
+const isBase: Shape<Base> = tupleOf<Base>(isPeriod, isSum)
+
+/** The counter to which a state key belongs. */
+export const counterOf = (stateKey: string): string => stateKey.split('\0', 1)[0] ?? ''
+/** The period of a part; NaN for any other state key. */
+export const periodOf = (stateKey: string): number => Number.parseInt(stateKey.split('\0', 2)[1] ?? '', 10)
+
+const total = (parts: Iterable<[string, bigint]>): bigint =>
+  [...parts].reduce((sum, [, part]) => sum + part, 0n)
+
+/** A counter as this member's replica has it. */
+export interface Reading {
+  /** Parts up to this period are ignored. */
+  readonly upTo: number
+  /** The parts of later periods, by their state keys. */
+  readonly parts: Map<string, bigint>
+  sum: bigint
+}
+
+/** What a ledger needs of its namespace. */
+export interface LedgerHost {
+  state: Pick<State, 'delete' | 'keys' | 'set' | 'spread' | 'update'>
+  inbound: Pick<Inbound, 'entries' | 'get'>
+  /** Milliseconds since 1970. */
+  now(): number
+  /** Differs for each process instance. */
+  run: string
+  ttlMs: number | undefined
+}
+
+/** Reads, writes and folds the entries of one set of counters. */
+export class Ledger {
+  readonly #host: LedgerHost
+  /** Never decreases, even if the clock does. */
+  #period = 0
+
+  constructor(host: LedgerHost) {
+    this.#host = host
+  }
+
+  /** Adds to this process's part, and returns the state key of that part. Throws as `state.set`. */
+  write(key: string, amount: bigint): string {
+    const { state, inbound, now, run } = this.#host
+    this.#period = Math.max(this.#period, Math.floor(now() / PERIOD_MS))
+    // With a clock that is far behind, the current period may be folded already.
+    const partKey = `${key}\0${Math.max(this.#period, this.#base(key)[0] + 1)}\0${run}`
+    state.set(partKey, String(BigInt(inbound.get(partKey, isSum) ?? 0) + amount))
+    return partKey
+  }
+
+  read(key: string): Reading {
+    const [upTo, folded] = this.#base(key)
+    const parts = new Map(this.#parts(key, upTo, Number.POSITIVE_INFINITY))
+    return { upTo, parts, sum: BigInt(folded) + total(parts) }
+  }
+
+  /** The counters that have a base or a part. */
+  keys(prefix = ''): Set<string> {
+    const keys = new Set(this.#host.state.keys({ prefix }).map(counterOf))
+    keys.delete('')
+    return keys
+  }
+
+  /** Sets the base so that it cancels all parts known here (N6). `wait` returns the time that is left. */
+  async reset(key: string, wait: () => WaitOptions): Promise<void> {
+    const { state } = this.#host
+    // A part that only this member has could be lost in a crash after it was subtracted.
+    await Promise.all([...this.read(key).parts.keys()].map((partKey) => state.spread(partKey, wait())))
+    const cancel = (old: unknown): Base | undefined => {
+      const [upTo] = this.#baseOr(old)
+      const sum = -total(this.#parts(key, upTo, Number.POSITIVE_INFINITY))
+      return old === undefined && sum === 0n ? undefined : [upTo, String(sum)]
+    }
+    await state.update(`${key}\0`, cancel, wait())
+  }
+
+  /** Whether a period has become old enough to be folded. */
+  get isFoldDue(): boolean {
+    return this.#floor < this.#duePeriod
+  }
+
+  /** Folds old parts into their bases, and removes what is no longer needed (N4, N5, N7). Rejects as `state.update`. */
+  async fold(): Promise<void> {
+    const due = this.#duePeriod
+    const keys = [...this.keys()]
+    for (let at = 0; at < keys.length; at += FOLD_BATCH) {
+      await Promise.all(keys.slice(at, at + FOLD_BATCH).map((key) => this.#foldCounter(key, due)))
+    }
+    await this.#host.state.update(FLOOR_KEY, (old) => Math.max(isPeriod(old) ? old : due, due))
+  }
+
+  async #foldCounter(key: string, due: number): Promise<void> {
+    const { state } = this.#host
+    const hasOldParts = this.#partKeys(key).some((partKey) => periodOf(partKey) <= due)
+    if (!hasOldParts && !this.#isRemovable(key, this.#base(key))) return
+    let covered = -1
+    await state.update(`${key}\0`, (old): Base | undefined => {
+      const base = this.#baseOr(old)
+      const parts = this.#parts(key, base[0], due)
+      if (parts.length === 0 && this.#isRemovable(key, base)) return undefined
+      covered = parts.length === 0 ? base[0] : due
+      return [covered, String(BigInt(base[1]) + total(parts))]
+    })
+    // All live members have a base that covers these parts now.
+    for (const partKey of this.#partKeys(key)) if (periodOf(partKey) <= covered) state.delete(partKey)
+  }
+
+  /** Whether a base has no use any more, and the floor keeps its parts from counting again. */
+  #isRemovable(key: string, [upTo, sum]: Base): boolean {
+    const { now, ttlMs = Number.POSITIVE_INFINITY } = this.#host
+    const hasExpired = (upTo + 1) * PERIOD_MS + ttlMs <= now()
+    return (sum === '0' || hasExpired) && upTo <= this.#floor && this.#partKeys(key).length === 0
+  }
+
+  get #duePeriod(): number {
+    return Math.floor((this.#host.now() - FOLD_AFTER_MS) / PERIOD_MS) - 1
+  }
+
+  get #floor(): number {
+    return this.#host.inbound.get(FLOOR_KEY, isPeriod) ?? -1
+  }
+
+  #base(key: string): Base {
+    return this.#baseOr(this.#host.inbound.get(`${key}\0`, isBase))
+  }
+
+  #baseOr(value: unknown): Base {
+    return isBase(value) ? value : [this.#floor, '0']
+  }
+
+  #partKeys(key: string): string[] {
+    return this.#host.state.keys({ prefix: `${key}\0` }).filter((stateKey) => isPeriod(periodOf(stateKey)))
+  }
+
+  /** The parts of the periods after `after`, up to and including `upTo`. */
+  #parts(key: string, after: number, upTo: number): [string, bigint][] {
+    const isEntry = (value: unknown): value is string | Base => isSum(value) || isBase(value)
+    return this.#host.inbound
+      .entries(`${key}\0`, isEntry)
+      .flatMap(([stateKey, value]): [string, bigint][] => {
+        const period = periodOf(stateKey)
+        return period > after && period <= upTo && isSum(value) ? [[stateKey, BigInt(value)]] : []
+      })
+  }
+}

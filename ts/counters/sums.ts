@@ -1,0 +1,49 @@
+import { BoundedMap } from '../common/bounded.js'
+import { performance } from '../common/timers.js'
+import type { Inbound } from '../messages/inbound.js'
+import { counterOf, FLOOR_KEY, isSum, type Ledger, periodOf, type Reading } from './ledger.js'
+
+/** Counters whose sums are cached. */
+const CACHED_MAX = 10_000
+/** A watcher that lags misses changes, so a cached sum is read again after this time. */
+const CACHE_TTL_MS = 1_000
+
+/** Caches the sums of counters, and adjusts them for each changed part, so that a read does not visit all parts. */
+export class Sums {
+  readonly #ledger: Ledger
+  readonly #inbound: Inbound
+  readonly #cached = new BoundedMap<string, Reading & { expiresAt: number }>(CACHED_MAX)
+
+  constructor(ledger: Ledger, inbound: Inbound) {
+    this.#ledger = ledger
+    this.#inbound = inbound
+  }
+
+  get(key: string): bigint {
+    const [cached, now] = [this.#cached.get(key), performance.now()]
+    if (cached !== undefined && now < cached.expiresAt) return cached.sum
+    const reading = this.#ledger.read(key)
+    this.#cached.set(key, { ...reading, expiresAt: now + CACHE_TTL_MS })
+    return reading.sum
+  }
+
+  /** A state key has changed. Its value is read here, because that of an event may be older than the cached one. */
+  refresh(stateKey: string): void {
+    if (stateKey === FLOOR_KEY) this.clear()
+    const [key, period] = [counterOf(stateKey), periodOf(stateKey)]
+    const cached = this.#cached.get(key)
+    if (cached === undefined || period <= cached.upTo) return
+    const value = Number.isNaN(period) ? undefined : this.#inbound.get(stateKey, isSum)
+    if (value === undefined) {
+      // The base has changed, or a part was folded into it.
+      this.#cached.delete(key)
+      return
+    }
+    cached.sum += BigInt(value) - (cached.parts.get(stateKey) ?? 0n)
+    cached.parts.set(stateKey, BigInt(value))
+  }
+
+  clear(): void {
+    this.#cached.clear()
+  }
+}
