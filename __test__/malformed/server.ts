@@ -29,6 +29,9 @@ export interface Everything {
   close(): Promise<void>
 }
 
+/** The ids of all Socket.IO servers, which clients name when they recover. */
+const uids: string[] = []
+
 /** Opens every integration on a member, with real clients. An integration that listens on a topic must be added here. */
 export async function openEverything(cluster: Cluster): Promise<Everything> {
   const { name } = cluster.self
@@ -38,6 +41,7 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
   const adapter = createAdapter(cluster, { requestsTimeout: 1_000 })
   const io = new Server(http, { adapter, connectionStateRecovery: {} })
   io.on('connection', (socket) => socket.join('room')).on('ask', (ack) => typeof ack === 'function' && ack(1))
+  uids.push((io.sockets.adapter as unknown as { uid: string }).uid)
   const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`
   const sockets = [0, 1].map(() =>
     connect(url, { transports: ['websocket'], forceNew: true, reconnection: false }),
@@ -98,6 +102,7 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
     emit: () => [io.to('room').emit('said', { bytes: Buffer.of(1) }), plain.to('room').emit('said', 1)],
     ack: () => io.timeout(200).emit('ask', () => {}),
     join: () => [io.socketsJoin('more'), io.socketsLeave('more'), io.in('none').disconnectSockets()],
+    recover: () => Promise.all(uids.map((uid) => io.sockets.adapter.restoreSession('pid', `${uid} 0`))),
     fetchSockets: () => io.fetchSockets().catch(() => {}),
     serverSideEmit: () => io.serverSideEmit('ask', () => {}),
     mqtt: (round) => mqtt.publishAsync('rooms/1', `${round}`, { qos: 2, retain: true }),
@@ -132,11 +137,11 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
       await new Promise((resolve) => sessions.set('sid', { cookie: {} } as never, resolve))
       await promisify(sessions.destroy).call(sessions, `${round}`)
     },
-    limits: (round) =>
-      limits
-        .increment(`${round}`)
-        .then(() => limits.resetKey(`${round}`))
-        .then(() => limits.resetAll()),
+    async limits(round) {
+      await limits.resetAll()
+      for (let i = 0; i < 10; i++) await limits.increment(`${round} ${i}`)
+      await limits.resetKey(`${round} 0`)
+    },
     claim: (round) => cluster.claim(`${round}`, { timeoutMs: 1_000 }),
     operator: () => askLocks(cluster, 1_000),
   }

@@ -62,10 +62,11 @@ async function exercise(server: Everything): Promise<void> {
   }
 }
 
-/** Sends bytes to the first member. */
+/** Sends bytes to the first member, or to all. */
 async function feed(listened: Listened, bytes: Uint8Array): Promise<void> {
   const { kind, topic } = listened
-  if (kind === 'subscribe') await raw.send('a', topic, bytes, { timeoutMs: 60_000 }, rawSpace(listened))
+  if (kind === 'subscribe')
+    await raw.broadcast(topic, bytes, rawSpace(listened)).reached({ timeoutMs: 60_000 })
   else await raw.request('a', topic, bytes, { timeoutMs: 2_000 }, rawSpace(listened)).catch(() => {})
 }
 
