@@ -108,6 +108,24 @@ test('with default options one absent client does not fill the state', async (t)
   t.notThrows(() => a.cluster.state.set('login', 'x'.repeat(500_000)))
 })
 
+test('at its quota MQTT drops messages and rejects sessions, and the application still writes', async (t) => {
+  const [a] = await brokers(t, { quota: { entriesMax: 5 } })
+  await goAway(a, 'away')
+  await publish(a, ['1', '2', '3', '4', '5', '6'])
+  // The session is one entry, and the message that is being received another.
+  t.deepEqual(await a.queued('away'), ['1', '2', '3'])
+  await a.persistence.storeRetained({ topic: 'last', payload: 'entry' })
+  await publish(a, ['7'], true)
+  t.true((a.cluster.metrics().dropped.mqttNotStored ?? 0) >= 4)
+  const added = a.persistence.addSubscriptions({ id: 'new' }, [{ topic: 't', qos: 1 }])
+  await t.throwsAsync(added, { code: 'ERR_HEARSAY_QUOTA' })
+  t.notThrows(() => a.cluster.state.set('login', true))
+
+  await a.login('away')
+  await until(async () => (await a.queued('away')).length === 0)
+  await t.notThrowsAsync(a.persistence.addSubscriptions({ id: 'new' }, [{ topic: 't', qos: 1 }]))
+})
+
 test('a session has a limit of subscriptions', async (t) => {
   const [a, b] = await brokers(t)
   const client = (await a.login('many')).on('error', () => {})
@@ -157,6 +175,18 @@ test('the will of a client survives the close of its connection to the previous 
   for (const key of state.keys({ prefix: 'w/' })) state.delete(key)
   await until(async () => (await wills()) === 'new,new,new,new,new')
   t.is(await wills(), 'new,new,new,new,new')
+})
+
+test('a packet of an unknown kind from another broker disconnects no subscriber', async (t) => {
+  const [a, b] = await brokers(t)
+  const client = await b.login('display')
+  await client.subscribeAsync('t', { qos: 1 })
+  const next = Promise.race([once(client as never, 'message'), once(client as never, 'close')])
+  const emitter = new HearsayEmitter(a.cluster)
+  for (const [index, odd] of [{ cmd: 'future' }, { qos: 'high' }, {}].entries())
+    emitter.emit({ topic: 't', payload: `${index}`, brokerId: 'x', brokerCounter: index + 1, ...odd })
+  t.is(`${(await next)[1]}`, '2')
+  t.is(b.cluster.metrics().malformed.mqemitter, 2)
 })
 
 test('a retained message that is too large to store removes the outdated one', async (t) => {

@@ -65,6 +65,7 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
       will: { topic: 'gone', payload: Buffer.from(name) },
     })
   const mqtt = (await login(name)).on('error', () => {})
+  const closed = new Promise<void>((resolve) => mqtt.once('close', resolve))
   await mqtt.subscribeAsync('rooms/#', { qos: 2 })
 
   const events = new HearsayEvents(cluster)
@@ -105,7 +106,9 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
     recover: () => Promise.all(uids.map((uid) => io.sockets.adapter.restoreSession('pid', `${uid} 0`))),
     fetchSockets: () => io.fetchSockets().catch(() => {}),
     serverSideEmit: () => io.serverSideEmit('ask', () => {}),
-    mqtt: (round) => mqtt.publishAsync('rooms/1', `${round}`, { qos: 2, retain: true }),
+    // Payloads are the application's, and aedes disconnects a subscriber for one that is neither text nor bytes.
+    mqtt: (round) =>
+      Promise.race([mqtt.publishAsync('rooms/1', `${round}`, { qos: 2, retain: true }), closed]),
     async mqttLogin() {
       const other = await login(`${name} away`)
       await other.subscribeAsync(['rooms/+', 'rooms/1'], { qos: 1 })

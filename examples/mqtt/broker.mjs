@@ -9,7 +9,7 @@ import { ready, seeds } from '../processes.mjs'
 const cluster = await Cluster.start({ seeds: seeds() })
 const broker = await Aedes.createBroker({
   mq: new HearsayEmitter(cluster, { concurrency: 100 }),
-  persistence: new HearsayPersistence(cluster),
+  persistence: new HearsayPersistence(cluster, { quota: { entriesMax: 1_000_000, bytesMax: 1_000_000_000 } }),
 })
 
 const server = createServer(broker.handle)

@@ -46,9 +46,14 @@ const LEVELS_MAX = 100
 
 const isPayload = (value: unknown): boolean => isString(value) || isBuffer(value)
 
-/** aedes reads the payload of its own `$SYS` messages without checking it. */
-const isMessage = (value: unknown): value is Message =>
-  isRecord(value) && isString(value.topic) && !(value.topic.startsWith('$SYS/') && !isPayload(value.payload))
+function isMessage(value: unknown): value is Message {
+  if (!isRecord(value) || !isString(value.topic)) return false
+  const { topic, payload, brokerId, cmd = 'publish', qos = 0 } = value
+  // aedes reads the payload of its own `$SYS` messages without checking it.
+  if (topic.startsWith('$SYS/') && !isPayload(payload)) return false
+  // It disconnects each subscriber to which it cannot write one of its packets.
+  return brokerId === undefined || (cmd === 'publish' && (qos === 0 || qos === 1 || qos === 2))
+}
 
 /** MQEmitter declares itself a function, and is a constructor too. */
 const Local: new (options?: object) => MQEmitter & { closed: boolean } = mqemitter as never

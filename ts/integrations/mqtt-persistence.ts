@@ -21,6 +21,7 @@ import {
 } from '../common/shapes.js'
 import { clearInterval, epochMs, performance, setInterval } from '../common/timers.js'
 import { Inbound } from '../messages/inbound.js'
+import type { Quota } from '../namespace.js'
 import type { State } from '../state/state.js'
 import { QueueSizes } from './mqtt-queues.js'
 import { type Subscription, Subscriptions } from './subscriptions.js'
@@ -96,6 +97,8 @@ export interface PersistenceOptions {
   queueBytesMax?: number | undefined
   /** Subscriptions of one session, or `Infinity`. A client that asks for more is disconnected with `ERR_HEARSAY_VALUE`. Default 1,000. */
   subscriptionsMax?: number | undefined
+  /** Limits what all clients together store. When it is reached, new messages are dropped and new sessions rejected. Default: no limit. */
+  quota?: Quota | undefined
 }
 
 const limit: Check<number> = (value, path) =>
@@ -206,7 +209,7 @@ export class HearsayPersistence {
     const { queueMax = 10_000, queueBytesMax = 4_000_000, subscriptionsMax = 1_000 } = options
     checkLimits({ sessionMs, queueMax, queueBytesMax, subscriptionsMax }, '')
     this.#cluster = cluster
-    const space = checkedCluster(cluster).namespace(name, { codec: values })
+    const space = checkedCluster(cluster).namespace(name, { codec: values, quota: options.quota })
     this.#state = space.state
     this.#inbound = new Inbound(space)
     this.#keepMs = keepMs
