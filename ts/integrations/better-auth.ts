@@ -3,13 +3,16 @@
  *
  * @packageDocumentation
  */
+
 import { createHash } from 'node:crypto'
 import { beyondQuota } from '../addon/natives.js'
 import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../anycluster.js'
 import { integer, object, text, wrongArgument } from '../common/check.js'
 import { attempt } from '../common/errors.js'
+import { isString } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { epochMs } from '../common/timers.js'
+import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import { countersOf } from './counters.js'
 import { type Content, sessionsOf } from './sessions.js'
@@ -86,7 +89,9 @@ const isSession = (key: string, value: string): boolean =>
 export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions = {}): AuthStorage {
   checkVersion('better-auth', 'better-auth', ['1.7.0', '2.0.0'])
   const { name = 'better-auth', quota, timeoutMs = 250, keysMax = 100_000 } = check(options, '')
-  const { state } = checkedCluster(cluster).namespace(name, { codec: 'json', quota })
+  const space = checkedCluster(cluster).namespace(name, { codec: 'json', quota })
+  const { state } = space
+  const inbound = new Inbound(space)
   const sessions = sessionsOf(cluster, name)
   const counters = countersOf(cluster, keysMax, name)
 
@@ -106,11 +111,7 @@ export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions 
     async get(key) {
       await untilWhole(cluster)
       const id = hashOf(key)
-      return (
-        (sessions.get(id) as Session | undefined)?.text ??
-        (state.get(VALUE + id) as string | undefined) ??
-        null
-      )
+      return (sessions.get(id) as Session | undefined)?.text ?? inbound.get(VALUE + id, isString) ?? null
     },
 
     async set(key, value, ttl) {
