@@ -13,8 +13,8 @@ import { checkKeys } from './upgrade/keys.mjs'
 import { checkRealtime } from './upgrade/realtime.mjs'
 import { checkStores } from './upgrade/stores.mjs'
 import { checkTracing } from './upgrade/tracing.mjs'
-import { checkSavedVotes } from './upgrade/votes.mjs'
 import { tryUpdates } from './upgrade/updates.mjs'
+import { checkSavedVotes } from './upgrade/votes.mjs'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,

@@ -56,6 +56,7 @@ async function measure(kind, size) {
         load.gapMs ? '' : Math.round((calls * 1_000) / Math.max(...done.map(({ ms }) => ms))),
         load.gapMs ? '' : Math.round((usedMs * 1_000) / calls),
         kind === 'redis' || load.gapMs ? '' : (sent / calls).toFixed(1),
+        sum(done.map(({ rejected }) => rejected)),
         duplicates,
       ]
       console.log(`| ${cells.join(' | ')} |`)
@@ -67,9 +68,9 @@ async function measure(kind, size) {
 
 await setup()
 console.log(
-  '| system | load | mean ms | against a single call | calls/s | CPU µs per call | datagrams per call | duplicates |',
+  '| system | load | mean ms | against a single call | calls/s | CPU µs per call | datagrams per call | rejected | duplicates |',
 )
-console.log('|---|---|---|---|---|---|---|---|')
+console.log('|---|---|---|---|---|---|---|---|---|')
 for (const size of sizes) await measure('hearsay', size)
 const why = missing('redis')
 if (why === undefined) await measure('redis', sizes[0])

@@ -41,18 +41,20 @@ async function load({ prefix, callers, keys, gapMs, ms }) {
   const until = performance.now() + ms
   const results = []
   let spentMs = 0
+  let rejected = 0
   const call = async () => {
     while (performance.now() < until) {
       const key = `${prefix}/${Math.floor(Math.random() * keys)}`
       const began = performance.now()
-      const number = await client.increment(key)
+      const number = await client.increment(key).catch(() => undefined)
       spentMs += performance.now() - began
-      results.push(`${key}=${number}`)
+      if (number === undefined) rejected++
+      else results.push(`${key}=${number}`)
       if (gapMs > 0) await sleep(gapMs)
     }
   }
   await Promise.all(Array.from({ length: callers }, call))
-  return { results, spentMs, ms: performance.now() - until + ms }
+  return { results, rejected, spentMs, ms: performance.now() - until + ms }
 }
 
 answer({
