@@ -1,3 +1,6 @@
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster } from '../ts/index.js'
 import { Joining } from '../ts/members/joining.js'
@@ -106,4 +109,15 @@ test('a later join keeps the seeds of the start', async (t) => {
     [['b:1'], ['a:1']],
     [['c:1', 'a:1'], []],
   ])
+})
+
+test('a first member whose only seed is a proxy without members passes its readiness probe', async (t) => {
+  const proxy = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
+  t.teardown(() => proxy.close())
+  await once(proxy, 'listening')
+  const { port } = proxy.address() as AddressInfo
+  await using cluster = await Cluster.start({ seeds: [`127.0.0.1:${port}`], logger: {} })
+  for (let tries = 0; tries < 450 && !cluster.health().ready; tries++) await sleep(200)
+  t.true(cluster.health().ready)
+  await t.throwsAsync(cluster.ready({ timeoutMs: 0 }), { code: 'ERR_HEARSAY_TIMEOUT' })
 })

@@ -23,7 +23,7 @@ export async function tryUpdates(members) {
   }
   count += numbers.length
   for (const { cluster } of members) {
-    const value = cluster.state.get('updated')
+    const value = cluster.state.get('updated') ?? 0
     if (value !== count) throw new Error(`${cluster.self.name} reads ${value} after update ${count}`)
   }
 }

@@ -11,6 +11,7 @@ use hearsay_base::MemberId;
 
 use crate::message::Body;
 use crate::past::Foreign;
+pub use crate::peer::Peer;
 use crate::types::*;
 
 /// A member that was heard within this time gets a lock at once. Others are called first, as they may have crashed (`L5`).
@@ -26,43 +27,6 @@ const IDLE: Time = 250 * MS;
 const FEW: usize = 64;
 /// The part of that time for one key, and the longest time.
 const PAUSE: (Time, Time) = (20, 100 * MS);
-
-/// Another member, as the gossip reports it.
-#[derive(Clone, Copy, Debug)]
-#[cfg_attr(feature = "explore", derive(Hash))]
-pub struct Peer {
-    pub presence: Presence,
-    /// When `presence` last changed.
-    pub since: Time,
-    /// The member has said that it is about to leave.
-    pub leaves: bool,
-    /// The member has ended, and when this was learned, the voters known here were certainly the current ones (`L15`).
-    pub fresh: bool,
-    /// The user has said that the member has ended, by `forceLeave` or `locks.presumeDeadAfterMs` (`L14`).
-    pub given_up: bool,
-    /// There is no evidence of the exit, so it shortens no lease (`L14`).
-    pub presumed: bool,
-    /// What the disk of the ended member says about its vote (`L22`).
-    pub last_vote: Option<LastVote>,
-}
-
-impl Peer {
-    pub fn new(presence: Presence, since: Time) -> Peer {
-        Peer {
-            presence,
-            since,
-            leaves: false,
-            fresh: false,
-            given_up: false,
-            presumed: false,
-            last_vote: None,
-        }
-    }
-
-    pub fn has_exited(&self) -> bool {
-        self.presence == Presence::Ended && !self.presumed
-    }
-}
 
 /// What a member passes to its [`Keeper`] in a call, and the messages that the keeper wants to send in return.
 pub struct Context<'a> {

@@ -20,6 +20,7 @@ mod keeper;
 mod locks;
 mod message;
 mod past;
+mod peer;
 mod requests;
 mod runs;
 pub mod types;

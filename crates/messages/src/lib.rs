@@ -42,6 +42,7 @@ mod settings;
 mod skipped;
 mod subscriptions;
 mod wants;
+mod wrap;
 
 pub use chunk::{Chunk, ChunkName, Malformed, Seal, topic_hash};
 pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};

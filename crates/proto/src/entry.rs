@@ -57,7 +57,8 @@ impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Every write returns its version, and padded hex by `write!` would take a tenth of its time.
         let number = u128::from(self.stamp.0) << 64 | u128::from(self.writer.0);
-        let digits: [u8; 32] = std::array::from_fn(|i| b"0123456789abcdef"[(number >> (124 - 4 * i)) as usize & 15]);
+        let digits: [u8; 32] =
+            std::array::from_fn(|i| b"0123456789abcdef"[(number >> (124 - 4 * i)) as usize & 15]);
         f.write_str(std::str::from_utf8(&digits).map_err(|_| fmt::Error)?)
     }
 }

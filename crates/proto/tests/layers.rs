@@ -237,7 +237,10 @@ fn crates_depend_downward_only() {
             "addon",
             &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-runtime", "hearsay-sim"][..],
         ),
-        ("fuzz", &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-sim"][..]),
+        (
+            "fuzz",
+            &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-runtime", "hearsay-sim"][..],
+        ),
     ]);
     for entry in fs::read_dir(root().join("crates")).unwrap().flatten() {
         let name = entry.file_name().to_string_lossy().to_string();

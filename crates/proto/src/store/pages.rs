@@ -90,7 +90,8 @@ impl Page {
     /// A page with these rows, which are sorted by place.
     fn of(range: RangeInclusive<u64>, rows: &[(u64, &[u8])]) -> Page {
         let len: usize = rows.iter().map(|(_, row)| row.len()).sum();
-        let (mut slots, mut bytes) = (Slots::new(range, rows.len()), Vec::with_capacity(len + len / SPARE_SHARE));
+        let (mut slots, mut bytes) =
+            (Slots::new(range, rows.len()), Vec::with_capacity(len + len / SPARE_SHARE));
         for (place, row) in rows {
             slots.add(*place, bytes.len() as u32);
             bytes.extend_from_slice(row);
@@ -116,7 +117,8 @@ impl Page {
     /// Stores the row that consists of these parts. Returns whether the place is new.
     fn put(&mut self, place: u64, parts: [&[u8]; 4]) -> bool {
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        let old = self.slots.get(place).and_then(|offset| Some((offset as usize, self.row_at(offset)?.len())));
+        let old =
+            self.slots.get(place).and_then(|offset| Some((offset as usize, self.row_at(offset)?.len())));
         match old {
             Some((mut at, old_len)) if len <= old_len => {
                 for part in parts {
@@ -156,7 +158,8 @@ impl Pages {
     fn parse<'a>(&'a self, place: u64, bytes: &'a [u8]) -> Option<Row<'a>> {
         let number_at = |at| bytes_at(bytes, at).map(u64::from_le_bytes);
         let meta = u16::from_le_bytes(bytes_at(bytes, 20)?);
-        let (ttl_ms, at) = if meta & TTL != 0 { (number_at(HEAD_BYTES), HEAD_BYTES + 8) } else { (None, HEAD_BYTES) };
+        let (ttl_ms, at) =
+            if meta & TTL != 0 { (number_at(HEAD_BYTES), HEAD_BYTES + 8) } else { (None, HEAD_BYTES) };
         let (key, value) = bytes.get(at..)?.split_at_checked(usize::from(meta & KEY_MASK))?;
         Some(Row {
             place,
@@ -201,7 +204,9 @@ impl Pages {
 
     fn offsets(&self, first: u64, last: u64) -> impl Iterator<Item = (&Page, u64, u32)> {
         let pages = self.pages.get(self.index_of(first)..).unwrap_or_default();
-        let all = pages.iter().flat_map(move |page| page.slots.from(first).map(move |(place, offset)| (page, place, offset)));
+        let all = pages
+            .iter()
+            .flat_map(move |page| page.slots.from(first).map(move |(place, offset)| (page, place, offset)));
         all.take_while(move |(_, place, _)| *place <= last)
     }
 
@@ -233,7 +238,8 @@ impl Pages {
             (self.pages, self.firsts) = (vec![Page::of(0..=u64::MAX, &[])], vec![0]);
         }
         let index = self.index_of(place);
-        let is_new = self.pages[index].put(place, [&head, ttl.as_ref().map_or(&[], |ttl| ttl), &entry.key, value]);
+        let is_new =
+            self.pages[index].put(place, [&head, ttl.as_ref().map_or(&[], |ttl| ttl), &entry.key, value]);
         self.rows += usize::from(is_new);
         self.tidy(index);
     }
@@ -262,7 +268,8 @@ impl Pages {
         let joins = |before: &usize| self.pages[*before].valid_bytes() + page.valid_bytes() <= PAGE_BYTES / 2;
         let from = index.checked_sub(1).filter(joins).unwrap_or(index);
         let (first, last) = (self.firsts[from], *page.slots.range().end());
-        let rows: Vec<(u64, &[u8])> = self.pages[from..=index].iter().flat_map(|page| page.rows_from(0)).collect();
+        let rows: Vec<(u64, &[u8])> =
+            self.pages[from..=index].iter().flat_map(|page| page.rows_from(0)).collect();
         let (lower, upper) = rows.split_at(if is_full { rows.len() / 2 } else { rows.len() });
         let pages = match upper.first() {
             Some(&(middle, _)) => vec![Page::of(first..=middle - 1, lower), Page::of(middle..=last, upper)],

@@ -68,7 +68,10 @@ impl Slots {
 
     fn find(&self, place: u64) -> Option<(usize, u32)> {
         let at = self.seek(place);
-        self.slots.get(at).filter(|slot| slot.is_used() && { slot.place } == place).map(|slot| (at, slot.offset))
+        self.slots
+            .get(at)
+            .filter(|slot| slot.is_used() && { slot.place } == place)
+            .map(|slot| (at, slot.offset))
     }
 
     pub fn get(&self, place: u64) -> Option<u32> {
@@ -114,7 +117,9 @@ impl Slots {
     /// Removes a place and returns its offset.
     pub fn remove(&mut self, place: u64) -> Option<u32> {
         let (mut gap, offset) = self.find(place)?;
-        while let Some(&next) = self.slots.get(gap + 1).filter(|next| next.is_used() && self.home(next.place) <= gap) {
+        while let Some(&next) =
+            self.slots.get(gap + 1).filter(|next| next.is_used() && self.home(next.place) <= gap)
+        {
             self.slots[gap] = next;
             gap += 1;
         }
@@ -136,7 +141,8 @@ mod tests {
         for (seed, mask) in (0..).zip([u64::MAX, 0xff, 0xf000_0000_0000_00ff, 0x0fff << 52]) {
             let mut rng = Rng::from_number(seed);
             let (mut slots, mut model) = (Slots::new(0..=u64::MAX, 0), BTreeMap::new());
-            let places: Vec<u64> = (0..300).flat_map(|_| [rng.u64() & mask, !(rng.u64() & mask)]).chain([0, u64::MAX]).collect();
+            let places: Vec<u64> =
+                (0..300).flat_map(|_| [rng.u64() & mask, !(rng.u64() & mask)]).chain([0, u64::MAX]).collect();
             for step in 0..4_000 {
                 let place = places[rng.u64() as usize % places.len()];
                 if rng.u64().is_multiple_of(3) {

@@ -161,7 +161,8 @@ impl Timeline {
 
     /// Takes the changes of a key out of the log and the sums.
     fn take_changes(&mut self, place: u64) -> Vec<(u32, Change)> {
-        let mut changes: Vec<(u32, Change)> = self.changes_of(place).map(|(second, c)| (second, *c)).collect();
+        let mut changes: Vec<(u32, Change)> =
+            self.changes_of(place).map(|(second, c)| (second, *c)).collect();
         changes.sort_unstable_by_key(|(second, _)| *second);
         for (second, change) in &changes {
             self.unlog(place, *second);
@@ -174,9 +175,11 @@ impl Timeline {
     pub fn insert(&mut self, place: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
         let may_have_changes = current.is_some() || self.may_have_gone_keys();
         if let [(second, state)] = *states {
-            let last = if may_have_changes { self.last_change(place).map(|(s, c)| (s, c.after)) } else { None };
+            let last =
+                if may_have_changes { self.last_change(place).map(|(s, c)| (s, c.after)) } else { None };
             let is_newest = current.is_none_or(|held| held.order() < state.order());
-            let follows = |(s, after): (u32, KeyState)| s <= second && s > self.horizon && Some(after) == current;
+            let follows =
+                |(s, after): (u32, KeyState)| s <= second && s > self.horizon && Some(after) == current;
             if is_newest && last.is_none_or(follows) {
                 return self.append(place, second, current, state);
             }

@@ -14,7 +14,8 @@
 #[cfg(test)]
 mod crashes;
 #[cfg(any(test, feature = "fuzzing"))]
-#[cfg_attr(not(test), allow(dead_code, clippy::unwrap_used, reason = "a test double"))]
+#[cfg_attr(not(test), allow(dead_code))]
+#[allow(clippy::unwrap_used, reason = "a test double")]
 mod disk;
 mod files;
 mod folders;

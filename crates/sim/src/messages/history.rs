@@ -9,6 +9,7 @@ use hearsay_proto::time::Mono;
 use hearsay_proto::{Config, Event};
 
 use super::check::{Check, Kind, Run};
+use super::contexts::Contexts;
 use super::requests::Requests;
 use crate::Loss;
 use crate::histories::Figures;
@@ -73,7 +74,7 @@ struct History {
     ends: BTreeSet<(Mono, Run, End)>,
     /// The network has no faults, and processes only start, leave and are busy. So nothing may be lost or uncertain.
     is_calm: bool,
-    has_contexts: bool,
+    contexts: Contexts,
     log_read: usize,
     /// For each wait for a broadcast when it began, and which members its host saw then.
     views: BTreeMap<(Run, u64), (Mono, BTreeSet<MemberId>)>,
@@ -193,7 +194,7 @@ impl History {
         match event {
             Event::BroadcastReceived { topic, payload, .. } => {
                 self.check.got_broadcast(by, &topic, number(&payload));
-                self.check_context(by, number(&payload), &payload);
+                self.contexts.check(&mut self.check, by, number(&payload), &payload);
             }
             Event::BroadcastsLagged { dropped } => self.check.lag(by, dropped),
             Event::Confirmed { waiter, count, of, .. } => {
@@ -328,24 +329,10 @@ impl History {
         let number = self.check.broadcasts.len();
         let payload = format!("{number} {}", "x".repeat(long));
         let (now, run) = (self.world.now, self.run_of(host));
-        let context = self.context_of(number);
+        let context = self.contexts.of(number);
         let place = self.world.publish_traced(host, topic, (payload.as_bytes(), context.as_bytes()))?;
         self.check.broadcast(now, run, topic);
         Some((place, number))
-    }
-
-    fn context_of(&self, number: usize) -> String {
-        if self.has_contexts && !number.is_multiple_of(4) { number.to_string() } else { String::new() }
-    }
-
-    /// A broadcast arrives with its own context and no other (`O3`).
-    fn check_context(&mut self, by: Run, number: usize, payload: &[u8]) {
-        let context = payload.splitn(2, |byte| *byte == b'|').nth(1).unwrap_or_default();
-        self.check.figures.count("delivered with context", usize::from(!context.is_empty()));
-        if context != self.context_of(number).as_bytes() {
-            let context = String::from_utf8_lossy(context);
-            self.check.fail(format!("{by:?} got broadcast {number} with the context '{context}'"));
-        }
     }
 
     fn reached(&mut self, host: usize, published: Option<(u64, usize)>, timeout: Duration) {
@@ -667,7 +654,7 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
         log_read: 0,
         views: BTreeMap::new(),
         is_calm,
-        has_contexts: options.contexts,
+        contexts: Contexts { are_sent: options.contexts },
     };
     let first = if history.rng.chance(0.5) { hosts } else { 1 + history.rng.below(hosts) };
     for host in 0..first {

@@ -2,6 +2,7 @@
 //! promises of `docs/api.md`.
 
 mod check;
+mod contexts;
 mod history;
 mod requests;
 mod topics;

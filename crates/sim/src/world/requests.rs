@@ -10,7 +10,7 @@ use hearsay_proto::time::Mono;
 use hearsay_proto::wire::AnswerStatus;
 
 use super::World;
-use super::logs::Checksum;
+use super::checksum::Checksum;
 
 /// What the user of a host was told of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]

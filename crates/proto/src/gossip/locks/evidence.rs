@@ -64,7 +64,7 @@ impl Facts {
 
 /// Whether refused ports show that no process runs at a seed (`L17`). A firewall that rejects gives the same answers, so they count only on
 /// this member's own machine. `is_interface`: a network interface of this machine has the seed's IP address.
-pub(in crate::gossip) fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
+pub(crate) fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
     is_interface || seed.ip().is_loopback() || seed.ip() == me.address.ip() && !me.is_forwarded()
 }
 
@@ -94,7 +94,7 @@ struct AddressPing {
 }
 
 /// The instances that this member knows, and its open questions about them.
-pub(in crate::gossip) struct Evidence {
+pub(crate) struct Evidence {
     instances: BTreeMap<MemberId, Instance>,
     pings: BTreeMap<MemberId, AddressPing>,
     /// Displaced instances whose leases may still run, with the time at which all have expired.

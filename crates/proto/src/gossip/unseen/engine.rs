@@ -118,7 +118,10 @@ impl Gossip {
         let waits = self.join.waits_for_seeds();
         if waits && self.locking.locks.term().is_none() {
             self.locking.unseen.set(self.join.addresses_to_find(&self.roster));
-            let is_vacant = |at| self.locking.unseen.has_refused(at, VACANT_FOR);
+            let unseen = &self.locking.unseen;
+            let has_closed =
+                |at| unseen.closed.get(&at).is_some_and(|closed| closed + VACANT_FOR >= unseen.asked);
+            let is_vacant = |at| unseen.has_refused(at, VACANT_FOR) || has_closed(at);
             self.join.note_vacant(now.mono, &self.roster, &is_vacant);
         }
         let asked = self.locking.clock(now);
@@ -156,6 +159,13 @@ impl Gossip {
     pub(crate) fn greet_all_unseen(&mut self, now: Now) {
         for &at in self.locking.unseen.addresses.keys().take(LOOKS_MAX) {
             self.join.greet_unseen(now, at, &self.roster);
+        }
+    }
+
+    /// The host has found that this address accepts connections and closes them, as a proxy does that has no member behind it.
+    pub fn handle_empty_proxy(&mut self, look: SeedLook) {
+        if self.locking.unseen.addresses.contains_key(&look.at) {
+            self.locking.unseen.closed.insert(look.at, look.asked);
         }
     }
 

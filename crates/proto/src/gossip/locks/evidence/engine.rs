@@ -134,7 +134,8 @@ impl Gossip {
         let there = self.locking.evidence.instances.iter().filter(|(_, i)| i.address == address);
         let there: Vec<(MemberId, bool)> = there.map(|(id, instance)| (*id, instance.is_living)).collect();
         let living = there.iter().filter(|(_, is_living)| *is_living).count();
-        for (id, _) in there.into_iter().filter(|(_, is_living)| is_mine || living > usize::from(*is_living)) {
+        for (id, _) in there.into_iter().filter(|(_, is_living)| is_mine || living > usize::from(*is_living))
+        {
             let is_newcomer = newcomer == Some(id);
             if self.config.locks.lacks(LockRule::FirstHand) && newcomer.is_some() && !is_newcomer {
                 self.locking.locks.handle_peer(at, id, Presence::Ended);
