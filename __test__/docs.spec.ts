@@ -106,3 +106,23 @@ test('the manual says what people stumble over', (t) => {
     for (const [, code = ''] of readFileSync(page, 'utf8').matchAll(/```[jt]s\n([\s\S]*?)```/g))
       if (/SIGTERM/.test(code) && /server|app\./.test(code)) t.regex(code, /cluster\.shutdown\(/, page)
 })
+
+test('every guarantee is stated once, and names tests that exist', (t) => {
+  const page = readFileSync(join(root, 'docs/guarantees.md'), 'utf8')
+  const rows = page
+    .split('\n')
+    .filter((line) => line.startsWith('| '))
+    .slice(1)
+    .map((line) => line.slice(2, -2).split(' | '))
+  t.is(new Set(rows.map(([feature]) => feature)).size, rows.length)
+  const faults = rows.flatMap((cells) => {
+    const tests = [...(cells[6] ?? '').matchAll(/\[(.+?)\]\(\.\.\/([^)]+)\)/g)]
+    if (cells.length !== 7 || tests.length === 0) return [`${cells[0]}: no test`]
+    const has = (file: string, title: string) =>
+      readFileSync(join(root, file), 'utf8').replaceAll('\\', '').includes(title)
+    return tests
+      .filter(([, title = '', file = '']) => !has(file, title))
+      .map(([, title]) => `${cells[0]}: ${title}`)
+  })
+  t.deepEqual(faults, [])
+})

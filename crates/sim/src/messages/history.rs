@@ -644,18 +644,9 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
     }
     let (check, answers, ends) = (Check::default(), BTreeSet::new(), BTreeSet::new());
     let requests = Requests::new(seed);
-    let mut history = History {
-        world,
-        check,
-        requests,
-        rng,
-        answers,
-        ends,
-        log_read: 0,
-        views: BTreeMap::new(),
-        is_calm,
-        contexts: Contexts { are_sent: options.contexts },
-    };
+    let (views, contexts) = (BTreeMap::new(), Contexts { are_sent: options.contexts });
+    let mut history =
+        History { world, check, requests, rng, answers, ends, log_read: 0, views, is_calm, contexts };
     let first = if history.rng.chance(0.5) { hosts } else { 1 + history.rng.below(hosts) };
     for host in 0..first {
         history.start(host);
