@@ -56,11 +56,11 @@ export interface Held extends AsyncDisposable {
    */
   readonly token: number
   /**
-   * Aborted when the lock is lost, before anybody else can get it, and when this member begins to leave. Its reason has the code
-   * `ERR_HEARSAY_LOCK_LOST`. `aborted` is right also just after the process has stood still; the event comes a little later then.
+   * Aborted when the lock is lost, and when this member begins to leave. Its reason has the code `ERR_HEARSAY_LOCK_LOST`. After a pause of the
+   * process, `aborted` is correct immediately and the event follows.
    */
   readonly signal: AbortSignal
-  /** Whether the lock is held at this moment. Right also in code that has blocked the event loop, where `signal` comes too late. */
+  /** Whether the lease is valid at this moment, also in code that blocks the event loop. It can expire right after the check. */
   readonly valid: boolean
   /** Gives the lock back, at once and only once. */
   release(): Promise<void>
