@@ -84,6 +84,7 @@ jobs:
       - run: cargo run --release --locked -p hearsay-sim -- locks --only deployments --seed "${{ github.run_number }}0000" --seeds 10000
       - run: cargo run --release --locked -p hearsay-sim -- locks --only foundings --seed "${{ github.run_number }}0000" --seeds 10000
       - run: cargo run --release --locked -p hearsay-sim -- locks --only terms --seed "${{ github.run_number }}0000" --seeds 10000
+      - run: cargo run --release --locked -p hearsay-sim -- locks --only exits --seed "${{ github.run_number }}0000" --seeds 3000
       - name: Each rule that is broken on purpose is noticed
         env:
           SEED: ${{ github.run_number }}0000

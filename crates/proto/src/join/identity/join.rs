@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::join::{HelloReason, Join, JoinAction, PendingHello, Phase};
+use crate::join::{Join, JoinAction, PendingHello, Phase};
 use crate::member::{Member, MemberId};
 use crate::rng::Rng;
 use crate::roster::Roster;
@@ -48,7 +48,7 @@ impl Join {
     pub fn cluster_for_hello(&self, to: SocketAddr, roster: &Roster) -> Message {
         let pending = self.pending.get(&to);
         let target = pending.map_or(to, |p| p.target);
-        let named = pending.is_some_and(|p| p.why == HelloReason::Seed) && self.seeds.is_named(target);
+        let named = pending.is_some() && self.seeds.is_named(target);
         let known = pending.is_some_and(|p| self.knows_answerer(to, p, roster));
         let name = self.name_at(to, roster).unwrap_or(0);
         Message::Cluster(Cluster { named, known, name, ids: self.identity.ids.clone(), ..Cluster::default() })
@@ -100,7 +100,7 @@ impl Join {
         roster: &Roster,
     ) -> bool {
         let Some(p) = self.pending.get(&at) else { return true };
-        let named = p.why == HelloReason::Seed && self.seeds.is_named(p.target);
+        let named = self.seeds.is_named(p.target);
         let known = self.knows_answerer(at, p, roster);
         let by = roster.hasher().place(by.name().as_bytes());
         let there = self.name_at(at, roster);
