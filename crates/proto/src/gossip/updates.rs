@@ -33,6 +33,8 @@ pub enum UpdateRule {
     Reserve,
     /// `U7`: a round writes even an unchanged value.
     WriteBack,
+    /// `U8`: a member that has missed writes becomes no voter until it has caught up.
+    CaughtUp,
 }
 
 /// The TTL of the value that a round writes.

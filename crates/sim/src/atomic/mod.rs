@@ -13,7 +13,7 @@ use hearsay_proto::gossip::UpdateRule;
 use crate::histories::{Summary, play};
 
 /// The rules that can be switched off, by their names on the command line.
-pub const RULES: [(&str, UpdateRule); 8] = [
+pub const RULES: [(&str, UpdateRule); 9] = [
     ("held-write", UpdateRule::HeldWrite),
     ("fence", UpdateRule::Fence),
     ("all-live", UpdateRule::AllLive),
@@ -22,6 +22,7 @@ pub const RULES: [(&str, UpdateRule); 8] = [
     ("read", UpdateRule::Read),
     ("reserve", UpdateRule::Reserve),
     ("write-back", UpdateRule::WriteBack),
+    ("caught-up", UpdateRule::CaughtUp),
 ];
 
 /// Runs the histories of these seeds on `threads` threads. With `without`, it stops at the first violation.

@@ -39,7 +39,8 @@ fn updates_are_linearizable_under_random_faults() {
 
 #[test]
 fn the_checker_notices_each_rule_of_updates_that_is_switched_off() {
-    for (name, rule) in RULES {
+    // Only a few histories in a thousand need `CaughtUp`, so it has a test of its own.
+    for (name, rule) in RULES.into_iter().filter(|(_, rule)| *rule != UpdateRule::CaughtUp) {
         let summary = run_many(0..300, 1, Some(rule), false);
         let is_unsafe = |(_, why): &(u64, String)| !why.contains("after all faults");
         assert!(summary.failures.iter().any(is_unsafe), "{name}: {summary}");
@@ -129,6 +130,31 @@ fn a_partitioned_writer_whose_clock_is_8_s_ahead_undoes_nothing() {
     };
     assert_eq!(outcome(None), (7, None));
     assert!(outcome(Some(UpdateRule::Reserve)).1.is_some());
+}
+
+#[test]
+fn a_member_that_has_missed_updates_votes_only_after_it_has_them() {
+    let has_update_as_voter = |without| {
+        let mut users = settled(3, 3, Config::lan(), without);
+        let keeper = users.keeper().unwrap();
+        let absent = (keeper + 1) % 3;
+        let voters = |users: &Users| users.world.gossip(keeper).unwrap().locks_term().unwrap().voters.len();
+        users.world.network.partition(|host| u32::from(host == absent));
+        users.run_for(secs(25));
+        users.call(keeper, 0, Kind::Change);
+        users.run_for(secs(25));
+        assert_eq!((users.figures.of("resolved"), voters(&users)), (2, 2));
+        users.world.network.heal();
+        let end = users.world.now + secs(60);
+        while voters(&users) < 3 {
+            assert!(users.world.now < end, "it becomes a voter again");
+            users.run_for(Duration::from_millis(1));
+        }
+        let version = |host: usize| users.world.gossip(host).unwrap().version_of(KEYS[0]);
+        version(absent) == version(keeper)
+    };
+    assert!(has_update_as_voter(None));
+    assert!(!has_update_as_voter(Some(UpdateRule::CaughtUp)));
 }
 
 #[test]

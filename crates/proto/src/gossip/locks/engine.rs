@@ -254,6 +254,9 @@ impl Gossip {
     }
 
     pub(crate) fn handle_locks(&mut self, now: Now, from: MemberId, message: LockMessage) {
+        if self.defers_invitation(now, &message) {
+            return;
+        }
         let at = self.locking.time(now);
         self.tell_locks_joined(at);
         if self.locking.locks.is_canvassed(from, &message) {

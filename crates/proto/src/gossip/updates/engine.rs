@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_locks::{Body, LockMessage};
+
 use super::{Round, Stage, UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
 use crate::budget::Class;
 use crate::entry::{Entry, Version, is_ephemeral_ttl};
@@ -135,6 +137,16 @@ impl Gossip {
     #[doc(hidden)]
     pub fn update_without(&mut self, rule: Option<UpdateRule>) {
         self.updates.without = rule;
+    }
+
+    /// Whether this is the keeper's invitation to become a voter, and this member must ignore it (`U8`). It has missed writes, so a quorum
+    /// of such voters would read outdated values. The keeper repeats the invitation.
+    pub(crate) fn defers_invitation(&self, now: Now, message: &LockMessage) -> bool {
+        let is_voter = || self.locks_term().is_some_and(|term| term.voters.contains(&self.roster.my_id()));
+        matches!(message.body, Body::Renew { .. })
+            && self.heal.lacks_missed(now.mono)
+            && !is_voter()
+            && !self.updates.lacks(UpdateRule::CaughtUp)
     }
 
     fn place_of_round(&self, request: u64, key: &[u8]) -> Option<u64> {
