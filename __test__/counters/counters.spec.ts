@@ -103,6 +103,50 @@ test('no sum is too high and none is lost through folds, partitions, leaves and 
   await allHave(sets(), 'hits', added)
 })
 
+test('a member that is joining, or whose store has rejected entries, does not fold', async (t) => {
+  await using cluster = await Cluster.start()
+  let now = Date.now()
+  const set = new ClusterCounters(cluster, 'views', undefined, () => now)
+  const { state } = cluster.namespace('counters/views')
+  set.add('hits')
+  await until('it is written', () => state.size === 1)
+  const [part = ''] = state.keys()
+  now += 2 * DAY
+  const health = cluster.health.bind(cluster)
+  const full = { code: 'store-full', evidence: { refused: 1 } }
+  for (const lacking of [{ ready: false }, { problems: [full] }]) {
+    cluster.health = () => ({ ...health(), ...lacking }) as never
+    await set.foldIfDue()
+    t.deepEqual(state.keys(), [part])
+  }
+  cluster.health = health
+  t.true(health().problems.some(({ code }) => code === 'counters-stalled'))
+  state.set(`${part}-late`, '10')
+  await set.foldIfDue()
+  t.deepEqual([state.keys(), set.entries()], [['\0', 'hits\0'], [['hits', 11]]])
+})
+
+test('at its quota, a set folds the counters that have a base, which makes room for the others', async (t) => {
+  await using cluster = await Cluster.start({ logger: {} })
+  let now = Date.now()
+  const set = new ClusterCounters(cluster, 'views', undefined, () => now)
+  const { state } = cluster.namespace('counters/views')
+  const addTo = async (prefix: string) => {
+    const size = state.size + 40
+    for (let i = 0; i < 40; i++) set.add(`${prefix}/${i}`)
+    await until('they are written', () => state.size === size)
+  }
+  await addTo('old')
+  now += 2 * DAY
+  await set.foldIfDue()
+  await addTo('old')
+  await addTo('new')
+  cluster.namespace('counters/views', { quota: { entriesMax: state.size } })
+  now += 2 * DAY
+  for (let i = 0; i < 3; i++) await set.foldIfDue()
+  t.deepEqual([state.size, set.get('new/0'), set.get('old/0')], [81, 1, 2])
+})
+
 test('get does not read the parts again, and sums stay exact beyond 2^53', async (t) => {
   await using cluster = await Cluster.start()
   const set = counters(cluster, 'bytes')

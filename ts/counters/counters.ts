@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import type { Cluster } from '../cluster.js'
 import { beforeLeaving } from '../common/attached.js'
 import { argument, fitsUtf8, integer, object, only, show } from '../common/check.js'
 import { attempt, codeOf, HearsayError, messageOf } from '../common/errors.js'
@@ -36,6 +37,7 @@ function checkKey(key: unknown): void {
 
 /** @internal Batches the additions of one member (N2), and takes its turn at folding. */
 export class ClusterCounters implements Counters {
+  readonly #cluster: Pick<Cluster, 'health'>
   readonly #space: Namespace
   readonly #ledger: Ledger
   readonly #sums: Sums
@@ -48,6 +50,8 @@ export class ClusterCounters implements Counters {
   #foldError: unknown
 
   constructor(cluster: CountersCluster, name: string, ttlMs: number | undefined, now: () => number) {
+    // Every cluster has `health`, though the type does not ask for it.
+    this.#cluster = cluster as Cluster
     this.#space = cluster.namespace(`counters/${name}`, { codec: 'json' })
     const inbound = new Inbound(this.#space)
     const run = randomBytes(8).toString('base64url')
@@ -111,10 +115,10 @@ export class ClusterCounters implements Counters {
     let isFolding = false
     try {
       // Without any counter no lock is taken, so an unused set causes no traffic.
-      if (ledger.isFoldDue && ledger.keys().size > 0) {
+      if (ledger.isFoldDue && ledger.keys().size > 0 && this.#hasAllParts()) {
         await this.#space.lock('fold', async () => {
           isFolding = true
-          if (ledger.isFoldDue) await ledger.fold()
+          if (ledger.isFoldDue && this.#hasAllParts()) await ledger.fold()
         })
       }
       this.#foldError = undefined
@@ -122,6 +126,13 @@ export class ClusterCounters implements Counters {
       // While another member is still folding, the lock times out.
       this.#foldError = isFolding || codeOf(error) !== 'ERR_HEARSAY_TIMEOUT' ? error : undefined
     }
+  }
+
+  /** A fold discards the parts that its member lacks. Returns false while the member is joining, and throws if its store is too small. */
+  #hasAllParts(): boolean {
+    const { ready, problems } = this.#cluster.health()
+    if (!problems.some(({ code, evidence }) => code === 'store-full' && evidence.refused !== 0)) return ready
+    throw new HearsayError('ERR_HEARSAY_STORE_FULL', 'the store is full, so this member may lack additions')
   }
 
   #scheduleFold(): void {

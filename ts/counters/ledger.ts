@@ -4,6 +4,7 @@
 //   \0                     the floor: upTo of every counter that has no base
 // Sums are decimal strings, so that they stay exact beyond 2^53.
 
+import { codeOf } from '../common/errors.js'
 import { type Shape, tupleOf } from '../common/shapes.js'
 import type { WaitOptions } from '../common/wait.js'
 import type { Inbound } from '../messages/inbound.js'
@@ -106,9 +107,17 @@ export class Ledger {
   async fold(): Promise<void> {
     const due = this.#duePeriod
     const keys = [...this.keys()]
-    for (let at = 0; at < keys.length; at += FOLD_BATCH) {
-      await Promise.all(keys.slice(at, at + FOLD_BATCH).map((key) => this.#foldCounter(key, due)))
+    let noRoom: unknown
+    // Folding the counters that have a base makes room for the bases of the others.
+    const skipIfFull = (error: unknown): void => {
+      if (codeOf(error) !== 'ERR_HEARSAY_QUOTA' && codeOf(error) !== 'ERR_HEARSAY_STORE_FULL') throw error
+      noRoom = error
     }
+    for (let at = 0; at < keys.length; at += FOLD_BATCH) {
+      const batch = keys.slice(at, at + FOLD_BATCH)
+      await Promise.all(batch.map((key) => this.#foldCounter(key, due).catch(skipIfFull)))
+    }
+    if (noRoom !== undefined) throw noRoom
     await this.#host.state.update(FLOOR_KEY, (old) => Math.max(isPeriod(old) ? old : due, due))
   }
 
