@@ -27,6 +27,7 @@ withSignals('a stale record with the address of a holder does not free its lock'
   keeper.child.kill('SIGSTOP')
   await killed.kill()
   await using holder = await Cluster.start({ bind: killed.address, seeds, logger: {} })
+  await sleep(1_500)
   await using third = await Cluster.start({ seeds, logger: {} })
   await third.waitFor({ members: 2, ...wait })
   await sleep(500)
