@@ -8,6 +8,8 @@ const LOAD_MAX: (usize, usize) = (5, 6);
 const LOAD_NEW: (usize, usize) = (2, 3);
 /// Slots reserved behind the last home, for places that were displaced from there.
 const OVERFLOW: usize = 8;
+/// After this many slots a search becomes a binary one.
+const PROBES_MAX: usize = 16;
 
 /// A place and the offset of its row. Packed, because padding would cost four bytes for each entry.
 #[derive(Clone, Copy)]
@@ -59,11 +61,12 @@ impl Slots {
 
     /// The slot that has this place, or at which it belongs.
     fn seek(&self, place: u64) -> usize {
-        let mut at = self.home(place);
-        while self.slots.get(at).is_some_and(|slot| { slot.place } < place) {
-            at += 1;
-        }
-        at
+        let home = self.home(place);
+        let tail = self.slots.get(home..).unwrap_or_default();
+        let is_before = |slot: &Slot| place > { slot.place };
+        // A joining member gets its entries in order of place, so they crowd into a few homes of its last page.
+        let near = tail.iter().take(PROBES_MAX).take_while(|slot| is_before(slot)).count();
+        home + if near < PROBES_MAX { near } else { tail.partition_point(is_before) }
     }
 
     fn find(&self, place: u64) -> Option<(usize, u32)> {
