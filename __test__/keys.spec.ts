@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type HearsayError } from '../ts/index.js'
+import { OPERATOR_TOPIC } from '../ts/messages/topics.js'
 import { keyId } from '../ts/operation/operator/keyid.js'
 import { changeKeys, listKeys } from '../ts/operation/operator/rotation.js'
 import { createTestCluster } from '../ts/testing.js'
@@ -198,6 +199,29 @@ test('after the procedure for a leaked key, its holder can no longer send, read 
   while (a.members().length > 2) await sleep(20)
   t.like(await listKeys(a), { complete: true, of: 2 })
   t.deepEqual((await listKeys(a)).keys, [{ id: keyId(NEW), members: 2, sealing: 2 }])
+})
+
+test('a key that arrives before rotateKeys removes the key of its sender is not installed afterwards', async (t) => {
+  await using tc = await createTestCluster(3, { keys: [OLD], profile: 'lan' })
+  const [a, b, holder] = tc.clusters as [Cluster, Cluster, Cluster]
+  const [planted, next] = [new Uint8Array(32).fill(3), new Uint8Array(32).fill(4)]
+  for (const member of [a, b]) await member.rotateKeys([OLD, NEW])
+  // Subscribers run when the message has been decrypted, and before its key is installed.
+  const removed = [a, b].map(async (member) => {
+    await new Promise((resolve) => {
+      const stop = member.subscribe(OPERATOR_TOPIC, () => {
+        stop()
+        resolve(member.rotateKeys([NEW]))
+      })
+    })
+  })
+  const installing = changeKeys(holder, { change: 'install', key: planted }).catch(() => {})
+  await Promise.all(removed)
+  await holder.stop()
+  await installing
+  while (a.members().length > 2) await sleep(20)
+  t.deepEqual((await listKeys(a)).keys, [{ id: keyId(NEW), members: 2, sealing: 2 }])
+  t.true((await changeKeys(a, { change: 'install', key: next })).complete, 'a current key can install')
 })
 
 test('the same for the whole cluster, with any codec; who missed a round is named', async (t) => {

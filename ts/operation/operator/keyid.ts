@@ -1,8 +1,13 @@
-import { createHash } from 'node:crypto'
+import { createHash, createHmac } from 'node:crypto'
 
 /** The id of a key, 16 hex digits, by which people and logs can name the key without revealing it. */
 export function keyId(key: Uint8Array): string {
   return createHash('sha256').update('hearsay key id\0').update(key).digest('hex').slice(0, 16)
+}
+
+/** Proves that the member that distributes the key `installed` has the key `held`. */
+export function installProof(held: Uint8Array, installed: Uint8Array): string {
+  return createHmac('sha256', held).update('hearsay key install\0').update(installed).digest('hex')
 }
 
 /** Whether a value has the form of a key's id. */

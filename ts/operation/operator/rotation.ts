@@ -2,7 +2,7 @@ import { HearsayError } from '../../common/errors.js'
 import { OPERATOR_TOPIC } from '../../messages/topics.js'
 import type { Operated } from '../operated.js'
 import { askAll } from './ask.js'
-import { keyId } from './keyid.js'
+import { installProof, keyId } from './keyid.js'
 import { keyringOf } from './keyring.js'
 import { installKey } from './serve.js'
 import type { Request } from './shapes.js'
@@ -131,7 +131,8 @@ async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
     .members()
     .map(({ name }) => name)
     .filter((name) => name !== self)
-  const payload = { install: Buffer.from(key).toString('base64') }
+  const [first = key] = keyringOf(cluster).keys
+  const payload = { install: Buffer.from(key).toString('base64'), proof: installProof(first, key) }
   for (let at = 0; at < others.length; at += SENDS_MAX) {
     const sends = others
       .slice(at, at + SENDS_MAX)

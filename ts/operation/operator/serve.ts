@@ -1,8 +1,9 @@
+import { timingSafeEqual } from 'node:crypto'
 import { attempt, HearsayError } from '../../common/errors.js'
 import { countMalformed } from '../../common/malformed.js'
 import { keys } from '../../options/check.js'
 import type { Operated } from '../operated.js'
-import { keyId } from './keyid.js'
+import { installProof, keyId } from './keyid.js'
 import { keyringOf } from './keyring.js'
 import { heldLocks, report } from './report.js'
 import { type Answers, isRequest } from './shapes.js'
@@ -47,10 +48,21 @@ function changeKeys(cluster: Operated, change: 'use' | 'remove', id: string): vo
 
 /** Handles a message that a member sends for an operator: it holds a new key. */
 export function receive(cluster: Operated, payload: unknown): void {
-  const { install } = (payload ?? {}) as { install?: unknown }
+  const { install, proof } = (payload ?? {}) as { install?: unknown; proof?: unknown }
   const [key] = attempt(() => keys([install], 'install')) ?? []
   if (key === undefined) countMalformed(cluster)
-  else installKey(cluster, key)
+  else if (mayInstall(cluster, key, proof)) installKey(cluster, key)
+}
+
+/** Older members send no proof, so it is required only while the message could be from the holder of a removed key. */
+function mayInstall(cluster: Operated, key: Uint8Array, proof: unknown): boolean {
+  const keyring = keyringOf(cluster)
+  if (!keyring.needsProof) return true
+  const given = Buffer.from(typeof proof === 'string' ? proof : '')
+  return keyring.keys.some((held) => {
+    const wanted = Buffer.from(installProof(held, key))
+    return given.length === wanted.length && timingSafeEqual(given, wanted)
+  })
 }
 
 /** Adds a key to decrypt with. */
