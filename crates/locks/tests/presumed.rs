@@ -1,0 +1,87 @@
+//! A voter that has only lost its address may still run, so its presumed exit shortens no lease and no certainty (`L13`, `L14`).
+
+#![allow(clippy::unwrap_used)]
+
+mod common;
+mod network;
+
+use hearsay_base::MemberId;
+use hearsay_base::rng::Rng;
+use hearsay_locks::types::{Ballot, LocksConfig, MS, Presence, Term, Time};
+use hearsay_locks::{Body, LockMessage, Locks};
+
+use network::{Net, SECOND};
+
+/// The first member takes a lock, which makes it keeper. Then the second one is partitioned, and another instance answers at its address.
+fn displace_second(net: &mut Net) {
+    net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    net.run(SECOND);
+    // This lock gives the voters a list of holders.
+    net.members[1].lock(net.now, 2, 60 * SECOND).unwrap();
+    net.run(2 * SECOND);
+    assert_eq!(voters(net).len(), net.members.len());
+    net.passes = |from, to, _| from != 1 && to != 1;
+    let since = net.now;
+    net.run(5_250 * MS);
+    net.members[0].presume_exit(net.now, MemberId(2), since);
+}
+
+fn voters(net: &Net) -> &[MemberId] {
+    &net.members[0].term().unwrap().voters
+}
+
+#[test]
+fn a_voter_that_lost_its_address_is_replaced_only_when_its_certainty_has_expired() {
+    let mut net = Net::new();
+    displace_second(&mut net);
+    net.run(8 * SECOND);
+    assert_eq!(voters(&net), [1, 2, 3].map(MemberId));
+    net.run(4 * SECOND);
+    assert_eq!(voters(&net), [1, 3].map(MemberId));
+}
+
+#[test]
+fn the_second_of_two_voters_that_lost_its_address_misses_no_holder() {
+    let mut net = Net::new();
+    net.members.truncate(2);
+    net.members.iter_mut().for_each(|member| member.handle_peer(net.now, MemberId(3), Presence::Ended));
+    displace_second(&mut net);
+    let mut newcomer = Locks::new(MemberId(3), LocksConfig::lan(), Rng::from_number(3));
+    newcomer.handle_peer(net.now, MemberId(1), Presence::Alive);
+    newcomer.lock(net.now, 5, 60 * SECOND).unwrap();
+    net.members.push(newcomer);
+    net.members[0].handle_peer(net.now, MemberId(3), Presence::Alive);
+    net.run(2 * SECOND);
+
+    // The keeper crashes. The second voter learns of that, and trusts its own list of holders.
+    net.still = Some(0);
+    net.members[1].set_wall(1_800_000_000_000);
+    net.members[1].handle_peer(net.now, MemberId(1), Presence::Ended);
+    net.members[1].lock(net.now, 5, 60 * SECOND).unwrap();
+    net.run(2 * SECOND);
+    assert_eq!((net.members[1].holds_any(), net.members[2].holds_any()), (true, false));
+}
+
+#[test]
+fn a_revival_waits_for_the_lease_of_a_keeper_without_evidence_of_its_exit() {
+    const START: Time = 60 * SECOND;
+    let promises = |after: Time, keeper: Presence| {
+        let voters = (1..=5).map(MemberId).collect();
+        let term = Term { group: 7, number: 2, keeper: MemberId(1), voters, base: 1, heir: None };
+        let message = |body| LockMessage { group: 7, term: 2, body };
+        let mut voter = Locks::new(MemberId(5), LocksConfig::lan(), Rng::from_number(5));
+        (1..=4).for_each(|id| voter.handle_peer(START, MemberId(id), Presence::Alive));
+        let renew = Body::Renew { sent: 1, heard: 0, next: Vec::new(), busy: false, list: 0, holders: None };
+        for body in [Body::Term(term), renew] {
+            voter.handle(START, MemberId(1), message(body));
+        }
+        voter.handle_peer(START, MemberId(1), keeper);
+        let candidate = MemberId(4);
+        let prepare = Body::Prepare { ballot: Ballot(9, candidate), gone: (1..=3).map(MemberId).collect() };
+        voter.handle(START + after, candidate, message(prepare));
+        std::iter::from_fn(|| voter.poll_message()).any(|(_, said)| matches!(said.body, Body::Promise { .. }))
+    };
+    assert!(!promises(SECOND, Presence::Alive), "the candidate may only presume the exit");
+    assert!(promises(3 * SECOND, Presence::Alive));
+    assert!(promises(SECOND, Presence::Ended));
+}
