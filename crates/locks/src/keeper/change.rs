@@ -43,8 +43,8 @@ impl Keeper {
         (wanted != context.term.voters).then_some(wanted)
     }
 
-    /// Whether every current voter knows that the voters may change. `replied`: the voter has said so; one that ended or was silent for
-    /// `hold` counts as well (`L13`).
+    /// Whether every current voter knows that the voters may change. `replied`: the voter has said so; one that exited or was silent for
+    /// `hold` counts as well (`L13`). A voter whose exit is only presumed may still run and be certain of the voters.
     fn all_know(&self, context: &Context<'_>, replied: impl Fn(&Support) -> bool) -> bool {
         if context.config.lacks(LockRule::AgreedChange) {
             return true;
@@ -52,7 +52,7 @@ impl Keeper {
         let hold = stretch(context.config.hold);
         self.supports.iter().filter(|(id, _)| context.term.voters.contains(id)).all(|(id, support)| {
             *id == context.me
-                || context.has_ended(*id)
+                || context.has_exited(*id)
                 || replied(support)
                 || context.now >= support.heard + hold
         })
@@ -120,7 +120,7 @@ impl Keeper {
         let hold = stretch(context.config.hold);
         let reachable =
             self.supports.iter().filter(|(id, _)| term.voters.contains(id)).all(|(id, support)| {
-                context.lives(*id) || context.has_ended(*id) || context.now >= support.heard + hold
+                context.lives(*id) || context.has_exited(*id) || context.now >= support.heard + hold
             });
         if reachable || context.config.lacks(LockRule::AgreedChange) {
             for support in self.supports.values_mut() {

@@ -96,7 +96,7 @@ impl Keeper {
             let knows =
                 |v: MemberId| v == context.me || self.supports.get(&v).is_some_and(|s| s.list >= list);
             let lacks = |v: &MemberId| {
-                !knows(*v) && !context.has_ended(*v) && self.supports.get(v).is_some_and(may_lack)
+                !knows(*v) && !context.has_exited(*v) && self.supports.get(v).is_some_and(may_lack)
             };
             context.term.decides(&nobody, knows) && !context.term.voters.iter().any(lacks)
         };

@@ -131,8 +131,8 @@ impl Locks {
         if ballot < self.vote.promised && !only_asks {
             return self.post(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
-        // The lease of a keeper does not matter if it has ended, or if it is the one that asks.
-        let free = from == keeper || gone.contains(&keeper) || self.has_exited(keeper);
+        // The lease of a keeper does not matter if it has exited, or if it is the one that asks. `gone` may hold presumed exits (`L14`).
+        let free = from == keeper || self.has_exited(keeper);
         let lease_until = if self.keeper.is_some() { self.lease_until() } else { self.vote.lease_until };
         // A candidate waits for the first lease by itself. One that heard of the term sooner need not wait for those that heard later.
         let is_bound = self.keeper.is_some() || self.vote.is_bound || from == self.id;
