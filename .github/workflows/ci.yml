@@ -144,6 +144,27 @@ jobs:
           docker run --rm -v "$PWD:/work" -w /work "$IMAGE" sh -c
           "apk add --no-cache git && npm ci && node scripts/compile.mjs && npx ava '__test__/**' '!__test__/licences.spec.ts' && node scripts/packed.mjs"
 
+  deployed:
+    name: integrations as deployed
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          cache: npm
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: addon-linux-x64-gnu
+          path: native
+      - run: npm ci
+      - run: node scripts/compile.mjs
+      - run: npm run test:deployed
+
   demo:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

@@ -133,3 +133,26 @@ test.serial('a watcher that throws is reported and hears later changes, until di
   t.deepEqual(heard, [`remove ${long}`, 'update good'])
   t.deepEqual(thrown, ['in the watcher'])
 })
+
+test('a value that cannot be decoded reads as missing, is counted, and is removed by clear', async (t) => {
+  await using cluster = await Cluster.start()
+  await using other = await Cluster.start({ codec: 'bytes', seeds: [cluster.self.address] })
+  const storage = createStorage({ driver: hearsayDriver({ cluster }) })
+  await storage.setItem('good', 1)
+  const { state } = other.namespace('unstorage')
+  const keys = ['bad', `long?${'a'.repeat(43)}`]
+  for (const key of keys) state.set(key, Buffer.from('{'))
+  while ((await storage.getKeys()).length < 3) await sleep(5)
+
+  const changes: string[] = []
+  await storage.watch((event, key) => changes.push(`${event} ${key}`))
+  const before = cluster.metrics().malformed.unstorage ?? 0
+  t.is(await storage.getItem('bad'), null)
+  t.false(await storage.hasItem('bad'))
+  t.is(cluster.metrics().malformed.unstorage, before + 2)
+  t.true((await storage.getKeys()).includes('good'))
+  await storage.setItem('good', 2)
+  while (!changes.includes('update good')) await sleep(5)
+  await storage.clear()
+  t.deepEqual(await storage.getKeys(), [])
+})

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto'
+import { either, isString, recordOf, type Shape } from '../common/shapes.js'
 
 /** Characters of a long key that stay readable, so that listing by prefix finds it. */
 const HEAD = 64
@@ -7,6 +8,11 @@ const SHORTENED = /\?[\w-]{43}$/
 
 /** An item as it is stored: its text, or for a shortened key the whole key with the text. */
 export type Stored = string | { key: string; text: string }
+
+export const isStored: Shape<Stored> = either(
+  isString,
+  recordOf<Exclude<Stored, string>>({ key: isString, text: isString }),
+)
 
 /** The prefix under which all keys that begin with `base` are stored, shortened ones included. */
 export function headOf(base: string): string {

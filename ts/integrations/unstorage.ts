@@ -10,12 +10,22 @@ import { Cluster } from '../cluster.js'
 import { fitsUtf8 } from '../common/check.js'
 import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
+import { Inbound } from '../messages/inbound.js'
 import type { Quota } from '../namespace.js'
 import { leaveNow } from '../operation/leavenow.js'
 import { environmentOptions, nameVariable } from '../options/environment.js'
 import type { State } from '../state/state.js'
 import { SPACES } from '../state/watchers.js'
-import { headOf, isShortened, keyOf, shortened, textOf, toStored } from './long-keys.js'
+import {
+  headOf,
+  isShortened,
+  isStored,
+  keyOf,
+  type Stored,
+  shortened,
+  textOf,
+  toStored,
+} from './long-keys.js'
 
 /** The lifetime of an item in a cache that was given none: a year, so that it stays until it has to make room. */
 const LASTING_MS = 31_536_000_000
@@ -95,6 +105,12 @@ export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
   }
 }
 
+/** The items in the shared state. Values are read through `inbound`. */
+interface Items {
+  state: State
+  inbound: Inbound
+}
+
 const toMs = (ttl: number, maxMs: number): number => Math.min(Math.ceil(ttl * 1_000), maxMs)
 
 function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
@@ -104,39 +120,40 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const watchers = new Set<AbortController>()
   let limited: AnyCluster | undefined
   const cluster = async (): Promise<AnyCluster> => checkedCluster(await (given ?? ownCluster()))
-  const open = async (): Promise<State> => {
+  const open = async (): Promise<Items> => {
     const member = await cluster()
     await untilWhole(member)
-    const { state } = member.namespace(name, { codec: 'json', quota: member === limited ? undefined : quota })
+    const space = member.namespace(name, { codec: 'json', quota: member === limited ? undefined : quota })
     limited = member
-    return state
+    return { state: space.state, inbound: new Inbound(space) }
   }
-  const keysIn = (state: State, base = ''): string[] =>
+  const keysIn = ({ state, inbound }: Items, base = ''): string[] =>
     state
       .keys({ prefix: headOf(base) })
-      .map((stored) => (isShortened(stored) ? keyOf(stored, state.get(stored)) : stored))
+      .map((stored) => (isShortened(stored) ? keyOf(stored, inbound.get(stored, isStored)) : stored))
       .filter((key) => key.startsWith(base))
   return {
-    hasItem: async (key) => (await open()).has(nameOf(key)),
+    hasItem: async (key) => (await open()).inbound.get(nameOf(key), isStored) !== undefined,
     async getItem(key) {
       const stored = nameOf(key)
-      return textOf(stored, (await open()).get(stored))
+      return textOf(stored, (await open()).inbound.get(stored, isStored))
     },
     async setItem(key, value, { ttl = options.ttl } = {}) {
-      const [state, stored] = [await open(), nameOf(key)]
+      const [{ state }, stored] = [await open(), nameOf(key)]
       const ttlMs = ttl ? toMs(ttl, TTL_MAX_MS) : undefined
       const { version } = state.set(stored, toStored(stored, key, value), { ttlMs })
       await spreadToAll(await cluster(), state, stored, version)
     },
     async removeItem(key) {
-      const [state, stored] = [await open(), nameOf(key)]
+      const [{ state }, stored] = [await open(), nameOf(key)]
       state.delete(stored)
       await spreadToAll(await cluster(), state, stored)
     },
     getKeys: async (base) => keysIn(await open(), base),
     async clear(base) {
-      const [members, state] = [await cluster(), await open()]
-      const all = keysIn(state, base).map(nameOf)
+      const [members, items] = [await cluster(), await open()]
+      const { state } = items
+      const all = keysIn(items, base).map(nameOf)
       for (const key of all) state.delete(key)
       const end = performance.now() + CLEAR_MS
       for (let from = 0; from < all.length && performance.now() < end; from += TOGETHER) {
@@ -162,29 +179,29 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
 
 /** Reports changes until the cluster stops or the signal is aborted. What the callback throws becomes an uncaught exception. */
 async function tell(
-  state: State,
+  { state, inbound }: Items,
   callback: Parameters<HearsayDriver['watch']>[0],
   signal: AbortSignal,
 ): Promise<void> {
-  const changes = state.watch('', { signal })
   // A delete carries no value, from which a shortened key could be restored.
   const whole = new Map(
     state
       .keys()
       .filter(isShortened)
-      .map((stored) => [stored, keyOf(stored, state.get(stored))]),
+      .map((stored) => [stored, keyOf(stored, inbound.get(stored, isStored))]),
   )
-  for await (const { type, key: stored, value } of changes) {
+  const report = (stored: string, value: Stored | undefined): void => {
     if (signal.aborted) return
     const key = whole.get(stored) ?? keyOf(stored, value)
-    if (type !== 'set') whole.delete(stored)
+    if (value === undefined) whole.delete(stored)
     else if (key !== stored) whole.set(stored, key)
     try {
-      callback(type === 'set' ? 'update' : 'remove', key)
+      callback(value === undefined ? 'remove' : 'update', key)
     } catch (error) {
       throwLater(error)
     }
   }
+  await inbound.watch('', isStored, report, { signal })
 }
 
 function overCache(cache: Cache<unknown>, options: DriverOptions): Omit<HearsayDriver, 'name'> {
