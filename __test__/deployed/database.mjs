@@ -12,17 +12,16 @@ export class Database {
     this.operations = operations
   }
 
-  /** Takes 20 to 140 ms, half of it after the operation, so a result can be stale when it arrives. */
+  /** Takes 20 to 240 ms, most of it after the operation, so a result can be stale when it arrives. */
   async run(operation, args) {
     const count = ++this.queries
-    const halfMs = 10 + ((count * 37) % 61)
-    await sleep(halfMs)
+    await sleep(10 + ((count * 37) % 61))
     if (count % FAIL_EVERY === 0) {
       this.failures++
       throw new Error(FAILURE)
     }
     const result = structuredClone(await this.operations[operation](...args))
-    await sleep(halfMs)
+    await sleep(10 + ((count * 71) % 161))
     return result
   }
 }

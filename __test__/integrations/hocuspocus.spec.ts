@@ -205,6 +205,30 @@ test('a failed store releases the lock of its document', async (t) => {
   t.is(storedText(database), 'ab')
 })
 
+test('a closed document whose store failed is stored and unloaded after a change on another server', async (t) => {
+  await using tc = await createTestCluster(2)
+  const database = new Stored()
+  const [a] = serve(t, tc.clusters.slice(0, 1), database) as [Hocuspocus]
+  const [b] = serve(t, tc.clusters.slice(1)) as [Hocuspocus]
+  const [closed, writer] = [await a.openDirectConnection('notes'), await b.openDirectConnection('notes')]
+  const document = closed.document as hocuspocus.Document
+  let hasFailed = false
+  database.onStoreDocument = async () => {
+    hasFailed = true
+    throw new Error('the database is down, as this test expects')
+  }
+  // As when a WebSocket closes: `disconnect` would unload the document even after a failed store.
+  document.removeDirectConnection()
+  await write(writer, 'a')
+  await until(() => hasFailed)
+  await document.saveMutex.waitForUnlock()
+  t.is(a.getDocumentsCount(), 1)
+  database.onStoreDocument = Stored.prototype.onStoreDocument
+  await write(writer, 'b')
+  await until(() => a.getDocumentsCount() === 0)
+  t.deepEqual([storedText(database), a.getDocumentsCount()], ['ab', 0])
+})
+
 test('servers store a document with a long name one after the other', async (t) => {
   await using tc = await createTestCluster(2)
   const database = new Stored()

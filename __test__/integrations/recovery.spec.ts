@@ -55,7 +55,8 @@ test('what a server leaves behind serves as well as the server itself', (t) => {
   for (const part of parts) b.inherit(JSON.parse(JSON.stringify(part)))
   for (const [n, offset] of offsets.entries()) {
     const broken = take(b, `p${n * 80}`, offset)
-    t.deepEqual(broken, take(a, `p${n * 80}`, offset))
+    const direct = take(a, `p${n * 80}`, offset)
+    t.deepEqual([broken?.session, broken?.had], [direct?.session, direct?.had])
     t.is(b.restore(broken as Broken)?.missedPackets.length, 3 - n)
     t.is(take(b, `p${n * 80}`, offset), undefined)
   }
@@ -75,6 +76,40 @@ test('a server that has not heard all of it restores nothing', (t) => {
   t.is(restored(late, first), undefined)
   t.deepEqual(restored(late, second), [[3]])
   t.is(restored(gap, first), undefined)
+})
+
+test('a client of a new server is not sent what was emitted before that server started', async (t) => {
+  const [old, expired] = [new Recovery('b', 60_000), new Recovery('c', 60_000, 1_000)]
+  for (const n of [1, 2, 3, 4]) for (const one of [old, expired]) one.keep('x', n, [`x${n}`], ALL)
+  await sleep(1_000)
+  const young = new Recovery('a', 60_000)
+  const offset = young.keep('a', 1, ['a1'], ALL)
+  for (const one of [old, expired]) {
+    one.keep('a', 1, ['a1'], ALL)
+    // Has not reached the new server yet.
+    one.keep('y', 1, ['y1'], ALL)
+  }
+  young.persist(session('q'))
+  for (const part of young.leave()) old.inherit(JSON.parse(JSON.stringify(part)))
+  t.deepEqual(old.restore(take(old, 'q', offset) as Broken)?.missedPackets, [['y1']])
+  for (const one of [old, expired]) {
+    young.persist(session('p'))
+    t.deepEqual(one.restore(take(young, 'p', offset) as Broken)?.missedPackets, [['y1']])
+  }
+})
+
+test('a server that started after a missed packet restores nothing, also if it never heard its sender', async (t) => {
+  const a = new Recovery('a', 60_000)
+  const [first = '', second = ''] = [1, 2].map((n) => a.keep('x', n, [n], ALL))
+  a.keep('x', 3, [3], { rooms: ['another'], except: [] })
+  await sleep(5)
+  const late = new Recovery('b', 60_000)
+  const restored = (offset: string): unknown => {
+    a.persist(session('p'))
+    return late.restore(take(a, 'p', offset) as Broken)?.missedPackets
+  }
+  t.is(restored(first), undefined)
+  t.deepEqual(restored(second), [])
 })
 
 test('packets take no more memory than they may, and none when their time is over', async (t) => {

@@ -114,6 +114,8 @@ export class HearsayDocuments implements Extension {
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
   /** Documents that were stored when nobody had them open here any more. */
   readonly #left = new WeakSet<Document>()
+  /** Documents whose last store has started and not succeeded. */
+  readonly #storing = new WeakSet<Document>()
   /** Replies that were sent. */
   #replies = 0
   /** After a partition or an overflow this server may lack changes. */
@@ -341,6 +343,11 @@ export class HearsayDocuments implements Extension {
     const { documentName: name, document } = payload
     if (document.getConnectionsCount() > 0) this.#left.delete(document)
     else this.#left.add(document)
+    this.#storing.add(document)
+    // After a failed store the document stays in memory, and only another store unloads it.
+    void document.saveMutex?.waitForUnlock().then(() => {
+      if (this.#storing.has(document)) this.#left.delete(document)
+    })
     this.#addContext(payload)
     // Hocuspocus skips `afterStoreDocument` after an error, so an earlier store may still hold the lock.
     await this.#release(name)
@@ -369,7 +376,8 @@ export class HearsayDocuments implements Extension {
   }
 
   /** Lets the next server store the document. */
-  async afterStoreDocument({ documentName: name }: afterStoreDocumentPayload): Promise<void> {
+  async afterStoreDocument({ documentName: name, document }: afterStoreDocumentPayload): Promise<void> {
+    this.#storing.delete(document)
     await this.#release(name)
   }
 

@@ -24,6 +24,10 @@ export interface Broken {
   session: Omit<Session, 'missedPackets'>
   /** By server: the number up to which the client had got all packets that were for it. */
   had: [server: string, number: number][]
+  /** How long ago the client's server started. Earlier packets of servers that are not in `had` were not for the client. Older versions send none. */
+  uptimeMs?: number | undefined
+  /** By server: the age of its oldest packet that the client missed. Missing in inherited sessions, and from older versions. */
+  missedMs?: [server: string, ageMs: number][] | undefined
 }
 
 /** What a server that closes leaves to the others, in several parts. */
@@ -36,6 +40,8 @@ export interface Estate {
   /** The position of the first packet of `order`. */
   first: number
   sessions: Broken['session'][]
+  /** As in {@link Broken}. */
+  uptimeMs?: number | undefined
 }
 
 interface Inherited extends Omit<Estate, 'sessions'> {
@@ -75,6 +81,7 @@ export class Recovery {
   readonly #server: string
   readonly #keepMs: number
   readonly #bytesMax: number
+  readonly #startedAt = performance.now()
   /** The kept packets, in the order of their delivery to the clients of this server. Those before `#first` are forgotten. */
   #packets: (Kept | undefined)[] = []
   /** Bytes of all packets. */
@@ -83,15 +90,15 @@ export class Recovery {
   /** The position of the first packet of `#packets`, and of the first that has not expired. */
   #begin = 0
   #first = 0
-  /** By server: the number of its last packet, and the number from which on all its packets are here. */
-  readonly #heard = new BoundedMap<string, { last: number; since: number }>(SERVERS_MAX)
+  /** By server: the number and time of its last packet, and the number from which on all its packets are here. */
+  readonly #heard = new BoundedMap<string, { last: number; at: number; since: number }>(SERVERS_MAX)
   readonly #estates = new BoundedMap<string, Inherited & { until: number }>(ESTATES_MAX)
   readonly #sessions = new BoundedMap<string, { session: Broken['session']; until: number }>(KEPT_MAX)
   /**
    * By session id, what clients that came from another server asked for. One that loses its connection before it gets a packet here asks
    * for the same again.
    */
-  readonly #arrived = new BoundedMap<string, { wanted: Wanted; had: Broken['had']; until: number }>(KEPT_MAX)
+  readonly #arrived = new BoundedMap<string, { wanted: Wanted; broken: Broken; until: number }>(KEPT_MAX)
   /** By session id, the members to which sessions of this server went. */
   readonly #departed = new BoundedMap<string, { to: string; until: number }>(KEPT_MAX)
   readonly #tables = [this.#sessions, this.#arrived, this.#departed, this.#estates]
@@ -136,8 +143,8 @@ export class Recovery {
   keep(server: string, number: number, data: unknown[], { rooms, except }: Audience): string {
     const heard = this.#heard.get(server)
     const since = heard?.last === number - 1 ? heard.since : number
-    this.#heard.set(server, { last: number, since })
     const now = performance.now()
+    this.#heard.set(server, { last: number, at: now, since })
     const bytes = PACKET_BYTES + bytesOf(data)
     this.#packets.push({ server, number, data, rooms, except, at: now, bytes })
     this.bytes += bytes
@@ -157,8 +164,8 @@ export class Recovery {
   }
 
   /** Remembers a session that came from another server, with what its client asked for. */
-  arrive(wanted: Wanted, { had }: Broken): void {
-    this.#remember(this.#arrived, wanted.pid, { wanted, had })
+  arrive(wanted: Wanted, broken: Broken): void {
+    this.#remember(this.#arrived, wanted.pid, { wanted, broken })
   }
 
   /** Remembers to which member a session of this server has gone. */
@@ -195,7 +202,23 @@ export class Recovery {
     this.#sessions.delete(pid)
     const after = this.#from(position + 1)
     const heard = [...this.#heard].map(([name, { last }]): [string, number] => [name, last])
-    return { session: found.session, had: hadBefore(heard, after) }
+    const { session } = found
+    const now = performance.now()
+    const missed = new Map<string, number>()
+    for (const packet of after) {
+      if (!missed.has(packet.server) && isFor(session, packet)) missed.set(packet.server, now - packet.at)
+    }
+    return { session, had: hadBefore(heard, after), uptimeMs: now - this.#startedAt, missedMs: [...missed] }
+  }
+
+  /** Adds to the ages in `broken` the time for which it has been in a table, where it expires at `until`. */
+  #aged({ uptimeMs, missedMs, ...rest }: Broken, until: number): Broken {
+    const ms = performance.now() - (until - this.#keepMs)
+    return {
+      ...rest,
+      uptimeMs: uptimeMs === undefined ? undefined : uptimeMs + ms,
+      missedMs: missedMs?.map(([server, ageMs]) => [server, ageMs + ms]),
+    }
   }
 
   /** The session of a client that came from another server and lost its connection before it got a packet here: it has what it had then. */
@@ -207,20 +230,20 @@ export class Recovery {
     if (arrival.wanted.server !== server || arrival.wanted.position !== position) return undefined
     this.#arrived.delete(pid)
     this.#sessions.delete(pid)
-    return { session: found.session, had: arrival.had }
+    return this.#aged({ ...arrival.broken, session: found.session }, arrival.until)
   }
 
   #takeInherited({ server, pid, position }: Wanted): Broken | undefined {
     const estate = this.#estates.get(server)
     const session = estate?.sessions.get(pid)
     if (estate === undefined || session === undefined || estate.until < performance.now()) return undefined
-    const { heard, order, first } = estate
+    const { heard, order, first, uptimeMs, until } = estate
     if (position < first || position >= first + order.length) return undefined
     estate.sessions.delete(pid)
     const after = order.slice(position + 1 - first).map(([place, number]) => {
       return { server: heard[place]?.[0] ?? '', number }
     })
-    return { session, had: hadBefore(heard, after) }
+    return this.#aged({ session, had: hadBefore(heard, after), uptimeMs }, until)
   }
 
   /** What the other servers need to restore the sessions of this one when it has closed. */
@@ -235,6 +258,7 @@ export class Recovery {
       heard: names.map((name) => [name, this.#heard.get(name)?.last ?? 0]),
       order: this.#from(first).map(({ server, number }) => [places.get(server) ?? -1, number]),
       first,
+      uptimeMs: performance.now() - this.#startedAt,
       sessions: sessions.splice(0, SESSIONS_EACH),
     }
     const parts = [whole]
@@ -252,19 +276,33 @@ export class Recovery {
   }
 
   /** The session with what its client missed; undefined if some of that is not here. */
-  restore({ session, had }: Broken): Session | undefined {
-    const numbers = new Map(had)
+  restore({ session, had, uptimeMs = Number.POSITIVE_INFINITY, missedMs = [] }: Broken): Session | undefined {
+    const now = performance.now()
+    // A packet from after this server's start is still on its way; an earlier one never arrives.
+    if (missedMs.some(([server, ageMs]) => !this.#heard.has(server) && now - ageMs < this.#startedAt))
+      return undefined
+    const numbers = new Map([...this.#numbersAt(now - uptimeMs), ...had])
     for (const [server, { last, since }] of this.#heard) {
       const number = numbers.get(server) ?? 0
       if (number < last && number + 1 < since) return undefined
     }
     const missedPackets = this.#from(this.#first)
       .filter(({ server, number }) => number > (numbers.get(server) ?? 0))
-      .filter(({ rooms }) => rooms.length === 0 || rooms.some((room) => session.rooms.includes(room)))
-      .filter(({ except }) => !except.some((room) => session.rooms.includes(room)))
+      .filter((packet) => isFor(session, packet))
       .map(({ data }) => data)
       .filter((data) => !this.#discarded.has(data))
     return { ...session, missedPackets }
+  }
+
+  /** By server: the number of its last packet that arrived here before `time`, as far as it is still known. */
+  #numbersAt(time: number): Map<string, number> {
+    const numbers = new Map<string, number>()
+    for (const { server, number, at } of this.#from(this.#first)) {
+      if (at >= time) break
+      numbers.set(server, number)
+    }
+    for (const [server, { last, at }] of this.#heard) if (at < time) numbers.set(server, last)
+    return numbers
   }
 
   get #end(): number {
@@ -292,6 +330,11 @@ export class Recovery {
     this.#packets = this.#packets.slice(old)
     this.#begin = this.#first
   }
+}
+
+function isFor({ rooms: joined }: Broken['session'], { rooms, except }: Audience): boolean {
+  const isIn = (room: string): boolean => joined.includes(room)
+  return (rooms.length === 0 || rooms.some(isIn)) && !except.some(isIn)
 }
 
 /** About how many bytes the content of a packet takes. */

@@ -123,12 +123,18 @@ const isSession = recordOf<Broken['session']>({
 })
 const isNumbers = listOf(tupleOf<[string, number]>(isString, isNumber))
 
-export const isBroken: Shape<Broken> = recordOf<Broken>({ session: isSession, had: isNumbers })
+export const isBroken: Shape<Broken> = recordOf<Broken>({
+  session: isSession,
+  had: isNumbers,
+  uptimeMs: optional(isNumber),
+  missedMs: optional(isNumbers),
+})
 
 export const isEstate: Shape<Estate> = recordOf<Estate>({
   server: isString,
   heard: isNumbers,
   order: listOf(tupleOf<[number, number]>(isNumber, isNumber)),
   first: isCount,
+  uptimeMs: optional(isNumber),
   sessions: listOf(isSession),
 })

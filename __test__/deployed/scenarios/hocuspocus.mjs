@@ -5,11 +5,20 @@ import * as Y from 'yjs'
 import { eventually } from '../fleet.mjs'
 import { listing } from '../listing.mjs'
 
-let row = null
+const rows = new Map()
+const DRAFTS = ['a', 'b', 'c', 'd']
+
+/** The provider removes its listeners before it closes a socket, and ws emits an error if that is still connecting. */
+class Socket extends WebSocket {
+  close() {
+    this.on('error', () => {})
+    super.close()
+  }
+}
 
 function storedText() {
   const document = new Y.Doc()
-  if (row) Y.applyUpdate(document, row)
+  if (rows.has('notes')) Y.applyUpdate(document, rows.get('notes'))
   return document.getText('text').toString()
 }
 
@@ -21,16 +30,14 @@ export default {
     '@hocuspocus/server@4.8.0',
   ],
   database: {
-    fetch: () => row,
-    store(state) {
-      row = state
-    },
+    fetch: (name) => rows.get(name) ?? null,
+    store: (name, state) => void rows.set(name, state),
   },
   files: {
     'provider.mjs': "export * from '@hocuspocus/provider'",
     'server.mjs': `import { query, started } from './agent.mjs'
-const fetch = () => query('fetch')
-const store = ({ state }) => query('store', state)
+const fetch = ({ documentName }) => query('fetch', documentName)
+const store = ({ documentName, state }) => query('store', documentName, state)
 ${listing('integrations/hocuspocus.md', 'HearsayDocuments', { 'port: 8080': "port: Number(process.env.PORT), address: '127.0.0.1'" })}
 started(cluster)`,
   },
@@ -38,15 +45,13 @@ started(cluster)`,
     const { HocuspocusProvider, HocuspocusProviderWebsocket } = await import(
       pathToFileURL(join(fleet.directory, 'provider.mjs'))
     )
-    let typed = ''
-    /** Opens the document on the next server, again if the load fails, and waits for all that was typed. */
-    async function open() {
-      const { name, port } = fleet.pick()
+    /** Opens a document, again if the load fails, and waits until it contains `expected`. */
+    async function open(name, expected, server = fleet.pick()) {
       const socket = new HocuspocusProviderWebsocket({
-        url: `ws://127.0.0.1:${port}`,
-        WebSocketPolyfill: WebSocket,
+        url: `ws://127.0.0.1:${server.port}`,
+        WebSocketPolyfill: Socket,
       })
-      const provider = new HocuspocusProvider({ websocketProvider: socket, name: 'notes', token: 'user' })
+      const provider = new HocuspocusProvider({ websocketProvider: socket, name, token: 'user' })
       const close = () => {
         provider.destroy()
         socket.destroy()
@@ -59,34 +64,47 @@ started(cluster)`,
       })
       if (!isLoaded) {
         close()
-        return open()
+        return open(name, expected, server)
       }
       const text = provider.document.getText('text')
-      await eventually(`the text on ${name}`, () => text.toString(), typed)
+      await eventually(
+        `${name} on ${server.name}`,
+        () => text.toString().includes(expected) || text.toString(),
+      )
       async function type(word) {
         text.insert(text.length, word)
-        typed += word
         await eventually('the confirmation', () => provider.hasUnsyncedChanges, false)
       }
       return { type, close }
     }
+    // No other server has a draft open, so the reload races with the store and the unload.
+    async function reload(name, word) {
+      const [first, second] = [fleet.pick(), fleet.pick()]
+      const before = await open(name, '', first)
+      await before.type(word)
+      before.close()
+      const after = await open(name, word, second)
+      after.close()
+    }
+    let typed = ''
     // A reader stays until the next round, so that an unstored change is on two servers when one is killed.
     let reader
     await fleet.disrupt(async (round) => {
-      const writer = await open()
+      await Promise.all(DRAFTS.map((name) => reload(name, `(${round})`)))
+      const writer = await open('notes', typed)
       reader?.close()
       await writer.type(`${round} `)
+      typed += `${round} `
       writer.close()
-      reader = await open()
+      reader = await open('notes', typed)
     })
     reader.close()
     // Hocuspocus repeats a failed store only with the next change.
-    const all = typed
     await eventually('the stored text', async () => {
-      const writer = await open()
+      const writer = await open('notes', typed)
       await writer.type('.')
       writer.close()
-      return storedText().startsWith(all) || storedText()
+      return storedText().startsWith(typed) || storedText()
     })
   },
 }
