@@ -125,14 +125,14 @@ fn inputs_are_neither_all_valid_nor_all_refused() {
     use hearsay_proto::wire::{DecodeError, Framing, Limits, decode};
     let mut valid = 0;
     let mut causes = std::collections::BTreeSet::new();
-    for seed in 0..60_000 {
+    for seed in 0..300_000 {
         let bytes = datagrams(&mut Maker::new(seed));
         match decode(&bytes, &Limits { value_bytes_max: 800 }, Framing::Datagram) {
             Ok(_) => valid += 1,
             Err(error) => _ = causes.insert(error),
         }
     }
-    assert!((15_000..45_000).contains(&valid), "{valid}");
+    assert!((75_000..225_000).contains(&valid), "{valid}");
     let missed: Vec<_> = DecodeError::ALL.iter().filter(|e| !causes.contains(e)).collect();
     // Damage rarely makes these; the wire's own tests do.
     assert!(missed.iter().all(|e| matches!(e, DecodeError::Messages | DecodeError::Length)), "{missed:?}");

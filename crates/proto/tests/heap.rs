@@ -95,7 +95,7 @@ fn a_write_takes_three_allocations_and_a_read_none() {
         }
         // The entry that is returned, its key, and its phases. Pages and indexes grow rarely.
         let each = (CALLS.get() - before) as f64 / KEYS as f64;
-        assert!(each < 3.25, "{each:.2} allocations for each {round} key");
+        assert!(each < 3.5, "{each:.2} allocations for each {round} key");
     }
     let before = CALLS.get();
     assert!(keys.iter().all(|key| store.value(now, key.as_bytes()) == Some(&value)));

@@ -2,8 +2,8 @@
 //! older one, so it allocates nothing and moves no other row. A page is rewritten when it is full or has too many outdated bytes.
 //!
 //! ```text
-//! row: tag u32 | stamp u64 | writer u64 | meta u16 | value length u16 | [ttl u64] | key | value
-//! meta = key length (10 bits) | is a tombstone | a ttl follows | the value is stored outside of the page
+//! row: tag u32 | stamp u64 | writer u64 | meta u24 | [ttl u64] | key | value
+//! meta = key length (10 bits) | is a tombstone | a ttl follows | the value is stored outside of the page | value length (10 bits)
 //! ```
 
 use std::collections::BTreeMap;
@@ -19,17 +19,18 @@ use crate::time::Stamp;
 
 /// A page with more valid bytes is split. Rewriting one takes well under a millisecond. Unit tests split pages after a few rows.
 const PAGE_BYTES: usize = if cfg!(test) { 2 << 10 } else { 256 << 10 };
-/// A growing page reserves an eighth more than it needs.
-const SPARE_SHARE: usize = 8;
+/// A growing page reserves a sixteenth more than it needs.
+const SPARE_SHARE: usize = 16;
 /// A page is rewritten when over a quarter of its bytes are outdated.
 const OUTDATED_SHARE: usize = 4;
 /// Values of this length or more are stored outside of the pages, and are not copied for readers.
 const LARGE_BYTES: usize = 1024;
-const HEAD_BYTES: usize = 24;
-const KEY_MASK: u16 = 0x3ff;
-const TOMBSTONE: u16 = 0x400;
-const TTL: u16 = 0x800;
-const LARGE: u16 = 0x1000;
+const HEAD_BYTES: usize = 23;
+const KEY_MASK: u32 = 0x3ff;
+const TOMBSTONE: u32 = 0x400;
+const TTL: u32 = 0x800;
+const LARGE: u32 = 0x1000;
+const VALUE_SHIFT: u32 = 13;
 
 /// An entry, borrowed from its page.
 #[derive(Clone, Copy)]
@@ -78,6 +79,10 @@ fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
 }
 
+fn meta_of(row: &[u8]) -> Option<u32> {
+    bytes_at(row, 20).map(|[a, b, c]| u32::from_le_bytes([a, b, c, 0]))
+}
+
 /// The rows of a range of places, in the order in which they were written.
 struct Page {
     slots: Slots,
@@ -105,9 +110,9 @@ impl Page {
 
     fn row_at(&self, offset: u32) -> Option<&[u8]> {
         let row = self.bytes.get(offset as usize..)?;
-        let (meta, value) = (u16::from_le_bytes(bytes_at(row, 20)?), u16::from_le_bytes(bytes_at(row, 22)?));
+        let meta = meta_of(row)?;
         let ttl = if meta & TTL != 0 { 8 } else { 0 };
-        row.get(..HEAD_BYTES + ttl + usize::from(meta & KEY_MASK) + usize::from(value))
+        row.get(..HEAD_BYTES + ttl + ((meta & KEY_MASK) + (meta >> VALUE_SHIFT)) as usize)
     }
 
     fn rows_from(&self, first: u64) -> impl Iterator<Item = (u64, &[u8])> {
@@ -157,10 +162,10 @@ pub(super) struct Pages {
 impl Pages {
     fn parse<'a>(&'a self, place: u64, bytes: &'a [u8]) -> Option<Row<'a>> {
         let number_at = |at| bytes_at(bytes, at).map(u64::from_le_bytes);
-        let meta = u16::from_le_bytes(bytes_at(bytes, 20)?);
+        let meta = meta_of(bytes)?;
         let (ttl_ms, at) =
             if meta & TTL != 0 { (number_at(HEAD_BYTES), HEAD_BYTES + 8) } else { (None, HEAD_BYTES) };
-        let (key, value) = bytes.get(at..)?.split_at_checked(usize::from(meta & KEY_MASK))?;
+        let (key, value) = bytes.get(at..)?.split_at_checked((meta & KEY_MASK) as usize)?;
         Some(Row {
             place,
             tag: u32::from_le_bytes(bytes_at(bytes, 0)?),
@@ -222,17 +227,17 @@ impl Pages {
             self.large_values.remove(&place);
         }
         let value: &[u8] = if large { &[] } else { &entry.value };
-        let flag = |on: bool, bit: u16| if on { bit } else { 0 };
-        let meta = (entry.key.len() as u16 & KEY_MASK)
+        let flag = |on: bool, bit: u32| if on { bit } else { 0 };
+        let meta = (entry.key.len() as u32 & KEY_MASK)
             | flag(entry.tombstone, TOMBSTONE)
             | flag(entry.ttl_ms.is_some(), TTL)
-            | flag(large, LARGE);
+            | flag(large, LARGE)
+            | (value.len() as u32) << VALUE_SHIFT;
         let mut head = [0; HEAD_BYTES];
         head[..4].copy_from_slice(&tag.to_le_bytes());
         head[4..12].copy_from_slice(&entry.version.stamp.0.to_le_bytes());
         head[12..20].copy_from_slice(&entry.version.writer.0.to_le_bytes());
-        head[20..22].copy_from_slice(&meta.to_le_bytes());
-        head[22..].copy_from_slice(&(value.len() as u16).to_le_bytes());
+        head[20..].copy_from_slice(&meta.to_le_bytes()[..3]);
         let ttl = entry.ttl_ms.map(u64::to_le_bytes);
         if self.pages.is_empty() {
             (self.pages, self.firsts) = (vec![Page::of(0..=u64::MAX, &[])], vec![0]);

@@ -3,9 +3,9 @@
 
 use std::ops::RangeInclusive;
 
-/// The table grows when more than 5 of 6 slots are used, and then has 3 slots for every 2 places.
-const LOAD_MAX: (usize, usize) = (5, 6);
-const LOAD_NEW: (usize, usize) = (2, 3);
+/// The table grows when more than 7 of 8 slots are used, and then has 4 slots for every 3 places.
+const LOAD_MAX: (usize, usize) = (7, 8);
+const LOAD_NEW: (usize, usize) = (3, 4);
 /// Slots reserved behind the last home, for places that were displaced from there.
 const OVERFLOW: usize = 8;
 /// After this many slots a search becomes a binary one.

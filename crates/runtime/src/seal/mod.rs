@@ -232,7 +232,10 @@ impl Sealer {
         };
         if key.is_none() {
             // After a restart, datagrams for the previous process still arrive. They are no sign of a wrong key.
-            return Err(if is_bound(header) { Cause::Replay } else { self.refuse(header) });
+            return Err(match self.refuse(header) {
+                Cause::Unauthentic if is_bound(header) => Cause::Replay,
+                cause => cause,
+            });
         }
         // Moves the header next to the body, so that the plain datagram is one piece again.
         datagram.copy_within(..HEADER_BYTES, COUNTER_BYTES);

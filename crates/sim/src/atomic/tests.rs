@@ -134,27 +134,10 @@ fn a_partitioned_writer_whose_clock_is_8_s_ahead_undoes_nothing() {
 
 #[test]
 fn a_member_that_has_missed_updates_votes_only_after_it_has_them() {
-    let has_update_as_voter = |without| {
-        let mut users = settled(3, 3, Config::lan(), without);
-        let keeper = users.keeper().unwrap();
-        let absent = (keeper + 1) % 3;
-        let voters = |users: &Users| users.world.gossip(keeper).unwrap().locks_term().unwrap().voters.len();
-        users.world.network.partition(|host| u32::from(host == absent));
-        users.run_for(secs(25));
-        users.call(keeper, 0, Kind::Change);
-        users.run_for(secs(25));
-        assert_eq!((users.figures.of("resolved"), voters(&users)), (2, 2));
-        users.world.network.heal();
-        let end = users.world.now + secs(60);
-        while voters(&users) < 3 {
-            assert!(users.world.now < end, "it becomes a voter again");
-            users.run_for(Duration::from_millis(1));
-        }
-        let version = |host: usize| users.world.gossip(host).unwrap().version_of(KEYS[0]);
-        version(absent) == version(keeper)
-    };
-    assert!(has_update_as_voter(None));
-    assert!(!has_update_as_voter(Some(UpdateRule::CaughtUp)));
+    // A partition of 37 s heals for 65 ms, and then the keeper is partitioned from both others.
+    let failures = |without| run_many(67_000_302..67_000_303, 1, without, false).failures;
+    assert_eq!(failures(None), []);
+    assert!(failures(Some(UpdateRule::CaughtUp)).iter().any(|(_, why)| why.contains("stale read")));
 }
 
 #[test]

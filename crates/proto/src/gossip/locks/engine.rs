@@ -262,7 +262,9 @@ impl Gossip {
         if self.locking.locks.is_canvassed(from, &message) {
             self.greet_all_unseen(now);
         }
+        let voted_in = self.group_voted_in();
         self.locking.locks.handle(at, from, message);
+        self.notice_dropped_vote(now, voted_in);
     }
 
     /// Forgets a member that is dead or has left.

@@ -142,11 +142,23 @@ impl Gossip {
     /// Whether this is the keeper's invitation to become a voter, and this member must ignore it (`U8`). It has missed writes, so a quorum
     /// of such voters would read outdated values. The keeper repeats the invitation.
     pub(crate) fn defers_invitation(&self, now: Now, message: &LockMessage) -> bool {
-        let is_voter = || self.locks_term().is_some_and(|term| term.voters.contains(&self.roster.my_id()));
         matches!(message.body, Body::Renew { .. })
             && self.heal.lacks_missed(now.mono)
-            && !is_voter()
+            && self.group_voted_in().is_none()
             && !self.updates.lacks(UpdateRule::CaughtUp)
+    }
+
+    /// The group of locks in which this member is a voter.
+    pub(crate) fn group_voted_in(&self) -> Option<u64> {
+        self.locks_term().filter(|term| term.voters.contains(&self.roster.my_id())).map(|term| term.group)
+    }
+
+    /// A voter of the group `before` that has been dropped was out of reach, so rounds were confirmed without it (`U8`).
+    pub(crate) fn notice_dropped_vote(&mut self, now: Now, before: Option<u64>) {
+        let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
+        if is_in_group && self.group_voted_in().is_none() {
+            self.heal.note_missed(now.mono, self.told_clock(now).second());
+        }
     }
 
     fn place_of_round(&self, request: u64, key: &[u8]) -> Option<u64> {
