@@ -91,9 +91,11 @@ test('starting and stopping does not pile up memory', async (t) => {
     const turn = async (n) => { for (let i = 0; i < n; i++) { const c = await Cluster.start(); c.state.set('k', 'x'.repeat(10000)); await c.stop() } }
     // Not V8's own heap, which grows as it likes under the loader of TypeScript; the soak watches that one.
     const held = () => { gc(); const { rss, heapTotal } = process.memoryUsage(); return rss - heapTotal }
-    await turn(100); const before = held()
-    await turn(400); const after = held()
-    console.log(Math.round((after - before) / 400))
+    // V8 touches its reserved pages only over the first few hundred starts. A leak shows in every round, so the median finds it.
+    const growth = []
+    await turn(100)
+    while (growth.length < 9) { const before = held(); await turn(100); growth.push(held() - before) }
+    console.log(Math.round(growth.sort((a, b) => a - b)[4] / 100))
   `,
     { withinMs: 90_000, nodeArguments: ['--expose-gc'] },
   )

@@ -211,6 +211,7 @@ ${START}  return Response.json({ code })
     files: {
       'nitro.config.mjs': "export default { compatibilityDate: '2025-01-01' }\n",
       'plugins/storage.mjs': `${byImport}import { hearsayDriver } from 'hearsay/unstorage'
+import { defineNitroPlugin, useStorage } from 'nitropack/runtime'
 export default defineNitroPlugin(async () => {
   useStorage().mount('shared', hearsayDriver({ cluster: Cluster.start() }))
   await useStorage('shared').setItem('state', 'stopped')
