@@ -55,12 +55,12 @@ withSignals('a process that was paused names its pause, and blames no other memb
   await paused.call('hold', 'warm')
   await sleep(3_000)
   let messages: string[] = []
-  // On a fast machine all locks may be granted before the pause begins.
+  // All locks may be granted before the pause begins. Their calls then succeed, or only report the loss.
   for (let count = 200; messages.length === 0; count *= 2) {
     const answered = paused.call('lockAndPause', count, 2_000)
     await new Promise((resolve) => a.once('memberDied', resolve))
     paused.child.kill('SIGCONT')
-    messages = await answered
+    messages = (await answered).filter((message: string) => !message.endsWith('was lost'))
     await a.waitFor({ members: 3, ...wait })
   }
   t.deepEqual(
