@@ -124,7 +124,7 @@ export class Responders {
     return { status: Status.failed, bytes: plain, detailed }
   }
 
-  /** The addon has refused an answer, which may be too long. Whoever asked must not take the fault for one of the question. */
+  /** The addon has rejected an answer, for example as too long. The caller must not take that for a fault of its request. */
   refusedReply(full: string, error: unknown): Reply {
     const topic = this.#responders.get(full)?.short ?? full
     const message = `the answer to '${topic}' cannot be sent: ${messageOf(error)}`

@@ -31,7 +31,7 @@ const ANSWER: Time = 100 * MS;
 const EVERY: Time = 300 * MS;
 
 impl Gossip {
-    /// How many seeds are living members, this one included, and those at which somebody else may run. None does at a seed on this
+    /// How many seeds are live members, this one included, and those at which another process may run. None does at a seed on this
     /// machine whose ports refused just now.
     pub(crate) fn seeds_in_sight(&self) -> (usize, Vec<String>) {
         let unseen = &self.locking.unseen;
