@@ -1,10 +1,12 @@
 //! The evidence for accusations and deaths, for a log. It is gathered only while somebody reads it.
 
-mod detector;
-
 use std::time::Duration;
 
+use super::Detector;
 use crate::member::{Accuser, MemberId};
+
+/// Most verdicts whose evidence is kept until somebody takes it, which happens at once.
+const KEPT_MAX: usize = 1_024;
 
 /// Evidence for a verdict about a member.
 #[derive(Clone, PartialEq, Debug)]
@@ -38,3 +40,25 @@ pub enum Evidence {
 /// Evidence for the latest verdicts; `None` while nobody reads it.
 #[derive(Debug, Default)]
 pub(super) struct Kept(Option<Vec<(MemberId, Evidence)>>);
+
+impl Detector {
+    /// Whether evidence is gathered.
+    pub fn keep_evidence(&mut self, on: bool) {
+        self.evidence = Kept(on.then(Vec::new));
+    }
+
+    /// Takes the evidence for the latest verdict about a member.
+    pub fn take_evidence(&mut self, id: MemberId) -> Option<Evidence> {
+        let kept = self.evidence.0.as_mut()?;
+        let at = kept.iter().rposition(|(of, _)| *of == id)?;
+        Some(kept.swap_remove(at).1)
+    }
+
+    pub(super) fn keep(&mut self, id: MemberId, evidence: impl FnOnce() -> Evidence) {
+        if let Some(kept) = &mut self.evidence.0
+            && kept.len() < KEPT_MAX
+        {
+            kept.push((id, evidence()));
+        }
+    }
+}

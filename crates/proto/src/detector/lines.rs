@@ -1,12 +1,26 @@
 //! Lines (`D16`): idle connections to random members, which the host opens and watches. Their ends, and the ports that are closed
 //! afterwards, make witnesses of a process that has ended.
 
-mod detector;
-
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::{Detector, edges};
 use crate::member::{Liveness, MemberId};
-use crate::roster::mix_u64;
+use crate::rng::Rng;
+use crate::roster::{Roster, mix_u64};
+use crate::time::Now;
+
+/// Average number of members that check for themselves when a single witness accuses a member.
+const LOOKERS: f64 = 8.0;
+
+/// A member opens lines to ln N + this many others. When half of all members end at once, the chance that one of them had lines only to
+/// others that ended too is one in several hundred. Without the spare lines it is one in eight.
+const SPARE: usize = 3;
+
+/// Most members whose ports the host must check; it takes the list at once.
+const LOOKS_MAX: usize = 1_024;
+
+/// Most members whose lines are counted; any further one is treated as if it had none.
+const OPEN_MAX: usize = 1_024;
 
 /// The lines of this member, and what they have shown about others.
 #[derive(Default)]
@@ -53,4 +67,102 @@ pub(super) fn preferred(me: MemberId, of: impl Iterator<Item = MemberId>, count:
     }
     // `into_iter` would keep the memory of the whole ranking.
     ranked.iter().map(|&(_, id)| id).collect()
+}
+
+impl Detector {
+    /// Members to which this one opens a line. While every pair exchanges heartbeats, every pair has a line; in a larger cluster a member
+    /// opens lines to ln N + [`SPARE`] random others. Every pair of the `close` members has one as well, to which this member belongs. The host
+    /// asks about once a second.
+    pub fn line_partners(&mut self, roster: &Roster, close: &[MemberId]) -> Vec<MemberId> {
+        let me = roster.my_id();
+        let lines = &mut self.lines;
+        if !self.running || !has_lines(roster, me) {
+            lines.chosen.clear();
+            lines.chosen_at = None;
+        } else if lines.chosen_at != Some(roster.changes()) {
+            lines.chosen_at = Some(roster.changes());
+            let all = roster.living() <= self.config.observe_all_up_to;
+            let able = roster.living_profiles().filter(|p| p.id != me && p.has_lines()).map(|p| p.id);
+            lines.chosen = if all {
+                able.filter(|id| edges::chooses(me, *id)).collect()
+            } else {
+                preferred(me, able, (roster.living() as f64).ln().ceil() as usize + SPARE)
+            };
+        }
+        let mut partners = lines.chosen.clone();
+        if lines.chosen_at.is_some() {
+            let is_mine = |id: &&MemberId| edges::chooses(me, **id) && has_lines(roster, **id);
+            let more = close.iter().filter(is_mine).filter(|id| !lines.chosen.contains(id));
+            partners.extend(more);
+        }
+        partners
+    }
+
+    /// A line to another member was opened, or has ended.
+    pub fn handle_line(&mut self, now: Now, id: MemberId, is_open: bool) {
+        let open = &mut self.lines.open;
+        if is_open {
+            self.metrics.lines_opened += 1;
+            if open.len() < OPEN_MAX || open.contains_key(&id) {
+                *open.entry(id).or_default() += 1;
+            }
+        } else if let Some(count) = open.get_mut(&id) {
+            *count -= 1;
+            if *count == 0 {
+                open.remove(&id);
+                self.line_ended(now.mono, id);
+            }
+        }
+    }
+
+    /// Whether a line to this member is open.
+    pub fn has_line(&self, id: MemberId) -> bool {
+        self.lines.is_open(id)
+    }
+
+    /// A single witness has accused a member, perhaps because its other lines went to members that ended with it. So some other members
+    /// check its ports too.
+    pub fn look_too(&mut self, id: MemberId, roster: &Roster, rng: &mut Rng) {
+        let me = roster.my_id();
+        if !self.wants_witnesses(id, me) || self.lines.is_open(id) || !has_lines(roster, me) {
+            return;
+        }
+        let all = roster.living() <= self.config.observe_all_up_to;
+        let looks = &mut self.lines.looks;
+        if looks.len() < LOOKS_MAX && (all || rng.chance(LOOKERS / roster.alive().max(1) as f64)) {
+            looks.push(id);
+        }
+    }
+
+    /// Whether the host should ask for [`Detector::line_partners`] soon. True once for each time that new members have come. A newcomer
+    /// that is killed before it has lines is found by its silence.
+    pub fn take_new_partners(&mut self) -> bool {
+        std::mem::take(&mut self.lines.has_new_partners)
+    }
+
+    /// Takes the members whose ports the host must check now.
+    pub fn take_looks(&mut self) -> Vec<MemberId> {
+        std::mem::take(&mut self.lines.looks)
+    }
+
+    /// Another member says that witnesses have seen the process of this dead member end. Returns whether that is new, and certain here.
+    pub fn confirm_end(&mut self, id: MemberId) -> bool {
+        !self.lines.doubtful.contains(&id) && self.lines.gone.insert(id)
+    }
+
+    /// A member has answered although witnesses have seen its process exit. Their verdict is dropped, and not taken over again.
+    pub fn doubt_end(&mut self, id: MemberId) {
+        if self.lines.gone.remove(&id) {
+            self.lines.doubtful.insert(id);
+        }
+    }
+
+    /// Whether the process of this dead member has ended, as witnesses have seen.
+    pub fn was_gone(&self, id: MemberId) -> bool {
+        self.lines.gone.contains(&id)
+    }
+}
+
+fn has_lines(roster: &Roster, id: MemberId) -> bool {
+    roster.is_living(id) && roster.profile(id).is_some_and(|profile| profile.has_lines())
 }

@@ -1,16 +1,37 @@
 //! Probes: rounds of PINGs, direct and relayed, and the verdict (`D5`, `D6`, `D14`).
 
-mod detector;
-
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::contacts::{Ask, SWEEP_WHEN_CUT};
+use super::{Detector, DetectorAction, Evidence};
+use crate::config::DetectorRule;
 use crate::member::{Claim, Incarnation, MemberId};
+use crate::rng::Rng;
+use crate::roster::Roster;
 use crate::tables::Timed;
 use crate::time::Mono;
+use crate::wire::Message;
 
 /// Most probes under way, and most that wait for their turn. Beyond it the one that has waited longest is dropped.
 pub(super) const PROBES_MAX: usize = 1_024;
+
+/// Most repetitions of a probe during which other members answered, but no relay (`D6`).
+const LONELY_TRIES_MAX: u32 = 3;
+
+const ISOLATED_TRIES_MAX: u32 = 7;
+
+/// Pause after the first probe that nobody answered; the n-th pause is n times as long, up to eight (`D6`).
+const ISOLATED_PAUSE: Duration = Duration::from_secs(1);
+
+/// How often a member that no relay answers looks for others.
+const SEARCH_EVERY: Duration = Duration::from_millis(500);
+/// It then asks one of so many members, and no more than [`SEARCH_MAX`].
+const SEARCH_PART: usize = 8;
+const SEARCH_MAX: usize = 256;
+
+/// Shortest probe round.
+const ROUND_MIN: Duration = Duration::from_millis(100);
 
 /// A running probe of a member (`D5`).
 #[derive(Debug, Default)]
@@ -75,5 +96,229 @@ impl Probes {
 
     pub(super) fn deadline(&self) -> Mono {
         self.running.deadline()
+    }
+}
+
+impl Detector {
+    /// Length r of a probe round for this subject: from its round trip, else from the largest smoothed one of any edge, else `rtt_initial`.
+    pub(super) fn round_of(&self, id: Option<MemberId>) -> Duration {
+        let max = self.config.probe_round_max;
+        let own = id.and_then(|id| self.edges.rtt_of(id));
+        let rtt = own.or_else(|| self.edges.rtt_largest());
+        rtt.map_or(self.rtt_initial, |r| r.round()).clamp(ROUND_MIN.min(max), max)
+    }
+
+    /// Probe time P of this subject: as long as all rounds.
+    pub(super) fn probe_time(&self, id: MemberId) -> Duration {
+        self.round_of(Some(id)) * self.config.probe_rounds
+    }
+
+    /// Whether a member is suspected, being probed or waiting for a probe. Its silence then starts no other probe.
+    pub(super) fn is_under_doubt(&self, id: MemberId) -> bool {
+        self.suspicions.contains(id) || self.probes.contains(id)
+    }
+
+    /// Probes a member if it lives.
+    pub fn probe_living(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+        if let Some((incarnation, liveness)) = roster.live(id)
+            && liveness.is_living()
+            && id != roster.my_id()
+        {
+            self.start_probe(now, id, incarnation, None);
+        }
+    }
+
+    /// Starts the probe of a living member. If one runs already, that one takes over the report.
+    pub(super) fn start_probe(
+        &mut self,
+        now: Mono,
+        id: MemberId,
+        incarnation: Incarnation,
+        report: Option<Box<Claim>>,
+    ) {
+        if let Some(probe) = self.probes.running.get_mut(&id) {
+            if report.is_some() {
+                probe.incarnation = probe.incarnation.max(incarnation);
+                probe.report = report;
+            }
+            return;
+        }
+        if let Some(waiting) = self.probes.waiting.iter_mut().find(|w| w.id == id) {
+            if report.is_some() {
+                waiting.incarnation = waiting.incarnation.max(incarnation);
+                waiting.report = report;
+            }
+            return;
+        }
+        if self.probes.running.len() >= PROBES_MAX {
+            if self.probes.waiting.len() >= PROBES_MAX {
+                self.probes.waiting.pop_front();
+            }
+            self.probes.waiting.push_back(Waiting { id, incarnation, report });
+            return;
+        }
+        self.metrics.probes += 1;
+        self.edges.probe_began(id);
+        let probe = Probe { incarnation, report, first_began: now, ..Probe::default() };
+        self.probes.running.insert(id, now, probe);
+        self.begin_attempt(now, id);
+    }
+
+    /// Ends a probe; true if one ran.
+    pub(super) fn end_probe(&mut self, now: Mono, id: MemberId) -> bool {
+        if self.probes.running.remove(&id).is_none() {
+            self.probes.waiting.retain(|w| w.id != id);
+            return false;
+        }
+        self.edges.probe_ended(now, id);
+        if let Some(next) = self.probes.waiting.pop_front() {
+            self.start_probe(now, next.id, next.incarnation, next.report);
+        }
+        true
+    }
+
+    /// Begins an attempt with its first round, a PING alone.
+    fn begin_attempt(&mut self, now: Mono, id: MemberId) {
+        let length = self.round_of(Some(id));
+        let answers = self.answers;
+        let Some(probe) = self.probes.running.get_mut(&id) else { return };
+        probe.began = now;
+        probe.answers = answers;
+        probe.round = 1;
+        probe.length = length * (1 + probe.lonely_tries);
+        probe.receipts = 0;
+        probe.relays.clear();
+        let due = now + probe.length;
+        self.probes.running.set_due(id, due);
+        self.ping(now, id);
+    }
+
+    /// Sends a PING, with the report or accusation that the subject must refute.
+    fn ping(&mut self, now: Mono, id: MemberId) {
+        let report = self.probes.running.get(&id).and_then(|p| p.report.as_deref().cloned());
+        if let Some(claim) = report.or_else(|| self.claim_of(id)) {
+            self.send(id, Message::Claims(vec![claim]));
+        }
+        let seq = self.requests.push(now, id, Ask::Ping);
+        self.send(id, Message::Ping { seq, origin: None });
+    }
+
+    /// Begins the rounds that are due, and decides on probes whose last round is over.
+    pub(super) fn run_probes(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+        while let Some(id) = self.probes.running.next_due(now) {
+            let Some(probe) = self.probes.running.get(&id) else { return };
+            if probe.round == 0 {
+                self.begin_attempt(now, id);
+            } else if probe.round < self.config.probe_rounds {
+                self.next_round(now, id, roster, rng);
+            } else {
+                self.verdict(now, id, roster, rng);
+            }
+        }
+    }
+
+    /// Begins a later round: a PING, and PING_VIA through relays that were not asked yet.
+    fn next_round(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+        let Some(probe) = self.probes.running.get_mut(&id) else { return };
+        probe.round += 1;
+        let due = now + probe.length;
+        let mut relays = roster.pick(rng, self.config.relays, |relay| {
+            relay != id && roster.is_alive(relay) && !probe.relays.contains(&relay)
+        });
+        // No relay has confirmed yet, so few others may be within reach. One of them is asked whatever chance says.
+        let heard = self.heard_from;
+        if probe.round > 2
+            && probe.receipts == 0
+            && heard != id
+            && roster.is_alive(heard)
+            && !relays.contains(&heard)
+        {
+            relays.truncate(self.config.relays.saturating_sub(1));
+            relays.push(heard);
+        }
+        // In a small cluster all relays were soon asked: then some are asked again.
+        let except: Vec<MemberId> = relays.iter().copied().chain([id]).collect();
+        relays.extend(roster.pick_alive(rng, self.config.relays - relays.len(), &except));
+        probe.relays.extend(&relays);
+        self.probes.running.set_due(id, due);
+        self.ping(now, id);
+        for relay in relays {
+            let seq = self.requests.push(now, relay, Ask::Via(id));
+            self.send(relay, Message::PingVia { seq, target: id });
+        }
+    }
+
+    /// Decides on a probe whose last round is over (`D6`).
+    fn verdict(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+        let answers = self.answers;
+        let Some(probe) = self.probes.running.get_mut(&id) else { return };
+        // The member left, died or refuted meanwhile.
+        let live = roster.live(id).filter(|(_, liveness)| liveness.is_living());
+        let Some((incarnation, _)) = live.filter(|(known, _)| *known <= probe.incarnation) else {
+            self.end_probe(now, id);
+            return;
+        };
+        let unseen =
+            !probe.relays.is_empty() && probe.receipts == 0 && !self.config.lacks(DetectorRule::Receipts);
+        if unseen && answers == probe.answers {
+            // Nobody answers at all: this member may be the isolated one.
+            self.metrics.isolated += 1;
+            if now - self.answered_at.max(probe.first_began) >= self.config.alone_after {
+                self.declare_alone(now, id);
+                return;
+            }
+            let due = now + ISOLATED_PAUSE * (1 + probe.isolated_tries);
+            probe.isolated_tries = (probe.isolated_tries + 1).min(ISOLATED_TRIES_MAX);
+            probe.round = 0;
+            self.probes.running.set_due(id, due);
+            self.search(now, roster, rng);
+        } else if unseen && probe.lonely_tries < LONELY_TRIES_MAX {
+            // Others answer, but no relay does: the subject is probed again, through other relays.
+            probe.lonely_tries += 1;
+            self.begin_attempt(now, id);
+            self.search(now, roster, rng);
+        } else {
+            // Relays confirm that they asked, and the member is silent.
+            let (pings, relays, receipts) = (probe.round, probe.relays.len(), probe.receipts);
+            let relayed = receipts > 0;
+            self.end_probe(now, id);
+            if relayed && receipts * 2 < relays {
+                // What silences this member has silenced most relays too.
+                self.sweep(now, SWEEP_WHEN_CUT, rng);
+            }
+            if self.suspicions.accused_by(id, incarnation, roster.my_id()) {
+                return;
+            }
+            let phi = self.edges.phi(now, id, &self.config).unwrap_or(0.0);
+            self.metrics.accusations += 1;
+            self.keep(id, || Evidence::Probe { phi, pings, relays, relayed });
+            self.actions.push_back(DetectorAction::Accuse { id, phi });
+        }
+    }
+
+    /// Asks a part of all members whether they are within reach (`D6`). A member that is cut off together with a few others would
+    /// otherwise meet them by chance only.
+    fn search(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+        if now < self.probes.search_from {
+            return;
+        }
+        self.probes.search_from = now + SEARCH_EVERY;
+        let asked = (roster.living() / SEARCH_PART).clamp(1, SEARCH_MAX);
+        let others = roster.pick(rng, asked, |id| roster.is_alive(id) && !self.probes.running.contains(&id));
+        for id in others {
+            let seq = self.requests.push(now, id, Ask::Ping);
+            self.send(id, Message::Ping { seq, origin: None });
+        }
+    }
+
+    /// Treats the member as dead without telling anybody (`D14`).
+    pub(super) fn declare_alone(&mut self, now: Mono, id: MemberId) {
+        self.end_probe(now, id);
+        self.suspicions.remove(id);
+        self.contacts.settle(id);
+        self.alone.insert(id);
+        self.metrics.deaths += 1;
+        self.keep(id, || Evidence::Alone);
+        self.actions.push_back(DetectorAction::DeclareAlone { id });
     }
 }

@@ -1,16 +1,16 @@
 //! Measures how a partition heals: what anti-entropy exchanges from the return of the first member until the roots are equal, but for 30 s
 //! at most.
 
-mod engine;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Gossip;
 use crate::member::MemberId;
 use crate::metrics::SyncMetrics;
+use crate::output::{Event, Healed};
 use crate::tables::Recent;
-use crate::time::{Mono, Second};
+use crate::time::{Mono, Now, Second};
 
 /// The event comes after this time at the latest.
 const HEAL_MAX: Duration = Duration::from_secs(30);
@@ -25,6 +25,9 @@ const QUICK_AFTER_REVIVAL: Duration = Duration::from_secs(60);
 const QUICK_AFTER_JOIN: Duration = Duration::from_secs(10);
 /// Most members that are remembered because they came back.
 const REVIVED_MAX: usize = 1_024;
+
+/// Equal roots end the heal only if no member has come back for this long.
+const HEAL_QUIET: Duration = Duration::from_secs(1);
 
 /// Members that came back, and the current heal, if there is one.
 pub(super) struct Heal {
@@ -129,5 +132,29 @@ impl Heal {
     /// When the heal ends at the latest.
     pub(super) fn deadline(&self) -> Mono {
         self.current.as_ref().map_or(Mono::FAR, |r| r.since + HEAL_MAX)
+    }
+}
+
+impl Gossip {
+    /// Notes that both Merkle roots equal those of `peer`.
+    pub(crate) fn note_equal(&mut self, now: Now, peer: MemberId) {
+        let quiet = if self.heal.revived.contains(now.mono, &peer) { HEAL_QUIET } else { HEAL_QUIET_OTHERS };
+        if self.heal.current.as_ref().is_some_and(|r| r.last_back + quiet <= now.mono) {
+            self.end_heal(now);
+        }
+    }
+
+    /// Ends the heal and tells the user.
+    pub(crate) fn end_heal(&mut self, now: Now) {
+        let Some(running) = self.heal.current.take() else { return };
+        let after = self.sync_metrics();
+        let before = running.before;
+        self.tell(Event::PartitionHealed(Healed {
+            members: running.members.iter().cloned().collect(),
+            keys_received: after.records_received - before.records_received,
+            keys_sent: after.records_sent - before.records_sent,
+            bytes: after.bytes_sent + after.bytes_received - before.bytes_sent - before.bytes_received,
+            duration_ms: now.mono.since(running.since).as_millis() as u64,
+        }));
     }
 }

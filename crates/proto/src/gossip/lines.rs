@@ -1,8 +1,12 @@
 //! Lines (`D16`): idle connections that the host keeps to some members, to notice at once when their processes are killed.
 
-mod engine;
+use std::net::SocketAddr;
 
-use crate::member::MemberId;
+use super::Gossip;
+use crate::budget::Class;
+use crate::member::{Accuser, Claim, Liveness, MemberId};
+use crate::time::Now;
+use crate::wire::{self, HEADER_BYTES, Header, Message};
 
 /// The member at the other end of a line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -10,4 +14,106 @@ pub struct LineEnd {
     pub id: MemberId,
     /// Whether that member's system resets the connections of a killed process instead of closing them.
     pub resets: bool,
+}
+
+impl Gossip {
+    /// The members to which the host is to keep a line. They change slowly, so it need not ask more than once a second.
+    pub fn line_partners(&mut self) -> Vec<MemberId> {
+        // Voters of locks go on without others only if they know for certain that these have ended (`L14`).
+        let me = self.roster.my_id();
+        let voters = self.locking.locks.term().map_or(&[][..], |term| &term.voters);
+        let close = if voters.contains(&me) { voters } else { &[] };
+        self.detector.line_partners(&self.roster, close)
+    }
+
+    /// Whether the host is to ask for [`Gossip::line_partners`] soon, because somebody has joined.
+    pub fn take_new_partners(&mut self) -> bool {
+        self.detector.take_new_partners()
+    }
+
+    /// The address to which a line to this member is opened.
+    pub fn line_address(&self, id: MemberId) -> Option<SocketAddr> {
+        let address = self.roster.profile(id).map(|p| p.address).or(self.replaced_address(id))?;
+        Some(self.observed_addresses.stream_to(address))
+    }
+
+    /// The packet by which this member names itself on a line. The host is to encrypt it like a datagram.
+    pub fn line_name(&self, resets: bool) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + 1);
+        wire::begin(&Header::new(self.label, self.roster.my_id()), &mut bytes);
+        bytes.push(u8::from(resets));
+        bytes
+    }
+
+    /// The member that has sent this [`Gossip::line_name`]. None if it belongs to another cluster or the packet is malformed.
+    pub fn line_end(&self, plain: &[u8]) -> Option<LineEnd> {
+        let header = wire::peek_header(plain).ok()?;
+        let flags = plain.get(HEADER_BYTES..)?.first()?;
+        let fits = header.label == self.label && header.sender != MemberId::NONE;
+        fits.then_some(LineEnd { id: header.sender, resets: flags & 1 != 0 })
+    }
+
+    /// A line to this member was opened or has ended.
+    pub fn handle_line(&mut self, now: Now, id: MemberId, is_open: bool) {
+        self.detector.handle_line(now, id, is_open);
+        self.tell_locks_of_line(id);
+    }
+
+    /// Tells the locks whether this member still lacks the line by which it would witness the exit of another one (`L12`).
+    pub(crate) fn tell_locks_of_line(&mut self, id: MemberId) {
+        let can_witness = self.roster.profile(self.roster.my_id()).is_some_and(|p| p.has_lines())
+            && self.roster.profile(id).is_some_and(|p| p.has_lines() && !p.is_forwarded());
+        let is_unwatched = can_witness && self.roster.is_living(id) && !self.detector.has_line(id);
+        self.locking.locks.set_unwatched(id, is_unwatched);
+    }
+
+    /// A line has ended, and the member's ports do not show whether its process has ended, too. The failure detector will ask the member.
+    pub fn handle_line_broken(&mut self, now: Now, id: MemberId) {
+        if !self.has_stopped() {
+            self.detector.probe_living(now.mono, id, &self.roster);
+        }
+    }
+
+    /// Members whose ports the host is to check, because another member has found them closed.
+    pub fn take_looks(&mut self) -> Vec<MemberId> {
+        self.detector.take_looks()
+    }
+
+    /// The host has found that the process of a member has ended. This member becomes a witness of that.
+    pub fn handle_process_ended(&mut self, now: Now, id: MemberId) {
+        if self.has_stopped() {
+            return;
+        }
+        self.locks_witnessed(now, id, None);
+        if self.roster.is_living(id) {
+            self.note_process_ended(id);
+            self.accuse_as(now, id, Accuser::witness(self.roster.my_id()));
+        }
+    }
+
+    /// Handles the claim that a member is dead because witnesses have seen its process end. It counts as an accusation by these witnesses.
+    pub(crate) fn handle_end_reported(&mut self, now: Now, claim: &Claim) {
+        let suspect = Claim { liveness: Liveness::Suspect, ..claim.clone() };
+        self.handle_suspicion(now, &suspect);
+        self.detector.handle_end_reported(now, claim.id);
+    }
+
+    /// The claim that a member is dead has the mark of witnesses, and the member already counts as dead here without it. Locks need it.
+    pub(crate) fn handle_end_confirmed(&mut self, now: Now, claim: &Claim) {
+        if self.detector.confirm_end(claim.id) {
+            self.rumors.put_claim(now, claim.clone(), &mut self.rng);
+            self.locks_member(now, claim.id);
+        }
+    }
+
+    /// Accuses a member: spreads that, and tells the member itself (`D7`). `accuser` is this member, with its phi or as a witness.
+    pub(crate) fn accuse_as(&mut self, now: Now, id: MemberId, accuser: Accuser) {
+        let Some((incarnation, liveness)) = self.roster.live(id) else { return };
+        if !liveness.is_living() {
+            return;
+        }
+        let claim = Claim { id, incarnation, liveness: Liveness::Suspect, accusers: vec![accuser] };
+        self.handle_suspicion(now, &claim);
+        self.post(id, Message::Claims(vec![claim]), Class::Detector);
+    }
 }

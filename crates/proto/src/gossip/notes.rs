@@ -1,10 +1,21 @@
 //! Notes for the user's logger: decisions that an operator may ask about later, with their evidence.
 
-mod engine;
-
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
-use crate::time::Mono;
+use super::Gossip;
+use crate::detector::Evidence;
+use crate::entry::{Entry, NAMESPACED};
+use crate::member::{Accuser, MemberId};
+use crate::note::{Fact, Note, NoteLevel};
+use crate::output::Event;
+use crate::store::RefusedEntry;
+use crate::time::{Mono, Now};
+
+/// Refusals for the same reason are noted at most this often, with their number since.
+const REFUSAL_GAP: Duration = Duration::from_secs(60);
 
 /// Whether notes are written, and which refusals were noted.
 #[derive(Default)]
@@ -12,4 +23,144 @@ pub(super) struct Notes {
     on: bool,
     /// By reason: when refusals were last noted, and how many there were since.
     refusals: BTreeMap<&'static str, (Mono, u64)>,
+}
+
+impl Gossip {
+    /// Switches on or off that the user is told of this member's decisions by [`Event::Noted`]. It is off at first, to save time.
+    pub fn set_notes(&mut self, on: bool) {
+        if self.notes.on != on {
+            self.notes = Notes { on, refusals: BTreeMap::new() };
+            self.detector.keep_evidence(on);
+        }
+    }
+
+    fn name_fact(&self, id: MemberId) -> Fact {
+        Fact::Text(self.name_of(id).unwrap_or_else(|| Arc::from(format!("{id:?}"))))
+    }
+
+    fn accusers(&self, accusers: &[Accuser]) -> Fact {
+        let one = |a: &Accuser| {
+            let why = a.phi().map_or(("sawProcessEnd", Fact::Flag(true)), |value| ("phi", phi(value)));
+            Fact::Group(vec![("member", self.name_fact(a.id)), why])
+        };
+        Fact::List(accusers.iter().map(one).collect())
+    }
+
+    fn note(&mut self, level: NoteLevel, text: &'static str, facts: Vec<(&'static str, Fact)>) {
+        self.tell(Event::Noted(Note { level, text, facts }));
+    }
+
+    /// Notes that this member accuses another one, with the evidence of its probe.
+    pub(crate) fn note_accusation(&mut self, id: MemberId) {
+        let Some(Evidence::Probe { phi: value, pings, relays, relayed }) = self.detector.take_evidence(id)
+        else {
+            return;
+        };
+        let facts = vec![
+            ("member", self.name_fact(id)),
+            ("phi", phi(value)),
+            ("pingsUnanswered", Fact::Number(f64::from(pings))),
+            ("relaysAsked", Fact::Number(relays as f64)),
+            ("relayAnswered", Fact::Flag(relayed)),
+        ];
+        self.note(NoteLevel::Info, "accused a member: direct and relayed pings got no reply", facts);
+    }
+
+    /// Notes that this member accuses another one because it has seen its process end.
+    pub(crate) fn note_process_ended(&mut self, id: MemberId) {
+        if self.notes.on {
+            let facts = vec![("member", self.name_fact(id))];
+            self.note(
+                NoteLevel::Info,
+                "accused a member: its connection has ended and its ports are closed",
+                facts,
+            );
+        }
+    }
+
+    /// Notes that a member is suspect from now on.
+    pub(crate) fn note_suspicion(&mut self, id: MemberId) {
+        if !self.notes.on {
+            return;
+        }
+        let accusers = self.detector.claim_of(id).map(|claim| claim.accusers).unwrap_or_default();
+        let facts = vec![("member", self.name_fact(id)), ("accusers", self.accusers(&accusers))];
+        self.note(NoteLevel::Info, "memberSuspected", facts);
+    }
+
+    /// Notes that a member was declared dead, with the evidence.
+    pub(crate) fn note_death(&mut self, id: MemberId) {
+        let mut facts = vec![("member", self.name_fact(id))];
+        match self.detector.take_evidence(id) {
+            Some(Evidence::Death { accusers, suspected_for, questions, reported }) => facts.extend([
+                ("accusers", self.accusers(&accusers)),
+                ("suspectedForMs", millis(suspected_for)),
+                ("questionsUnanswered", Fact::Number(f64::from(questions))),
+                ("declaredDeadByOthers", Fact::Flag(reported)),
+            ]),
+            Some(Evidence::Alone) => facts.push(("nobodyAnswersThisMember", Fact::Flag(true))),
+            _ => return,
+        }
+        self.note(NoteLevel::Warn, "memberDied", facts);
+    }
+
+    /// Notes that two clusters have become one, which nobody may have meant. The member at `from` has told of it.
+    pub(crate) fn note_merged(&mut self, from: Option<SocketAddr>) {
+        let from = from.map(|at| ("address", Fact::Text(Arc::from(at.to_string()))));
+        let text = "this cluster and another one have become one, with one state";
+        self.note(NoteLevel::Warn, text, from.into_iter().collect());
+    }
+
+    /// Notes that an entry from another member was refused.
+    pub(crate) fn note_refused(&mut self, now: Now, from: MemberId, entry: &Entry, refused: RefusedEntry) {
+        self.reports.entries_refused += u64::from(refused == RefusedEntry::Full);
+        if !self.notes.on {
+            return;
+        }
+        let why = reason(refused);
+        let (told, count) = self.notes.refusals.entry(why).or_insert((Mono(0), 0));
+        *count += 1;
+        if *told != Mono(0) && *told + REFUSAL_GAP > now.mono {
+            return;
+        }
+        let refusals = std::mem::take(count);
+        *told = now.mono;
+        let facts = vec![
+            ("reason", Fact::Text(Arc::from(why))),
+            key_fact(&entry.key),
+            ("writer", self.name_fact(entry.version.writer)),
+            ("from", self.name_fact(from)),
+            ("refusedSinceLastLine", Fact::Number(refusals as f64)),
+        ];
+        self.note(NoteLevel::Warn, "refused an entry", facts);
+    }
+}
+
+/// A key for the log. Of a key in a namespace only the namespace is named, because the rest can be a secret such as a session ID.
+fn key_fact(key: &[u8]) -> (&'static str, Fact) {
+    let (name, shown) = match key.strip_prefix(NAMESPACED) {
+        Some(rest) => ("namespace", rest.split(|byte| *byte == 0).next().unwrap_or_default()),
+        None => ("key", key),
+    };
+    let text: String = String::from_utf8_lossy(shown).chars().take(128).collect();
+    (name, Fact::Text(Arc::from(text)))
+}
+
+fn reason(refused: RefusedEntry) -> &'static str {
+    match refused {
+        RefusedEntry::Ahead => "its time is over 10 s ahead of the clock here",
+        RefusedEntry::Size => "its key or value is over the limits here",
+        RefusedEntry::Old => "its lifetime is over",
+        RefusedEntry::Full => "the store is full",
+        RefusedEntry::Place => "another key has its place",
+    }
+}
+
+fn millis(time: Duration) -> Fact {
+    Fact::Number(time.as_millis() as f64)
+}
+
+/// A phi, rounded to two decimals.
+fn phi(value: f64) -> Fact {
+    Fact::Number((value * 100.0).round() / 100.0)
 }

@@ -1,15 +1,21 @@
-//! What waits to be sent, and what is ready for the host.
-
-mod engine;
+//! The send queue. Messages for the same address share datagrams; datagrams of rumors are encoded once and sent to several members.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::budget::Class;
-use crate::member::MemberId;
+use super::{Gossip, handshakes};
+use crate::budget::{Class, DATAGRAM_OVERHEAD};
+use crate::member::{Claim, MemberId};
 use crate::output::{Output, StreamId};
-use crate::wire::Message;
+use crate::record::{RumorId, Tree};
+use crate::relay::RelayContext;
+use crate::time::{Mono, Now};
+use crate::wire::{
+    self, CLAIMS_MAX, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_RELAYS, HEADER_UNREADY,
+    Header, Message,
+};
 
 /// Most messages that wait for a datagram. Further ones are dropped and counted as overload.
 pub(super) const OUTBOX_MAX: usize = 16_384;
@@ -143,4 +149,213 @@ impl ReadyOutput {
             ReadyOutput::Other(output) => output,
         }
     }
+}
+
+impl Gossip {
+    pub(crate) fn header(&self) -> Header {
+        let feedback = if self.rumors.wants_feedback() { HEADER_FEEDBACK } else { 0 };
+        let flags = feedback | if self.relay.is_on() { HEADER_RELAYS } else { 0 };
+        let flags = flags | if self.join.is_ready() { 0 } else { HEADER_UNREADY };
+        Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
+    }
+
+    /// Queues a message for an address. If it is too long for the path, it is split, or a record is only announced and then asked for
+    /// over a stream. Messages that cannot be split and those beyond [`OUTBOX_MAX`] are dropped and counted.
+    pub(crate) fn post_to(&mut self, to: SocketAddr, message: Message, class: Class) {
+        self.queue_message(to, None, message, class);
+    }
+
+    fn queue_message(&mut self, to: SocketAddr, bound_to: Option<MemberId>, message: Message, class: Class) {
+        let bytes = wire::message_bytes(&message);
+        if bytes > self.config.base_room() && bytes > self.room_to(to) {
+            for part in self.split(message) {
+                self.queue_message(to, bound_to, part, class);
+            }
+            return;
+        }
+        if self.outbox.len >= OUTBOX_MAX {
+            self.traffic.dropped_overload += 1;
+            return;
+        }
+        self.outbox.push(to, QueuedMessage { message, bytes, class, bound_to });
+    }
+
+    /// The address to which datagrams for a member go: that in its record, unless it answers only at another one.
+    pub(crate) fn address_of(&self, id: MemberId) -> Option<SocketAddr> {
+        self.roster.profile(id).map(|p| self.observed_addresses.address_of(id, p.address))
+    }
+
+    /// Queues a message for a member.
+    pub(crate) fn post(&mut self, to: MemberId, message: Message, class: Class) {
+        if let Some(address) = self.address_of(to)
+            && to != self.roster.my_id()
+        {
+            self.queue_message(address, self.binding(to, &message), message, class);
+        }
+    }
+
+    /// Sends messages that must share one datagram. Together they fit [`crate::Config::room`].
+    pub(crate) fn post_together(&mut self, now: Now, to: MemberId, messages: Vec<Message>, class: Class) {
+        let Some(address) = self.address_of(to) else { return };
+        // What waits for this address leaves first. Otherwise it could fill the datagram, and `messages` would be split over two.
+        while self.outbox.has(address) {
+            self.pack_for(now, address);
+        }
+        for message in messages {
+            self.queue_message(address, self.binding(to, &message), message, class);
+        }
+        self.pack_for(now, address);
+    }
+
+    /// Queues a claim for one member (`D7`, `D13`). The budget does not hold it back.
+    pub(crate) fn post_claim(&mut self, to: MemberId, claim: Claim) {
+        self.post(to, Message::Claims(vec![claim]), Class::Detector);
+    }
+
+    /// Makes the next datagrams of queued messages, of the relay tree or of rumors. Returns false if there is nothing to send.
+    pub(crate) fn pack(&mut self, now: Now) -> bool {
+        if let Some(to) = self.outbox.next() {
+            self.pack_for(now, to);
+            return true;
+        }
+        if self.relay.deadline(self.own_records_from()) <= now.mono && self.pack_relay(now) {
+            return true;
+        }
+        let parcel = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng);
+        let Some(parcel) = parcel else { return false };
+        let may_split = self.config.room() > self.config.base_room();
+        let messages = if may_split { parcel.messages.clone() } else { Vec::new() };
+        let Some(bytes) = self.encode(parcel.messages) else { return true };
+        let is_long = bytes.len() - HEADER_BYTES > self.config.base_room();
+        for id in parcel.to {
+            let Some(to) = self.address_of(id) else { continue };
+            if is_long && bytes.len() - HEADER_BYTES > self.room_to(to) {
+                for message in messages.iter().cloned() {
+                    self.post_to(to, message, parcel.class);
+                }
+            } else {
+                self.transmit(to, bytes.clone());
+            }
+        }
+        true
+    }
+
+    /// When this member may send its own records: a joining one waits for the list of members, but not if it is already leaving.
+    pub(crate) fn own_records_from(&self) -> Mono {
+        if self.leave.has_begun() { Mono(0) } else { self.join.own_records_from() }
+    }
+
+    /// Makes the next datagram of the relay tree. Returns false if there is none.
+    fn pack_relay(&mut self, now: Now) -> bool {
+        self.roster.index_rumors();
+        let (store, roster) = (&self.store, &self.roster);
+        let is_replaced = |tree, id: RumorId, since| match tree {
+            Tree::Members => roster.find_rumor(id).is_none(),
+            Tree::Entries => store.is_replaced(id, since),
+        };
+        let round_trip = self.detector.rtt_max_recent();
+        let own_records_from = self.own_records_from();
+        let view = RelayContext {
+            me: roster.my_id(),
+            roster,
+            is_replaced: &is_replaced,
+            round_trip,
+            own_records_from,
+        };
+        let datagram = self.relay.poll_datagram(now.mono, &view, &mut self.budget, &mut self.rng);
+        let Some(datagram) = datagram else { return false };
+        if let (Some(to), Some(bytes)) = (self.address_of(datagram.to), self.encode(datagram.messages)) {
+            self.transmit(to, bytes);
+        }
+        true
+    }
+
+    /// Encodes a datagram with these messages. Those that break a rule of the wire format are left out and counted. None if no message is
+    /// left.
+    pub(crate) fn encode(&mut self, mut messages: Vec<Message>) -> Option<Arc<[u8]>> {
+        merge_claims(&mut messages);
+        let mut bytes = take(&mut self.encoding);
+        bytes.clear();
+        wire::begin(&self.header(), &mut bytes);
+        for message in messages {
+            if !wire::encode_message(&message, &mut bytes, Framing::Datagram) {
+                self.traffic.dropped_overload += 1;
+            }
+        }
+        let datagram = (bytes.len() > HEADER_BYTES).then(|| Arc::from(bytes.as_slice()));
+        self.encoding = bytes;
+        datagram
+    }
+
+    pub(crate) fn transmit(&mut self, to: SocketAddr, plain: Arc<[u8]>) {
+        self.transmit_bound(to, None, plain);
+    }
+
+    fn transmit_bound(&mut self, to: SocketAddr, bound_to: Option<MemberId>, plain: Arc<[u8]>) {
+        self.traffic.datagrams_sent += 1;
+        wire::count_kinds(&plain, Framing::Datagram, &mut self.messages.sent);
+        self.traffic.bytes_sent += (plain.len() + self.config.seal_bytes) as u64;
+        let plain = bound_to.and_then(|id| handshakes::bind(&plain, id)).unwrap_or(plain);
+        self.ready.push_back(ReadyOutput::Datagram(to, plain));
+    }
+
+    /// Makes a datagram of the messages that wait for `to`. Those that do not fit stay queued.
+    fn pack_for(&mut self, now: Now, to: SocketAddr) {
+        let base = self.config.base_room();
+        let may_be_long = self.config.room() > base && self.outbox.bytes(to) > base;
+        let room = if may_be_long { self.room_to(to) } else { base };
+        let Some(Batch { mut messages, bytes, class, bound_to }) = self.outbox.take(to, room) else { return };
+        let wire_bytes = bytes + HEADER_BYTES + self.config.seal_bytes + DATAGRAM_OVERHEAD;
+        if !self.budget.try_spend(now.mono, class, wire_bytes) {
+            self.traffic.dropped_overload += 1;
+            return;
+        }
+        messages.sort_by_key(order_in_datagram);
+        if let Some(bytes) = self.encode(messages) {
+            self.transmit_bound(to, bound_to, bytes);
+        }
+    }
+
+    /// Encodes a frame for a stream. If its message breaks a rule of the wire format, the stream is closed, because the other end would
+    /// wait for the message.
+    pub(crate) fn send_frame(&mut self, now: Now, stream: StreamId, message: &Message) {
+        let mut bytes = Vec::new();
+        wire::begin(&self.header(), &mut bytes);
+        if !wire::encode_message(message, &mut bytes, Framing::Frame) {
+            self.traffic.dropped_overload += 1;
+            self.transfer.refuse(now, stream, &self.roster);
+            return;
+        }
+        self.traffic.frames_sent += 1;
+        wire::count_kinds(&bytes, Framing::Frame, &mut self.messages.sent);
+        self.traffic.frame_bytes_sent += bytes.len() as u64;
+        self.ready.push_back(ReadyOutput::Frame(stream, bytes));
+    }
+}
+
+/// The order of messages within a datagram: those that need an answer at once, then records, ids, claims and requests for records.
+fn order_in_datagram(message: &Message) -> u8 {
+    match message {
+        Message::Beat(_) | Message::Ack { .. } | Message::Ping { .. } | Message::PingVia { .. } => 0,
+        Message::Record { .. } | Message::Page(_) => 1,
+        Message::IHave { .. } => 2,
+        Message::Claims(_) => 3,
+        Message::Want { .. } => 4,
+        _ => 0,
+    }
+}
+
+/// Merges the CLAIMS messages of a datagram into one, without duplicates.
+fn merge_claims(messages: &mut Vec<Message>) {
+    messages.dedup_by(|message, before| match (before, message) {
+        (Message::Claims(known), Message::Claims(more)) if known.len() + more.len() <= CLAIMS_MAX => {
+            for claim in more.drain(..) {
+                if !known.contains(&claim) {
+                    known.push(claim);
+                }
+            }
+            true
+        }
+        _ => false,
+    });
 }

@@ -1,18 +1,28 @@
 //! The rounds of `state.update`: under the lock of a key, reserve a stamp and read the newest version from all live members, then write and
 //! wait for their acknowledgements. `docs/protocol/updates.md` has the rules.
 
-mod engine;
 mod reservations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_locks::{Body, LockMessage};
+
 use self::reservations::Reservations;
-use crate::entry::{Entry, Key, Version};
-use crate::member::MemberId;
-use crate::record::RumorId;
-use crate::time::Mono;
+use super::Gossip;
+use crate::budget::Class;
+use crate::entry::{Entry, Key, Version, is_ephemeral_ttl};
+use crate::member::{MemberId, RESERVES_STAMPS};
+use crate::output::{CallError, Event};
+use crate::record::{RecordHasher, RumorId};
+use crate::time::{Mono, Now, Stamp, answer_wait};
+use crate::wire::{HOP_COLD, Message, message_bytes};
+
+/// Longest time between two retries of a round. It also notices deaths and changes of the voters at this interval.
+const RETRY_MAX: Duration = Duration::from_millis(250);
+/// Rounds do not retry while the bandwidth limit holds back this many messages, which may include their earlier ones.
+const BACKLOG_MIN: usize = 256;
 
 /// Rules that experiments switch off, to show that the simulator's checker notices.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -108,5 +118,373 @@ impl Updates {
 
     fn lacks(&self, rule: UpdateRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
+    }
+}
+
+impl Gossip {
+    /// Checks a key and the length of a value against the limits, without writing.
+    ///
+    /// # Errors
+    /// [`CallError`]: key, value.
+    pub fn check_write(&self, key: &[u8], bytes: usize) -> Result<(), CallError> {
+        self.store.check_user_key(key)?;
+        let bytes_max = self.config.limits.value_bytes_max;
+        if bytes > bytes_max { Err(CallError::Value { bytes, bytes_max }) } else { Ok(()) }
+    }
+
+    /// Begins a round under the lock `request`, which must be the same lock for all rounds of this key (`U1`). [`Event::UpdateAdvanced`]
+    /// follows when the value can be read, unless the lock ends first.
+    ///
+    /// # Errors
+    /// [`CallError`]: key, left.
+    pub fn begin_update(&mut self, now: Now, request: u64, key: &[u8]) -> Result<(), CallError> {
+        self.check_open()?;
+        self.store.check_user_key(key)?;
+        let place = self.roster.hasher().place(key);
+        let round = Round {
+            request,
+            key: key.into(),
+            stage: Stage::Reserving,
+            reserved: Version::default(),
+            answers: BTreeMap::new(),
+            awaited: BTreeSet::new(),
+            retry_at: now.mono,
+            retry_after: Duration::ZERO,
+        };
+        self.updates.rounds.insert(place, round);
+        self.reserve(now, place);
+        Ok(())
+    }
+
+    /// The value that a prepared round is to change.
+    pub fn read_update(&mut self, now: Now, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
+        let place = self.place_of_round(request, key)?;
+        let round = self.updates.rounds.get_mut(&place)?;
+        let Stage::Prepared { read } = &mut round.stage else { return None };
+        // A TTL counts from the stamp, so a value that expires before the reserved stamp cannot be written again.
+        let wall = now.wall.max(round.reserved.stamp.wall());
+        *read = self.store.get(Now { wall, ..now }, key);
+        read.as_ref().map(|entry| entry.value.clone())
+    }
+
+    /// Checks the locks and writes the result of a prepared round, in one step (`U3`).
+    ///
+    /// # Errors
+    /// [`CallError`]: value, full store, left.
+    pub fn write_update(
+        &mut self,
+        now: Now,
+        request: u64,
+        key: &[u8],
+        write: UpdateWrite,
+    ) -> Result<UpdateWritten, CallError> {
+        self.check_open()?;
+        self.check_write(key, write.value.as_ref().map_or(0, |value| value.len()))?;
+        let is_lost = |lock: u64, rule: UpdateRule| !self.holds_lock(now, lock) && !self.updates.lacks(rule);
+        if write.fence.is_some_and(|fence| is_lost(fence, UpdateRule::Fence)) {
+            return Ok(UpdateWritten::Fenced);
+        }
+        let place = self.roster.hasher().place(key);
+        let round = self.updates.rounds.get(&place).filter(|round| round.request == request);
+        let Some(Round { stage: Stage::Prepared { read }, reserved, .. }) =
+            round.filter(|_| !is_lost(request, UpdateRule::HeldWrite))
+        else {
+            return Ok(UpdateWritten::LockLost);
+        };
+        let (read, mut version) = (read.clone(), *reserved);
+        let held = self.store.version_of(key);
+        // Lookups of unknown keys must not fill the store with tombstones (`U7`).
+        let is_unknown = held.is_none() && write.value.is_none() && write.fence.is_none();
+        let is_skipped = self.updates.lacks(UpdateRule::WriteBack)
+            && read.as_ref().map(|entry| &entry.value) == write.value.as_ref();
+        if is_unknown || is_skipped {
+            self.updates.rounds.remove(&place);
+            self.tell(Event::UpdateAdvanced { request });
+            return Ok(UpdateWritten::Yes);
+        }
+        // Only a `set` or `delete` since the reservation can have a higher version.
+        if held >= Some(version) || self.updates.lacks(UpdateRule::Reserve) {
+            version.stamp = self.store.clock.issue(now.wall);
+        }
+        let entry = self.store.write(now, entry_of(now, key, version, write, read.as_deref()))?;
+        let id = self.roster.hasher().entry_rumor(&entry);
+        if self.fits_datagram(&entry) {
+            // The round sends it to every member itself. The relay tree would batch it, which adds up to 20 ms to each hop.
+            self.note_written(&entry, read.is_some());
+            self.rumors.drop_entry(&entry.key);
+        } else {
+            self.spread_written(now, entry.clone(), read.is_some());
+        }
+        self.begin_stage(now, place, Stage::Confirming { entry, id });
+        Ok(UpdateWritten::Yes)
+    }
+
+    /// Forgets a round, finished or not. What it has written spreads by anti-entropy.
+    pub fn end_update(&mut self, request: u64, key: &[u8]) {
+        if let Some(place) = self.place_of_round(request, key) {
+            self.updates.rounds.remove(&place);
+        }
+    }
+
+    /// Names of the live members that a round is waiting for.
+    pub fn update_awaits(&self, request: u64, key: &[u8]) -> Vec<Arc<str>> {
+        let round = self.place_of_round(request, key).and_then(|place| self.updates.rounds.get(&place));
+        let missing = round.map_or(Vec::new(), |round| self.unanswered(round));
+        missing.into_iter().filter_map(|id| self.name_of(id)).collect()
+    }
+
+    /// Switches a rule off. It has an effect only in the simulator's build.
+    #[doc(hidden)]
+    pub fn update_without(&mut self, rule: Option<UpdateRule>) {
+        self.updates.without = rule;
+    }
+
+    /// Whether this is the keeper's invitation to become a voter, and this member must ignore it (`U8`). It has missed writes, so a quorum
+    /// of such voters would read outdated values. The keeper repeats the invitation.
+    pub(crate) fn defers_invitation(&self, now: Now, message: &LockMessage) -> bool {
+        matches!(message.body, Body::Renew { .. })
+            && self.heal.lacks_missed(now.mono)
+            && self.group_voted_in().is_none()
+            && !self.updates.lacks(UpdateRule::CaughtUp)
+    }
+
+    /// The group of locks in which this member is a voter.
+    pub(crate) fn group_voted_in(&self) -> Option<u64> {
+        self.locks_term().filter(|term| term.voters.contains(&self.roster.my_id())).map(|term| term.group)
+    }
+
+    /// A voter of the group `before` that has been dropped was out of reach, so rounds were confirmed without it (`U8`).
+    pub(crate) fn notice_dropped_vote(&mut self, now: Now, before: Option<u64>) {
+        let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
+        if is_in_group && self.group_voted_in().is_none() {
+            self.heal.note_missed(now.mono, self.told_clock(now).second());
+        }
+    }
+
+    fn place_of_round(&self, request: u64, key: &[u8]) -> Option<u64> {
+        let place = self.roster.hasher().place(key);
+        self.updates.rounds.get(&place).filter(|round| round.request == request).map(|_| place)
+    }
+
+    /// Draws a stamp above all that this member has seen, and asks the others to reserve it (`U6`).
+    fn reserve(&mut self, now: Now, place: u64) {
+        let version = Version { stamp: self.store.clock.issue(now.wall), writer: self.roster.my_id() };
+        self.updates.reservations.reserve(now.wall, place, version);
+        let Some(round) = self.updates.rounds.get_mut(&place) else { return };
+        round.reserved = version;
+        self.begin_stage(now, place, Stage::Reserving);
+    }
+
+    fn begin_stage(&mut self, now: Now, place: u64, stage: Stage) {
+        let Some(round) = self.updates.rounds.get_mut(&place) else { return };
+        round.stage = stage;
+        round.answers.clear();
+        round.retry_after = answer_wait(self.detector.rtt_max_recent());
+        if !self.advance(now, place) {
+            self.ask(now, place, true);
+        }
+    }
+
+    /// Sends the request of the current stage to the members that have not answered it, and sets the time of the retry.
+    fn ask(&mut self, now: Now, place: u64, is_first: bool) {
+        let Some(round) = self.updates.rounds.get(&place) else { return };
+        let unanswered = self.unanswered(round);
+        let messages = match &round.stage {
+            _ if !is_first && self.outbox.len >= BACKLOG_MIN => Vec::new(),
+            Stage::Prepared { .. } => Vec::new(),
+            Stage::Reserving => {
+                let held = self.store.version_of(&round.key);
+                vec![Message::Reserve { place, stamp: round.reserved.stamp, held }]
+            }
+            // Rumors announce a large entry first, so that members also fetch it from each other.
+            Stage::Confirming { entry, id } if is_first && !self.fits_datagram(entry) => {
+                vec![Message::Poll(vec![*id])]
+            }
+            Stage::Confirming { entry, id } => vec![self.offer_of(entry), Message::Poll(vec![*id])],
+        };
+        for &to in &unanswered {
+            for message in &messages {
+                self.post(to, message.clone(), Class::Entries);
+            }
+        }
+        let longest = RETRY_MAX.max(answer_wait(self.detector.rtt_max_recent()));
+        let Some(round) = self.updates.rounds.get_mut(&place) else { return };
+        round.awaited = unanswered.into_iter().collect();
+        round.retry_at = now.mono + round.retry_after;
+        round.retry_after = longest.min(round.retry_after * 2);
+        self.updates.due = Some(self.updates.due.map_or(round.retry_at, |due| due.min(round.retry_at)));
+    }
+
+    fn fits_datagram(&self, entry: &Arc<Entry>) -> bool {
+        let message = Message::entry(HOP_COLD, entry.clone());
+        message_bytes(&message) <= self.config.base_room()
+    }
+
+    /// The message that gives an entry to one member, or makes it fetch a large one.
+    fn offer_of(&self, entry: &Arc<Entry>) -> Message {
+        if self.fits_datagram(entry) {
+            return Message::entry(HOP_COLD, entry.clone());
+        }
+        Message::IHave { repair: false, large: true, ids: vec![self.roster.hasher().entry_rumor(entry)] }
+    }
+
+    /// Whether a member has done its part of the current stage. `held` is this member's version of the key.
+    fn has_answered(&self, round: &Round, held: Option<Version>, id: MemberId) -> bool {
+        if id == self.roster.my_id() {
+            return true;
+        }
+        match round.stage {
+            Stage::Reserving => match round.answers.get(&id) {
+                Some(theirs) => *theirs <= held || self.updates.lacks(UpdateRule::Read),
+                // Members of older releases ignore RESERVE.
+                None => {
+                    let profile = self.roster.profile(id).filter(|_| self.roster.is_living(id));
+                    profile.is_some_and(|profile| profile.revision & RESERVES_STAMPS == 0)
+                }
+            },
+            Stage::Prepared { .. } => true,
+            Stage::Confirming { .. } => round.answers.contains_key(&id),
+        }
+    }
+
+    fn unanswered(&self, round: &Round) -> Vec<MemberId> {
+        let held = self.store.version_of(&round.key);
+        self.roster.living_ids().filter(|id| !self.has_answered(round, held, *id)).collect()
+    }
+
+    /// Whether the members that have answered could elect a keeper (`L2`). "All live members" alone may be the minority of a partition.
+    fn has_quorum(&self, round: &Round) -> bool {
+        let Some(term) = self.locks_term() else { return false };
+        let held = self.store.version_of(&round.key);
+        let answered = term.voters.iter().filter(|id| self.has_answered(round, held, **id)).count();
+        let is_half = answered * 2 == term.voters.len();
+        answered * 2 > term.voters.len() || is_half && self.has_answered(round, held, term.keeper)
+    }
+
+    /// Finishes the current stage if it has all its answers (`U4`), and returns whether it did.
+    fn advance(&mut self, now: Now, place: u64) -> bool {
+        let Some(round) = self.updates.rounds.get(&place) else { return false };
+        let lacks = |rule| self.updates.lacks(rule);
+        let is_done = !matches!(round.stage, Stage::Prepared { .. })
+            && (self.unanswered(round).is_empty() || lacks(UpdateRule::AllLive))
+            && (self.has_quorum(round) || lacks(UpdateRule::Quorum))
+            && (self.holds_lock(now, round.request) || lacks(UpdateRule::HeldConfirm));
+        if !is_done {
+            return false;
+        }
+        let request = round.request;
+        if matches!(round.stage, Stage::Reserving) {
+            self.begin_stage(now, place, Stage::Prepared { read: None });
+        } else {
+            self.updates.rounds.remove(&place);
+        }
+        self.tell(Event::UpdateAdvanced { request });
+        true
+    }
+
+    fn note_answer(&mut self, now: Now, place: u64, from: MemberId, held: Option<Version>) {
+        let Some(round) = self.updates.rounds.get_mut(&place) else { return };
+        round.answers.insert(from, held);
+        round.awaited.remove(&from);
+        if round.awaited.is_empty() {
+            self.advance(now, place);
+        }
+    }
+
+    /// Drops the rounds whose lock has ended, and retries the others that are due.
+    pub(crate) fn updates_timeout(&mut self, now: Now) {
+        let due = self.updates.rounds.iter().filter(|(_, round)| round.retry_at <= now.mono);
+        let due: Vec<(u64, u64)> = due.map(|(place, round)| (*place, round.request)).collect();
+        let ignores_loss =
+            self.updates.lacks(UpdateRule::HeldWrite) || self.updates.lacks(UpdateRule::HeldConfirm);
+        for (place, request) in due {
+            if !self.holds_lock(now, request) && !ignores_loss {
+                self.updates.rounds.remove(&place);
+            } else if !self.advance(now, place) {
+                self.ask(now, place, false);
+            }
+        }
+        self.updates.due = self.updates.rounds.values().map(|round| round.retry_at).min();
+    }
+
+    /// RESERVE: `from` is about to write with this stamp, and has the version `theirs`.
+    pub(crate) fn handle_reserve(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        place: u64,
+        stamp: Stamp,
+        theirs: Option<Version>,
+    ) {
+        // This member would refuse the write, so the round must fail before it makes one.
+        if !self.store.clock.observe(now.wall, stamp) {
+            return;
+        }
+        let highest = self.updates.reservations.reserve(now.wall, place, Version { stamp, writer: from });
+        let held = self.store.version_at(place);
+        if held > theirs
+            && !self.updates.lacks(UpdateRule::Read)
+            && let Some(entry) = self.store.entry_at(place)
+        {
+            self.post(from, self.offer_of(&entry), Class::Entries);
+        }
+        self.post(from, Message::Reserved { place, highest, held }, Class::Entries);
+    }
+
+    /// RESERVED: the highest reservation of a key at `from`, and the version that it has.
+    pub(crate) fn handle_reserved(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        place: u64,
+        highest: Version,
+        held: Option<Version>,
+    ) {
+        let Some(Round { stage: Stage::Reserving, reserved, .. }) = self.updates.rounds.get(&place) else {
+            return;
+        };
+        // A lower one answers an earlier RESERVE, and its version may be out of date.
+        if highest < *reserved {
+            return;
+        }
+        let newest = held.map_or(highest, |held| held.max(highest));
+        if newest == *reserved || self.updates.lacks(UpdateRule::Reserve) {
+            self.note_answer(now, place, from, held);
+        } else if self.store.clock.observe(now.wall, newest.stamp) {
+            self.reserve(now, place);
+        }
+    }
+
+    /// SEEN: `from` has these versions.
+    pub(crate) fn updates_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
+        for seen in ids {
+            let first = u64::from(seen.bucket) << 48;
+            let bucket = self.updates.rounds.range(first..);
+            let mut bucket = bucket.take_while(|(place, _)| RecordHasher::bucket(**place) == seen.bucket);
+            let found =
+                bucket.find(|(_, round)| matches!(round.stage, Stage::Confirming { id, .. } if id == *seen));
+            if let Some((&place, _)) = found {
+                self.note_answer(now, place, from, None);
+            }
+        }
+    }
+}
+
+/// The entry that a round writes. `read` is the entry whose value it changed.
+fn entry_of(now: Now, key: &[u8], version: Version, write: UpdateWrite, read: Option<&Entry>) -> Entry {
+    let stamp_ms = version.stamp.wall().0;
+    let expires_ms = match write.ttl {
+        UpdateTtl::New(ttl_ms) => ttl_ms.map(|ttl| stamp_ms.max(now.wall.0).saturating_add(ttl)),
+        UpdateTtl::Kept => read
+            .filter(|read| !read.is_ephemeral())
+            .and_then(|read| Some(read.version.stamp.wall().0.saturating_add(read.ttl_ms?))),
+    };
+    let ttl_ms = expires_ms.filter(|_| write.value.is_some()).map(|at| at.saturating_sub(stamp_ms).max(1));
+    Entry {
+        key: key.into(),
+        tombstone: write.value.is_none(),
+        value: write.value.unwrap_or_default(),
+        version,
+        ttl_ms: ttl_ms.map(|ttl| ttl + u64::from(is_ephemeral_ttl(Some(ttl)))),
     }
 }

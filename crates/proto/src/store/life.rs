@@ -1,12 +1,13 @@
 //! The phases of an entry's life (live, tombstone, gone), and everything that is updated when one entry replaces another.
 
-mod store;
-
 use std::sync::Arc;
 
+use super::Store;
 use super::pages::Row;
-use super::timeline::Phase;
+use super::timeline::{KeyState, Phase};
 use crate::entry::{Entry, Version, is_ephemeral_ttl};
+use crate::record::{EntryHash, RecordHasher};
+use crate::time::Wall;
 
 /// The part of an entry that decides when it becomes a tombstone and when it is forgotten.
 #[derive(Clone, Copy)]
@@ -42,4 +43,147 @@ impl EntryMeta {
 /// The tombstone that an entry becomes when its lifetime ends. It keeps the version and the lifetime.
 pub(super) fn tombstone_of(entry: &Entry) -> Arc<Entry> {
     Arc::new(Entry { key: entry.key.clone(), value: Arc::default(), tombstone: true, ..*entry })
+}
+
+impl Store {
+    /// When the current phase of an entry began, in wall-clock milliseconds.
+    pub(super) fn began_ms(&self, meta: EntryMeta) -> u64 {
+        let ttl = meta.ttl_ms.filter(|_| meta.tombstone).unwrap_or(0);
+        meta.stamp_ms().saturating_add(ttl)
+    }
+
+    /// When the current phase of an entry ends, in wall-clock milliseconds. None for a value without a lifetime.
+    pub(super) fn end_ms(&self, meta: EntryMeta) -> Option<u64> {
+        let (stamp, ttl) = (meta.stamp_ms(), meta.ttl_ms);
+        if meta.tombstone {
+            Some(stamp.saturating_add(self.tombstone_lifetime_ms.max(ttl.unwrap_or(0))))
+        } else {
+            ttl.map(|ttl| stamp.saturating_add(ttl))
+        }
+    }
+
+    /// The state of a key that holds this entry. `hash` must be the hash of the entry's version.
+    pub(super) fn state_of(&self, hash: &EntryHash, meta: EntryMeta) -> KeyState {
+        let sum = self.hasher.entry_element(&hash.name, meta.version, meta.tombstone, meta.ttl_ms);
+        KeyState::new(meta.version, meta.phase(), hash.tag, sum)
+    }
+
+    /// The phases of an entry up to its current one or, with `all`, up to its end. Each has the second in which it begins.
+    pub(super) fn phases(&self, hash: &EntryHash, meta: EntryMeta, all: bool) -> Vec<(u32, KeyState)> {
+        let mut phases = Vec::with_capacity(3);
+        if meta.tombstone && meta.ttl_ms.is_some() {
+            let live = EntryMeta { tombstone: false, ..meta };
+            phases.push((second_of(live.stamp_ms()), self.state_of(hash, live)));
+        }
+        let mut last = meta;
+        phases.push((second_of(self.began_ms(meta)), self.state_of(hash, meta)));
+        if all && !meta.tombstone && meta.ttl_ms.is_some() {
+            last = EntryMeta { tombstone: true, ..meta };
+            phases.push((second_of(self.began_ms(last)), self.state_of(hash, last)));
+        }
+        if let Some(end) = self.end_ms(last).filter(|_| all) {
+            let gone = KeyState::new(meta.version, Phase::Gone, hash.tag, 0);
+            phases.push((second_of(end), gone));
+        }
+        phases
+    }
+
+    /// Stores an entry that wins over the one held, and updates tree, list of keys, counts and change log.
+    pub(super) fn accept(&mut self, hash: &EntryHash, entry: &Arc<Entry>) {
+        let (place, meta) = (hash.place, EntryMeta::of(entry));
+        let mut states = self.phases(hash, meta, false);
+        let (Some(&(began, _)), Some(&(_, state))) = (states.first(), states.last()) else { return };
+        let bucket = RecordHasher::bucket(place);
+        let held = self.pages.get(place).map(|row| (EntryMeta::of_row(&row), row.bytes(), row.tag));
+        let mut current = None;
+        let mut listed = false;
+        if let Some((held, bytes, tag)) = held {
+            if held.version != meta.version {
+                self.replaced_at = self.last_now.mono;
+            }
+            let of_held = EntryHash { tag, ..*hash };
+            let old = self.state_of(&of_held, held);
+            current = Some(old);
+            listed = self.is_listed(held, place);
+            let over = self.end_ms(held).is_some_and(|end| second_of(end) <= began);
+            if over && held.version < meta.version {
+                // The old entry had ended before the new one was written, but `end_before` had not come to it yet.
+                states.splice(0..0, self.phases(&of_held, held, true));
+            }
+            self.tree.replace(bucket, old.sum(), state.sum());
+            self.count(held, bytes, false);
+            self.quotas.count(&entry.key, held.tombstone, bytes, false);
+        } else {
+            self.tree.add(bucket, state.sum());
+        }
+        let lists = self.track_ephemeral(place, held.map(|(held, ..)| held), meta);
+        if listed && !lists {
+            self.keys.remove(&entry.key, place);
+        }
+        self.pages.put(place, state.tag, entry);
+        if !listed && lists {
+            self.keys.insert(&entry.key, place, &self.pages);
+        }
+        let bytes = entry.key.len() + entry.value.len();
+        self.count(meta, bytes, true);
+        self.quotas.count(&entry.key, meta.tombstone, bytes, true);
+        if let Some(end) = held.and_then(|(held, ..)| self.end_ms(held)) {
+            self.ends.remove(&(end, place));
+        }
+        if let Some(end) = self.end_ms(meta) {
+            self.ends.insert((end, place));
+        }
+        self.timeline.insert(place, current, &states);
+    }
+
+    /// Updates the counts when an entry is added or removed.
+    pub(super) fn count(&mut self, meta: EntryMeta, bytes: usize, added: bool) {
+        let one = usize::from(meta.tombstone);
+        if added {
+            self.bytes += bytes;
+            self.tombstones += one;
+        } else {
+            self.bytes -= bytes;
+            self.tombstones -= one;
+        }
+        self.refused &= added;
+        self.refuses_own &= added;
+    }
+
+    /// Turns entries whose time is over into tombstones, and removes such tombstones. Takes those that end before `limit_ms` (wall-clock
+    /// milliseconds), the earliest first, and at most `most`. Returns whether some may be left.
+    pub(super) fn end_before(&mut self, limit_ms: u64, most: usize) -> bool {
+        for _ in 0..most {
+            let Some(&(end, place)) = self.ends.first().filter(|(end, _)| *end < limit_ms) else {
+                return false;
+            };
+            self.ends.remove(&(end, place));
+            let Some(row) = self.pages.get(place) else { continue };
+            let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
+            let hash = self.hasher.version(place, row.key, meta.version);
+            if meta.tombstone {
+                let state = self.state_of(&hash, meta);
+                self.quotas.count(row.key, true, bytes, false);
+                self.pages.remove(place);
+                self.tree.remove(RecordHasher::bucket(place), state.sum());
+                self.count(meta, bytes, false);
+                let gone = KeyState::new(meta.version, Phase::Gone, state.tag, 0);
+                self.timeline.insert(place, Some(state), &[(second_of(end), gone)]);
+            } else {
+                let entry = row.entry();
+                let tombstone = tombstone_of(&entry);
+                self.keep_ended(place, &entry, false);
+                let is_told = !meta.is_ephemeral() || self.ephemerals.is_told(meta.version.writer, place);
+                self.accept(&hash, &tombstone);
+                if is_told {
+                    self.expired.push(tombstone);
+                }
+            }
+        }
+        true
+    }
+}
+
+fn second_of(ms: u64) -> u32 {
+    Wall(ms).second().0
 }

@@ -1,11 +1,13 @@
 //! Merging entries that come from other members or from the disk: the larger version wins.
 
-mod store;
-
 use std::sync::Arc;
 
-use crate::entry::{Entry, Version};
-use crate::record::RumorId;
+use super::Store;
+use super::life::{EntryMeta, tombstone_of};
+use super::pages::Row;
+use crate::entry::{Entry, KEY_BYTES_MAX, Version};
+use crate::record::{EntryHash, RumorId};
+use crate::time::{CLOCK_AHEAD_MAX, Now, millis};
 
 /// The entry that a merged one has replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,4 +54,127 @@ pub enum RefusedEntry {
     Full,
     /// The store holds another key with the same hash (place). With a million keys this happens in one of 37 million clusters.
     Place,
+}
+
+impl Store {
+    /// Merges an entry: the larger version (stamp, writer) wins. Of two entries with the same version the tombstone wins.
+    pub fn merge(&mut self, now: Now, entry: &Arc<Entry>) -> MergedEntry {
+        self.merge_hashed(now, entry, &self.hasher.entry(entry))
+    }
+
+    /// [`Store::merge`] for a caller that has computed the entry's hashes already.
+    pub fn merge_hashed(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
+        self.advance_to(now);
+        if !(1..=KEY_BYTES_MAX).contains(&entry.key.len())
+            || entry.is_reserved()
+            || entry.value.len() > self.limits.value_bytes_max
+            || (entry.tombstone && !entry.value.is_empty())
+        {
+            return MergedEntry::Refused(RefusedEntry::Size);
+        }
+        let meta = EntryMeta::of(entry);
+        let began = self.began_ms(meta);
+        // A lifetime that is over by the clock here may have been ended by another member whose clock is ahead too. Its value would be missed
+        // once the clock is set right.
+        let ahead_ms = if meta.ttl_ms.is_some() { self.early.ahead_ms } else { 0 };
+        let latest = now.wall.0.saturating_add(millis(CLOCK_AHEAD_MAX)).saturating_sub(ahead_ms);
+        if meta.tombstone && began > latest {
+            return MergedEntry::Refused(RefusedEntry::Ahead);
+        }
+        // Each member ends lifetimes by its own clock, so that one that is ahead ends none of the values that others hold.
+        let is_early = meta.tombstone && meta.ttl_ms.is_some() && began > now.wall.0;
+        if is_early && self.pages.get(hash.place).is_some_and(|row| row.version == meta.version) {
+            return MergedEntry::Known;
+        }
+        if !self.clock.observe(now.wall, entry.version.stamp) {
+            return MergedEntry::Refused(RefusedEntry::Ahead);
+        }
+        self.merge_checked(now, entry, hash, meta)
+    }
+
+    /// The rest of [`Store::merge`], once size and stamp are known to be good.
+    pub(super) fn merge_checked(
+        &mut self,
+        now: Now,
+        entry: &Arc<Entry>,
+        hash: &EntryHash,
+        meta: EntryMeta,
+    ) -> MergedEntry {
+        let place = hash.place;
+        let end = self.end_ms(meta).filter(|_| !meta.tombstone);
+        if end.is_some_and(|end| end <= now.wall.0) {
+            let ended = tombstone_of(entry);
+            let merged = self.merge_current(now, &ended, hash);
+            // Another member whose clock is ahead may have ended the lifetime before, so that this one has only the tombstone.
+            if matches!(merged, MergedEntry::Accepted { .. } | MergedEntry::Known) {
+                let is_long_over =
+                    end.is_some_and(|end| end.saturating_add(millis(CLOCK_AHEAD_MAX)) <= now.wall.0);
+                self.keep_ended(place, entry, is_long_over);
+            }
+            return merged;
+        }
+        if end.is_some() && self.take_back_end(now, place, meta.version) {
+            return self.store_winner(hash, entry.clone(), None);
+        }
+        self.merge_current(now, entry, hash)
+    }
+
+    /// Merges an entry that is a tombstone if its lifetime is over.
+    fn merge_current(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
+        let (entry, place, meta) = (entry.clone(), hash.place, EntryMeta::of(entry));
+        if self.end_ms(meta).is_some_and(|end| end <= now.wall.0) {
+            // Other members may have had this entry while it lasted. If the key is unknown here, the entry is added to its past, so that
+            // roots of earlier seconds agree.
+            if self.pages.get(place).is_none() {
+                let states = self.phases(hash, meta, true);
+                let last = self.timeline.last_state(place);
+                self.timeline.insert(place, last, &states);
+            }
+            return MergedEntry::Refused(RefusedEntry::Old);
+        }
+        let order = (meta.version, meta.phase());
+        let Some(row) = self.pages.get(place) else {
+            if self.timeline.last_state(place).is_some_and(|f| f.order() >= order) {
+                return MergedEntry::Refused(RefusedEntry::Old);
+            }
+            return self.store_winner(hash, entry, None);
+        };
+        if row.key != &*entry.key {
+            return MergedEntry::Refused(RefusedEntry::Place);
+        }
+        let held = EntryMeta::of_row(&row);
+        if order > (held.version, held.phase()) {
+            let (live, renewed) = (self.is_told(&row), is_renewal(&row, &entry));
+            let before = Replaced { version: held.version, live, renewed };
+            return self.store_winner(hash, entry, Some(before));
+        }
+        if meta.version == held.version {
+            return MergedEntry::Known;
+        }
+        let newer = row.rumor();
+        if self.timeline.has_changes_of(place) {
+            let current = self.state_of(&EntryHash { tag: newer.tag, ..*hash }, held);
+            let states = self.phases(hash, meta, true);
+            self.timeline.insert(place, Some(current), &states);
+        }
+        MergedEntry::Stale { newer }
+    }
+
+    fn store_winner(&mut self, hash: &EntryHash, entry: Arc<Entry>, before: Option<Replaced>) -> MergedEntry {
+        if !self.has_room(self.pages.get(hash.place), entry.key.len() + entry.value.len()) {
+            self.refused = true;
+            return MergedEntry::Refused(RefusedEntry::Full);
+        }
+        self.accept(hash, &entry);
+        MergedEntry::Accepted { entry, before }
+    }
+}
+
+/// Whether this entry only prolongs the lifetime of the ephemeral value that its writer wrote before.
+fn is_renewal(held: &Row<'_>, entry: &Entry) -> bool {
+    let next = held.version.stamp.0.checked_add(1) == Some(entry.version.stamp.0);
+    next && held.version.writer == entry.version.writer
+        && entry.is_ephemeral()
+        && EntryMeta::of_row(held).is_ephemeral()
+        && held.has_value(&entry.value)
 }

@@ -1,9 +1,16 @@
 //! Handles messages that arrive on streams, whole or in pieces.
 
-mod transfer;
-
+use super::stream::{Forwarding, QueuedItem};
+use super::{PULLS_SERVED_MAX, QUEUE_MAX, RECORDS_MAX, Transfer, TransferAction};
+use crate::member::MemberId;
+use crate::output::StreamId;
 use crate::record::Record;
-use crate::wire::{Message, Page};
+use crate::roster::Roster;
+use crate::time::Now;
+use crate::wire::{self, Framing, Message, Page};
+
+/// Most bytes of incomplete messages on all streams together, in multiples of the greatest length of a message.
+const INCOMPLETE_MAX: usize = 64;
 
 /// What the engine has to do with a message that came on a stream.
 #[derive(Clone, PartialEq, Debug)]
@@ -25,3 +32,134 @@ pub enum Delivered {
 
 /// Error: the pieces of a message are longer than any message may be, or too many messages are incomplete.
 struct TooLong;
+
+impl Transfer {
+    /// Handles a message that `from`, a known member, sent on a stream.
+    pub fn handle_message(
+        &mut self,
+        now: Now,
+        stream: StreamId,
+        from: MemberId,
+        message: Message,
+        roster: &Roster,
+    ) -> Delivered {
+        let is_served = |peer| self.reserved.is_none() || self.reserved == peer;
+        let served = self.streams.values().filter(|s| is_served(s.peer)).map(|s| s.records_served());
+        let records_served: usize = if is_served(Some(from)) { served.sum() } else { RECORDS_MAX };
+        let pulls_served = self.streams.values().filter(|s| s.pull_served.is_some()).count();
+        let Some(s) = self.streams.get_mut(&stream) else {
+            self.metrics.dropped += 1;
+            return Delivered::Nothing;
+        };
+        if *s.peer.get_or_insert(from) != from {
+            self.refuse(now, stream, roster);
+            return Delivered::Nothing;
+        }
+        s.active_at = now.mono;
+        match message {
+            Message::Want { repair, ids, .. } => {
+                let mut room = RECORDS_MAX.saturating_sub(records_served);
+                for id in ids {
+                    if s.queue.len() >= QUEUE_MAX {
+                        self.metrics.dropped += 1;
+                    } else if room > 0 {
+                        room -= 1;
+                        s.queue.push_back(QueuedItem::Record { id, repair });
+                    } else {
+                        s.queue.push_back(QueuedItem::Control(Message::Busy { tree: None, id: Some(id) }));
+                        self.metrics.busy_sent += 1;
+                    }
+                }
+                self.ready.insert(stream);
+            }
+            Message::Pull { tree, cursor } => {
+                if pulls_served < PULLS_SERVED_MAX || s.pull_served.is_some() {
+                    s.pull_served = Some((tree, cursor));
+                } else if s.queue.len() < QUEUE_MAX {
+                    s.queue.push_back(QueuedItem::Control(Message::Busy { tree: Some(tree), id: None }));
+                    self.metrics.busy_sent += 1;
+                }
+                self.ready.insert(stream);
+            }
+            Message::Record { hop, record } => {
+                if let Some(id) = s.take_asked(roster.hasher().rumor(&record), &record) {
+                    self.metrics.records_received += 1;
+                    let repair = self.wants.remove(&id).is_some_and(|want| want.repair);
+                    if repair {
+                        self.metrics.repair_records_received += 1;
+                        self.metrics.repair_bytes_received += wire::record_message_bytes(&record) as u64;
+                    }
+                    self.start_wants(now.mono, roster);
+                    return Delivered::Record { hop, record, repair };
+                }
+                self.metrics.dropped += 1;
+            }
+            Message::Page(page) if self.pulls.get(&page.tree) == Some(&stream) => {
+                if page.last || page.next <= page.from {
+                    self.pulls.remove(&page.tree);
+                }
+                self.metrics.pages_received += 1;
+                return Delivered::Page(page);
+            }
+            Message::Busy { tree: Some(tree), .. } if self.pulls.get(&tree) == Some(&stream) => {
+                self.pulls.remove(&tree);
+                self.actions.push_back(TransferAction::PullFailed { tree, busy: true });
+            }
+            Message::Busy { id: Some(id), .. } if s.requested.remove(&id) => {
+                self.strike(now.mono, id, 1);
+                self.start_wants(now.mono, roster);
+            }
+            Message::Part { last, bytes } => match self.put_together(stream, last, &bytes, roster) {
+                Ok(Some(message)) => return self.handle_message(now, stream, from, message, roster),
+                Ok(None) => {}
+                Err(TooLong) => self.refuse(now, stream, roster),
+            },
+            Message::DirectTo { .. }
+            | Message::Answer { .. }
+            | Message::Done { .. }
+            | Message::History { .. }
+            | Message::Locks(_)
+            | Message::Claims(_) => return Delivered::Message(message),
+            _ => self.metrics.dropped += 1,
+        }
+        Delivered::Nothing
+    }
+
+    /// Keeps a piece of a message, and passes it on to members that asked for the same record. Returns the message once it is complete. One
+    /// that cannot be decoded is dropped.
+    fn put_together(
+        &mut self,
+        stream: StreamId,
+        last: bool,
+        bytes: &[u8],
+        roster: &Roster,
+    ) -> Result<Option<Message>, TooLong> {
+        let kept: usize = self.streams.values().map(|s| s.parts.len()).sum();
+        let Some(s) = self.streams.get_mut(&stream) else { return Ok(None) };
+        let long = s.parts.len() + bytes.len() > self.parts_bytes_max;
+        if long || kept + bytes.len() > INCOMPLETE_MAX * self.parts_bytes_max {
+            return Err(TooLong);
+        }
+        if s.parts.is_empty() && !last && s.requested.len() == 1 {
+            s.arriving_record = s.requested.first().copied();
+            self.actions.extend(s.arriving_record.map(|id| TransferAction::Began { id }));
+        }
+        s.parts.extend_from_slice(bytes);
+        if !last {
+            self.pass_on(stream, bytes, Some(Forwarding::From(stream)));
+            return Ok(None);
+        }
+        let (whole, coming) = (std::mem::take(&mut s.parts), s.arriving_record.take());
+        let limits = wire::Limits { value_bytes_max: self.value_bytes_max };
+        let message = wire::decode_message(&whole, &limits, Framing::Frame).ok().flatten();
+        let message = message.filter(|m| !matches!(m, Message::Part { .. }));
+        match &message {
+            Some(Message::Record { record, .. }) if coming == Some(roster.hasher().rumor(record)) => {
+                self.pass_on(stream, bytes, None);
+            }
+            _ => self.pass_on(stream, &[], Some(Forwarding::Broken)),
+        }
+        self.metrics.dropped += u64::from(message.is_none());
+        Ok(message)
+    }
+}

@@ -1,15 +1,17 @@
 //! Decides what is sent next on streams, one frame at a time. Large records and messages leave in pieces as the budget allows, those with
 //! the fewest bytes left first. Pages for newcomers have a rate of their own.
 
-mod transfer;
-
 use std::time::Duration;
 
-use super::wants::RETRY;
+use super::stream::{Forwarding, QueuedItem, Sending, Stream};
+use super::wants::{RETRY, RETRY_BUSY};
+use super::{QUEUE_MAX, SHORT_GAP, StreamSource, Transfer, TransferAction};
 use crate::bucket::Bucket;
 use crate::budget::{Budget, Class};
-use crate::time::Mono;
-use crate::wire::Message;
+use crate::output::StreamId;
+use crate::record::{Record, RumorId, Tree};
+use crate::time::{Mono, Now};
+use crate::wire::{self, Framing, Message, Page, message_bytes};
 
 /// Longest PAGE frame, unless one entry is longer.
 pub(super) const PAGE_BYTES: usize = 64 * 1024;
@@ -45,6 +47,9 @@ const SEGMENT_OVERHEAD: usize = 52;
 const TOKEN_WAIT_MAX: Duration = Duration::from_millis(50);
 
 const TOKEN_WAIT_MIN: Duration = Duration::from_millis(1);
+
+/// One of this many pieces goes to the stream that has waited longest, however much it has left.
+const TURN_EVERY: u64 = 16;
 
 /// The limit of all PULLs that are served.
 pub(super) fn pull_rate(now: Mono) -> Bucket {
@@ -115,4 +120,234 @@ enum NextStep {
     Frame(Message),
     Wait(Duration),
     Nothing,
+}
+
+/// A request or refusal. It is not held back, but what it takes is held back from others.
+fn control(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
+    budget.spend(now, Class::Repair, on_the_wire(message_bytes(&message)));
+    NextStep::Frame(message)
+}
+
+impl Transfer {
+    /// The next action for the engine. All frames are charged to the budget, records piece by piece, except for pages: they have a rate of
+    /// 10 MB/s of their own.
+    pub fn poll_action(
+        &mut self,
+        now: Now,
+        budget: &mut Budget,
+        source: &mut dyn StreamSource,
+    ) -> Option<TransferAction> {
+        if let Some(action) = self.actions.pop_front() {
+            return Some(action);
+        }
+        while let Some(stream) = self.next_ready() {
+            let Some(mut s) = self.streams.remove(&stream) else { continue };
+            let next = if s.open && !s.in_flight {
+                self.next(now, &mut s, budget, source)
+            } else {
+                NextStep::Nothing
+            };
+            let action = self.act(now, stream, &mut s, next);
+            self.streams.insert(stream, s);
+            if action.is_some() {
+                return action;
+            }
+        }
+        None
+    }
+
+    /// Turns what a stream does next into an action, and notes it in the stream's state.
+    fn act(&mut self, now: Now, stream: StreamId, s: &mut Stream, next: NextStep) -> Option<TransferAction> {
+        match next {
+            NextStep::Frame(message) => {
+                s.in_flight = true;
+                s.active_at = now.mono;
+                Some(TransferAction::SendFrame { stream, message })
+            }
+            NextStep::Wait(wait) => {
+                let at = now.mono + wait;
+                self.wake_at = if self.blocked.is_empty() { at } else { self.wake_at.min(at) };
+                self.blocked.insert(stream);
+                None
+            }
+            NextStep::Nothing => None,
+        }
+    }
+
+    fn next(
+        &mut self,
+        now: Now,
+        s: &mut Stream,
+        budget: &mut Budget,
+        source: &mut dyn StreamSource,
+    ) -> NextStep {
+        if let Some(at) = s.queue.iter().position(|o| matches!(o, QueuedItem::Control(_)))
+            && let Some(QueuedItem::Control(message)) = s.queue.remove(at)
+        {
+            return control(now.mono, budget, message);
+        }
+        let mut wait = None;
+        if s.sending.is_none()
+            && let Some(refused) = self.begin_next(now, s, source)
+        {
+            return control(now.mono, budget, refused);
+        }
+        if s.sending.is_some() {
+            match self.send_piece(now, s, budget) {
+                NextStep::Frame(message) => return NextStep::Frame(message),
+                NextStep::Wait(tokens) => wait = Some(tokens),
+                NextStep::Nothing => {}
+            }
+        }
+        let Some((tree, from)) = s.pull_served else { return wait.map_or(NextStep::Nothing, NextStep::Wait) };
+        let left = self.pull_rate.fill(now.mono);
+        if left <= 0.0 {
+            let pull_wait = Duration::from_secs_f64(-left / PULL_BYTES_PER_SECOND) + TOKEN_WAIT_MIN;
+            return NextStep::Wait(wait.map_or(pull_wait, |w| w.min(pull_wait)));
+        }
+        NextStep::Frame(self.page(s, tree, from, source))
+    }
+
+    /// Begins with the next record or message that waits on this stream. Returns BUSY if this member does not have the record, or if it is
+    /// still sending much of it to another member. The receiver then asks another announcer, for example that other member, which
+    /// passes on what it has so far.
+    fn begin_next(&mut self, now: Now, s: &mut Stream, source: &mut dyn StreamSource) -> Option<Message> {
+        let (message, record, to, class) = match s.queue.pop_front()? {
+            QueuedItem::Control(message) => return Some(message),
+            QueuedItem::Push { to, message } => (message, None, Some(to), Class::Entries),
+            QueuedItem::Answer(message) => (message, None, None, Class::Members),
+            QueuedItem::Record { id, repair } => {
+                let busy = Message::Busy { tree: None, id: Some(id) };
+                if self.is_long_under_way(now.mono, id) {
+                    self.metrics.busy_sent += 1;
+                    return Some(busy);
+                }
+                let Some((hop, record)) = source.record(id) else {
+                    s.sending = self.relay_of(id, &busy);
+                    self.metrics.busy_sent += u64::from(s.sending.is_none());
+                    return s.sending.is_none().then_some(busy);
+                };
+                // The receiver cannot say which of them it lacks.
+                for record in source.namesakes(id, &record) {
+                    if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUE_MAX) {
+                        s.queue.push_front(QueuedItem::Push { to, message: Message::Record { hop, record } });
+                    }
+                }
+                let of_member = matches!(record, Record::Member(_));
+                let class = if of_member { Class::Members } else { Class::Entries };
+                let message = Message::Record { hop, record };
+                if repair {
+                    self.metrics.repair_records_sent += 1;
+                    self.metrics.repair_bytes_sent += message_bytes(&message) as u64;
+                }
+                (message, Some(id), None, class)
+            }
+        };
+        let mut bytes = Vec::new();
+        if message_bytes(&message) > self.large_rate.part_bytes
+            && !wire::encode_message(&message, &mut bytes, Framing::Frame)
+        {
+            self.metrics.dropped += 1;
+            return None;
+        }
+        s.sending = Some(Sending { message, record, relay: None, to, class, bytes, sent: 0 });
+        None
+    }
+
+    /// Whether much of this record is still to be sent to another member, which is taking its pieces.
+    fn is_long_under_way(&self, now: Mono, id: RumorId) -> bool {
+        let short = self.large_rate.bytes_until_retry();
+        let taking = self.streams.values().filter(|s| now < s.active_at + RETRY_BUSY);
+        let mut sent = taking.filter_map(|s| s.sending.as_ref());
+        sent.any(|s| s.record == Some(id) && (s.relay.is_some() || s.left() > short))
+    }
+
+    /// Passes on a record that is still arriving: first the pieces that are here, then the others as they come. `busy` is sent if they stop
+    /// coming.
+    fn relay_of(&self, id: RumorId, busy: &Message) -> Option<Sending> {
+        let (&stream, from) = self.streams.iter().find(|(_, s)| s.arriving_record == Some(id))?;
+        Some(Sending {
+            message: busy.clone(),
+            record: Some(id),
+            relay: Some(Forwarding::From(stream)),
+            to: None,
+            class: Class::Entries,
+            bytes: from.parts.clone(),
+            sent: 0,
+        })
+    }
+
+    /// Passes bytes that came on the stream `from` on to the members that get the same record from here. `relay` says whether more are to
+    /// come; None if these are the last.
+    pub(super) fn pass_on(&mut self, from: StreamId, bytes: &[u8], relay: Option<Forwarding>) {
+        let ready = &mut self.ready;
+        for (&stream, s) in &mut self.streams {
+            if let Some(sending) = s.sending.as_mut().filter(|s| s.relay == Some(Forwarding::From(from))) {
+                sending.bytes.extend_from_slice(bytes);
+                sending.relay.clone_from(&relay);
+                ready.insert(stream);
+            }
+        }
+    }
+
+    /// Sends the next piece of the record or message under way, or all of it if it is short. If the budget does not allow that now, returns
+    /// how long to wait.
+    fn send_piece(&mut self, now: Now, s: &mut Stream, budget: &mut Budget) -> NextStep {
+        let Some(mut sending) = s.sending.take() else { return NextStep::Nothing };
+        if sending.relay == Some(Forwarding::Broken) {
+            s.queue.push_front(QueuedItem::Control(sending.message));
+            return NextStep::Frame(Message::Part { last: true, bytes: Vec::new().into() });
+        }
+        let left = sending.left();
+        let whole = sending.bytes.is_empty();
+        if left == 0 && sending.relay.is_some() {
+            s.sending = Some(sending);
+            return NextStep::Nothing;
+        }
+        let bytes =
+            if whole { message_bytes(&sending.message) } else { left.min(self.large_rate.part_bytes) };
+        if let Err(wait) = self.large_rate.try_pay(now.mono, budget, sending.class, bytes) {
+            let lasting = self.short.filter(|(_, latest)| now.mono.since(*latest) <= SHORT_GAP);
+            self.short = Some((lasting.map_or(now.mono, |(since, _)| since), now.mono));
+            s.sending = Some(sending);
+            return NextStep::Wait(wait);
+        }
+        self.turns += 1;
+        s.turn = self.turns;
+        let last = whole || (bytes == left && sending.relay.is_none());
+        if last && sending.record.is_some() {
+            self.metrics.records_sent += 1;
+            s.sending_record = true;
+        }
+        if whole {
+            return NextStep::Frame(sending.message);
+        }
+        let end = sending.sent + bytes;
+        let piece = sending.bytes.get(sending.sent..end).unwrap_or_default().into();
+        sending.sent = end;
+        s.sending = (!last).then_some(sending);
+        NextStep::Frame(Message::Part { last, bytes: piece })
+    }
+
+    /// Chooses the stream that sends next: the one with the fewest bytes left. A member with a complete record can serve it to others, so
+    /// finishing one transfer after the other spreads the record sooner than serving all of them at once. Sometimes it is the stream that
+    /// has waited longest, because small records could otherwise hold back a large one for ever.
+    fn next_ready(&mut self) -> Option<StreamId> {
+        let by_turn = self.turns.is_multiple_of(TURN_EVERY);
+        let key = |id: &StreamId| {
+            self.streams.get(id).map_or((0, 0), |s| (if by_turn { 0 } else { s.left() }, s.turn))
+        };
+        let next = self.ready.iter().copied().min_by_key(|id| (key(id), *id))?;
+        self.ready.remove(&next);
+        Some(next)
+    }
+
+    fn page(&mut self, s: &mut Stream, tree: Tree, from: u64, source: &mut dyn StreamSource) -> Message {
+        let page: Page = source.page(tree, from, self.page_bytes_max);
+        s.pull_served = (!page.last && page.next > from).then_some((tree, page.next));
+        let message = Message::Page(page);
+        self.pull_rate.left -= message_bytes(&message) as f64;
+        self.metrics.pages_sent += 1;
+        message
+    }
 }
