@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use hearsay_proto::CallError;
 use hearsay_runtime::Error;
-use hearsay_sim::simulate::{Request, SCENARIOS, run};
+use hearsay_sim_core::simulate::{Request, SCENARIOS, run};
 use napi::Status;
 use napi::bindgen_prelude::Function;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};

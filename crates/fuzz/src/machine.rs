@@ -21,8 +21,8 @@ use hearsay_proto::wire::{
     label_hash, peek_header,
 };
 use hearsay_proto::{Config, Gossip};
-use hearsay_sim::MemberEvent;
-use hearsay_sim::world::{RequestEvent, Way, World};
+use hearsay_sim_core::MemberEvent;
+use hearsay_sim_core::world::{RequestEvent, Way, World};
 
 use crate::maker::Maker;
 use crate::mutate::mutate;
@@ -408,7 +408,7 @@ pub fn pair(data: &[u8]) -> Reach {
             let network = &mut trial.world.network;
             let share = f64::from(script.byte()) / 512.0;
             match script.byte() % 3 {
-                0 => network.loss = hearsay_sim::Loss::Independent(share),
+                0 => network.loss = hearsay_sim_core::Loss::Independent(share),
                 1 => network.duplicate = share,
                 _ => network.reorder = share,
             }

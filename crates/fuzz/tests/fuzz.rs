@@ -10,7 +10,7 @@ use hearsay_fuzz::maker::Maker;
 use hearsay_fuzz::targets::{TARGETS, Target, canary, datagrams, decode_datagram, scripts};
 use hearsay_fuzz::{messages, storage, streams};
 use hearsay_proto::Config;
-use hearsay_sim::world::World;
+use hearsay_sim_core::world::World;
 
 fn hold(name: &str) {
     let target: &Target = TARGETS.iter().find(|t| t.name == name).unwrap();

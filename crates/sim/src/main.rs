@@ -8,15 +8,17 @@ use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
 use hearsay_sim::acceptance::{self, Scale, measure};
+use hearsay_sim::acceptance::{ablation, patience};
+use hearsay_sim::histories::deletes;
+use hearsay_sim::histories::locks::{Kind, RunOptions};
+use hearsay_sim::histories::messages::{Broken, Options, spread};
+use hearsay_sim::histories::swarm::{self, Case};
 use hearsay_sim::histories::{Figures, Summary, play};
-use hearsay_sim::locks::{Kind, RunOptions};
-use hearsay_sim::messages::{Broken, Options, spread};
 use hearsay_sim::papers::{self, Effort};
-use hearsay_sim::scenario::{self, Settings};
-use hearsay_sim::swarm::{self, Case};
+use hearsay_sim::papers::{baseline, phi};
+use hearsay_sim::scenarios::update::Updates;
+use hearsay_sim::scenarios::{self, Settings};
 use hearsay_sim::table::{Row, table};
-use hearsay_sim::update::Updates;
-use hearsay_sim::{ablation, baseline, deletes, patience, phi_paper};
 use serde::Serialize;
 
 const USAGE: &str = "hearsay-sim <command> [options]
@@ -186,19 +188,20 @@ fn locks(args: &Arguments) -> Result<bool, String> {
         }
     };
     let options = RunOptions { without, trace: args.has("--trace"), kind };
-    let summary = hearsay_sim::locks::run_many(args.seeds(), args.threads(), &options);
+    let summary = hearsay_sim::histories::locks::run_many(args.seeds(), args.threads(), &options);
     Ok(args.sum_up(&summary, without.is_some()))
 }
 
 fn atomic(args: &Arguments) -> Result<bool, String> {
-    let without = args.without(&hearsay_sim::atomic::RULES)?;
-    let summary = hearsay_sim::atomic::run_many(args.seeds(), args.threads(), without, args.has("--trace"));
+    let without = args.without(&hearsay_sim::histories::atomic::RULES)?;
+    let summary =
+        hearsay_sim::histories::atomic::run_many(args.seeds(), args.threads(), without, args.has("--trace"));
     Ok(args.sum_up(&summary, without.is_some()))
 }
 
 fn leaves(args: &Arguments) -> Result<bool, String> {
     let without = args.without(&[("handover", RepairRule::Handover)])?;
-    let run = |seed| hearsay_sim::leaves::run(seed, without, args.count("--trace"));
+    let run = |seed| hearsay_sim::histories::leaves::run(seed, without, args.count("--trace"));
     Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
 }
 
@@ -210,7 +213,7 @@ fn messages(args: &Arguments) -> Result<bool, String> {
         members: args.count("--members"),
         contexts: args.has("--contexts"),
     };
-    let summary = hearsay_sim::messages::run_many(args.seeds(), args.threads(), options);
+    let summary = hearsay_sim::histories::messages::run_many(args.seeds(), args.threads(), options);
     Ok(args.sum_up(&summary, broken.is_some()))
 }
 
@@ -220,7 +223,7 @@ fn starts(args: &Arguments) -> Result<bool, String> {
         ("vouched", RepairRule::Vouched),
         ("skipped", RepairRule::Skipped),
     ])?;
-    let run = |seed| hearsay_sim::starts::run(seed, without, args.count("--trace"));
+    let run = |seed| hearsay_sim::histories::starts::run(seed, without, args.count("--trace"));
     Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
 }
 
@@ -329,7 +332,7 @@ fn run(args: &Arguments) -> Result<bool, String> {
             let rates = args.rate().map_or(vec![0.0, 1.0, 10.0], |rate| vec![rate]);
             args.show(&acceptance::load::table_of(&sizes, &rates, 60.0, seed, args.threads()))
         }
-        ["phi-paper"] => args.show(&phi_paper::rows(&phi_paper::trace(seed))),
+        ["phi-paper"] => args.show(&phi::rows(&phi_paper::trace(seed))),
         ["ablation"] => {
             let scale = if small { ablation::Scale::small(seed) } else { ablation::Scale::whole(seed) };
             args.show(&ablation::rows(&scale))
@@ -346,14 +349,14 @@ fn run(args: &Arguments) -> Result<bool, String> {
             std::fs::write(path, papers::plot(seed).svg()).map_err(|e| format!("{path}: {e}"))?;
             true
         }
-        ["join"] => args.show_seeds(scenario::join),
-        ["leave"] => args.show_seeds(scenario::leave),
-        ["crash"] => args.show_seeds(scenario::crash),
-        ["partition-heal"] => args.show_seeds(scenario::partition_heal),
-        ["replay"] => args.show_seeds(scenario::replay),
-        ["broadcast"] => args.show_seeds(scenario::broadcast),
-        ["restart"] => args.show_seeds(scenario::restart),
-        ["query"] => args.show_seeds(scenario::query),
+        ["join"] => args.show_seeds(scenarios::join),
+        ["leave"] => args.show_seeds(scenarios::leave),
+        ["crash"] => args.show_seeds(scenarios::crash),
+        ["partition-heal"] => args.show_seeds(scenarios::partition_heal),
+        ["replay"] => args.show_seeds(scenarios::replay),
+        ["broadcast"] => args.show_seeds(scenarios::broadcast),
+        ["restart"] => args.show_seeds(scenarios::restart),
+        ["query"] => args.show_seeds(scenarios::query),
         [name] => {
             let mut effort = if small { Effort::small(seed) } else { Effort::whole(seed) };
             effort.members_max = args.count("--members").unwrap_or(effort.members_max);

@@ -6,7 +6,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use hearsay_sim::scenario::Settings;
+use hearsay_sim::scenarios::Settings;
 
 /// Bytes that are allocated now.
 static BYTES: AtomicUsize = AtomicUsize::new(0);

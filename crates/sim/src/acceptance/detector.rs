@@ -7,7 +7,7 @@ use hearsay_proto::Config;
 use super::measure::{self, Blow};
 use super::{Scale, Task, by_size, push};
 use crate::network::Loss;
-use crate::scenario::{self, Settings};
+use crate::scenarios::{self, Settings};
 use crate::table::Row;
 use crate::world::Stall;
 
@@ -229,7 +229,7 @@ fn split(scale: &Scale, members: usize, tasks: &mut Vec<Task>) {
             let what = format!("split that heals, loss {} %", loss * 100.0);
             let row = Row::new(what, members, format!("{splits} splits"));
             let row = (seed..seed + splits).fold(row, |row, seed| {
-                let split = scenario::partition_heal(&Settings { loss, ..Settings::lan(members, seed) });
+                let split = scenarios::partition_heal(&Settings { loss, ..Settings::lan(members, seed) });
                 row.at_most("buried s", split.value("s until buried"), buried)
                     .at_most("views s", split.value("s from the heal to full views"), views)
                     .at_most("roots s", split.value("to equal roots"), roots)

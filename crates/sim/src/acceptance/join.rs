@@ -9,7 +9,7 @@ use hearsay_proto::time::Mono;
 use super::measure::{FULL_WITHIN, SECOND_BYTES_MAX, low_bandwidth, low_bandwidth_cluster};
 use super::{Scale, Task, by_size, push};
 use crate::network::Loss;
-use crate::scenario::Settings;
+use crate::scenarios::Settings;
 use crate::stats::Quantiles;
 use crate::table::Row;
 use crate::world::{MemberEvent, World};

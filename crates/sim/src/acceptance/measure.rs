@@ -10,7 +10,7 @@ use hearsay_proto::wire;
 
 use crate::fault::Fault;
 use crate::network::{Loss, Network};
-use crate::scenario::Settings;
+use crate::scenarios::Settings;
 use crate::stats::Quantiles;
 use crate::table::Row;
 use crate::world::{MemberEvent, Stall, World};

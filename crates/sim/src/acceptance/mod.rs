@@ -1,11 +1,13 @@
 //! The acceptance table: measured figures beside required ones.
 
+pub mod ablation;
 mod bulk;
 mod detector;
 mod heal;
 mod join;
 pub mod load;
 pub mod measure;
+pub mod patience;
 mod ring;
 mod rumors;
 mod scattered;

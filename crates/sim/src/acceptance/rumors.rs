@@ -3,11 +3,11 @@
 use hearsay_proto::Config;
 
 use super::{Scale, Task, push};
-use crate::lean;
-use crate::scenario::Settings;
+use crate::papers::large_model;
+use crate::scenarios::Settings;
+use crate::scenarios::update::Updates;
 use crate::stats::Quantiles;
 use crate::table::Row;
-use crate::update::Updates;
 
 pub(super) fn add(scale: &Scale, tasks: &mut Vec<Task>) {
     for &members in scale.sizes.iter().filter(|&&n| n <= 1_000) {
@@ -110,12 +110,12 @@ fn burst(seed: u64, tasks: &mut Vec<Task>) {
 
 fn ten_thousand_members(seed: u64, tasks: &mut Vec<Task>) {
     push(tasks, "single", 500_000.0, move || {
-        let roster = lean::roster(10_000);
-        let spread = |run| lean::spread(&Config::lan(), &roster, 0.0, seed << 16 ^ run);
-        let spreads: Vec<lean::Spread> = (0..20).map(spread).collect();
-        let mean = |of: fn(&lean::Spread) -> f64| Quantiles::of(spreads.iter().map(of).collect()).mean;
+        let roster = large_model::roster(10_000);
+        let spread = |run| large_model::spread(&Config::lan(), &roster, 0.0, seed << 16 ^ run);
+        let spreads: Vec<large_model::Spread> = (0..20).map(spread).collect();
+        let mean = |of: fn(&large_model::Spread) -> f64| Quantiles::of(spreads.iter().map(of).collect()).mean;
         let row = Row::new("one update, loss 0 %", 10_000, "20 updates, lean model");
-        vec![row.at_most("mean ms to all", mean(lean::Spread::all_ms), 6.0).at_most(
+        vec![row.at_most("mean ms to all", mean(large_model::Spread::all_ms), 6.0).at_most(
             "copies",
             mean(|s| s.copies),
             1.1,

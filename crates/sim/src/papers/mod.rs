@@ -1,11 +1,15 @@
 //! Repeats experiments from papers and from other libraries, and prints their tables beside our results.
 
+pub mod baseline;
 mod demers;
 mod epidemic;
 mod karp;
+pub mod large_model;
+pub mod phi;
 mod rounds;
 mod serf;
 mod spread;
+mod svg;
 
 pub use spread::plot;
 

@@ -4,7 +4,7 @@
 use hearsay_proto::Config;
 
 use super::Effort;
-use crate::lean::{self, Spread};
+use crate::papers::large_model::{self, Spread};
 use crate::stats::Quantiles;
 use crate::table::Row;
 
@@ -49,9 +49,9 @@ const TABLE: [(usize, f64, [f64; 3]); 7] = [
 pub fn rows(effort: &Effort) -> Vec<Row> {
     let mut rows = Vec::new();
     for (n, loss, published) in TABLE.into_iter().filter(|row| row.0 <= effort.members_max) {
-        let roster = lean::roster(n);
+        let roster = large_model::roster(n);
         let writes = (effort.runs * 100 / n).clamp(3, 100).min(effort.runs);
-        let spread = |write| lean::spread(&Config::lan(), &roster, loss, effort.seed << 20 ^ write);
+        let spread = |write| large_model::spread(&Config::lan(), &roster, loss, effort.seed << 20 ^ write);
         let spreads: Vec<Spread> = (0..writes as u64).map(spread).collect();
         let mut serf = Row::new(format!("serf-formula, loss {loss}"), n, "formula");
         let mut ours = Row::new(format!("hearsay, loss {loss}"), n, format!("{writes} writes, lean"));
@@ -59,7 +59,7 @@ pub fn rows(effort: &Effort) -> Vec<Row> {
             let name = format!("s to {} %", share * 100.0);
             let formula = rounds_until(n as f64, PEERS, loss, share) * ROUND_S;
             serf = serf.figure(&name, formula, seconds.to_string(), (formula - seconds).abs() < 0.05);
-            // If half of all datagrams are lost, rumors miss some members. Anti-entropy would reach them, but the lean model has none.
+            // If half of all datagrams are lost, rumors miss some members. Anti-entropy would reach them, but the large model has none.
             let is_required = loss <= 0.2 || share <= 0.5;
             let times = spreads.iter().map(|spread| spread.reached_ms(share) / 1e3).collect();
             let most = if is_required { seconds } else { f64::INFINITY };

@@ -6,9 +6,9 @@ use hearsay_proto::rng::Rng;
 
 use super::rounds::{self, Callers, Spread};
 use super::{Effort, mean, mean_and_error, serf};
-use crate::lean;
+use crate::papers::large_model;
+use crate::papers::svg::{Curve, Plot};
 use crate::stats::Quantiles;
-use crate::svg::{Curve, Plot};
 use crate::table::Row;
 
 /// Not known.
@@ -106,13 +106,13 @@ fn persistent(mode: Mode, peers: usize) -> Config {
     config
 }
 
-/// Checks the protocol's rumors, one write at a time, in the [`lean`] model. Until all members know an update, they may need at most 1.1
+/// Checks the protocol's rumors, one write at a time, in the [`large_model`]. Until all members know an update, they may need at most 1.1
 /// times the rounds that the reference values have for the same number of calls.
 pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
     let mut rows = Vec::new();
     for (size, n) in effort.sizes().into_iter().enumerate() {
         let runs = (effort.runs * 100 / n).clamp(2, 50).max(40_000 / n);
-        let roster = lean::roster(n);
+        let roster = large_model::roster(n);
         let kinds = [
             ("default", None, 3, Callers::PushPull),
             ("push-pull", Some(Mode::PushPull), 1, Callers::PushPull),
@@ -133,8 +133,8 @@ pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
             let Some(rounds) = mean_rounds.or_else(median) else { continue };
             let config = mode.map_or(Config::lan(), |mode| persistent(mode, peers));
             let tick_ms = config.gossip.interval.as_secs_f64() * 1e3;
-            let spread = |run| lean::spread(&config, &roster, 0.0, effort.seed << 16 ^ run);
-            let spreads: Vec<lean::Spread> = (0..runs as u64).map(spread).collect();
+            let spread = |run| large_model::spread(&config, &roster, 0.0, effort.seed << 16 ^ run);
+            let spreads: Vec<large_model::Spread> = (0..runs as u64).map(spread).collect();
             let ticks = mean(spreads.iter().map(|spread| spread.all_ms() / tick_ms));
             rows.push(
                 Row::new(format!("hearsay {name} f={peers}"), n, format!("{runs} writes, lean model"))
@@ -159,8 +159,8 @@ pub fn plot(seed: u64) -> Plot {
     let mut curves = Vec::new();
     for (name, config) in [("hearsay", &Config::lan()), ("hearsay, push", &rumors)] {
         for n in [100, 1_000] {
-            let roster = lean::roster(n);
-            let times_of = |run| lean::spread(config, &roster, 0.0, seed << 16 ^ run).times_ms;
+            let roster = large_model::roster(n);
+            let times_of = |run| large_model::spread(config, &roster, 0.0, seed << 16 ^ run).times_ms;
             let all: Vec<f64> = (0..PLOTTED).flat_map(times_of).collect();
             let known = |ms: f64| all.iter().filter(|&&t| t <= ms).count() as f64;
             let of = n as f64 * PLOTTED as f64;

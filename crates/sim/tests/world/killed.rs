@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_sim::scenario::{self, Settings};
+use hearsay_sim::scenarios::{self, Settings};
 use hearsay_sim::world::World;
 use hearsay_sim::{Loss, MemberEvent};
 
@@ -81,7 +81,7 @@ fn half_of_all_that_are_killed_at_once_are_known_in_half_a_second() {
     for members in [5, 16, 48] {
         let mut times: Vec<f64> = (1..=5)
             .map(|seed| {
-                let row = scenario::crash(&Settings::lan(members, seed));
+                let row = scenarios::crash(&Settings::lan(members, seed));
                 assert!(row.pass, "{row}");
                 row.value("until all know of many that are killed at once")
             })

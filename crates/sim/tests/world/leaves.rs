@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::{Config, Gossip};
+use hearsay_sim::World;
+use hearsay_sim::histories::leaves;
+use hearsay_sim::histories::leaves::unconfirmed;
 use hearsay_sim::histories::play;
-use hearsay_sim::leaves::unconfirmed;
 use hearsay_sim::world::RequestEvent;
-use hearsay_sim::{World, leaves};
 
 const MS: Duration = Duration::from_millis(1);
 /// The time that a leave has by default.

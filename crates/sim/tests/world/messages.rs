@@ -1,6 +1,6 @@
 //! Random histories of messages, held to the promises of `docs/api.md`.
 
-use hearsay_sim::messages::{Broken, Options, run, run_many, spread};
+use hearsay_sim::histories::messages::{Broken, Options, run, run_many, spread};
 
 #[test]
 fn messages_keep_their_promises() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hearsay_proto::{Config, Event};
 
-use hearsay_sim::deletes::LIFETIME;
+use hearsay_sim::histories::deletes::LIFETIME;
 use hearsay_sim::world::World;
 
 /// Keys of the state. Half of them are deleted while the member is away.

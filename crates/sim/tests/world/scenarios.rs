@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use hearsay_sim::World;
-use hearsay_sim::scenario::{self, Settings};
+use hearsay_sim::scenarios::update::Updates;
+use hearsay_sim::scenarios::{self, Settings};
 use hearsay_sim::table::Row;
-use hearsay_sim::update::Updates;
 
 const SIZES: [usize; 3] = [5, 50, 200];
 
@@ -26,7 +26,7 @@ fn each(seeds: std::ops::Range<u64>, check: impl Fn(&Settings)) {
 #[test]
 fn members_join_and_then_cost_little() {
     each(1..3, |settings| {
-        let row = well(scenario::join(settings));
+        let row = well(scenarios::join(settings));
         // The members start within 2 s, and may need 1 s more.
         let row = row.limit("ms to full views", 3_000.0).limit("ms from then to equal roots", 3_000.0);
         let row = row.limit("bytes sent by the seed", 150_000.0).limit("idle datagrams/s", 2.5);
@@ -39,7 +39,7 @@ fn members_join_and_then_cost_little() {
 fn joins_survive_loss() {
     for members in SIZES {
         let settings = Settings { loss: 0.05, duplicate: 0.02, reorder: 0.02, ..Settings::lan(members, 1) };
-        well(scenario::join(&settings).limit("ms to full views", 7_000.0));
+        well(scenarios::join(&settings).limit("ms to full views", 7_000.0));
     }
 }
 
@@ -56,7 +56,7 @@ fn rumors_reach_everybody() {
 #[test]
 fn crashes_are_found_in_time() {
     each(1..4, |settings| {
-        well(scenario::crash(settings).limit("s to the first suspicion", 2.9).limit("until all know", 1.0));
+        well(scenarios::crash(settings).limit("s to the first suspicion", 2.9).limit("until all know", 1.0));
     });
 }
 
@@ -64,7 +64,7 @@ fn crashes_are_found_in_time() {
 fn broadcasts_come_once_and_in_order() {
     for (members, loss) in [(5, 0.0), (50, 0.0), (5, 0.2), (50, 0.2)] {
         for seed in 1..3 {
-            let row = well(scenario::broadcast(&Settings { loss, ..Settings::lan(members, seed) }));
+            let row = well(scenarios::broadcast(&Settings { loss, ..Settings::lan(members, seed) }));
             // As fast as a write.
             assert!(loss > 0.0 || row.value("mean ms until all have one") <= 10.0, "{row}");
         }
@@ -75,7 +75,7 @@ fn broadcasts_come_once_and_in_order() {
 fn queries_are_answered_by_each_that_they_ask() {
     for (members, loss) in [(5, 0.0), (50, 0.0), (200, 0.0), (5, 0.2), (50, 0.2)] {
         for seed in 1..3 {
-            let row = well(scenario::query(&Settings { loss, ..Settings::lan(members, seed) }));
+            let row = well(scenarios::query(&Settings { loss, ..Settings::lan(members, seed) }));
             assert!(loss > 0.0 || row.value("most") <= 600.0, "{row}");
         }
     }
@@ -84,7 +84,7 @@ fn queries_are_answered_by_each_that_they_ask() {
 #[test]
 fn restarts_bring_the_state_back() {
     for members in [3, 20] {
-        let row = scenario::restart(&Settings::lan(members, 1));
+        let row = scenarios::restart(&Settings::lan(members, 1));
         let row = well(
             row.limit("ms from the first start to full views", 4_000.0).limit("bytes per member", 20_000.0),
         );
@@ -98,7 +98,7 @@ fn restarts_bring_the_state_back() {
 fn splits_heal() {
     for (members, buried, views, roots) in [(5, 12.0, 6.0, 8.0), (50, 13.0, 4.0, 6.0), (200, 14.0, 4.0, 6.0)]
     {
-        let row = scenario::partition_heal(&Settings::lan(members, 1));
+        let row = scenarios::partition_heal(&Settings::lan(members, 1));
         let row = row.limit("s until buried", buried).limit("s from the heal to full views", views);
         well(row.limit("to equal roots", roots).limit("most bytes in a second", 256_000.0 * 1.3));
     }
@@ -106,10 +106,10 @@ fn splits_heal() {
 
 #[test]
 fn runs_of_one_seed_are_byte_identical() {
-    let rows = SIZES.map(|members| well(scenario::replay(&Settings::lan(members, 7))));
+    let rows = SIZES.map(|members| well(scenarios::replay(&Settings::lan(members, 7))));
     assert!(rows.iter().all(|row| row.value("steps") > 1_000.0), "{rows:?}");
     // Another seed must give another trace: otherwise equal traces would prove nothing.
-    assert_ne!(scenario::replay(&Settings::lan(5, 8)).exposure, rows[0].exposure);
+    assert_ne!(scenarios::replay(&Settings::lan(5, 8)).exposure, rows[0].exposure);
 }
 
 #[test]
@@ -118,19 +118,19 @@ fn swarms_become_whole() {
     let known =
         [202_433, 202_858, 203_352, 204_656, 207_642, 210_372, 400_050, 626_831, 2_000_994, 27_000_792];
     for seed in (1_000..1_060).chain(known) {
-        let figures = hearsay_sim::swarm::draw(seed).run();
-        let figures =
-            figures.unwrap_or_else(|failure| panic!("{failure}\n{}", hearsay_sim::swarm::command(seed)));
+        let figures = hearsay_sim::histories::swarm::draw(seed).run();
+        let figures = figures
+            .unwrap_or_else(|failure| panic!("{failure}\n{}", hearsay_sim::histories::swarm::command(seed)));
         assert!(figures.of("steps") > 0);
     }
-    let case = hearsay_sim::swarm::draw(1_003);
+    let case = hearsay_sim::histories::swarm::draw(1_003);
     assert_eq!(case.trace(), case.trace());
 }
 
 #[test]
 fn members_that_start_again_together_keep_a_small_bandwidth() {
     // About 50 of them compare their entries with the one that is ready, which may send 60 kB a second.
-    assert_eq!(hearsay_sim::swarm::draw(32_002_766).run().err(), None);
+    assert_eq!(hearsay_sim::histories::swarm::draw(32_002_766).run().err(), None);
 }
 
 #[test]

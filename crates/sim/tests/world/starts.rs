@@ -5,7 +5,7 @@ use std::time::Duration;
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
 use hearsay_sim::histories::play;
-use hearsay_sim::starts::run;
+use hearsay_sim::histories::starts::run;
 use hearsay_sim::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,5 +1,13 @@
 //! Plays random histories on several threads, and sums up what came of them.
 
+pub mod atomic;
+pub mod deletes;
+pub mod leaves;
+pub mod locks;
+pub mod messages;
+pub mod starts;
+pub mod swarm;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Mutex;

@@ -177,7 +177,7 @@ impl History {
             drop(seen);
             world.apply(&timed.fault);
         }
-        world.calm();
+        world.clear_faults();
         for host in (0..self.members).filter(|host| !world.is_up(*host)).collect::<Vec<_>>() {
             seen.borrow_mut().newest[host].clear();
             world.start_usual(host);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 
-use crate::locks::{Cluster, RunOptions, exits};
+use crate::histories::locks::{Cluster, RunOptions, exits};
 
 const SECOND: Duration = Duration::from_secs(1);
 

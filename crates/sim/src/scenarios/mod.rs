@@ -3,6 +3,7 @@
 mod leave;
 mod messaging;
 mod restart;
+pub mod update;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -145,7 +145,7 @@ pub fn is_a_value(key: u32, value: &[u8]) -> bool {
 
 impl Network {
     /// Ends cuts, and loses, repeats and holds back nothing any more.
-    pub fn calm(&mut self) {
+    pub fn clear_faults(&mut self) {
         self.heal();
         (self.loss, self.duplicate, self.reorder) = (Loss::Independent(0.0), 0.0, 0.0);
     }
@@ -249,8 +249,8 @@ impl World {
     }
 
     /// Ends all faults except crashes: the network loses nothing, and no process is stalled.
-    pub fn calm(&mut self) {
-        self.network.calm();
+    pub fn clear_faults(&mut self) {
+        self.network.clear_faults();
         for host in 0..self.hosts.len() {
             self.network.limit_uplink(host, 0.0);
             self.hosts[host].socket_bytes_max = SOCKET_BYTES;

@@ -8,8 +8,8 @@ use hearsay_proto::Config;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::time::Mono;
 
-use crate::locks::history::begin_anew;
-use crate::locks::{Checker, Cluster};
+use crate::histories::locks::history::begin_anew;
+use crate::histories::locks::{Checker, Cluster};
 use crate::network::BRIDGE;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use super::contexts::Contexts;
 use super::requests::Requests;
 use crate::Loss;
 use crate::histories::Figures;
-use crate::swarm::not_whole;
+use crate::histories::swarm::not_whole;
 use crate::world::{Broken, MemberEvent, Observation, Stall, World};
 
 /// Topics of broadcasts. All members subscribe to the first one. The last two have the same short hash, by which members name topics.
@@ -73,7 +73,7 @@ struct History {
     answers: BTreeSet<(Mono, Run, u64, usize)>,
     ends: BTreeSet<(Mono, Run, End)>,
     /// The network has no faults, and processes only start, leave and are busy. So nothing may be lost or uncertain.
-    is_calm: bool,
+    is_fault_free: bool,
     contexts: Contexts,
     log_read: usize,
     /// For each wait for a broadcast when it began, and which members its host saw then.
@@ -143,7 +143,7 @@ impl History {
         self.ends.insert((self.world.now + LEAVES_FOR, run, End::Leave));
         // A member that leaves still answers others, and ends its own calls only when it stops.
         self.check.awake_since.insert(host, Mono::FAR);
-        if self.is_calm {
+        if self.is_fault_free {
             self.check.left.insert(run, known);
         }
     }
@@ -391,7 +391,7 @@ impl History {
         let count = self.world.hosts.len();
         let (host, other) = (self.rng.below(count), self.rng.below(count));
         let lives = self.world.is_up(host);
-        if self.is_calm || self.rng.chance(0.2) {
+        if self.is_fault_free || self.rng.chance(0.2) {
             return self.change(host, other);
         }
         match self.rng.below(20) {
@@ -545,7 +545,7 @@ impl History {
 
     /// Ends all faults. Then each member must get what it missed, and all calls must work.
     fn finish(&mut self) {
-        self.world.network.calm();
+        self.world.network.clear_faults();
         self.world.pass_streams();
         for host in self.living() {
             self.resume(host);
@@ -626,7 +626,7 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
     }
     let mut world = World::new(rng.u64(), hosts, config);
     world.broken = options.broken;
-    let is_calm = rng.chance(0.25);
+    let is_fault_free = rng.chance(0.25);
     if rng.chance(0.3) {
         world.set_window(WINDOW_BYTES);
     }
@@ -634,9 +634,9 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
     let passes_on = rng.chance(0.4) || options.members.is_some_and(|members| members <= 33);
     world.fanout = passes_on.then_some(3);
     // Some senders are faster than their slowest receivers.
-    world.queue_bytes = (!is_calm && rng.chance(0.2)).then_some(QUEUE_BYTES);
+    world.queue_bytes = (!is_fault_free && rng.chance(0.2)).then_some(QUEUE_BYTES);
     world.network.draw_quality(&mut rng, &[0.0, 0.01, 0.2]);
-    if is_calm {
+    if is_fault_free {
         (world.network.loss, world.network.duplicate) = (Loss::Independent(0.0), 0.0);
     }
     if let Some(host) = options.trace {
@@ -646,7 +646,7 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
     let requests = Requests::new(seed);
     let (views, contexts) = (BTreeMap::new(), Contexts { are_sent: options.contexts });
     let mut history =
-        History { world, check, requests, rng, answers, ends, log_read: 0, views, is_calm, contexts };
+        History { world, check, requests, rng, answers, ends, log_read: 0, views, is_fault_free, contexts };
     let first = if history.rng.chance(0.5) { hosts } else { 1 + history.rng.below(hosts) };
     for host in 0..first {
         history.start(host);
@@ -665,9 +665,9 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
         }
         history.check.overdue(history.world.now);
     }
-    if !is_calm && history.rng.chance(0.1) {
+    if !is_fault_free && history.rng.chance(0.1) {
         history.block_long();
-    } else if !is_calm && Rng::from_number(!seed).chance(0.15) {
+    } else if !is_fault_free && Rng::from_number(!seed).chance(0.15) {
         history.cut_long();
     }
     if history.check.failures.is_empty() {

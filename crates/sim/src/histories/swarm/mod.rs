@@ -94,10 +94,7 @@ impl Case {
             (limits.wants_max, limits.needs_max) = (8, 64);
             limits.change_log_max = 128;
         }
-        #[cfg(feature = "experiments")]
-        {
-            config.anti_entropy.without = self.without;
-        }
+        config.anti_entropy.without = self.without;
         config
     }
 
@@ -125,7 +122,7 @@ impl Case {
         world
     }
 
-    /// The world of this case after its faults, calm again, with no process of a member that left. Prints what the host `traced` does.
+    /// The world of this case after its faults were cleared, with no process of a member that left. Prints what the host `traced` does.
     fn play(&self, traced: Option<usize>) -> World {
         let mut world = self.start(|world| traced.into_iter().for_each(|host| world.watch(host)));
         let mut schedule = self.schedule.clone();
@@ -136,7 +133,7 @@ impl Case {
         }
         schedule.sort_by_key(|t| t.at_ms);
         world.play(&schedule, Duration::from_millis(self.length_ms));
-        world.calm();
+        world.clear_faults();
         // Clocks that are hours off are set right in the end, also where shrinking has left that out.
         let is_wrong = |offset_ms: i64| offset_ms.unsigned_abs() > CLOCKS_DIFFER.as_millis() as u64;
         for host in world.hosts.iter_mut().filter(|host| is_wrong(host.clock_offset_ms)) {

@@ -1,10 +1,10 @@
 //! Simulates locks with the real failure detector and messages, in virtual time: random histories, and figures about them.
 
-mod calm;
 mod check;
 mod cluster;
 mod deployment;
 mod exits;
+mod fault_free;
 mod founding;
 mod history;
 mod terms;

@@ -8,8 +8,8 @@ use hearsay_proto::Config;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::rng::Rng;
 
-use super::calm;
 use super::cluster::{Cluster, between};
+use super::fault_free;
 use crate::Loss;
 use crate::histories::Figures;
 use crate::network::BRIDGE;
@@ -362,7 +362,7 @@ pub fn small_tables(config: &mut Config, rng: &mut Rng) {
 /// Runs one random history. In every fourth one nothing fails.
 pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     if seed % 4 == 3 {
-        return calm::run(seed, options);
+        return fault_free::run(seed, options);
     }
     let mut rng = Rng::from_number(seed);
     let hosts = 2 + rng.below(7);
@@ -423,7 +423,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     }
     let again = if c.has_failed() { None } else { finish(&mut c) };
     if again.is_some() && !c.has_failed() {
-        calm::check(&mut c, &mut rng, 3);
+        fault_free::check(&mut c, &mut rng, 3);
     }
     c.end(again)
 }

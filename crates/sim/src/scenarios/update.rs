@@ -10,7 +10,7 @@ use hearsay_proto::time::Mono;
 
 use crate::network::Loss;
 use crate::observe::Meter;
-use crate::scenario::Settings;
+use crate::scenarios::Settings;
 use crate::stats::Quantiles;
 use crate::table::Row;
 use crate::world::World;

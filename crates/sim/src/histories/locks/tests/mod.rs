@@ -486,8 +486,8 @@ fn broken_without(rule: LockRule, seeds: impl IntoIterator<Item = u64>) -> Optio
 #[test]
 fn histories_without_a_fault_notice_what_went_wrong_there() {
     for rule in [LockRule::OnlyTold, LockRule::KeepOwn, LockRule::NewTokens] {
-        let calm = (0..60).map(|n| 4 * n + 3);
-        assert!(broken_without(rule, calm).is_some(), "{rule:?}");
+        let fault_free = (0..60).map(|n| 4 * n + 3);
+        assert!(broken_without(rule, fault_free).is_some(), "{rule:?}");
     }
 }
 

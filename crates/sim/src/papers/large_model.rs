@@ -1,4 +1,4 @@
-//! The lean model, for clusters that are too large for a [`hearsay_proto::Gossip`] of each member. It runs only the protocol's code that
+//! The large model, for clusters that are too large for a [`hearsay_proto::Gossip`] of each member. It runs only the protocol's code that
 //! spreads updates, [`Relay`] and [`Rumors`]. All members share one membership table, and there is neither failure detection nor
 //! anti-entropy. Sizes of datagrams, bandwidth limit, delays and losses are as in the other simulations.
 
@@ -76,7 +76,7 @@ enum SimEvent {
     Arrival { to: u32, from: u32, messages: Rc<Vec<Message>> },
 }
 
-struct Lean<'a> {
+struct LargeModel<'a> {
     config: Config,
     sites: Vec<Site>,
     roster: &'a Roster,
@@ -142,7 +142,7 @@ pub fn spread(config: &Config, roster: &Roster, loss: f64, seed: u64) -> Spread 
         timer: Mono::FAR,
     };
     let id = roster.hasher().entry_rumor(&entry);
-    let mut lean = Lean {
+    let mut model = LargeModel {
         config: config.clone(),
         sites: (0..members).map(|_| site()).collect(),
         roster,
@@ -157,21 +157,21 @@ pub fn spread(config: &Config, roster: &Roster, loss: f64, seed: u64) -> Spread 
         spread: Spread { members, ..Spread::default() },
         sent: [0; 2],
     };
-    lean.receive_update(origin, ArrivedBy::Own);
-    lean.drain(origin);
-    while lean.spread.times_ms.len() < members && lean.step() {}
+    model.receive_update(origin, ArrivedBy::Own);
+    model.drain(origin);
+    while model.spread.times_ms.len() < members && model.step() {}
     let sent = |(relay, rumors): &(Relay, Rumors)| relay.metrics.records_sent + rumors.metrics.records_sent;
-    let records: u64 = lean.sites.iter().filter_map(|s| s.parts.as_deref()).map(sent).sum();
+    let records: u64 = model.sites.iter().filter_map(|s| s.parts.as_deref()).map(sent).sum();
     let n = members as f64;
-    lean.spread.copies = records as f64 / n;
-    lean.spread.datagrams = lean.sent[0] as f64 / n;
-    lean.spread.bytes = lean.sent[1] as f64 / n;
-    lean.spread
+    model.spread.copies = records as f64 / n;
+    model.spread.datagrams = model.sent[0] as f64 / n;
+    model.spread.bytes = model.sent[1] as f64 / n;
+    model.spread
 }
 
-impl Lean<'_> {
+impl LargeModel<'_> {
     fn parts(&mut self, site: usize) -> (&mut Relay, &mut Rumors) {
-        let Lean { sites, config, roster, rng, now, .. } = self;
+        let LargeModel { sites, config, roster, rng, now, .. } = self;
         let Site { parts, budget, .. } = &mut sites[site];
         let (relay, rumors) = &mut **parts.get_or_insert_with(|| {
             let mut rumors = Rumors::new(config);
