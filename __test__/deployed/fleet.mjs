@@ -51,7 +51,7 @@ export class Fleet {
   #cleanups = []
   #failure = {}
   #secrets = {
-    CLUSTER_KEY: randomBytes(32).toString('base64'),
+    HEARSAY_KEYS: randomBytes(32).toString('base64'),
     SESSION_SECRET: randomBytes(32).toString('hex'),
   }
 
