@@ -1,8 +1,8 @@
 // Runs all checks of the repository, also after one has failed, and counts the results. The last line
 // is `N passed, N failed`; the exit code is 1 if anything failed. `--only PART` runs one part, `--help` lists them.
 import { parseArgs } from 'node:util'
-import { setup } from './setup.mjs'
-import { run, tools } from './tools.mjs'
+import { setup } from './build/setup.mjs'
+import { run, tools } from './build/tools.mjs'
 
 const { cargo } = tools
 const tests = ['test', '--workspace', '--locked', '--no-fail-fast']
@@ -35,7 +35,7 @@ const PARTS = {
   },
   workflows: {
     says: 'lint of the workflows and of deployment files, where the linters are installed',
-    line: [process.execPath, 'scripts/workflows.mjs'],
+    line: [process.execPath, 'scripts/build/lint-workflows.mjs'],
   },
   docs: {
     says: 'every public name is documented',
@@ -86,7 +86,7 @@ const USAGE = `npm test [-- --only PART[,PART]...]
 Without --only every part runs:
 ${names.map((name) => `  ${name.padEnd(10)} ${PARTS[name].says}`).join('\n')}
 
-The last line is \`N passed, N failed\`. One file or title: npx ava __test__/ring.spec.ts -m 'title*'
+The last line is \`N passed, N failed\`. One file or title: npx ava __test__/coordination/ring.spec.ts -m 'title*'
 `
 
 /** The parts that the command line asks for; undefined if there is nothing to run. */

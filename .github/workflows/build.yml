@@ -56,7 +56,7 @@ jobs:
           -- --locked
       - name: The file is for this target and for old systems
         shell: bash
-        run: node scripts/binaries/inspect.mjs "native/hearsay.$SUFFIX.node"
+        run: node scripts/release/binaries/inspect.mjs "native/hearsay.$SUFFIX.node"
       - name: The committed loader and types are the generated ones
         shell: bash
         run: git diff --exit-code -- native

@@ -37,7 +37,7 @@ jobs:
       - run: npm run typecheck
       - run: npx typedoc --emit none
       - name: One version everywhere
-        run: node scripts/release.mjs check
+        run: node scripts/release/main.mjs check
       - name: actionlint and zizmor
         run: |
           go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
@@ -109,11 +109,11 @@ jobs:
           name: addon-${{ matrix.suffix }}
           path: native
       - run: npm ci
-      - run: node scripts/compile.mjs
+      - run: node scripts/build/compile.mjs
       - name: Tests, the packed package among them
         run: npx ava
       - name: Packed, installed and run
-        run: node scripts/packed.mjs
+        run: node __test__/package/packed.mjs
 
   musl:
     name: ava (${{ matrix.suffix }}, Node ${{ matrix.node }})
@@ -142,7 +142,7 @@ jobs:
           IMAGE: node:${{ matrix.node }}-alpine
         run: >
           docker run --rm -v "$PWD:/work" -w /work "$IMAGE" sh -c
-          "apk add --no-cache git && npm ci && node scripts/compile.mjs && npx ava '__test__/**' '!__test__/licences.spec.ts' && node scripts/packed.mjs"
+          "apk add --no-cache git && npm ci && node scripts/build/compile.mjs && npx ava '__test__/**' '!__test__/package/licences.spec.ts' && node __test__/package/packed.mjs"
 
   deployed:
     name: integrations as deployed
@@ -162,8 +162,8 @@ jobs:
           name: addon-linux-x64-gnu
           path: native
       - run: npm ci
-      - run: node scripts/compile.mjs
-      - run: npm run test:deployed
+      - run: node scripts/build/compile.mjs
+      - run: npm run test:system -- deployed
 
   demo:
     runs-on: ubuntu-24.04

@@ -52,8 +52,8 @@ jobs:
       - uses: ./.github/actions/rust
       - run: npm run setup
       # A skipped run would be a green one.
-      - run: sudo "$(command -v node)" scripts/netns.mjs --probe
-      - run: sudo "$(command -v node)" scripts/netns.mjs --built --long
+      - run: sudo "$(command -v node)" __test__/system/netns/main.mjs --probe
+      - run: sudo "$(command -v node)" __test__/system/netns/main.mjs --built --long
   rumors:
     runs-on: ubuntu-24.04
     timeout-minutes: 330
@@ -210,9 +210,9 @@ jobs:
       - uses: ./.github/actions/rust
       - run: npm run setup
       # A million events and ten thousand starts and stops: memory, descriptors and threads stay flat.
-      - run: npm run soak
-      - run: npm run matrix
-      - run: npm run binaries
+      - run: npm run test:system -- soak
+      - run: npm run test:package -- matrix
+      - run: npm run release:binaries
   toolchains:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -225,7 +225,7 @@ jobs:
           node-version: 24
           package-manager-cache: false
       - uses: ./.github/actions/rust
-      - run: npm run toolchains
+      - run: npm run test:package -- toolchains
   bench:
     runs-on: ubuntu-24.04
     timeout-minutes: 120

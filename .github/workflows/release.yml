@@ -28,7 +28,7 @@ jobs:
       - name: One version everywhere, which the tag names, and the texts of a published version
         env:
           TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
-        run: node scripts/release.mjs check "${TAG:-v$(node -p 'require("./package.json").version')}"
+        run: node scripts/release/main.mjs check "${TAG:-v$(node -p 'require("./package.json").version')}"
       - name: The commit is on main
         run: git merge-base --is-ancestor "$GITHUB_SHA" origin/main
 
@@ -54,13 +54,13 @@ jobs:
           path: native
           merge-multiple: true
       - run: npm ci
-      - run: node scripts/compile.mjs
+      - run: node scripts/build/compile.mjs
       - name: All eight files are what they are named
-        run: node scripts/release.mjs pack --binaries native --into tarballs
+        run: node scripts/release/main.mjs pack --binaries native --into tarballs
       - name: Installed from the tarballs, the library runs; publint and attw agree
-        run: npx ava __test__/package.spec.ts __test__/native.spec.ts
+        run: npx ava __test__/package/package.spec.ts __test__/addon/native.spec.ts
       - name: Dry run
-        run: node scripts/release.mjs publish --into tarballs --dry-run
+        run: node scripts/release/main.mjs publish --into tarballs --dry-run
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: tarballs
@@ -78,7 +78,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      - run: node scripts/notices.mjs --sbom hearsay.cdx.json
+      - run: node scripts/release/notices.mjs --sbom hearsay.cdx.json
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: sbom
@@ -111,7 +111,7 @@ jobs:
       - name: This npm knows trusted publishing
         run: '[ "$(printf "11.5.1\n%s\n" "$(npm --version)" | sort -V | head -1)" = 11.5.1 ]'
       - name: Publish
-        run: node scripts/release.mjs publish --into tarballs
+        run: node scripts/release/main.mjs publish --into tarballs
 
   page:
     name: release on GitHub, with the SBOM

@@ -4,7 +4,7 @@ import { HandOver } from '../../ts/cache/handover.js'
 import { Memory } from '../../ts/cache/memory.js'
 import type { Peers } from '../../ts/cache/peers.js'
 import type { Put } from '../../ts/cache/wire.js'
-import { type Host, World } from './world.js'
+import { type Host, World } from '../simulation/cache-model.js'
 
 const KEYS = Array.from({ length: 100 }, (_, i) => `k${i}`)
 const SEEDS = [1, 2, 3, 4, 5]

@@ -1,7 +1,7 @@
 import test from 'ava'
 import { cache } from '../../ts/cache/index.js'
 import { Cluster } from '../../ts/index.js'
-import { type Host, World } from './world.js'
+import { type Host, World } from '../simulation/cache-model.js'
 
 const KEYS = Array.from({ length: 20 }, (_, n) => `k${n}`)
 

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { child } from '../child.js'
+import { child } from '../support/child.js'
 
 test('who waits for a cache keeps the process running, though its timers do not', async (t) => {
   const { code, stdout } = await child(`

@@ -7,7 +7,7 @@ import { ClusterCounters } from '../../ts/counters/counters.js'
 import { type Counters, counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { seeded } from '../seeded.js'
+import { seeded } from '../support/seeded.js'
 import { DAY } from './model.js'
 
 const timeoutMs = 90_000

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { seeded } from '../seeded.js'
+import { seeded } from '../support/seeded.js'
 import { DAY, HOUR, type Member, World } from './model.js'
 
 const wait = () => ({})

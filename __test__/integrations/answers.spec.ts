@@ -1,5 +1,5 @@
 import test from 'ava'
-import { Answers } from '../../ts/integrations/answers.js'
+import { Answers } from '../../ts/integrations/socket-io/answers.js'
 
 test('a request ends when the last server has answered or gone', (t) => {
   const requests = new Answers()

@@ -2,8 +2,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { RateLimiterMemory, type RateLimiterRes } from 'rate-limiter-flexible'
 import type { Cluster } from '../../ts/index.js'
+import { HearsayThrottlerStorage } from '../../ts/integrations/rate-limit/throttler.js'
 import { type LimiterOptions, RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
-import { HearsayThrottlerStorage } from '../../ts/integrations/throttler.js'
 import { createTestCluster } from '../../ts/testing.js'
 
 /** For tests in which all servers answer, however busy the machine is. */

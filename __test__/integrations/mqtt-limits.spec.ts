@@ -12,9 +12,9 @@ import {
   HearsayPersistence,
   type PersistenceOptions,
 } from '../../ts/integrations/mqemitter.js'
-import { Subscriptions } from '../../ts/integrations/subscriptions.js'
+import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { seeded } from '../seeded.js'
+import { seeded } from '../support/seeded.js'
 
 process.removeAllListeners('warning')
 

@@ -6,8 +6,8 @@ import test, { type ExecutionContext } from 'ava'
 import { connect, connectAsync, type MqttClient } from 'mqtt'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
-import { HearsayPersistence } from '../../ts/integrations/mqtt-persistence.js'
-import { Subscriptions } from '../../ts/integrations/subscriptions.js'
+import { HearsayPersistence } from '../../ts/integrations/mqtt/persistence.js'
+import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
 import { createTestCluster } from '../../ts/testing.js'
 
 /** Starts a broker; returns its port and its persistence. */

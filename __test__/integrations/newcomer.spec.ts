@@ -3,8 +3,8 @@ import test from 'ava'
 import { createStorage } from 'unstorage'
 import { Cluster } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
-import { type Broker, HearsayPersistence } from '../../ts/integrations/mqtt-persistence.js'
-import { resumableStream } from '../../ts/integrations/resumable-stream.js'
+import { type Broker, HearsayPersistence } from '../../ts/integrations/mqtt/persistence.js'
+import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 
 /** What a server reads through each integration that keeps its data in the shared state. */

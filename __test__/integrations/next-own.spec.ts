@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { dated } from '../../ts/cache/nextstatic.js'
+import { dated } from '../../ts/cache/next-static.js'
 import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.js'
 
 test('one line of configuration names the handlers, and keeps what is there', async (t) => {

@@ -1,9 +1,9 @@
 // An instance of an application whose cache handler shares its tags, without Next.js around it.
 
-import type { NextCacheHandler } from '../../ts/cache/nextstatic.js'
+import type { NextCacheHandler } from '../../ts/cache/next-static.js'
 import { Cluster } from '../../ts/index.js'
 import { CacheHandler, getCluster, setCluster, shareTags } from '../../ts/integrations/next.js'
-import { serve } from './process.js'
+import { serve } from '../support/process.js'
 
 const pages = new Map<string, { tags: string[]; text: string; madeAt: number }>()
 const heard: unknown[] = []

@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import { unix } from '../signals.js'
-import { Process } from './process.js'
+import { Process } from '../support/process.js'
+import { unix } from '../support/signals.js'
 
 const instance = (t: ExecutionContext, env: NodeJS.ProcessEnv): Promise<Process> =>
-  Process.start(t, 'next.process.ts', env)
+  Process.start(t, new URL('./next.process.ts', import.meta.url), env)
 
 /** Asks until the answer is right; ava's limit is the only one. */
 async function until<T>(ask: () => Promise<T>, right: (answer: T) => boolean): Promise<T> {

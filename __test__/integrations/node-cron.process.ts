@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import cron from 'node-cron'
 import { Cluster } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
-import { serve } from './process.js'
+import { serve } from '../support/process.js'
 
 const runs: string[] = []
 const skipped: string[] = []

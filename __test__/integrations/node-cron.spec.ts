@@ -3,14 +3,14 @@ import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { Process } from './process.js'
+import { Process } from '../support/process.js'
 
 test('a task of node-cron runs once for each time, also after a server was killed and while one leaves', async (t) => {
-  const a = await Process.start(t, 'node-cron.process.ts')
+  const a = await Process.start(t, new URL('./node-cron.process.ts', import.meta.url))
   const near = { SEED: await a.call<string>('address') }
   const [b, c] = await Promise.all([
-    Process.start(t, 'node-cron.process.ts', near),
-    Process.start(t, 'node-cron.process.ts', near),
+    Process.start(t, new URL('./node-cron.process.ts', import.meta.url), near),
+    Process.start(t, new URL('./node-cron.process.ts', import.meta.url), near),
   ])
   const living = [a, b, c]
   await Promise.all(living.map((server) => server.call('members', 3)))

@@ -1,6 +1,6 @@
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
-import { HearsayEvents } from '../../ts/integrations/events.js'
+import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
 import { createTestCluster } from '../../ts/testing.js'
 
 type Room = HearsayEvents<{ room: number }>

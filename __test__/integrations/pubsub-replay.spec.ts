@@ -3,9 +3,9 @@ import test from 'ava'
 import { createPubSub } from 'graphql-yoga'
 import { createResumableStreamContext } from 'resumable-stream/generic'
 import type { Cluster } from '../../ts/index.js'
-import { HearsayEvents } from '../../ts/integrations/events.js'
+import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
+import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { eventTarget } from '../../ts/integrations/pubsub.js'
-import { resumableStream } from '../../ts/integrations/resumable-stream.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 
 interface Posts {

@@ -4,7 +4,7 @@ import test, { type ExecutionContext } from 'ava'
 import type { Store } from 'express-rate-limit'
 import fastify, { type FastifyInstance } from 'fastify'
 import type { Cluster } from '../../ts/index.js'
-import type { RateLimitOptions } from '../../ts/integrations/counters.js'
+import type { RateLimitOptions } from '../../ts/integrations/rate-limit/counters.js'
 import { fastifyStore, HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createTestCluster } from '../../ts/testing.js'
 

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { type Broken, Recovery, wantedOf } from '../../ts/integrations/recovery.js'
+import { type Broken, Recovery, wantedOf } from '../../ts/integrations/socket-io/recovery.js'
 
 const ALL = { rooms: [], except: [] }
 const take = (recovery: Recovery, pid: string, offset: string): Broken | undefined => {

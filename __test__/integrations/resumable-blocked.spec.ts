@@ -1,12 +1,14 @@
 import test from 'ava'
 import { createResumableStreamContext } from 'resumable-stream/generic'
 import { Cluster } from '../../ts/index.js'
-import { resumableStream } from '../../ts/integrations/resumable-stream.js'
-import { Process } from './process.js'
+import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
+import { Process } from '../support/process.js'
 
 test('a stream begins while the event loop of another server is blocked for good', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
-  const other = await Process.start(t, 'socket-io.process.ts', { SEED: cluster.self.address })
+  const other = await Process.start(t, new URL('./socket-io.process.ts', import.meta.url), {
+    SEED: cluster.self.address,
+  })
   await cluster.waitFor({ members: 2, timeoutMs: 60_000 })
   await other.call('block')
   const streams = createResumableStreamContext({ waitUntil: null, ...resumableStream(cluster) })

@@ -6,7 +6,7 @@ import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { Cluster } from '../../ts/index.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
-import { Process } from './process.js'
+import { Process } from '../support/process.js'
 
 test('clients of a server whose event loop is blocked for good can go on at another one', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
@@ -17,7 +17,10 @@ test('clients of a server whose event loop is blocked for good can go on at anot
   await once(http, 'listening')
   t.teardown(() => io.close())
 
-  const other = await Process.start(t, 'socket-io.process.ts', { SEED: cluster.self.address, RECOVERY: '' })
+  const other = await Process.start(t, new URL('./socket-io.process.ts', import.meta.url), {
+    SEED: cluster.self.address,
+    RECOVERY: '',
+  })
   while ((await io.of('/').adapter.serverCount()) !== 2)
     await new Promise((resolve) => setTimeout(resolve, 10))
   const ports = [await other.call<number>('port'), (http.address() as AddressInfo).port]

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { Server } from 'socket.io'
 import { Cluster } from '../../ts/index.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
-import { serve } from './process.js'
+import { serve } from '../support/process.js'
 
 const cluster = await Cluster.start({ profile: 'local', seeds: [process.env.SEED ?? ''] })
 const http = createServer()

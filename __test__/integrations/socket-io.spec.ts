@@ -12,7 +12,7 @@ import {
   createAdapter,
 } from '../../ts/integrations/socket-io.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { Process } from './process.js'
+import { Process } from '../support/process.js'
 
 /** A heartbeat that tells nothing during a test: what is known of other servers comes from the cluster. */
 const SLOW: AdapterOptions = {
@@ -52,7 +52,9 @@ async function known(count: number, ...servers: Server[]): Promise<void> {
 test('two processes: whole messages in order, answers of all, and no wait for a server that was killed', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
   const [io, port] = await server(t, cluster)
-  const other = await Process.start(t, 'socket-io.process.ts', { SEED: cluster.self.address })
+  const other = await Process.start(t, new URL('./socket-io.process.ts', import.meta.url), {
+    SEED: cluster.self.address,
+  })
   await known(2, io)
   const [near, far] = await Promise.all([client(t, port), client(t, await other.call<number>('port'))])
 

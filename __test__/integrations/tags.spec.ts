@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { SharedTags } from '../../ts/cache/nexttags.js'
+import { SharedTags } from '../../ts/cache/next-tags.js'
 import { Cluster } from '../../ts/index.js'
 
 test('a member that cannot share tags is stopped, as another one is started in its place', async (t) => {

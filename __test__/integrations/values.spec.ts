@@ -1,5 +1,5 @@
 import test from 'ava'
-import { values } from '../../ts/integrations/values.js'
+import { values } from '../../ts/integrations/common/values.js'
 
 const there = (value: unknown): unknown => values.decode(values.encode(value))
 

@@ -1,7 +1,7 @@
 import { deflateRawSync } from 'node:zlib'
 import test from 'ava'
 import { Message, read, type Said } from '../../ts/presence/wire.js'
-import { GRACE_MS, Servers } from './world.js'
+import { GRACE_MS, Servers } from '../simulation/presence-model.js'
 
 test('the others and the listeners hear of a change at once, and at most every 50 ms, also while people go for good', async (t) => {
   const servers = new Servers(1)

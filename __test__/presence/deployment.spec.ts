@@ -1,5 +1,5 @@
 import test from 'ava'
-import { type Server, Servers } from './world.js'
+import { type Server, Servers } from '../simulation/presence-model.js'
 
 test('a deployment that replaces one server after the other shows nobody as gone or as new', async (t) => {
   const servers = new Servers(1)

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { GRACE_MS, type Server, Servers } from './world.js'
+import { GRACE_MS, type Server, Servers } from '../simulation/presence-model.js'
 
 const shown = ({ presence }: Server): string[] =>
   presence

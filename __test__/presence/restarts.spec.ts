@@ -1,5 +1,5 @@
 import test from 'ava'
-import { GRACE_MS, Servers } from './world.js'
+import { GRACE_MS, Servers } from '../simulation/presence-model.js'
 
 test('who was at a server that restarts twice in a moment does not stay', async (t) => {
   const servers = new Servers(1)

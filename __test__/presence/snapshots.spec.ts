@@ -7,7 +7,7 @@ import type { Cluster } from '../../ts/index.js'
 import { type Changes, presence } from '../../ts/presence/index.js'
 import { Rooms, Seat } from '../../ts/presence/rooms.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { seeded } from '../seeded.js'
+import { seeded } from '../support/seeded.js'
 
 test('a list that is read at any moment and then follows the changes ends up right', (t) => {
   for (let seed = 0; seed < 300; seed++) {

@@ -2,7 +2,7 @@
 // carries out the orders of its parent, and answers with the measured times.
 import { createRequire } from 'node:module'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { answer } from '../../scripts/demo/calls.mjs'
+import { answer } from '../../__test__/support/calls.mjs'
 
 const [kind, name, where] = process.argv.slice(2)
 const TTL_MS = 600_000

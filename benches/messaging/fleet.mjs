@@ -1,7 +1,7 @@
 // Starts the processes of one kind, and measures them together with their server.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { ask } from '../../scripts/demo/process.mjs'
+import { ask } from '../../__test__/support/member-process.mjs'
 import { quantile, sum, within } from '../processes.mjs'
 import { LIMIT_MS, startProcesses } from './servers.mjs'
 

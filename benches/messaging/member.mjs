@@ -1,6 +1,6 @@
 // One process of `npm run bench:messaging`. Arguments: kind, name, where to connect, and its part: `requests`, `broadcasts` or `watch`. The
 // first process sends. Each payload begins with its time and number, which reveal latency, losses and order.
-import { answer } from '../../scripts/demo/calls.mjs'
+import { answer } from '../../__test__/support/calls.mjs'
 
 const [kind, name, where, part] = process.argv.slice(2)
 const { start } = await import(`./kinds/${kind}.mjs`)

@@ -6,7 +6,7 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { MemberProcess } from '../../scripts/demo/process.mjs'
+import { MemberProcess } from '../../__test__/support/member-process.mjs'
 import { freePort, sum, usage, within } from '../processes.mjs'
 
 /** A process that takes longer for an answer has failed. */

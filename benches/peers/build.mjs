@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ROOT, run, tools } from '../../scripts/tools.mjs'
+import { ROOT, run, tools } from '../../scripts/build/tools.mjs'
 import { missing } from '../messaging/servers.mjs'
 
 const HERE = join(ROOT, 'benches/peers')

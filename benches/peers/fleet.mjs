@@ -1,7 +1,7 @@
 // A cluster of any of the compared libraries. Its members are spread over processes, which answer the same calls for all libraries.
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { MemberProcess } from '../../scripts/demo/process.mjs'
+import { MemberProcess } from '../../__test__/support/member-process.mjs'
 import { usage } from '../processes.mjs'
 import { Network } from './network.mjs'
 

@@ -1,7 +1,7 @@
 // A loopback network for one cluster, in a network namespace that this run creates and removes. There bytes are counted, packets are lost
 // and the cluster is cut in halves in the same way for all libraries.
-import { Lab } from '../../scripts/netns/lab.mjs'
-import { command } from '../../scripts/netns/spaces.mjs'
+import { Lab } from '../../__test__/system/netns/lab.mjs'
+import { command } from '../../__test__/system/netns/namespaces.mjs'
 
 /** Group ids of the processes on the two sides of the cluster. By them the firewall knows who sends a packet. */
 const SIDES = [4201, 4202]

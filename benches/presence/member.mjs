@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Cluster } from 'hearsay'
 import { presence } from 'hearsay/presence'
-import { answer } from '../../scripts/demo/calls.mjs'
+import { answer } from '../../__test__/support/calls.mjs'
 
 let cluster
 let online

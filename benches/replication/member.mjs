@@ -1,7 +1,7 @@
 // One member of the benchmark in main.mjs, with default options unless it is given others.
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
+import { answer } from '../../__test__/support/calls.mjs'
 import { Cluster } from '../../dist/index.js'
-import { answer } from '../../scripts/demo/calls.mjs'
 import { BATCH, keyOf, VALUE } from './data.mjs'
 
 let cluster

@@ -2,7 +2,7 @@
 // with default options. Redis is one server without a replica. Exits with 1 if a number was returned twice.
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { setup } from '../../scripts/setup.mjs'
+import { setup } from '../../scripts/build/setup.mjs'
 import { missing, startProcesses } from '../messaging/servers.mjs'
 import { sum } from '../processes.mjs'
 

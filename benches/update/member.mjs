@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { answer } from '../../scripts/demo/calls.mjs'
+import { answer } from '../../__test__/support/calls.mjs'
 
 const [kind, name, where] = process.argv.slice(2)
 

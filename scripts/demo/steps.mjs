@@ -1,8 +1,8 @@
 // The five steps of the demo. Each returns its figures or throws; a step that throws is not ok, and the demo exits with 1.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ask, MemberProcess } from './process.mjs'
+import { ask, MemberProcess } from '../../__test__/support/member-process.mjs'
+import { check, sum, until } from '../../__test__/support/until.mjs'
 import { plotPhi } from './screen.mjs'
-import { check, sum, until } from './until.mjs'
 
 const GREETINGS_MS = 3_000
 const INTERVAL_MS = 200

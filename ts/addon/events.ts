@@ -1,4 +1,4 @@
-// Written by scripts/generate.mjs from `kinds!` in crates/addon/src/events.rs.
+// Written by scripts/build/generate.mjs from `kinds!` in crates/addon/src/events.rs.
 
 import type { LogLevel } from '../common/log.js'
 import type { Member } from '../common/member.js'

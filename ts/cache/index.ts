@@ -5,7 +5,7 @@
  * @packageDocumentation
  */
 
-import { checkedCluster } from '../anycluster.js'
+import { checkedCluster } from '../any-cluster.js'
 import { attachedTo } from '../common/attached.js'
 import { VIEWS } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'

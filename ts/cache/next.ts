@@ -1,11 +1,11 @@
-import { spreadToAll, untilWhole } from '../anycluster.js'
+import { spreadToAll, untilWhole } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { attempt, codeOf } from '../common/errors.js'
 import { isAnything, isNumber, optional, recordOf } from '../common/shapes.js'
 import { epochMs, setImmediate } from '../common/timers.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { leaveNow } from '../operation/leavenow.js'
+import { leaveNow } from '../operation/leave-now.js'
 import { nameOf } from './names.js'
 import type { Cache, CacheCluster } from './types.js'
 
@@ -97,7 +97,7 @@ async function openedOf(given: NextCacheParts | undefined): Promise<Opened | und
   }
   let tell: Opened['tell'] = async () => {}
   try {
-    const { shareStatic } = await import('./nextstatic.js')
+    const { shareStatic } = await import('./next-static.js')
     tell = shareStatic(cluster as Cluster)
   } catch {
     // Outside of Next.js there are no static pages.

@@ -1,5 +1,5 @@
 import { packedMembers } from '../addon/natives.js'
-import { untilReady } from '../anycluster.js'
+import { untilReady } from '../any-cluster.js'
 import { BoundedMap } from '../common/bounded.js'
 import { codeOf } from '../common/errors.js'
 import type { Member } from '../common/member.js'

@@ -1,4 +1,4 @@
-import type { AnyCluster } from '../anycluster.js'
+import type { AnyCluster } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import type { CacheMetrics } from '../common/attached.js'
 

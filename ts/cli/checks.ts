@@ -8,8 +8,8 @@ import { attempt } from '../common/errors.js'
 import type { Member } from '../common/member.js'
 import { isLoopbackHost } from '../operation/http/access.js'
 import type { Metrics } from '../operation/metrics/metrics.js'
+import { type Address, hostPort } from './args.js'
 import type { Client } from './client.js'
-import { type Address, hostPort } from './given.js'
 
 /** What one check of `doctor` found. */
 export interface Finding {

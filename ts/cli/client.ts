@@ -1,5 +1,5 @@
 import { messageOf } from '../common/errors.js'
-import { UsageError } from './given.js'
+import { UsageError } from './args.js'
 
 /** One server-sent event. */
 export interface StreamedEvent {

@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util'
 import { messageOf } from '../common/errors.js'
+import { didYouMean, Given, UsageError } from './args.js'
 import type { Client } from './client.js'
-import { didYouMean, Given, UsageError } from './given.js'
 
 /** An option of a command: how it is written, and what it does. */
 export interface OptionSpec {

@@ -1,7 +1,7 @@
 import { plain } from '../common/plain.js'
+import { Failed, UsageError } from './args.js'
 import { pathTo } from './client.js'
 import type { Command } from './command.js'
-import { Failed, UsageError } from './given.js'
 
 /** The answer of `/v1/join`. */
 interface Joined {

@@ -2,9 +2,9 @@ import { messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import { version } from '../common/version.js'
 import { binding } from '../native.js'
+import { addressOf, Failed } from './args.js'
 import { type Check, checksOf, type Finding, fail, ok } from './checks.js'
 import type { Command } from './command.js'
-import { addressOf, Failed } from './given.js'
 import { paint } from './text.js'
 
 const PLATFORM = `${process.platform}-${process.arch}`

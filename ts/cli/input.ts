@@ -1,7 +1,7 @@
 // Reads values from stdin, and recognises text that was meant to be JSON.
 import { attempt } from '../common/errors.js'
-import { UsageError } from './given.js'
-import { readExactText } from './textfile.js'
+import { UsageError } from './args.js'
+import { readExactText } from './text-file.js'
 
 const warn = (text: string): void => void process.stderr.write(`hearsay: warning: ${text}\n`)
 

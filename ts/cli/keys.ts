@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto'
 import { plain } from '../common/plain.js'
-import { keyId } from '../operation/operator/keyid.js'
+import { keyId } from '../operation/operator/key-id.js'
 import type { KeyRound } from '../operation/operator/rotation.js'
+import { Failed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
-import { Failed, UsageError } from './given.js'
 import { paint, table } from './text.js'
-import { readText } from './textfile.js'
+import { readText } from './text-file.js'
 
 const KEY = /^[A-Za-z0-9+/_-]{43}=?$/
 

@@ -3,8 +3,8 @@ import type { Member } from '../common/member.js'
 import { plain, shellWord, utc } from '../common/plain.js'
 import type { Health } from '../health/health.js'
 import type { ShownMember as Shown } from '../operation/http/members.js'
+import { Failed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
-import { Failed, UsageError } from './given.js'
 import { bytes, type Cell, paint, show, type Tone, table } from './text.js'
 
 const TONES: Readonly<Record<Member['liveness'], Tone>> = {

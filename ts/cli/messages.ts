@@ -1,8 +1,8 @@
 import { plain } from '../common/plain.js'
-import type { Reached } from '../messages/topics.js'
+import type { Reached } from '../messages/router.js'
+import { durationOf, Failed } from './args.js'
 import { pathTo } from './client.js'
 import type { Command, Context } from './command.js'
-import { durationOf, Failed } from './given.js'
 import { readValue, VALUE } from './state.js'
 import { paint, show, table } from './text.js'
 

@@ -1,9 +1,9 @@
 import type { ClusterOptions } from '../options/options.js'
 import { type SimulatedTimes, type Simulation, type SimulationKind, simulate } from '../tools/simulate.js'
+import { Failed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
-import { Failed, UsageError } from './given.js'
 import { bars, paint, table } from './text.js'
-import { readText } from './textfile.js'
+import { readText } from './text-file.js'
 
 const KINDS: readonly SimulationKind[] = ['rumor', 'broadcast', 'query', 'crash', 'join', 'partition']
 

@@ -1,8 +1,8 @@
 import { plain, plainJson, plainLines } from '../common/plain.js'
 import { inexactNumber } from '../operation/http/numbers.js'
+import { durationOf, Failed, UsageError } from './args.js'
 import { pathTo } from './client.js'
 import type { Command, Context } from './command.js'
-import { durationOf, Failed, UsageError } from './given.js'
 import { checkText, isBrokenJson, readInput } from './input.js'
 import { paint, show } from './text.js'
 

@@ -1,6 +1,6 @@
 // The environment variables of the command line.
 import { variable } from '../options/environment.js'
-import { type Given, UsageError } from './given.js'
+import { type Given, UsageError } from './args.js'
 
 /** Where the member serves HTTP: `--http`, else `HEARSAY_HTTP`, else the default. */
 export const httpAddress = (given: Given): string =>

@@ -19,7 +19,7 @@ import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '..
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
 import { type KeyLock, keyLockLost } from '../state/round.js'
-import { Line } from './line.js'
+import { Line } from './lock-queue.js'
 import type { LockObserver } from './observer.js'
 
 /** Longest key in bytes. */

@@ -16,8 +16,8 @@ import { attempt, callAddon, fromNative } from '../common/errors.js'
 import { hasTags, type Member, tags } from '../common/member.js'
 import { IN_FILTER } from '../members/filter.js'
 import { binding, type NativeRing, type RingEntry } from '../native.js'
-import type { HashRingOptions, RingChange, RingMember, RingOptions } from './ringoptions.js'
-import { Lookup } from './ringtable.js'
+import type { HashRingOptions, RingChange, RingMember, RingOptions } from './ring-options.js'
+import { Lookup } from './ring-table.js'
 
 /** Up to this many owners of a key are found quicker in TypeScript, more in the addon. */
 const WALK_MAX = 16

@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 
-import { checkedCluster } from '../anycluster.js'
+import { checkedCluster } from '../any-cluster.js'
 import { argument, fitsUtf8, integer, object, only } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'

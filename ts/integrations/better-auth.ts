@@ -6,7 +6,7 @@
 
 import { createHash } from 'node:crypto'
 import { beyondQuota } from '../addon/natives.js'
-import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../anycluster.js'
+import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../any-cluster.js'
 import { integer, object, text, wrongArgument } from '../common/check.js'
 import { attempt } from '../common/errors.js'
 import { isString } from '../common/shapes.js'
@@ -14,8 +14,8 @@ import { checkVersion } from '../common/supported.js'
 import { epochMs } from '../common/timers.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
-import { countersOf } from './counters.js'
-import { type Content, sessionsOf } from './sessions.js'
+import { type Content, sessionsOf } from './common/sessions.js'
+import { countersOf } from './rate-limit/counters.js'
 
 /** Options of {@link hearsayStorage}. */
 export interface AuthStorageOptions {

@@ -6,13 +6,13 @@
 import type { EventEmitter } from 'node:events'
 // @ts-expect-error: its types are a package of their own
 import session from 'express-session'
-import { type AnyCluster, untilWhole } from '../anycluster.js'
+import { type AnyCluster, untilWhole } from '../any-cluster.js'
 import { integer, object, text } from '../common/check.js'
 import { messageOf } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import { nextTick } from '../common/timers.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
-import { sessionsOf } from './sessions.js'
+import { sessionsOf } from './common/sessions.js'
 
 checkVersion('express-session', 'express-session', ['1.10.0', '2.0.0'])
 

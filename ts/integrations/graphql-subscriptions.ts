@@ -5,15 +5,15 @@
  */
 
 import { PubSubEngine } from 'graphql-subscriptions'
-import { type AnyCluster, checkedCluster } from '../anycluster.js'
+import { type AnyCluster, checkedCluster } from '../any-cluster.js'
 import { show } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { isAnything } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { topicOf } from './topic.js'
-import { values } from './values.js'
+import { topicOf } from './common/topic.js'
+import { values } from './common/values.js'
 
 checkVersion('graphql-subscriptions', 'graphql-subscriptions', ['2.0.0', '4.0.0'])
 

@@ -17,7 +17,7 @@ import type {
   onLoadDocumentPayload,
   onStoreDocumentPayload,
 } from '@hocuspocus/server'
-import { type AnyCluster, checkedCluster } from '../anycluster.js'
+import { type AnyCluster, checkedCluster } from '../any-cluster.js'
 import { nameOf } from '../cache/names.js'
 import { show } from '../common/check.js'
 import { attempt, HearsayError } from '../common/errors.js'
@@ -27,10 +27,10 @@ import { after, performance, type Timer } from '../common/timers.js'
 import type { Held } from '../coordination/lock.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspocus-wire.js'
-import { broadcastParts, isPart, isTooLarge, Parts, sendParts } from './parts.js'
-import { topicOf } from './topic.js'
-import { values } from './values.js'
+import { broadcastParts, isPart, isTooLarge, Parts, sendParts } from './common/parts.js'
+import { topicOf } from './common/topic.js'
+import { values } from './common/values.js'
+import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspocus/wire.js'
 
 checkVersion('hocuspocus', '@hocuspocus/server', ['3.0.0', '5.0.0'])
 

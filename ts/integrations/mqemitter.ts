@@ -6,18 +6,18 @@
 
 import { randomUUID } from 'node:crypto'
 import mqemitter, { type Message, type MQEmitter } from 'mqemitter'
-import { type AnyCluster, checkedCluster } from '../anycluster.js'
+import { type AnyCluster, checkedCluster } from '../any-cluster.js'
 import { attempt } from '../common/errors.js'
 import { isBuffer, isRecord, isString, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { Inbound } from '../messages/inbound.js'
-import type { Sent } from '../messages/topics.js'
+import type { Sent } from '../messages/router.js'
 import type { Namespace } from '../namespace.js'
-import { copied, hearsRetained } from './mqtt-persistence.js'
-import { broadcastParts, isPart, isTooLarge, Parts } from './parts.js'
-import { values } from './values.js'
+import { broadcastParts, isPart, isTooLarge, Parts } from './common/parts.js'
+import { values } from './common/values.js'
+import { copied, hearsRetained } from './mqtt/persistence.js'
 
-export { HearsayPersistence, type PersistenceOptions } from './mqtt-persistence.js'
+export { HearsayPersistence, type PersistenceOptions } from './mqtt/persistence.js'
 
 checkVersion('mqemitter', 'mqemitter', ['6.0.0', '8.0.0'])
 

@@ -13,15 +13,15 @@ import {
   Server,
   type WritePacket,
 } from '@nestjs/microservices'
-import { type AnyCluster, checkedCluster } from '../anycluster.js'
+import { type AnyCluster, checkedCluster } from '../any-cluster.js'
 import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { after, performance, setImmediate, sleep, type Timer } from '../common/timers.js'
 import type { AnyOptions, RespondOptions } from '../messages/groups.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { topicOf } from './topic.js'
-import { values } from './values.js'
+import { topicOf } from './common/topic.js'
+import { values } from './common/values.js'
 
 checkVersion('nestjs-microservices', '@nestjs/microservices', ['10.0.0', '13.0.0'])
 

@@ -5,7 +5,7 @@
  */
 import type { INestApplicationContext } from '@nestjs/common'
 import { IoAdapter } from '@nestjs/platform-socket.io'
-import type { AnyCluster } from '../anycluster.js'
+import type { AnyCluster } from '../any-cluster.js'
 import { checkVersion } from '../common/supported.js'
 import { type AdapterOptions, createAdapter } from './socket-io.js'
 

@@ -4,18 +4,18 @@
  * @packageDocumentation
  */
 import type { NextEntry, NextUseCacheHandler } from '../cache/next.js'
-import type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/nextstatic.js'
-import type { SharedTags } from '../cache/nexttags.js'
+import type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next-static.js'
+import type { SharedTags } from '../cache/next-tags.js'
 import type { Cluster } from '../cluster.js'
 
-export type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/nextstatic.js'
+export type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next-static.js'
 
 /**
  * Loads all that needs Node.js. Next.js compiles this file also into bundles for its edge runtime: there it replaces the variable by a
  * constant, and so drops the import.
  */
-const onNode = (): Promise<typeof import('./next-node.js')> | undefined =>
-  process.env.NEXT_RUNTIME === 'edge' ? undefined : import('./next-node.js')
+const onNode = (): Promise<typeof import('./next/node-runtime.js')> | undefined =>
+  process.env.NEXT_RUNTIME === 'edge' ? undefined : import('./next/node-runtime.js')
 
 /**
  * Shares tags over the application's own cluster, in place of one that the environment describes. Call it before the first request: in

@@ -5,7 +5,7 @@
  */
 
 import { isRunning } from '../addon/natives.js'
-import { checkedCluster } from '../anycluster.js'
+import { checkedCluster } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { codeOf } from '../common/errors.js'
 import type { SchemaShape } from '../common/schema.js'

@@ -5,7 +5,7 @@
  */
 
 import { metrics, trace } from '@opentelemetry/api'
-import { checkedCluster } from '../anycluster.js'
+import { checkedCluster } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { callable, object } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
@@ -13,8 +13,8 @@ import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
 import { telemetryOf } from '../common/telemetry.js'
 import { version } from '../common/version.js'
-import { exportMetrics } from './opentelemetry-metrics.js'
-import { SpanTracer } from './opentelemetry-spans.js'
+import { exportMetrics } from './opentelemetry/metrics.js'
+import { SpanTracer } from './opentelemetry/spans.js'
 
 const instrumentOptions = object({ template: callable })
 

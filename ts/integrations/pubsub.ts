@@ -4,15 +4,15 @@
  * @packageDocumentation
  */
 
-import { type AnyCluster, checkedCluster } from '../anycluster.js'
+import { type AnyCluster, checkedCluster } from '../any-cluster.js'
 import { offAbort, onAbort } from '../common/abort.js'
 import { isAnything } from '../common/shapes.js'
 import { Inbound } from '../messages/inbound.js'
-import { topicOf } from './topic.js'
-import { values } from './values.js'
+import { topicOf } from './common/topic.js'
+import { values } from './common/values.js'
 
-export { type EventsOptions, HearsayEvents, type SubscribeOptions } from './events.js'
-export { resumableStream, type StreamPublisher, type StreamSubscriber } from './resumable-stream.js'
+export { type EventsOptions, HearsayEvents, type SubscribeOptions } from './pubsub/events.js'
+export { resumableStream, type StreamPublisher, type StreamSubscriber } from './pubsub/resumable-stream.js'
 
 /** Options of {@link eventTarget}. */
 export interface TargetOptions {

@@ -4,14 +4,14 @@
  * @packageDocumentation
  */
 
-import type { AnyCluster } from '../anycluster.js'
+import type { AnyCluster } from '../any-cluster.js'
 import { checkVersion } from '../common/supported.js'
 import { epochMs } from '../common/timers.js'
-import { type Counters, countersOf, type RateLimitOptions } from './counters.js'
-import type { Act, Count, Over } from './counts.js'
+import { type Counters, countersOf, type RateLimitOptions } from './rate-limit/counters.js'
+import type { Act, Count, Over } from './rate-limit/counts.js'
 
-export type { RateLimitOptions } from './counters.js'
-export { HearsayThrottlerStorage, type ThrottlerRecord } from './throttler.js'
+export type { RateLimitOptions } from './rate-limit/counters.js'
+export { HearsayThrottlerStorage, type ThrottlerRecord } from './rate-limit/throttler.js'
 
 /** Hits of a key and the end of its window. */
 export interface Hits {

@@ -9,11 +9,11 @@ import {
   RateLimiterRes,
   type RateLimiterStoreAbstract,
 } from 'rate-limiter-flexible'
-import type { AnyCluster } from '../anycluster.js'
+import type { AnyCluster } from '../any-cluster.js'
 import { wrongArgument } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
-import { type Counters, countersOf } from './counters.js'
-import { type Act, type Count, FOREVER_MS } from './counts.js'
+import { type Counters, countersOf } from './rate-limit/counters.js'
+import { type Act, type Count, FOREVER_MS } from './rate-limit/counts.js'
 
 checkVersion('rate-limiter-flexible', 'rate-limiter-flexible', ['3.0.0', '12.0.0'])
 

@@ -15,7 +15,7 @@ import {
   type Room,
   type Session,
 } from 'socket.io-adapter'
-import type { AnyCluster } from '../anycluster.js'
+import type { AnyCluster } from '../any-cluster.js'
 import { nameOf } from '../cache/names.js'
 import { BoundedMap } from '../common/bounded.js'
 import { codeOf } from '../common/errors.js'
@@ -23,13 +23,13 @@ import { getOrMake } from '../common/maps.js'
 import { either, isList, oneOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { clearInterval, performance, setInterval } from '../common/timers.js'
-import type { Sent } from '../messages/topics.js'
-import { Answers } from './answers.js'
-import { isTooLarge } from './parts.js'
-import { type Broken, type Estate, Recovery, type Wanted, wantedOf } from './recovery.js'
-import { Rooms } from './rooms.js'
-import { shared } from './shared.js'
-import { ANSWERS, Hub, type HubAdapter, SESSIONS } from './socket-io-hub.js'
+import type { Sent } from '../messages/router.js'
+import { isTooLarge } from './common/parts.js'
+import { shared } from './common/shared.js'
+import { Answers } from './socket-io/answers.js'
+import { ANSWERS, Hub, type HubAdapter, SESSIONS } from './socket-io/hub.js'
+import { type Broken, type Estate, Recovery, type Wanted, wantedOf } from './socket-io/recovery.js'
+import { Rooms } from './socket-io/rooms.js'
 import {
   type Answer,
   EVENT,
@@ -40,7 +40,7 @@ import {
   type Numbered,
   type SocketDetails,
   type Takes,
-} from './socket-io-wire.js'
+} from './socket-io/wire.js'
 
 checkVersion('socket.io', 'socket.io-adapter', ['2.5.4', '3.0.0'])
 

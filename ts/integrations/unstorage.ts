@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 
-import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../anycluster.js'
+import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../any-cluster.js'
 import type { Cache } from '../cache/types.js'
 import { Cluster } from '../cluster.js'
 import { fitsUtf8 } from '../common/check.js'
@@ -12,7 +12,7 @@ import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Quota } from '../namespace.js'
-import { leaveNow } from '../operation/leavenow.js'
+import { leaveNow } from '../operation/leave-now.js'
 import { environmentOptions, nameVariable } from '../options/environment.js'
 import type { State } from '../state/state.js'
 import { SPACES } from '../state/watchers.js'
@@ -25,7 +25,7 @@ import {
   shortened,
   textOf,
   toStored,
-} from './long-keys.js'
+} from './unstorage/long-keys.js'
 
 /** The lifetime of an item in a cache that was given none: a year, so that it stays until it has to make room. */
 const LASTING_MS = 31_536_000_000

@@ -37,7 +37,7 @@ export interface Rejoined {
 }
 
 /**
- * The events of a cluster and the arguments of their listeners. `scripts/generate.mjs` writes the table of `docs/api.md` from the comments.
+ * The events of a cluster and the arguments of their listeners. `scripts/build/generate.mjs` writes the table of `docs/api.md` from the comments.
  */
 export type ClusterEvents = {
   /** A member is seen for the first time, or its process has restarted. */

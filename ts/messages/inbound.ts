@@ -4,7 +4,7 @@ import type { Shape } from '../common/shapes.js'
 import type { State, WatchOptions } from '../state/state.js'
 import type { AnyMember, AnyOptions, RespondOptions } from './groups.js'
 import type { Messaging } from './messaging.js'
-import type { Sender } from './topics.js'
+import type { Sender } from './router.js'
 
 /** A namespace, as far as data arrives through it. */
 type Source = Pick<Messaging, 'subscribe' | 'respond' | 'request'> & { state: State }

@@ -4,8 +4,8 @@ import { beginWait, endWait } from '../common/alive.js'
 import { AbortError, attempt, callAddon, fromNative, HearsayError, stoppedError } from '../common/errors.js'
 import { performance, setImmediate } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
-import type { AnswerMessage, RequestMessage } from './broadcasts.js'
 import type { Incoming } from './envelope.js'
+import type { AnswerMessage, RequestMessage } from './transport.js'
 
 /** What became of a request, as `crates/proto/src/messages/exchange/mod.rs` numbers it. The first three are those of answers to queries. */
 export const Status = {

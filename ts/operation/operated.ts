@@ -1,7 +1,7 @@
 import type { EventEmitter } from 'node:events'
 import type { Member, MemberFilter } from '../common/member.js'
 import type { ClusterRing } from '../coordination/ring.js'
-import type { RingOptions } from '../coordination/ringoptions.js'
+import type { RingOptions } from '../coordination/ring-options.js'
 import type { Health } from '../health/health.js'
 import type { ClusterEvent, ClusterEvents } from '../members/events.js'
 import type { Messaging } from '../messages/messaging.js'

@@ -200,7 +200,7 @@ const cluster = object(
     keys,
     profile: oneOf('local', 'lan', 'wan'),
     gossip: object({
-      // <gossip> written by scripts/generate.mjs from crates/proto/src/config.rs
+      // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config.rs
       mode: oneOf('push-pull', 'push', 'pull'),
       intervalMs: integer(10, 60_000),
       fanout: integer(1, 16),
@@ -208,7 +208,7 @@ const cluster = object(
       // </gossip>
     }),
     failureDetector: object({
-      // <failureDetector> written by scripts/generate.mjs from crates/proto/src/config.rs
+      // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config.rs
       model,
       threshold: above(0),
       windowSize: integer(2, 10_000),
@@ -222,13 +222,13 @@ const cluster = object(
       // </failureDetector>
     }),
     antiEntropy: object({
-      // <antiEntropy> written by scripts/generate.mjs from crates/proto/src/config.rs
+      // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config.rs
       settleMs: wholeSeconds(1_000, 60_000),
       confirmMs: integer(100, 60_000),
       // </antiEntropy>
     }),
     bandwidth: object({
-      // <bandwidth> written by scripts/generate.mjs from crates/proto/src/config.rs
+      // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config.rs
       bytesPerSecondMax: integer(10_000),
       messageBytesPerSecondMax: integer(10_000),
       // </bandwidth>
@@ -236,19 +236,19 @@ const cluster = object(
     codec,
     logger,
     storage,
-    // <top> written by scripts/generate.mjs from crates/proto/src/config.rs
+    // <top> written by scripts/build/generate.mjs from crates/proto/src/config.rs
     forgetDeadAfterMs: integer(1_000, 31_536_000_000),
     broadcastRetentionMs: integer(1_000, 3_600_000),
     joinTimeoutMs: integer(10, 600_000),
     // </top>
     locks: object({
-      // <locks> written by scripts/generate.mjs from crates/proto/src/config.rs
+      // <locks> written by scripts/build/generate.mjs from crates/proto/src/config.rs
       blockedMaxMs: integer(1_000, 86_400_000),
       presumeDeadAfterMs: integer(10_000, 31_536_000_000),
       // </locks>
     }),
     limits: object({
-      // <limits> written by scripts/generate.mjs from crates/proto/src/config.rs
+      // <limits> written by scripts/build/generate.mjs from crates/proto/src/config.rs
       membersMax: integer(2, 65_535),
       keyBytesMax: integer(1, 512),
       valueBytesMax: integer(1, 16_777_216),

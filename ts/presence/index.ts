@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 
-import { checkedCluster } from '../anycluster.js'
+import { checkedCluster } from '../any-cluster.js'
 import { Clock } from '../cache/clock.js'
 import { integer, object } from '../common/check.js'
 import { VIEWS } from '../common/codec.js'

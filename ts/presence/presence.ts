@@ -1,4 +1,4 @@
-import { untilReady } from '../anycluster.js'
+import { untilReady } from '../any-cluster.js'
 import type { Clock } from '../cache/clock.js'
 import { argument, callable } from '../common/check.js'
 import { attempt, codeOf, throwLater } from '../common/errors.js'

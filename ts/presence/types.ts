@@ -1,4 +1,4 @@
-import type { AnyCluster } from '../anycluster.js'
+import type { AnyCluster } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 
 /** A cluster of whatever schema, as far as presence needs it. */

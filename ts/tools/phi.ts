@@ -3,7 +3,7 @@ import { callAddon, HearsayError } from '../common/errors.js'
 import { binding, type NativePhi, type PhiSettings } from '../native.js'
 import { model } from '../options/check.js'
 import type { PhiModel } from '../options/options.js'
-import { LAST, phiOf } from './phitail.js'
+import { LAST, phiOf } from './phi-tail.js'
 
 const phiOptions = object({
   model,

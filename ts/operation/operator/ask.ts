@@ -2,7 +2,7 @@ import { codeOf } from '../../common/errors.js'
 import { countMalformed } from '../../common/malformed.js'
 import { performance } from '../../common/timers.js'
 import type { HeldLock } from '../../coordination/lock.js'
-import { OPERATOR_TOPIC } from '../../messages/topics.js'
+import { OPERATOR_TOPIC } from '../../messages/router.js'
 import type { Operated } from '../operated.js'
 import { type Answers, isAnswer, type Request } from './shapes.js'
 

@@ -1,5 +1,5 @@
 import { expectMalformed } from '../../common/malformed.js'
-import { OPERATOR_TOPIC, type Topics } from '../../messages/topics.js'
+import { OPERATOR_TOPIC, type Topics } from '../../messages/router.js'
 import type { Operated } from '../operated.js'
 
 /**

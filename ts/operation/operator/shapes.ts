@@ -10,7 +10,7 @@ import {
   type Shape,
 } from '../../common/shapes.js'
 import type { HeldLock } from '../../coordination/lock.js'
-import { isKeyId } from './keyid.js'
+import { isKeyId } from './key-id.js'
 import type { HeldLocks, Report } from './report.js'
 
 /** What a member asks all others when an operator uses the command line or the live page. */

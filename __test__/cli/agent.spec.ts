@@ -1,0 +1,92 @@
+import { once } from 'node:events'
+import test from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { hearsay, start } from '../support/cli.js'
+import { unix } from '../support/signals.js'
+
+test('an agent goes on when nobody reads its output any more, and names no missing keys that were never asked for', async (t) => {
+  const agent = start(['agent', '--bind', '0.0.0.0:0', '--http', '127.0.0.1:0', '--log-level', 'debug'])
+  const [url = ''] = (await agent.printed(/\n/)).split(' ')
+  agent.process.stdout?.destroy()
+  const http = { HEARSAY_HTTP: url }
+  // Each member that joins is a line of the log.
+  const [, address] = (await hearsay(['members'], http)).stdout.match(/(\S+:\d+)/) ?? []
+  for (let i = 0; i < 2; i++) {
+    await using other = await Cluster.start({ seeds: [String(address)] })
+    await other.waitFor({ members: 2 })
+  }
+  const { stdout, code } = await hearsay(['health', '--json'], http)
+  t.is(code, 0)
+  t.notRegex(stdout, /no-keys|http-unprotected/)
+  t.is((await hearsay(['leave'], http)).code, 0)
+  t.is((await agent.ended).code, 0)
+})
+
+unix('an agent that is ended while it starts leaves the cluster', async (t) => {
+  await using a = await Cluster.start()
+  const joined = once(a, 'memberJoined')
+  const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', '--join', a.self.address])
+  const [{ name }] = await joined
+  const gone = new Promise<string>((resolve) => {
+    a.on('memberLeft', (member) => resolve(`${member.name} left`))
+    a.on('memberDied', (member) => resolve(`${member.name} died`))
+  })
+  agent.process.kill('SIGTERM')
+  t.is(await gone, `${name} left`)
+  t.like(await agent.ended, { code: 0, stderr: '' })
+})
+
+test('the log of an agent has the day of each line, and says who made it leave', async (t) => {
+  const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0'])
+  const [url = ''] = (await agent.printed(/ready/)).split(' ')
+  t.is((await hearsay(['leave'], { HEARSAY_HTTP: url })).code, 0)
+  const [, ready = '', asked = '', left = ''] = (await agent.ended).stdout.split('\n')
+  const day = new Date().toISOString().slice(0, 8)
+  t.true(ready.startsWith(day) && ready.endsWith('Z info  ready'), ready)
+  t.regex(asked, /change requested over HTTP method=POST remoteAddress=127\.0\.0\.1 route=\/v1\/leave/)
+  t.true(left.startsWith(day) && left.endsWith('Z info  left, as asked over HTTP'), left)
+})
+
+unix(
+  'SIGHUP, by which services are asked to read their files again, does not end an agent that has none',
+  async (t) => {
+    const tags = ['--tag', 'role=a', '--tag', 'zone=x', '--tag', 'role=b']
+    const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', ...tags])
+    const [url = ''] = (await agent.printed(/\n/)).split(' ')
+    await agent.printed(/warn +this tag was given more than once: the last value counts tag=role\n/)
+    agent.process.kill('SIGHUP')
+    await agent.printed(/there is no --keys-file to read again signal=SIGHUP/)
+    t.is((await hearsay(['leave'], { HEARSAY_HTTP: url })).code, 0)
+    t.is((await agent.ended).code, 0)
+  },
+)
+
+test('an agent takes both tokens with a line end, and names the variables that it does not read', async (t) => {
+  const tokens = {
+    HEARSAY_TOKEN: 'token-that-may-change\n',
+    HEARSAY_READ_TOKEN: 'token-that-may-only-read\r\n',
+  }
+  const ignored = {
+    HEARSAY_KEYS: 'SECRET',
+    HEARSAY_SEEDS: '127.0.0.1:1',
+    HEARSAY_CLUSTER: 'shop',
+    HEARSAY_NAME: 'a',
+  }
+  const args = ['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', '--name', 'a']
+  const agent = start(args, { ...tokens, ...ignored })
+  t.teardown(() => void agent.process.kill())
+  const [url = ''] = (await agent.printed(/ready/)).split(' ')
+  const reader = { HEARSAY_HTTP: `${url}\n`, HEARSAY_READ_TOKEN: tokens.HEARSAY_READ_TOKEN }
+  t.is((await hearsay(['members'], reader)).code, 0)
+  t.like(await hearsay(['leave'], reader), { code: 1, stderr: 'hearsay: this token is read-only\n' })
+  t.is((await hearsay(['leave'], { ...reader, ...tokens })).code, 0)
+  const { stdout } = await agent.ended
+  t.deepEqual(stdout.match(/(?<=does not read this variable: use the flag ).*/g), [
+    'variable=HEARSAY_KEYS flag=--keys-file',
+    'variable=HEARSAY_SEEDS flag=--join',
+    'variable=HEARSAY_CLUSTER flag=--cluster',
+  ])
+  t.false(stdout.includes('SECRET'))
+  t.regex((await hearsay(args, { HEARSAY_TOKEN: ' \n' })).stderr, /^hearsay: HEARSAY_TOKEN must be/)
+  t.notRegex((await hearsay(['members'], { ...reader, HEARSAY_TOKEN: 'SECRET\nx' })).stderr, /SECRET/)
+})

@@ -1,0 +1,337 @@
+import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { Given } from '../../ts/cli/args.js'
+import { GROUPS } from '../../ts/cli/groups.js'
+import { readValue } from '../../ts/cli/state.js'
+import { Cluster } from '../../ts/index.js'
+import { createTestCluster, type TestCluster } from '../../ts/testing.js'
+import { hearsay, type Running, start, type Told } from '../support/cli.js'
+import { afterSignal, hasSignals } from '../support/signals.js'
+
+let cluster: TestCluster
+let http: string
+const folder = mkdtempSync(join(tmpdir(), 'hearsay-cli-'))
+
+test.before(async () => {
+  cluster = await createTestCluster(3, (i) => ({
+    name: `api-${i}`,
+    tags: { role: i === 2 ? 'db' : 'api', note: 'a\u001b[31mb' },
+  }))
+  http = (await (cluster.clusters[0] as Cluster).listen({ port: 0 })).url
+})
+test.after.always(async () => {
+  await cluster?.stopAll()
+  rmSync(folder, { recursive: true, force: true })
+})
+
+const at = (...args: string[]): Promise<Told> => hearsay(args, { HEARSAY_HTTP: http })
+const json = async (...args: string[]) => {
+  const { stdout, stderr } = await at(...args, '--json')
+  const lines = stdout.trim().split('\n')
+  if (stdout === '') throw new Error(stderr)
+  return lines.length === 1 ? JSON.parse(stdout) : lines.map((line) => JSON.parse(line))
+}
+
+/** Makes an agent leave, by SIGTERM where it can handle that. Resolves with its exit code. */
+async function leaving(agent: Running, http: Record<string, string>): Promise<number | null> {
+  if (hasSignals) agent.process.kill('SIGTERM')
+  else await hearsay(['leave'], http)
+  return (await agent.ended).code
+}
+
+test('help names every command, and each has its own', async (t) => {
+  const { code, stdout } = await hearsay(['--help'])
+  t.is(code, 0)
+  const names = [...stdout.matchAll(/^ {2}([a-z][a-z-]*(?: [a-z]+)?) {2,}/gm)].map(
+    ([, name]) => name as string,
+  )
+  const wanted =
+    'agent members info health monitor event query ring join leave force-leave lock locks keygen version doctor simulate'.split(
+      ' ',
+    )
+  const pairs = ['watch members', 'kv default', 'kv get', 'kv set', 'kv delete', 'kv list', 'kv watch']
+  const keys = ['keys list', 'keys install', 'keys use', 'keys remove']
+  t.deepEqual([...names].sort(), [...wanted, ...pairs, ...keys].sort())
+  const family = await hearsay(['keys', '--help'])
+  t.is(family.code, 0)
+  for (const name of ['list', 'install KEY', 'use ID', 'remove ID'])
+    t.regex(family.stdout, new RegExp(`hearsay keys ${name}\n`))
+  const own = await hearsay(['help', 'members'])
+  t.is(own.code, 0)
+  t.regex(own.stdout, /^Usage: hearsay members .*\n[\s\S]*--status STATE[\s\S]*--http URL[\s\S]*--json/)
+})
+
+test('each command explains itself in the words of the documentation', async (t) => {
+  const manual = readFileSync(new URL('../../docs/operations.md', import.meta.url), 'utf8')
+  for (const [, load] of GROUPS) {
+    for (const { name, summary, details = '', options = {}, usage = '' } of await load()) {
+      const text = [summary, details, ...Object.values(options).map(({ help }) => help)].join('\n')
+      t.notRegex(text, /\bseals?\b|\bface\b|\bsteer/, name)
+      t.notRegex(summary, /^the same\b/, name)
+      t.regex(summary, /^[a-z]+s /, name)
+      t.true(manual.includes(name.split(' ')[0] as string), name)
+      for (const [, option = ''] of usage.matchAll(/--([a-z-]+)/g))
+        t.true(option in options, `${name} --${option}`)
+    }
+  }
+})
+
+test('what is wrong is named, with exit code 2', async (t) => {
+  const wrong: [string[], RegExp][] = [
+    [['mebmers'], /there is no command 'mebmers'; did you mean 'members'\?\n'hearsay --help'/],
+    [['status'], /did you mean 'members'\?/],
+    [['xyzzy'], /there is no command 'xyzzy'\n/],
+    [['kv', 'st', 'a', '1'], /there is no command 'kv st'; did you mean 'kv set'\?/],
+    [['kv'], /needs one of: kv get, kv set/],
+    [['kv', 'get'], /kv get needs KEY/],
+    [['kv', 'set', 'k', '1', '--ttl', '1h', '--ephemeral'], /--ephemeral and --ttl cannot be given together/],
+    [['members', 'x'], /members does not take 'x'/],
+    [
+      ['members', '--stats'],
+      /Unknown option '--stats'; did you mean '--status'\?\n'hearsay members --help' explains it/,
+    ],
+    [['kv', 'set', 'k', '-5'], /Unknown option '-5'; write -- before an argument that begins with -\n/],
+    [['members', '--status', 'gone'], /--status must be one of alive/],
+    [['members', '--tag', 'role'], /--tag must be KEY=VALUE/],
+    [['keys', 'use', 'zzz'], /an id has 16 hex digits, as hearsay keys list prints them, got 'zzz'/],
+    [['join', 'nowhere'], /HOST:PORT, got 'nowhere'/],
+    [['agent', '--profile', 'lam'], /profile must be 'local' or 'lan' or 'wan', got 'lam'/],
+    [['agent', '--http', '0.0.0.0:0'], /set HEARSAY_TOKEN/],
+    [['simulate', 'storm'], /scenario must be one of/],
+    [['agent', '--log-level', 'loud'], /--log-level must be one of/],
+  ]
+  for (const [args, message] of wrong) {
+    const { code, stdout, stderr } = await hearsay(args, { HEARSAY_HTTP: http })
+    t.is(code, 2, args.join(' '))
+    t.is(stdout, '')
+    t.regex(stderr, message)
+  }
+  t.is((await hearsay([])).code, 2)
+})
+
+test('nobody there: the error says where, and what helps', async (t) => {
+  const { code, stderr } = await hearsay(['members', '--http', '127.0.0.1:1'])
+  t.is(code, 1)
+  t.regex(stderr, /no member answers at http:\/\/127\.0\.0\.1:1\/ .*'hearsay agent'/)
+  const machine = await hearsay(['members', '--http', '127.0.0.1:1', '--json'])
+  t.regex(JSON.parse(machine.stderr).error.message, /no member answers/)
+})
+
+test('members: a table, filters, details; text of tags stays text', async (t) => {
+  const { code, stdout } = await at('members')
+  t.is(code, 0)
+  const [head, ...rows] = stdout.trimEnd().split('\n')
+  t.regex(head ?? '', /^NAME +ADDRESS +STATUS +PHI +TAGS$/)
+  t.is(rows.length, 3)
+  t.regex(rows[0] ?? '', /^api-0 +127\.0\.0\.1:\d+ +alive +\S+ +note=a\\u001b\[31mb role=api$/)
+  t.is((await json('members', '--tag', 'role=a.*')).length, 2)
+  t.is((await json('members', '--status', 'dead')).length, 0)
+  t.regex((await at('members', '--detailed')).stdout, /GENERATION/)
+})
+
+test('info and health', async (t) => {
+  t.regex((await at('info')).stdout, /^members +3 alive, 0 suspect/m)
+  t.is((await json('info')).name, 'api-0')
+  t.like(await at('health'), { code: 0, stdout: 'healthy\n' })
+  t.is((await json('health')).healthy, true)
+})
+
+test('kv: set, get, list, watch, delete', async (t) => {
+  const watching = start(['kv', 'watch', 'cfg/'], { HEARSAY_HTTP: http })
+  t.is((await at('kv', 'set', 'cfg/a b', '{"on": true}', '--ttl', '1h')).code, 0)
+  t.deepEqual(cluster.clusters[0]?.state.get('cfg/a b'), { on: true })
+  t.is((await at('kv', 'get', 'cfg/a b')).stdout, '{"on":true}\n')
+  t.is((await at('kv', 'set', 'cfg/n', '1', '--string')).code, 0)
+  t.is((await json('kv', 'get', 'cfg/n')).value, '1')
+  t.is((await hearsay(['kv', 'set', 'cfg/in', '-'], { HEARSAY_HTTP: http }, 'from stdin\n')).code, 0)
+  t.is((await at('kv', 'set', 'cfg/n', '--', '-5')).code, 0)
+  t.is((await json('kv', 'get', 'cfg/n')).value, -5)
+  t.is((await at('kv', 'list', 'cfg/')).stdout, 'cfg/a b\ncfg/in\ncfg/n\n')
+  t.deepEqual(await json('kv', 'list', 'cfg/'), ['cfg/a b', 'cfg/in', 'cfg/n'])
+  while (!(await at('kv', 'set', 'cfg/w', '1')).code && !/cfg\/w/.test(await watching.printed(/^/)))
+    await sleep(10)
+  t.is((await at('kv', 'delete', 'cfg/n')).code, 0)
+  t.like(await at('kv', 'delete', 'cfg/n'), { code: 1, stderr: 'hearsay: cfg/n was not there\n' })
+  t.like(await at('kv', 'get', 'cfg/n'), { code: 1, stderr: 'hearsay: the key has no value\n' })
+  t.regex(await watching.printed(/^delete cfg\/n$/m), /^set +cfg\/w 1$/m)
+  watching.process.kill('SIGINT')
+  t.is((await watching.ended).code, afterSignal(130))
+})
+
+test('a text that would print differently as a number stays text', async (t) => {
+  const given = new Given({})
+  for (const text of ['1a2b3c4', '12345e6', '9007199254740993', '1.10', '-0', '007', '1e999'])
+    t.is(readValue(text, given), text)
+  const same = { '42': 42, '-1.5': -1.5, '"7"': '7', '{"id":"9007199254740993"}': { id: '9007199254740993' } }
+  for (const [text, value] of Object.entries(same)) t.deepEqual(readValue(text, given), value)
+  t.throws(() => readValue('{"id":9007199254740993}', given), {
+    message: /9007199254740993 would be stored as 9007199254740992: write it as a string/,
+  })
+  t.is((await at('kv', 'set', 'release', '12345e6')).code, 0)
+  t.is(cluster.clusters[0]?.state.get('release'), '12345e6')
+  t.is((await at('kv', 'get', 'release', '--raw')).stdout, '12345e6\n')
+})
+
+test('kv set --ephemeral: the value goes with the member that was asked', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const { url } = await a.listen({ port: 0 })
+  const set = ['kv', 'set', 'online/1', '{"room":7}', '--ephemeral']
+  t.like(await hearsay(set, { HEARSAY_HTTP: url }), { code: 0, stdout: 'set online/1\n' })
+  await tc.converged()
+  t.deepEqual(b.state.get('online/1'), { room: 7 })
+  const changes = b.state.watch('online/')
+  await a.leave()
+  t.like((await changes.next()).value, { type: 'expire', key: 'online/1' })
+  t.false(b.state.has('online/1'))
+})
+
+test('event, query, ring', async (t) => {
+  const [a, b, c] = cluster.clusters as [Cluster, Cluster, Cluster]
+  const heard = new Promise((resolve) => c.subscribe('deploy', resolve))
+  t.like(await at('event', 'deploy', '{"version": 2}'), { code: 0, stdout: '3 of 3 members have it\n' })
+  t.deepEqual(await heard, { version: 2 })
+  for (const one of [a, b]) one.respond('load', () => ({ of: one.self.name }))
+  t.regex((await at('query', 'load')).stdout, /^api-1: \{"of":"api-1"\}$/m)
+  t.is((await json('query', 'load')).length, 2)
+  t.deepEqual(await json('query', 'load', '--member', 'api-1'), { from: 'api-1', value: { of: 'api-1' } })
+  t.like(await at('query', 'silence', '--member', 'api-1'), { code: 1 })
+  t.like(await at('query', 'silence'), { code: 1, stderr: "hearsay: no member responds to 'silence'\n" })
+  t.deepEqual((await json('ring', 'user:1')).owners, a.ring().owners('user:1', 3))
+  t.regex((await at('ring', 'user:1', '--owners', '1')).stdout, /^1 +api-\d$/m)
+})
+
+test('an agent: page first, joins, monitor and watch follow it, SIGTERM leaves', async (t) => {
+  const seed = cluster.clusters[1]?.self.address ?? ''
+  const watching = start(['watch', 'members'], { HEARSAY_HTTP: http })
+  const monitoring = start(['monitor', '--json'], { HEARSAY_HTTP: http })
+  await watching.printed(/api-2/)
+  const args = ['agent', '--name', 'ops-1', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', '--join', seed]
+  const agent = start([...args, '--tag', 'role=ops', '--profile', 'local'], { HEARSAY_TOKEN: 'secret' })
+  const first = (await agent.printed(/\n/)).split('\n')[0] ?? ''
+  t.regex(first, /^http:\/\/127\.0\.0\.1:\d+ member ops-1 at 127\.0\.0\.1:\d+$/)
+  const own = { HEARSAY_HTTP: first.split(' ')[0] as string }
+  const denied = await hearsay(['members'], own)
+  t.is(denied.code, 1)
+  t.regex(denied.stderr, /token is needed.*HEARSAY_TOKEN/)
+  t.is(
+    JSON.parse((await hearsay(['members', '--json'], { ...own, HEARSAY_TOKEN: 'secret' })).stdout).length,
+    4,
+  )
+  await watching.printed(/memberJoined ops-1/)
+  t.is(await leaving(agent, { ...own, HEARSAY_TOKEN: 'secret' }), 0)
+  await watching.printed(/memberLeft ops-1/)
+  t.regex(await monitoring.printed(/memberLeft/), /"message":"memberJoined","fields":\{"member":"ops-1"\}/)
+  for (const { process, ended } of [watching, monitoring]) {
+    process.kill('SIGINT')
+    t.is((await ended).code, afterSignal(130))
+  }
+})
+
+test('join, leave, force-leave', async (t) => {
+  await using a = await Cluster.start({ name: 'a', profile: 'local' })
+  const b = await Cluster.start({ name: 'b', profile: 'local' })
+  const { url } = await b.listen({ port: 0 })
+  const to = { HEARSAY_HTTP: url }
+  t.like(await hearsay(['join', a.self.address], to), { code: 0, stdout: '2 members\n' })
+  t.regex((await hearsay(['force-leave', 'a'], to)).stderr, /not dead/)
+  const silent = await hearsay(['join', '127.0.0.1:9'], to)
+  t.like(silent, { code: 1, stdout: '' })
+  t.regex(silent.stderr, /127\.0\.0\.1:9 did not answer; the member goes on asking/)
+  t.like(await hearsay(['join', '127.0.0.1:9', a.self.address], to), { code: 0 })
+  t.like(await hearsay(['leave'], to), { code: 0, stdout: 'b leaves\n' })
+  while (a.member('b')?.liveness !== 'left') await sleep(20)
+  await b.stop()
+  t.is(a.size, 1)
+})
+
+test('keygen, version, doctor', async (t) => {
+  const { stdout: key } = await hearsay(['keygen'])
+  t.is(Buffer.from(key, 'base64').length, 32)
+  const { version } = JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8'))
+  t.regex((await hearsay(['version'])).stdout, new RegExp(`^hearsay ${version}, Node.js v`))
+  t.is(JSON.parse((await hearsay(['--version', '--json'])).stdout).version, version)
+
+  const taken = createServer().listen(0, '127.0.0.1')
+  await new Promise((resolve) => taken.once('listening', resolve))
+  const { port } = taken.address() as { port: number }
+  const none = { HEARSAY_HTTP: '127.0.0.1:1' }
+  const bad = await hearsay(['doctor', '--bind', `127.0.0.1:${port}`, '--join', `127.0.0.1:${port}`], none)
+  t.is(bad.code, 1)
+  t.regex(bad.stdout, /^FAIL {2}port: cannot bind .*EADDRINUSE\n +another process has it/m)
+  t.regex(bad.stdout, /^ok {4}seed 127\.0\.0\.1:\d+: .*takes TCP connections$/m)
+  t.regex(bad.stdout, /^ok {4}native binary: /m)
+  taken.close()
+  const good = await hearsay(['doctor', '--bind', '127.0.0.1:0', '--json'], none)
+  t.is(good.code, 0, good.stdout + good.stderr)
+  const checks = JSON.parse(good.stdout).map(({ check }: { check: string }) => check)
+  t.deepEqual(checks, [
+    'native binary',
+    'port',
+    'address',
+    'host name',
+    'packet size',
+    'UDP buffers',
+    'clock',
+  ])
+})
+
+test('simulate: a table and a plot, with own settings', async (t) => {
+  const config = join(folder, 'options.json')
+  writeFileSync(config, JSON.stringify({ profile: 'local' }))
+  const args = ['simulate', 'crash', '--members', '4,8', '--config', config]
+  const { code, stdout, stderr } = await hearsay(args)
+  t.is(code, 0, stderr)
+  t.regex(stdout, /^crash, members: +4 +8$/m)
+  t.regex(stdout, /^8 members +█+.* ms$/m)
+  const runs = JSON.parse((await hearsay([...args, '--json'])).stdout)
+  t.deepEqual(
+    runs.map((run: { members: number }) => run.members),
+    [4, 8],
+  )
+  writeFileSync(config, JSON.stringify({ profle: 'local' }))
+  t.regex((await hearsay(args)).stderr, /unknown option config\.profle; did you mean config\.profile\?/)
+})
+
+test('keys of an agent: three rounds reach the file', async (t) => {
+  const file = join(folder, 'keys')
+  const old = (await hearsay(['keygen'])).stdout
+  writeFileSync(file, `# of the test\n${old}`)
+  chmodSync(file, 0o600)
+  const begun = [
+    'agent',
+    '--profile',
+    'local',
+    '--bind',
+    '127.0.0.1:0',
+    '--http',
+    '127.0.0.1:0',
+    '--keys-file',
+    file,
+  ]
+  const agent = start([...begun, '--name', 'k1'])
+  const [url = '', , , , address = ''] = (await agent.printed(/\n/)).split(/\s/)
+  const to = { HEARSAY_HTTP: url }
+  await using b = await Cluster.start({ name: 'k2', profile: 'local', keys: [old.trim()], seeds: [address] })
+  const fresh = (await hearsay(['keygen'])).stdout
+  const [before] = JSON.parse((await hearsay(['keys', 'list', '--json'], to)).stdout).keys
+  t.like(before, { members: 2, sealing: 2 })
+  const early = await hearsay(['keys', 'use', fresh.trim()], to)
+  t.is(early.code, 1)
+  t.regex(early.stderr, /install it first/)
+  const installed = await hearsay(['keys', 'install', '-'], to, fresh)
+  t.is(installed.code, 0, installed.stderr)
+  const [, id = ''] = /next: hearsay keys use ([0-9a-f]{16})/.exec(installed.stdout) ?? []
+  t.is((await hearsay(['keys', 'remove', before.id], to)).code, 1)
+  t.is((await hearsay(['keys', 'use', id], to)).code, 0)
+  t.is((await hearsay(['keys', 'remove', before.id], to)).code, 0)
+  t.is(readFileSync(file, 'utf8'), fresh)
+  if (process.platform !== 'win32') t.is(statSync(file).mode & 0o777, 0o600)
+  b.state.set('k', 1)
+  await b.state.spread('k', { members: 1 })
+  t.is(await leaving(agent, to), 0)
+})

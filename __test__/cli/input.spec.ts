@@ -1,0 +1,161 @@
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'ava'
+import { Given } from '../../ts/cli/args.js'
+import { readKeys } from '../../ts/cli/keys-file.js'
+import { readValue } from '../../ts/cli/state.js'
+import { Cluster } from '../../ts/index.js'
+import { hearsay, main, start } from '../support/cli.js'
+
+test('a value that has lost its quotes in the shell is refused, unless it is to be text', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const at = (...args: string[]) => hearsay(args, { HEARSAY_HTTP: url })
+  // What bash makes of {"on":true}, ["a"] and {"on": true}.
+  const broken = ['{on:true}', '[a]', '{on: true}', '{"a":1', '[{"a":1},', '{}x}']
+  for (const text of broken)
+    t.throws(() => readValue(text, new Given({})), { message: /single quotes/ }, text)
+  for (const text of ['[maintenance] back at noon', '{draft', 'a {b}', '', '"a'])
+    t.is(readValue(text, new Given({})), text)
+  const refused = await at('kv', 'set', 'flag', '{on:true}')
+  t.is(refused.code, 2)
+  t.regex(refused.stderr, /the value is no JSON: \{on:true\}\n.*'\{"on":true\}'.*--string/)
+  t.is((await at('event', 'flags', '{on:true}')).code, 2)
+  t.false(a.state.has('flag'))
+  t.is((await at('kv', 'set', 'flag', '{on:true}', '--string')).code, 0)
+  t.is(a.state.get('flag'), '{on:true}')
+})
+
+test('kv default writes a key once', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const at = (...args: string[]) => hearsay(['kv', 'default', ...args], { HEARSAY_HTTP: url })
+  t.like(await at('limits', '{"perSecond":5}'), { code: 0, stdout: 'set limits\n' })
+  t.like(await at('limits', '{"perSecond":9}'), { code: 0, stdout: 'limits keeps its value\n' })
+  t.deepEqual(JSON.parse((await at('limits', '1', '--json')).stdout), { key: 'limits', written: false })
+  t.deepEqual(a.state.get('limits'), { perSecond: 5 })
+})
+
+test('--http and --json may stand before the command', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  const { url } = await a.listen({ port: 0 })
+  for (const before of [
+    ['--http', url, '--json'],
+    ['--json', `--http=${url}`],
+  ]) {
+    const { code, stdout } = await hearsay([...before, 'kv', 'set', 'k', '5'])
+    t.deepEqual([code, JSON.parse(stdout).key], [0, 'k'])
+  }
+  t.is((await hearsay(['--http', url, 'lock', 'job', '--', 'sh', '-c', 'exit 3'])).code, 3)
+  t.regex((await hearsay(['--json'])).stdout, /Usage: hearsay COMMAND/)
+})
+
+test('join says each time who did not answer', async (t) => {
+  await using a = await Cluster.start()
+  await using b = await Cluster.start({ seeds: [a.self.address] })
+  await a.waitFor({ members: 2 })
+  const gone = await Cluster.start()
+  const { address } = gone.self
+  await gone.stop()
+  const { url } = await a.listen({ port: 0 })
+  const join = (...seeds: string[]) => hearsay(['join', ...seeds], { HEARSAY_HTTP: url })
+  const silent = `${address} did not answer; the member goes on asking\n`
+  for (let turn = 0; turn < 3; turn++)
+    t.like(await join(address), { code: 1, stderr: `hearsay: ${silent}` }, `turn ${turn}`)
+  t.like(await join(b.self.address), { code: 0, stdout: '2 members\n' })
+})
+
+test('bytes on stdin that are no text are refused, not changed', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const set = start(['kv', 'set', 'a', '-'], { HEARSAY_HTTP: url }, Buffer.from([0xff, 0xfe]))
+  const { code, stderr } = await set.ended
+  t.is(code, 2)
+  t.regex(stderr, /stdin is no UTF-8 text/)
+  t.false(a.state.has('a'))
+})
+
+const linux = process.platform === 'linux' ? test : test.skip
+linux('output that finds no room on its disk is an error in a sentence', (t) => {
+  const stdio = ['ignore', openSync('/dev/full', 'w'), 'pipe'] as const
+  const { status, stderr } = spawnSync(process.execPath, [main, 'keygen'], {
+    encoding: 'utf8',
+    stdio: [...stdio],
+  })
+  t.is(status, 1)
+  t.regex(stderr, /^hearsay: the output cannot be written: ENOSPC.*\n$/)
+})
+
+test('a port without a host is refused: as a URL it would be the address of another machine', async (t) => {
+  const refused = /must be HOST:PORT or a URL, got '7947': the host is missing, as in '127\.0\.0\.1:7947'/
+  const { code, stderr } = await hearsay(['members', '--http', '7947'])
+  t.is(code, 2)
+  t.regex(stderr, refused)
+  t.regex((await hearsay(['members'], { HEARSAY_HTTP: '7947' })).stderr, refused)
+})
+
+test('times have a unit in every command, and one out of range is a mistake in the command line', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const at = (...args: string[]) => hearsay(args, { HEARSAY_HTTP: url })
+  t.like(await at('lock', 'job', '--wait', '30s', '--', 'node', '-p', '5'), { code: 0, stdout: '5\n' })
+  for (const [args, range] of [
+    [['kv', 'set', 'k', 'v', '--ttl', '0'], '--ttl must be a time in 1ms..365000d'],
+    [['event', 'news', '--timeout', '1h'], '--timeout must be a time in 1ms..10m'],
+    [['lock', 'job', 'true', '--wait', '5x'], '--wait must be a time as 500ms, 30s'],
+  ] as const) {
+    const { code, stderr } = await at(...args)
+    t.is(code, 2, stderr)
+    t.true(stderr.includes(range), stderr)
+  }
+})
+
+test('files that Windows has written are read: with a byte order mark, and in UTF-16', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'hearsay-text-'))
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const file = join(folder, 'file')
+  writeFileSync(file, '\uFEFF{"profile":"local"}\r\n')
+  const simulated = await hearsay(['simulate', '--members', '2', '--config', file, '--json'])
+  t.is(simulated.code, 0, simulated.stderr)
+  const key = Buffer.alloc(32, 7).toString('base64')
+  writeFileSync(file, `\uFEFF${key}\r\n`, 'utf16le')
+  t.deepEqual(readKeys(file), [key])
+  t.throws(() => readKeys(join(folder, 'none')), { message: /the keys file cannot be read: ENOENT.*none/ })
+})
+
+test('JSON on stdin is read in UTF-16, and text that was probably meant otherwise gets a warning', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const set = async (input: string | Buffer, ...flags: string[]) => {
+    const { code, stderr } = await start(['kv', 'set', 'k', '-', ...flags], { HEARSAY_HTTP: url }, input)
+      .ended
+    return [code, stderr.startsWith('hearsay: warning: '), a.state.get('k')]
+  }
+  t.deepEqual(await set(Buffer.from('\uFEFF{"on":"é"}\r\n', 'utf16le')), [0, false, { on: 'é' }])
+  t.deepEqual(await set(Buffer.from('\uFEFF[1]', 'utf16le').swap16()), [0, false, [1]])
+  for (const text of [
+    '',
+    '// flags\n{"on":true}',
+    '/* a\n b */\n[1]',
+    '```json\n{"on":true}\n```',
+    '# on\ntrue',
+    '1\0',
+  ])
+    t.deepEqual(await set(text), [0, true, text], text)
+  t.deepEqual(await set('', '--string'), [0, false, ''])
+  t.deepEqual(await set('# Notes\n[ ] one'), [0, false, '# Notes\n[ ] one'])
+})
+
+test('a keys file may have comments behind keys, and an error names the line without showing it', (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-text-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  const file = join(directory, 'keys')
+  const key = Buffer.alloc(32, 7).toString('base64')
+  writeFileSync(file, `# keys\n${key}  # since März\n`, 'latin1')
+  t.deepEqual(readKeys(file), [key])
+  writeFileSync(file, `${key}\r\n\r\n"${key}"\r\n`)
+  const message = `${file}, line 3: a key must be 32 bytes or their base64, got a text in quotes: take them off`
+  t.throws(() => readKeys(file), { code: 'ERR_HEARSAY_OPTION', message })
+})

@@ -1,0 +1,135 @@
+import { spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import {
+  chmodSync,
+  existsSync,
+  lstatSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'ava'
+import { writeKeys } from '../../ts/cli/keys-file.js'
+import { Cluster } from '../../ts/index.js'
+import { keyId } from '../../ts/operation/operator/key-id.js'
+import { changeKeys } from '../../ts/operation/operator/rotation.js'
+import { hearsay, type Running, start } from '../support/cli.js'
+import { unix } from '../support/signals.js'
+
+const folder = mkdtempSync(join(tmpdir(), 'hearsay-keys-'))
+test.after.always(() => rmSync(folder, { recursive: true, force: true }))
+const keys = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
+const text = keys.map((key) => `${Buffer.from(key).toString('base64')}\n`).join('')
+
+unix('new keys reach the file behind a link, and its mode stays, for others that read it too', (t) => {
+  const [file, link] = [join(folder, 'real'), join(folder, 'link')]
+  writeFileSync(file, 'old\n')
+  chmodSync(file, 0o640)
+  symlinkSync('real', link)
+  writeKeys(link, keys)
+  t.true(lstatSync(link).isSymbolicLink())
+  t.is(readFileSync(file, 'utf8'), text)
+  t.is(statSync(file).mode & 0o777, 0o640)
+})
+
+test('a file that is mounted by itself, as into a container, is written in place', (t) => {
+  const [source, file] = [join(folder, 'source'), join(folder, 'mounted')]
+  // More than the new keys, so that its end has to go.
+  writeFileSync(source, 'old\n'.repeat(100))
+  writeFileSync(file, '')
+  if (process.getuid?.() !== 0 || spawnSync('mount', ['--bind', source, file]).status !== 0) {
+    t.pass('only root can mount')
+    return
+  }
+  try {
+    writeKeys(file, keys)
+    t.is(readFileSync(source, 'utf8'), text)
+    t.false(existsSync(`${file}.next`))
+  } finally {
+    spawnSync('umount', [file])
+  }
+})
+
+test('a round of new keys names an agent that could not write its file, and dead members, until they have them', async (t) => {
+  const [old = '', fresh = ''] = text.split('\n')
+  const file = join(folder, 'agent')
+  writeFileSync(file, `${old}\n`, { mode: 0o600 })
+  await using a = await Cluster.start({ name: 'a', keys: [old], profile: 'local', logger: {} })
+  const { url } = await a.listen({ port: 0 })
+  const run = (...args: string[]) => hearsay(['keys', ...args], { HEARSAY_HTTP: url })
+  const join_ = [
+    '--join',
+    a.self.address,
+    '--bind',
+    '127.0.0.1:0',
+    '--http',
+    '127.0.0.1:0',
+    '--profile',
+    'local',
+  ]
+  const [agent, lost] = ['agent', 'lost'].map((name) =>
+    start(['agent', '--name', name, '--keys-file', file, ...join_]),
+  )
+  await Promise.all([a.waitFor({ members: 3 }), agent?.printed(/member agent at/)])
+  lost?.process.kill('SIGKILL')
+  await once(a, 'memberDied')
+  // Nobody can write there, whoever runs the test.
+  rmSync(file)
+  const install = await run('install', fresh)
+  t.is(install.code, 1)
+  t.regex(install.stdout, /^agent would restart with other keys: .*agent cannot be written: ENOENT/m)
+  t.regex(install.stdout, /^lost is dead: give it these keys before it comes back$/m)
+  t.is((await run('use', keyId(Buffer.from(fresh, 'base64')))).code, 1)
+  t.regex(
+    (await run('remove', keyId(Buffer.from(old, 'base64')))).stderr,
+    /agent would restart with other keys/,
+  )
+  writeFileSync(file, '')
+  await agent?.printed(/the keys have changed, and the file with them/)
+  t.is(readFileSync(file, 'utf8'), `${fresh}\n${old}\n`)
+  t.is((await run('remove', keyId(Buffer.from(old, 'base64')))).code, 0)
+  t.is(readFileSync(file, 'utf8'), `${fresh}\n`)
+  agent?.process.kill('SIGTERM')
+  t.is((await agent?.ended)?.code, 0)
+})
+
+/** Starts an agent whose start goes on after `a` has seen it, because it has to get a large value. */
+async function starting(a: Cluster, file: string): Promise<Running> {
+  a.state.set('large', 'x'.repeat(900_000))
+  const joined = once(a, 'memberJoined')
+  const addresses = ['--join', a.self.address, '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0']
+  const agent = start(['agent', '--keys-file', file, ...addresses])
+  await joined
+  return agent
+}
+const slow = { bandwidth: { bytesPerSecondMax: 50_000 }, logger: {} }
+
+test('a key that is installed while an agent starts reaches its file', async (t) => {
+  const [old = '', fresh = ''] = text.split('\n')
+  const file = join(folder, 'starting')
+  writeFileSync(file, `${old}\n`, { mode: 0o600 })
+  await using a = await Cluster.start({ keys: [old], ...slow })
+  const agent = await starting(a, file)
+  t.teardown(() => void agent.process.kill('SIGKILL'))
+  const install = { change: 'install', key: Buffer.from(fresh, 'base64') } as const
+  while (!(await changeKeys(a, install)).complete);
+  await agent.printed(/the keys have changed, and the file with them/)
+  t.is(readFileSync(file, 'utf8'), text)
+})
+
+unix('SIGHUP lets an agent that still starts read its keys again', async (t) => {
+  const [old = ''] = text.split('\n')
+  const file = join(folder, 'hangup')
+  writeFileSync(file, `${old}\n`, { mode: 0o600 })
+  await using a = await Cluster.start({ keys: [old], ...slow })
+  const agent = await starting(a, file)
+  t.teardown(() => void agent.process.kill('SIGKILL'))
+  writeFileSync(file, text)
+  agent.process.kill('SIGHUP')
+  t.regex(await agent.printed(/the keys have changed.*\n/), /keys=2/)
+})

@@ -1,0 +1,113 @@
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
+import { createServer } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { hearsay, start } from '../support/cli.js'
+import { unix } from '../support/signals.js'
+import { onTerminal, startOnTerminal } from '../support/terminal.js'
+
+test('lock runs nothing through a member that has not found its cluster, and does not join it', async (t) => {
+  const nobody = createServer()
+  await new Promise<void>((resolve) => nobody.listen(0, '127.0.0.1', resolve))
+  const { port } = nobody.address() as AddressInfo
+  // Somebody has the port of the seed and does not answer as a member: there may be a cluster that holds the lock.
+  t.teardown(() => nobody.close())
+  await using waits = await Cluster.start({ seeds: [`127.0.0.1:${port}`], joinTimeoutMs: 10, logger: {} })
+  const { url } = await waits.listen({ port: 0 })
+  const lock = await hearsay(['lock', 'backup', '--wait', '2', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  t.like(lock, { code: 1, stdout: '' })
+  t.regex(lock.stderr, /no lock 'backup': this member is in no cluster yet/)
+  t.is(waits.members({ liveness: 'all' }).length, 1)
+})
+
+unix('a command that is ended while it waits for a lock leaves the cluster', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  await using _held = await a.lock('backup')
+  const joined = once(a, 'memberJoined')
+  const lock = start(['lock', 'backup', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  const [{ name }] = await joined
+  const gone = new Promise<string>((resolve) => {
+    a.on('memberLeft', (member) => resolve(`${member.name} left`))
+    a.on('memberDied', (member) => resolve(`${member.name} died`))
+  })
+  lock.process.kill('SIGTERM')
+  t.is(await gone, `${name} left`)
+  t.like(await lock.ended, { code: 143, stdout: '', stderr: '' })
+})
+
+unix('a command that ends well has failed if its lock was lost while hearsay stood still', async (t) => {
+  await using a = await Cluster.start()
+  const timeoutMs = 60_000
+  // So this member grants the locks, and can do so alone.
+  await a.lock('job', () => {}, { timeoutMs })
+  const work = `
+    process.on('SIGTERM', () => process.exit(0))
+    setTimeout(() => process.exit(2), 120_000)
+    console.log(process.pid, 'works')`
+  const lock = start(['lock', '--join', a.self.address, 'job', '--', process.execPath, '-e', work])
+  t.teardown(() => void lock.process.kill('SIGKILL'))
+  const command = Number.parseInt(await lock.printed(/works/), 10)
+  lock.process.kill('SIGSTOP')
+  await using _next = await a.lock('job', { timeoutMs }).finally(() => process.kill(command, 'SIGTERM'))
+  lock.process.kill('SIGCONT')
+  const { code, stderr } = await lock.ended
+  t.is(code, 1)
+  t.regex(stderr, /the lock 'job' was lost before the command had ended/)
+})
+
+test('a lock command without the keys of the cluster gives up in time, and says what it lacks', async (t) => {
+  await using a = await Cluster.start({ keys: [new Uint8Array(32).fill(7)], logger: {} })
+  const { url } = await a.listen({ port: 0 })
+  const lock = await hearsay(['lock', 'backup', '--wait', '1', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  t.like(lock, { code: 1, stdout: '' })
+  t.regex(lock.stderr, /let this one in within 5 s; give it the --keys-file and the --cluster/)
+})
+
+test('a lock command that others reach names no missing keys that were never asked for', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const lock = await hearsay(['lock', 'backup', '--bind', '0.0.0.0:0', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  t.like(lock, { code: 0, stdout: 'runs\n', stderr: '' })
+})
+
+const hasIPv6 = Object.values(networkInterfaces()).some((all) =>
+  all?.some(({ address }) => address === '::1'),
+)
+;(hasIPv6 ? test : test.skip)('lock joins a cluster that uses IPv6', async (t) => {
+  await using a = await Cluster.start({ bind: '[::1]:0' })
+  const { url } = await a.listen({ port: 0 })
+  const lock = await hearsay(['lock', 'backup', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  t.like(lock, { code: 0, stdout: 'runs\n', stderr: '' })
+})
+
+onTerminal('Ctrl-C reaches the command under a lock once', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const work = `
+    let signals = 0
+    process.on('SIGINT', () => console.log('signal', String(++signals), '.'))
+    process.stdin.once('data', () => process.exit(7))
+    console.log('works')`
+  const line = ['lock', 'job', '--', process.execPath, '-e', work]
+  const terminal = startOnTerminal(line, { HEARSAY_HTTP: url })
+  await terminal.shows('works')
+  // Several times, because the system makes one signal of two that come before the process runs again.
+  for (let pressed = 1; pressed <= 4; pressed++) {
+    terminal.type('\x03')
+    await terminal.shows(`signal ${pressed} .`)
+    await sleep(200)
+  }
+  terminal.type('end\n')
+  t.is(await terminal.ended, 7)
+  t.is(
+    terminal
+      .printed()
+      .match(/signal \d+ \./g)
+      ?.at(-1),
+    'signal 4 .',
+  )
+})

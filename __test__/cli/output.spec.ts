@@ -1,0 +1,69 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { child } from '../support/child.js'
+import { hearsay, start } from '../support/cli.js'
+
+const ODD = '\x1b]0;t\x07\x9b31m\nforged\u202e\u{e0001}'
+/** One line without control characters. */
+const PLAIN_LINE = /^[^\p{Cc}\p{Cf}]*\n$/u
+
+test('control characters of values and errors never reach the terminal', async (t) => {
+  await using a = await Cluster.start({ logger: {} })
+  await using raw = await Cluster.start({ seeds: [a.self.address], codec: 'bytes' })
+  const env = { HEARSAY_HTTP: (await a.listen({ port: 0 })).url }
+  a.state.set('k', ODD)
+  raw.state.set('foreign', Buffer.from(ODD))
+  while (!a.state.has('foreign')) await sleep(20)
+  const [got, json] = [
+    await hearsay(['kv', 'get', 'k'], env),
+    await hearsay(['kv', 'get', 'k', '--json'], env),
+  ]
+  for (const { stdout } of [got, json]) t.regex(stdout, PLAIN_LINE)
+  t.deepEqual([JSON.parse(got.stdout), JSON.parse(json.stdout).value], [ODD, ODD])
+  t.is((await hearsay(['kv', 'get', 'k', '--raw'], env)).stdout, `${ODD}\n`, 'a pipe gets the exact text')
+  for (const flags of [[], ['--json']])
+    t.regex((await hearsay(['kv', 'get', 'foreign', ...flags], env)).stderr, PLAIN_LINE)
+
+  const watch = start(['kv', 'watch', 'k'], env)
+  const writing = setInterval(() => a.state.set('k', ODD), 50)
+  const printed = await watch.printed(/\n/).finally(() => clearInterval(writing))
+  watch.process.kill()
+  t.regex(printed.slice(0, printed.indexOf('\n') + 1), PLAIN_LINE)
+})
+
+test('control characters of a payload never reach the log', async (t) => {
+  const { stdout, stderr } = await child(`
+    import { spawnSync } from 'node:child_process'
+    if (!process.env.NODE_DEBUG) {
+      spawnSync(process.execPath, process.execArgv, { stdio: 'inherit', env: { ...process.env, NODE_DEBUG: 'hearsay' } })
+      process.exit()
+    }
+    const a = await Cluster.start({ name: 'a', logger: { error: (_, message) => process.stdout.write(message + '\\n', () => process.exit()) } })
+    a.subscribe('t', () => {})
+    const raw = await Cluster.start({ seeds: [a.self.address], codec: 'bytes' })
+    await raw.waitFor({ members: 2 })
+    await raw.send('a', 't', Buffer.from(${JSON.stringify(ODD)}))`)
+  t.regex(stdout, PLAIN_LINE)
+  t.regex(stderr, /error the payload of 't'/)
+  for (const line of stderr.trimEnd().split('\n')) t.regex(line, /^HEARSAY \d+: [^\p{Cc}\p{Cf}]*$/u)
+})
+
+test('members marks a dead member as replaced once another one has started in its place', async (t) => {
+  await using a = await Cluster.start({ name: 'web-a', profile: 'local', logger: {} })
+  const join = (name: string) =>
+    Cluster.start({ name, seeds: [a.self.address], profile: 'local', logger: {} })
+  await using _b = await join('web-b')
+  const c = await join('web-c')
+  await a.waitFor({ members: 3 })
+  const env = { HEARSAY_HTTP: (await a.listen({ port: 0 })).url }
+  await c.stop()
+  while (a.member('web-c')?.liveness !== 'dead') await sleep(20)
+  t.regex((await hearsay(['members'], env)).stderr, /web-c has been dead.*\n.*start it again/)
+  await using _d = await join('web-d')
+  await a.waitFor({ members: 3 })
+  const { stdout, stderr } = await hearsay(['members'], env)
+  t.regex(stdout, /^web-c .* dead \(replaced\) /m)
+  t.is(stderr, '')
+  t.notRegex((await hearsay(['members', '--tag', 'constructor=.+'], env)).stdout, /web/)
+})

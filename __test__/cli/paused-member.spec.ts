@@ -1,0 +1,77 @@
+// The command line with members that stand still, end, or are of another release.
+
+import { createServer, type RequestListener, type Server } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { hearsay } from '../support/cli.js'
+
+/** A server in place of a member, and the environment in which commands ask it. */
+async function served(
+  listener: RequestListener,
+): Promise<{ server: Server; http: { HEARSAY_HTTP: string } }> {
+  const server = createServer(listener)
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const { port } = server.address() as AddressInfo
+  return { server, http: { HEARSAY_HTTP: `127.0.0.1:${port}` } }
+}
+
+const close = (server: Server): void => {
+  server.close()
+  server.closeAllConnections()
+}
+
+test('a member that accepts connections and does nothing else is named, and no command waits for it', async (t) => {
+  const { server, http } = await served(() => {})
+  t.teardown(() => close(server))
+  const [members, set] = await Promise.all([
+    hearsay(['members'], http),
+    hearsay(['kv', 'set', 'a', '1'], http),
+  ])
+  t.is(members.code, 1)
+  t.regex(members.stderr, /does not answer: its process stands still, or its event loop is blocked\n$/)
+  t.is(set.code, 1)
+  t.regex(set.stderr, /it may still do what it was asked/)
+})
+
+test('an answer may take its time while the process answers other requests', async (t) => {
+  let asked = 0
+  const { server, http } = await served(async ({ url }, response) => {
+    if (url === '/healthz') {
+      asked++
+      response.writeHead(503).end()
+    } else {
+      while (asked < 7) await sleep(20)
+      response.end('{"members":[]}')
+    }
+  })
+  t.teardown(() => close(server))
+  t.like(await hearsay(['members', '--json'], http), { code: 0, stdout: '[]\n' })
+})
+
+test('a connection that breaks off is named, and an answer that is not whole is no success', async (t) => {
+  const { server, http } = await served((_, response) => {
+    response.writeHead(200, { 'content-type': 'text/event-stream' })
+    response.write('event: answer\ndata: {"from":"a","value":1}\n\n', () => response.destroy())
+  })
+  t.teardown(() => close(server))
+  const watch = await hearsay(['kv', 'watch'], http)
+  t.is(watch.code, 1)
+  t.regex(watch.stderr, /has broken off: its process has ended, or .* read too slowly\n$/)
+  const query = await hearsay(['query', 'load'], http)
+  t.like(query, { code: 1, stdout: 'a: 1\n' })
+  t.regex(query.stderr, /has broken off/)
+})
+
+test('a path that the member does not know: the message says that its release is older', async (t) => {
+  const { server, http } = await served((_, response) => {
+    response.writeHead(404).end('{"error":{"code":"HTTP_404","message":"no such path"}}')
+  })
+  t.teardown(() => close(server))
+  const { code, stderr } = await hearsay(['kv', 'default', 'a', '1'], http)
+  t.is(code, 1)
+  t.is(
+    stderr,
+    'hearsay: no such path: /v1/default/a; the member is of an older release, or --http names a wrong path\n',
+  )
+})

@@ -1,0 +1,139 @@
+import { errorMonitor, once } from 'node:events'
+import { runInNewContext } from 'node:vm'
+import test from 'ava'
+import { decode, encode } from '../../ts/common/codec.js'
+import type { Cluster } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+
+test('bytes have memory of their own, however short they are', async (t) => {
+  await using tc = await createTestCluster(2, { codec: 'bytes' })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const alone = (what: string, given: unknown): void => {
+    const bytes = given as Uint8Array
+    t.deepEqual([...bytes], [1, 2, 3], what)
+    t.is(bytes.buffer.byteLength, 3, what)
+  }
+  const value = Uint8Array.of(1, 2, 3)
+  const heard = new Promise((resolve) => b.subscribe('t', resolve))
+  const changes = b.state.watch('')
+  a.state.set('k', value)
+  a.broadcast('t', value)
+  alone('a payload', await heard)
+  const { value: change } = await changes.next()
+  alone('a change', change?.value)
+  alone('a value', b.state.get('k'))
+  for (const [, listed] of b.state.entries()) alone('a listed value', listed)
+  b.respond('q', () => value)
+  for await (const answer of a.query('q', value)) alone('an answer', answer.value)
+})
+
+test('errorMonitor hears errors that nobody else listens to', async (t) => {
+  await using tc = await createTestCluster(2, (i) => ({ codec: i === 0 ? 'bytes' : 'json' }))
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  b.subscribe('t', () => t.fail())
+  const monitored = new Promise<Error>((resolve) => b.on(errorMonitor as never, resolve as never))
+  a.broadcast('t', Uint8Array.of(0xff))
+  t.like(await monitored, { code: 'ERR_HEARSAY_CODEC' })
+  const both: string[] = []
+  b.on(errorMonitor as never, (() => both.push('monitor')) as never)
+  const heard = once(b, 'error')
+  a.broadcast('t', Uint8Array.of(0xff))
+  await heard
+  t.deepEqual(both, ['monitor'], 'once, and before the listener')
+})
+
+test('what JSON would drop or replace is refused with its path, everything else is as JSON has it', (t) => {
+  class Account {
+    #cents = 5
+    get cents(): number {
+      return this.#cents
+    }
+  }
+  class Registry extends Map {
+    owner = 'a'
+  }
+  const refused: [unknown, string][] = [
+    [new Map([['a', 1]]), 'Map'],
+    [{ users: [{ tags: new Set([1]) }] }, 'Set: it is at users[0].tags'],
+    [new Registry(), 'Registry'],
+    [{ why: new TypeError('no') }, 'TypeError: it is at why'],
+    [{ a: 1, b: undefined }, 'undefined: it is at b'],
+    [[1, undefined], 'undefined: it is at [1]'],
+    [{ list: [1, ...new Array(1), 3] }, 'undefined: it is at list[1]'],
+    [new Array(2), 'undefined: it is at [0]'],
+    [{ f: () => 1 }, 'function: it is at f'],
+    [{ s: Symbol('s') }, 'symbol: it is at s'],
+    [{ ids: [1n] }, 'bigint: it is at ids[0]'],
+    [[1, Number.NaN], 'NaN: it is at [1]'],
+    [{ x: { y: Number.NEGATIVE_INFINITY } }, '-Infinity: it is at x.y'],
+    [{ at: new Date(Number.NaN) }, 'invalid Date: it is at at'],
+    [{ bytes: new ArrayBuffer(1) }, 'ArrayBuffer: it is at bytes'],
+    [{ bytes: Uint8Array.of(7) }, 'Uint8Array: it is at bytes'],
+    [new Float64Array(0), 'Float64Array'],
+    [new DataView(new ArrayBuffer(1)), 'DataView'],
+    [{ headers: new Headers({ accept: 'text/html' }) }, 'Headers: it is at headers'],
+    [new Blob(['text']), 'Blob'],
+    [new URLSearchParams('a=1'), 'URLSearchParams'],
+    [new FormData(), 'FormData'],
+    [/x/, 'RegExp'],
+    [[1].values(), 'Array Iterator'],
+    [Promise.resolve(1), 'Promise'],
+    [{ account: new Account() }, 'Account: it is at account'],
+  ]
+  for (const [value, what] of refused) {
+    const message = `the value cannot be encoded: JSON has no ${what}`
+    t.throws(() => encode('json', 'the value', value), { code: 'ERR_HEARSAY_CODEC', message })
+  }
+  const cycle: unknown[] = []
+  cycle.push(cycle, 1n)
+  t.throws(() => encode('json', 'the value', cycle), { code: 'ERR_HEARSAY_CODEC', message: /circular/ })
+  class Point {
+    x = 1
+    get double(): number {
+      return this.x * 2
+    }
+  }
+  class Money {
+    toJSON = () => ({ cents: 5 })
+  }
+  class Ping {}
+  const taken = [
+    new Date(0),
+    new URL('http://a.test'),
+    Buffer.from('a'),
+    new Point(),
+    new Money(),
+    new Ping(),
+    Object.create(null),
+    // Of another realm, as in Jest.
+    runInNewContext('({ list: [1, {}] })'),
+    'ab'.match(/a/),
+  ]
+  for (const value of taken) t.is(encode('json', 'the value', value), JSON.stringify(value))
+})
+
+test.serial('a bigint is taken if the application says how JSON has it', (t) => {
+  const { prototype } = BigInt as unknown as { prototype: { toJSON?: () => string } }
+  prototype.toJSON = function () {
+    return String(this)
+  }
+  t.teardown(() => delete prototype.toJSON)
+  t.is(encode('json', 'the value', { id: 7n }), '{"id":"7"}')
+})
+
+test.serial('a value that can be encoded costs no stack trace', (t) => {
+  const original = globalThis.Error
+  let made = 0
+  globalThis.Error = new Proxy(original, {
+    construct(target, args) {
+      made++
+      return Reflect.construct(target, args)
+    },
+  })
+  try {
+    decode('json', 'the value', encode('json', 'the value', { a: [1, 'text'] }) as string)
+  } finally {
+    globalThis.Error = original
+  }
+  t.is(made, 0)
+})

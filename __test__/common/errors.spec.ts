@@ -1,0 +1,54 @@
+import { readFileSync } from 'node:fs'
+import { runInNewContext } from 'node:vm'
+import test from 'ava'
+import { AbortError, fromNative, HearsayError, messageOf, throwIfAborted } from '../../ts/common/errors.js'
+
+test('a code and a cause', (t) => {
+  const cause = new Error('below')
+  const error = new HearsayError('ERR_HEARSAY_BIND', 'no', { cause })
+  t.true(error instanceof Error)
+  t.like(error, { name: 'HearsayError', code: 'ERR_HEARSAY_BIND', message: 'no', cause })
+})
+
+test('what the addon throws keeps its code, anything else is internal', (t) => {
+  const known = fromNative(Object.assign(new Error('m'), { code: 'ERR_HEARSAY_KEY' }))
+  t.like(known, { code: 'ERR_HEARSAY_KEY', message: 'm' })
+  const odd = new TypeError('x')
+  t.like(fromNative(odd), { code: 'ERR_HEARSAY_INTERNAL', message: 'x', cause: odd })
+  t.is(fromNative('text').message, 'text')
+  // Test runners give each file a context of its own; the addon's errors are of the process's.
+  const foreign = runInNewContext("Object.assign(new Error('m'), { code: 'ERR_HEARSAY_KEY' })")
+  t.false(foreign instanceof Error)
+  t.like(fromNative(foreign), { code: 'ERR_HEARSAY_KEY', message: 'm' })
+  t.is(fromNative(known), known)
+})
+
+test('whatever is thrown has a text', (t) => {
+  const thrown = [
+    new Error('no'),
+    7,
+    Object.assign(new Error(), { message: 7 }),
+    Symbol('s'),
+    Object.create(null),
+  ]
+  const texts = thrown.map(messageOf)
+  t.deepEqual(texts.slice(0, 4), ['no', '7', '7', 'Symbol(s)'])
+  t.is(typeof texts[4], 'string')
+})
+
+test('an aborted signal', (t) => {
+  throwIfAborted(undefined)
+  throwIfAborted(new AbortController().signal)
+  const error = t.throws(() => throwIfAborted(AbortSignal.abort('why')), { instanceOf: AbortError })
+  t.like(error, { name: 'AbortError', code: 'ABORT_ERR', cause: 'why' })
+})
+
+test('every code is in the table, and every code of the runtime is known', (t) => {
+  const source = readFileSync(new URL('../../ts/common/errors.ts', import.meta.url), 'utf8')
+  const listed = [...source.matchAll(/^ {2}'(ERR_HEARSAY_\w+)',$/gm)].map((found) => found[1])
+  const rows = [...source.matchAll(/^ \* \| `(ERR_HEARSAY_\w+)` \|/gm)].map((found) => found[1])
+  t.deepEqual(rows, listed)
+  t.true(listed.length > 15)
+  const runtime = readFileSync(new URL('../../crates/runtime/src/error.rs', import.meta.url), 'utf8')
+  for (const [code] of runtime.matchAll(/ERR_HEARSAY_[A-Z_]+/g)) t.true(listed.includes(code), code)
+})

@@ -1,0 +1,139 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { pino } from 'pino'
+import { Cluster, type Logger } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { child } from '../support/child.js'
+
+interface Line {
+  level: string
+  message: string
+  fields: Record<string, unknown>
+}
+
+function collect(lines: Line[]): Logger {
+  const write = (level: string) => (fields: object, message: string) =>
+    void lines.push({ level, message, fields: fields as Record<string, unknown> })
+  return { debug: write('debug'), info: write('info'), warn: write('warn'), error: write('error') }
+}
+
+test('who was declared dead, by whom, and on what evidence', async (t) => {
+  const lines: Line[] = []
+  const failureDetector = { lines: false }
+  await using tc = await createTestCluster(4, () => ({ logger: collect(lines), failureDetector }))
+  await sleep(1_000)
+  await tc.kill(3)
+  const of = (message: string) => lines.filter((line) => line.message === message)
+  while (of('memberDied').length < 3) await sleep(20)
+
+  const [suspected] = of('memberSuspected')
+  t.like(suspected, { level: 'info', fields: { member: 'm3' } })
+  const accusers = suspected?.fields.accusers as { member: string; phi: number }[]
+  t.true(accusers.length >= 1)
+  for (const { member, phi } of accusers)
+    t.true(/^m[0-2]$/.test(member) && phi >= 0, JSON.stringify(accusers))
+
+  t.like(of('accused a member: direct and relayed pings got no reply')[0]?.fields, { member: 'm3' })
+
+  // Each member decides for itself; one that hears of another's decision first says so.
+  t.is(of('memberDied').length, 3)
+  const [first] = of('memberDied').filter((line) => line.fields.declaredDeadByOthers === false)
+  t.like(first, { level: 'warn', fields: { member: 'm3' } })
+  t.true((first?.fields.suspectedForMs as number) >= 1_000)
+  t.true((first?.fields.questionsUnanswered as number) >= 1)
+})
+
+test('who saw a process end', async (t) => {
+  const lines: Line[] = []
+  const failureDetector = { lines: true }
+  await using tc = await createTestCluster(4, () => ({ logger: collect(lines), failureDetector }))
+  await sleep(1_000)
+  await tc.kill(3)
+  const suspected = () => lines.find((line) => line.message === 'memberSuspected')
+  while (suspected() === undefined) await sleep(20)
+  const accusers = suspected()?.fields.accusers as { member: string; sawProcessEnd?: boolean }[]
+  t.true(
+    accusers.some(({ member, sawProcessEnd }) => /^m[0-2]$/.test(member) && sawProcessEnd === true),
+    JSON.stringify(accusers),
+  )
+})
+
+test('why an entry was refused, once for all that come within a minute', async (t) => {
+  const lines: Line[] = []
+  // Members should have one limit; this one has a smaller one.
+  await using tc = await createTestCluster(2, (i) =>
+    i === 0 ? { logger: collect(lines), limits: { entriesMax: 10 } } : {},
+  )
+  const [, b] = tc.clusters
+  for (let n = 0; n < 30; n++) b?.state.set(`k/${n}`, n)
+  const refused = () => lines.filter((line) => line.message === 'refused an entry')
+  while (refused().length === 0) await sleep(20)
+  t.like(refused()[0], {
+    level: 'warn',
+    fields: { reason: 'the store is full', writer: 'm1', from: 'm1' },
+  })
+  t.regex(String(refused()[0]?.fields.key), /^k\/\d+$/)
+  await sleep(500)
+  t.is(refused().length, 1)
+})
+
+test('without a logger, stderr tells that a member has stopped by itself', async (t) => {
+  const { stderr } = await child(`
+    const a = await Cluster.start({ name: 'twin' })
+    const b = await Cluster.start({ name: 'twin' })
+    b.join([a.self.address]).catch(() => {})
+    await a.waitFor({ members: 2 }).catch(() => {})
+    await b.stop()`)
+  t.regex(
+    stderr,
+    /^hearsay: twin: the member has stopped: another member lives under the name twin, at \S+\. Its calls/m,
+  )
+})
+
+test('NODE_DEBUG prints the decisions, and nothing is printed without', async (t) => {
+  const script = `
+    const a = await Cluster.start({ name: 'a', profile: 'local' })
+    const b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
+    await b.leave()
+    while (a.member('b')?.liveness !== 'left') await new Promise((resolve) => setTimeout(resolve, 10))
+    await a.stop()`
+  t.is((await child(script)).stderr, '')
+  process.env.NODE_DEBUG = 'hearsay'
+  try {
+    const { stderr } = await child(script)
+    t.regex(stderr, /^HEARSAY \d+: debug memberJoined \{"cluster":"","self":"a","member":"b"\}$/m)
+    t.regex(stderr, /memberLeft/)
+  } finally {
+    delete process.env.NODE_DEBUG
+  }
+})
+
+test('a logger such as pino prints why the work of a leader failed, and its own name once', async (t) => {
+  const lines: string[] = []
+  const heard: Record<string, unknown>[] = []
+  const printing = pino({ name: 'shop' }, { write: (line: string) => void lines.push(line) })
+  const logger: Logger = {
+    warn(fields, message) {
+      heard.push(fields as Record<string, unknown>)
+      printing.warn(fields, message)
+    },
+  }
+  await using cluster = await Cluster.start({ name: 'worker', cluster: 'shop', logger })
+  const failure = new Error('the mail server refuses the login')
+  const task = cluster.lead('digest', async () => {
+    throw failure
+  })
+  while (lines.length === 0) await sleep(10)
+  task.stop()
+  t.deepEqual(lines[0]?.match(/"name":/g), ['"name":'])
+  t.like(JSON.parse(lines[0] ?? ''), {
+    name: 'shop',
+    self: 'worker',
+    cluster: 'shop',
+    task: 'digest',
+    err: { type: 'Error', message: failure.message, stack: failure.stack },
+  })
+  // Loggers of users may read both under these names.
+  t.is(heard[0]?.error, failure)
+  t.is(heard[0]?.name, 'worker')
+})

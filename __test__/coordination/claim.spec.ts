@@ -1,0 +1,284 @@
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { type Faults, history, KEYS, Member, meeting, World } from '../simulation/claim-model.js'
+
+/** Histories of each kind. */
+const SEEDS = Number(process.env.HEARSAY_CLAIM_SEEDS ?? 40)
+const FROM = Number(process.env.HEARSAY_CLAIM_SEED ?? 1)
+
+const HISTORIES: [string, Faults][] = [
+  ['members join, leave, crash and start again', { joins: true }],
+  ['members stand still', { pauses: true }],
+  ['event loops are blocked', { blocks: true }],
+  ['members join, leave and crash, and event loops are blocked', { joins: true, blocks: true }],
+  ['members join, leave, crash and stand still', { joins: true, pauses: true }],
+  ['most must agree and members stand still or are cut off', { pauses: true, cuts: true, minMembers: 3 }],
+]
+for (const [what, faults] of HISTORIES) {
+  test(`a key is granted once while ${what}`, async (t) => {
+    t.timeout(SEEDS * 2_000 + 60_000)
+    let crashed = 0
+    for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+      const world = await history(seed, faults)
+      t.deepEqual(world.failed, [], `seed ${seed}`)
+      t.true(world.longest < 25_000, `seed ${seed}: a claim took ${world.longest} ms`)
+      for (const key of KEYS) {
+        const trues = world.trues.get(key) ?? []
+        // What a member claimed when it crashed may have been granted to it.
+        if (trues.length === 0 && world.lost.has(key)) crashed++
+        else t.is(trues.length, 1, `seed ${seed}: ${trues.join(' and ') || 'nobody'} got '${key}'`)
+      }
+    }
+    t.true(crashed < SEEDS, `${crashed} keys were lost with a member that crashed`)
+  })
+}
+
+test('a key is granted once while members that started apart meet', async (t) => {
+  t.timeout(SEEDS * 2_000 + 60_000)
+  for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+    const world = await meeting(seed)
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    for (const key of KEYS) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
+  }
+})
+
+test.serial('claims must wait until the members have met', async (t) => {
+  const { hasMet } = Member.prototype
+  t.teardown(() => Object.assign(Member.prototype, { hasMet }))
+  Member.prototype.hasMet = () => true
+  const { trues } = await meeting(1)
+  t.true([...trues.values()].some((members) => members.length > 1))
+})
+
+test('a member that leaves in the middle of a decision leaves the key to somebody else', async (t) => {
+  // In these histories others hear of its attempts late, when its name belongs to another process.
+  for (const seed of [389, 1_465]) {
+    const world = await history(seed, { joins: true, pauses: true })
+    for (const key of KEYS) {
+      if (!world.lost.has(key)) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
+    }
+  }
+})
+
+test('a key is not granted again if all who decided crash at the moment in which its claimant hears of it', async (t) => {
+  let crashes = 0
+  for (let seed = 1; seed <= 100; seed++) {
+    const world = new World(seed)
+    world.passesOn = true
+    for (let n = 0; n < 8; n++) world.start()
+    world.granted = (member, key) => {
+      for (const name of member.owners(key, 3)) {
+        if (name === member.name) continue
+        world.end(Number(name.slice(1)), true)
+        crashes++
+      }
+    }
+    world.at(1_000, () => world.claim(world.members[seed % 8] as (typeof world.members)[0], 'job'))
+    world.at(10_000, () => {
+      for (const member of world.members) world.claim(member, 'job')
+    })
+    await world.run()
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    t.is(world.trues.get('job')?.length, 1, `seed ${seed}`)
+  }
+  t.true(crashes >= 200, `${crashes} crashes`)
+})
+
+test('thousands of claims at once are each granted once though every message takes its time', async (t) => {
+  const world = new World(1)
+  world.workMs = 1
+  for (let n = 0; n < 3; n++) world.start()
+  const count = 1_000
+  world.at(1_000, () => {
+    for (const member of world.members) for (let n = 0; n < count; n++) world.claim(member, `job ${n}`)
+  })
+  await world.run()
+  t.deepEqual(world.failed, [])
+  t.is(world.trues.size, count)
+  t.deepEqual(
+    [...world.trues].filter(([, members]) => members.length > 1),
+    [],
+  )
+})
+
+test('keys that all claim are each granted once though every answer comes late', async (t) => {
+  for (let seed = 1; seed <= 10; seed++) {
+    const world = new World(seed)
+    world.latencyMs = 2_000
+    for (let n = 0; n < 6; n++) world.start()
+    world.at(1_000, () => {
+      for (const member of world.members) for (const key of KEYS) world.claim(member, key)
+    })
+    await world.run()
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    for (const key of KEYS) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
+  }
+})
+
+test('an owner that starts again under its name holds up no claim of its keys', async (t) => {
+  let decided = 0
+  for (let seed = 1; seed <= 100; seed++) {
+    const world = new World(seed)
+    for (let n = 0; n < 5; n++) world.start()
+    world.at(1_000, () => {
+      const name = world.members.find((member) => member.owners('job', 1)[0] === member.name)?.name ?? 'm0'
+      const at = Number(name.slice(1))
+      world.claim(world.members[at] as (typeof world.members)[0], 'job')
+      // Until then some of the others have agreed to its claim.
+      world.at(world.upTo(40), () => {
+        world.end(at, true)
+        world.start(name)
+      })
+    })
+    let took = 0
+    world.granted = () => {
+      took = world.time
+    }
+    world.at(2_000, () => {
+      for (const member of world.members) world.claim(member, 'job')
+    })
+    await world.run()
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    const trues = world.trues.get('job')?.length ?? 0
+    t.true(trues <= 1, `seed ${seed}`)
+    t.true(took < 15_000, `seed ${seed}: after ${took} ms`)
+    decided += trues
+  }
+  t.true(decided > 50, `${decided} decided`)
+})
+
+test('a claim ends in time though its own member owns the key and another owner does not answer', async (t) => {
+  const world = new World(1)
+  for (let n = 0; n < 4; n++) world.start()
+  world.at(1_000, () => {
+    const [owner, next] = world.members[0]?.owners('job', 2) ?? []
+    world.end(Number(next?.slice(1)), true)
+    const member = world.members.find(({ name }) => name === owner)
+    const call = { ttlMs: 1_000, minMembers: 1, timeoutMs: 100, signal: undefined }
+    const claims = [1, 2].map(() => member?.claims.claim('job', call))
+    for (const claim of claims) {
+      claim?.catch((error) => world.failed.push([error.code, world.time < 1_300]))
+    }
+  })
+  await world.run()
+  const late = ['ERR_HEARSAY_TIMEOUT', true]
+  t.deepEqual(world.failed, [late, late])
+})
+
+/** Every member claims every key at once; who got each. */
+async function claimAll(
+  members: readonly Cluster[],
+  keys: readonly string[],
+  options?: ClaimOptions,
+): Promise<string[][]> {
+  return Promise.all(
+    keys.map(async (key) => {
+      const got = await Promise.all(members.map((member) => member.claim(key, options)))
+      return members.filter((_, i) => got[i]).map(({ self }) => self.name)
+    }),
+  )
+}
+
+const jobs = (round: string, count = 100): string[] =>
+  Array.from({ length: count }, (_, n) => `${round} ${n}`)
+
+test('all members claim 300 keys at once, before and after the owners of many have crashed', async (t) => {
+  await using tc = await createTestCluster(5)
+  const before = await claimAll(tc.running, jobs('before'))
+  t.true(before.every((got) => got.length === 1))
+  const claiming = claimAll(tc.running.slice(2), jobs('while'))
+  await Promise.all([tc.kill(0), tc.kill(1)])
+  t.true((await claiming).every((got) => got.length === 1))
+  const late = await tc.add()
+  t.true((await claimAll([...tc.running], jobs('after'))).every((got) => got.length === 1))
+  const again = await claimAll([late, ...tc.running.slice(0, 2)], [...jobs('before'), ...jobs('while')])
+  t.true(
+    again.every((got) => got.length === 0),
+    'what was granted stays so',
+  )
+})
+
+test('a cut cluster grants once on each side, and not at all where fewer than minMembers are', async (t) => {
+  await using tc = await createTestCluster(5)
+  const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
+  tc.partition([0, 1], [2, 3, 4])
+  const sides = [tc.clusters.slice(0, 2), tc.clusters.slice(2)]
+  const most = { minMembers: 3, timeoutMs: 60_000 }
+  const [few, many] = await Promise.all(sides.map((side) => claimAll(side, jobs('most', 20), most)))
+  t.true(few?.every((got) => got.length === 0))
+  t.true(many?.every((got) => got.length === 1))
+  const both = await Promise.all(sides.map((side) => claimAll(side, jobs('both', 20), { timeoutMs: 60_000 })))
+  t.true(both.flat().every((got) => got.length === 1))
+  tc.heal()
+  await tc.converged({ timeoutMs: 60_000 })
+  t.false(await a.claim('both 0'))
+  t.false(await d.claim('most 0'))
+})
+
+test.serial('a member that has found one seed claims nothing before it has met the other', async (t) => {
+  for (let tries = 0; tries < 10; tries++) {
+    await using one = await createTestCluster(1, { name: 'far' })
+    await using two = await createTestCluster(1)
+    const [far, near] = [...one.clusters, ...two.clusters] as [Cluster, Cluster]
+    t.true(await far.claim('job'))
+    one.isolate(0)
+    const began = performance.now()
+    const member = await two.add({ seeds: [near.self.address, far.self.address] })
+    const hasty = member.claim('other job', { timeoutMs: 300 }).catch((error) => error.code)
+    const patient = member.claim('job', { timeoutMs: 60_000 })
+    await hasty
+    one.heal()
+    await member.join([far.self.address])
+    const results = [await hasty, await patient]
+    // After 5.25 s a member rightly waits no longer, and a busy machine may take so long.
+    if (performance.now() - began > 5_000) continue
+    t.deepEqual(results, ['ERR_HEARSAY_TIMEOUT', false])
+    return
+  }
+  t.fail('each of ten attempts took more than 5 s')
+})
+
+test('with storage claims survive a restart of all, and without it those of single members', async (t) => {
+  const folder = await mkdtemp(join(tmpdir(), 'hearsay-claims-'))
+  const stored = (index: number): ClusterOptions => ({ storage: { path: join(folder, String(index)) } })
+  try {
+    const first = await createTestCluster(3, stored)
+    t.true((await claimAll(first.running, jobs('stored', 20))).every((got) => got.length === 1))
+    await first.converged({ timeoutMs: 60_000 })
+    await Promise.all(first.running.map(({ state }) => state.flush({ timeoutMs: 60_000 })))
+    await first.stopAll()
+    await using second = await createTestCluster(3, stored)
+    t.true((await claimAll(second.running, jobs('stored', 20))).every((got) => got.length === 0))
+    t.true((await claimAll(second.running, jobs('new', 20))).every((got) => got.length === 1))
+  } finally {
+    await rm(folder, { recursive: true, force: true })
+  }
+  await using tc = await createTestCluster(3)
+  t.true((await claimAll(tc.running, jobs('kept', 20))).every((got) => got.length === 1))
+  for (const index of [0, 1, 2]) {
+    await tc.clusters[index]?.leave()
+    await tc.add()
+  }
+  t.true((await claimAll(tc.running, jobs('kept', 20))).every((got) => got.length === 0))
+})
+
+test('each call counts, a lifetime ends, namespaces have keys of their own, wrong arguments', async (t) => {
+  await using cluster = await Cluster.start()
+  t.deepEqual([await cluster.claim('k', { ttlMs: 300 }), await cluster.claim('k')], [true, false])
+  const space = cluster.namespace('x')
+  t.deepEqual([await space.claim('k'), await space.claim('k')], [true, false])
+  while (!(await cluster.claim('k'))) await sleep(20)
+  t.deepEqual([cluster.state.size, space.state.size], [0, 0])
+  const rejects = (key: unknown, options = {}) => t.throwsAsync(cluster.claim(key as string, options))
+  t.like(await rejects(''), { code: 'ERR_HEARSAY_KEY' })
+  t.like(await rejects('x'.repeat(257)), { code: 'ERR_HEARSAY_KEY' })
+  t.like(await rejects(7), { code: 'ERR_HEARSAY_ARGUMENT' })
+  t.like(await rejects('a', { ttlMs: 0 }), { code: 'ERR_HEARSAY_OPTION' })
+  t.like(await rejects('a', { signal: AbortSignal.abort() }), { name: 'AbortError' })
+  t.true(await cluster.claim('a'))
+})

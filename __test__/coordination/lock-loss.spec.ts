@@ -1,0 +1,217 @@
+import { getEventListeners } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { type LeadHost, type Leading, lead } from '../../ts/coordination/lead.js'
+import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.js'
+import { Cluster } from '../../ts/index.js'
+import { child } from '../support/child.js'
+
+const code = (error: unknown): unknown => (error as { code?: unknown }).code
+
+/** Locks on an addon that grants each request at once. `holds` is what its clock says; no event tells of a loss. */
+function locksAlone({ attendMs = 60_000 } = {}) {
+  const addon = { holds: true, attended: 0, last: 0 }
+  const native = {
+    lock: () => {
+      const request = ++addon.last
+      setImmediate(() => locks.deliver({ type: 'lockGranted', request, token: request }))
+      return request
+    },
+    unlock: () => {},
+    holdsLock: () => addon.holds,
+    attendLocks: () => {
+      addon.attended++
+      return attendMs
+    },
+  }
+  const locks = new Locks({ native: () => native, isWhole: () => true } as unknown as LockHost)
+  return { addon, locks }
+}
+
+test('a function whose process stood still too long rejects, though no event has told of the loss yet', async (t) => {
+  const { addon, locks } = locksAlone()
+  for (const space of ['', 'a namespace']) {
+    addon.holds = true
+    const lost = locks.lock(space, 'key', async () => {
+      addon.holds = false
+      return 'done'
+    })
+    t.is(code(await t.throwsAsync(lost)), 'ERR_HEARSAY_LOCK_LOST')
+  }
+  addon.holds = true
+  const cause = new Error('from the work')
+  const failed = locks.lock('', 'key', () => {
+    addon.holds = false
+    throw cause
+  })
+  const error = await t.throwsAsync(failed)
+  t.deepEqual([code(error), error?.cause], ['ERR_HEARSAY_LOCK_LOST', cause])
+  addon.holds = true
+  const given = locks.lock('', 'key', async (held: Held) => {
+    await held.release()
+    addon.holds = false
+    return held.signal.aborted
+  })
+  t.false(await given, 'who gives the lock back has not lost it')
+})
+
+test('a call rejects whose member leaves or stops between the grant and its result', async (t) => {
+  const why = new Error('ended')
+  for (const end of [(locks: Locks) => locks.standDown(why, 1_000), (locks: Locks) => locks.end(why)]) {
+    const { addon, locks } = locksAlone()
+    const asked = locks.acquire('', 'key', {})
+    locks.deliver({ type: 'lockGranted', request: addon.last, token: 1 })
+    void end(locks)
+    t.is(await t.throwsAsync(asked), why)
+  }
+})
+
+test('the signal knows of a loss when it is asked, and tells it once', async (t) => {
+  const { addon, locks } = locksAlone()
+  const held = await locks.acquire('', 'key', {})
+  let told = 0
+  held.signal.addEventListener('abort', () => told++)
+  t.false(held.signal.aborted)
+  t.notThrows(() => held.signal.throwIfAborted())
+  addon.holds = false
+  t.throws(() => held.signal.throwIfAborted(), { code: 'ERR_HEARSAY_LOCK_LOST' })
+  t.true(held.signal.aborted)
+  locks.deliver({ type: 'lockLost', request: addon.last })
+  t.deepEqual([told, code(held.signal.reason)], [1, 'ERR_HEARSAY_LOCK_LOST'])
+  await t.throwsAsync(fetch('http://127.0.0.1:9', { signal: held.signal }), { code: 'ERR_HEARSAY_LOCK_LOST' })
+})
+
+test('a leader that stood still begins no further round of its loop', async (t) => {
+  const { addon, locks } = locksAlone()
+  const host: LeadHost = { locks, self: () => ({ tags: {} }) as never, failed: () => t.fail() }
+  const rounds: boolean[] = []
+  await new Promise<void>((resolve) => {
+    const post = lead(host, '', 'task', async ({ signal }) => {
+      while (!signal.aborted) {
+        rounds.push(addon.holds)
+        await sleep(1)
+        // The process stands still here, and another member becomes leader.
+        addon.holds = rounds.length < 3
+      }
+      post.stop().then(resolve)
+    })
+  })
+  t.deepEqual(rounds, [true, true, true])
+})
+
+test('only members with the tags of the filter lead, also when the tags change', async (t) => {
+  const { locks } = locksAlone()
+  const tags: Record<string, string> = { role: 'worker', zone: 'a' }
+  const host: LeadHost = {
+    locks,
+    self: () => ({ tags }) as never,
+    failed: (_, error) => t.fail(String(error)),
+  }
+  const reasons: unknown[] = []
+  const post: Leading = lead(
+    host,
+    '',
+    'task',
+    async ({ signal }) => {
+      // Ends with an AbortError.
+      await sleep(2 ** 30, undefined, { signal }).finally(() => reasons.push(code(signal.reason)))
+    },
+    { filter: { tags: { role: 'worker' } } },
+  )
+  const until = async (leads: boolean): Promise<void> => {
+    while (post.leads !== leads) await sleep(5)
+  }
+  await until(true)
+  tags.zone = 'b'
+  await sleep(1_200)
+  t.deepEqual([post.leads, reasons], [true, []], 'other tags do not matter')
+  tags.role = 'draining'
+  await until(false)
+  await sleep(1_200)
+  t.deepEqual([post.leads, reasons], [false, ['ERR_HEARSAY_LOCK_LOST']])
+  tags.role = 'worker'
+  await until(true)
+  await post.stop()
+  t.is(reasons.length, 2)
+})
+
+test('who waits to lead and loses the tags waits no more', async (t) => {
+  const waits: AbortSignal[] = []
+  const acquire = (_space: string, _key: string, { signal }: { signal: AbortSignal }) => {
+    waits.push(signal)
+    return new Promise((_, reject) => {
+      signal.addEventListener('abort', () =>
+        reject(Object.assign(new Error('aborted'), { name: 'AbortError' })),
+      )
+    })
+  }
+  const tags: Record<string, string> = { role: 'worker' }
+  const host = { locks: { acquire }, self: () => ({ tags }), failed: () => t.fail() } as unknown as LeadHost
+  const control = new AbortController()
+  const options = { filter: { tags: { role: 'worker' } }, signal: control.signal }
+  const post = lead(host, '', 'task', () => t.fail(), options)
+  while (waits.length === 0) await sleep(5)
+  delete tags.role
+  while (!waits[0]?.aborted) await sleep(5)
+  await sleep(1_200)
+  t.is(waits.length, 1)
+  tags.role = 'worker'
+  while (waits.length === 1) await sleep(5)
+  await post.stop()
+  t.true(waits[1]?.aborted)
+  t.is(getEventListeners(control.signal, 'abort').length, 0)
+})
+
+test('the engine hears as often as it wants that the event loop turns, while a lock is held', async (t) => {
+  const { addon, locks } = locksAlone({ attendMs: 10 })
+  const held = await locks.acquire('', 'key', {})
+  while (addon.attended < 5) await sleep(5)
+  await held.release()
+  const { attended } = addon
+  await sleep(100)
+  t.is(addon.attended, attended)
+})
+
+test('a lock is kept with the smallest blockedMaxMs while the event loop turns', async (t) => {
+  await using cluster = await Cluster.start({ locks: { blockedMaxMs: 1_000 } })
+  let blocked = 0
+  let last = performance.now()
+  const timer = setInterval(() => {
+    blocked = Math.max(blocked, performance.now() - last)
+    last = performance.now()
+  }, 20)
+  // On a busy machine the loop may really stand still for so long, and the lock ends rightly.
+  for (let tries = 0; tries < 20; tries++) {
+    blocked = 0
+    await using held = await cluster.lock('key', { timeoutMs: 60_000 })
+    await sleep(3_000)
+    if (held.valid) break
+    if (blocked < 900) t.fail(`lost after the loop was blocked for ${blocked} ms at most`)
+  }
+  clearInterval(timer)
+  t.pass()
+})
+
+test('calls that wait for a lock or a claim keep a process running whose cluster was unref`ed', async (t) => {
+  await using server = await Cluster.start({ name: 'server', profile: 'local' })
+  let joined = 0
+  server.on('memberJoined', () => {
+    joined++
+  })
+  const held = await server.lock('job', { timeoutMs: 60_000 })
+  const start = `const c = await Cluster.start({ profile: 'local', seeds: ['${server.self.address}'] }); c.unref()`
+  const calls = [`await c.lock('job', { timeoutMs: 60_000 })`, `console.log(await c.claim('once'))`]
+  const ended = Promise.all(
+    calls.map((call) => child(`${start}; ${call}; console.log('done'); await c.stop()`)),
+  )
+  while (joined < 2) await sleep(20)
+  await sleep(1_000)
+  await held.release()
+  for (const { code, stdout } of await ended) {
+    t.is(code, 0)
+    t.regex(stdout, /done\n$/)
+  }
+  // A task is work in the background, so to stand for it keeps nothing running.
+  const standing = await child(`${start}; c.lead('task', () => {}); console.log('up')`)
+  t.deepEqual([standing.code, standing.stdout], [0, 'up\n'])
+})

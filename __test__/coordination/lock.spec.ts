@@ -1,0 +1,332 @@
+import { getEventListeners } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { type LeadHost, lead } from '../../ts/coordination/lead.js'
+import { type LockHost, Locks } from '../../ts/coordination/lock.js'
+import { Cluster, type Held } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { hearsay } from '../support/cli.js'
+
+/** Generous: tests end when what they wait for has come. */
+const timeoutMs = 60_000
+
+const code = (error: unknown): unknown => (error as { code?: unknown }).code
+
+test('a key has one holder at a time, in order, and its tokens grow', async (t) => {
+  await using members = await createTestCluster(3)
+  let holders = 0
+  const tokens: number[] = []
+  const work = async ({ token, signal, valid }: Held): Promise<number> => {
+    holders++
+    t.is(holders, 1)
+    t.true(valid)
+    t.false(signal.aborted)
+    tokens.push(token)
+    await sleep(1)
+    holders--
+    return token
+  }
+  const locks = Array.from({ length: 30 }, (_, n) =>
+    (members.clusters[n % 3] as Cluster).lock('key', work, { timeoutMs }),
+  )
+  t.deepEqual(
+    (await Promise.all(locks)).sort((a, b) => a - b),
+    tokens,
+  )
+  t.is(new Set(tokens).size, 30)
+  t.true(tokens.every(Number.isSafeInteger))
+})
+
+test('namespaces and leaders have keys of their own', async (t) => {
+  await using members = await createTestCluster(1)
+  const [cluster] = members.clusters as [Cluster]
+  await using _held = await cluster.lock('key', { timeoutMs })
+  await using _other = await cluster.namespace('other').lock('key', { timeoutMs: 0 })
+  const led = new Promise<void>((resolve) => {
+    const post = cluster.lead('key', () => resolve())
+    t.false(post.leads)
+  })
+  await led
+  t.is(code(await t.throwsAsync(cluster.lock('key', { timeoutMs: 0 }))), 'ERR_HEARSAY_TIMEOUT')
+  const leads = new Promise<void>((resolve) => {
+    const post = cluster.lead('task', async ({ signal }) => {
+      resolve()
+      await new Promise((ended) => signal.addEventListener('abort', ended, { once: true }))
+    })
+    t.teardown(() => post.stop())
+  })
+  await leads
+  for (const key of ['lead\0task', '\0lead\0task', '\0leadtask', 'other\0key']) {
+    await cluster.lock(key, { timeoutMs: 0 }).then((held) => held.release())
+  }
+})
+
+test('who asks for a lock again that it has is told so', async (t) => {
+  await using members = await createTestCluster(2)
+  const [a, b] = members.clusters as [Cluster, Cluster]
+  await a.lock('key', async () => {
+    const again = await t.throwsAsync(a.lock('key', { timeoutMs: 300 }))
+    t.is(
+      again?.message,
+      "the lock 'key' is not free: m0 holds it, which is this member, and must give it back first",
+    )
+    t.regex(
+      String(await t.throwsAsync(b.lock('key', { timeoutMs: 300 }))),
+      /free: (m0|another member) holds it$/,
+    )
+  })
+})
+
+test('a lock is refused while somebody else has it, and passes on when it is given back or its member ends', async (t) => {
+  await using members = await createTestCluster(3)
+  const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
+  const held = await a.lock('key', { timeoutMs })
+  const refused = await t.throwsAsync(b.lock('key', { timeoutMs: 0 }))
+  t.is(code(refused), 'ERR_HEARSAY_TIMEOUT')
+  t.regex(String(refused), /m0 holds it/)
+  t.is(code(await t.throwsAsync(b.lock('key', { timeoutMs: 1_000 }))), 'ERR_HEARSAY_TIMEOUT')
+  const aborted = await t.throwsAsync(b.lock('key', { signal: AbortSignal.timeout(20) }))
+  t.is(aborted?.name, 'AbortError')
+  const next = b.lock('key', { timeoutMs })
+  const last = c.lock('key', { timeoutMs })
+  await held.release()
+  await held.release()
+  t.false(held.valid)
+  const second = await next
+  t.true(second.token > held.token)
+  await b.leave()
+  t.true(second.signal.aborted)
+  t.is(code(second.signal.reason), 'ERR_HEARSAY_LOCK_LOST')
+  await using third = await last
+  t.true(third.token > second.token)
+  for (const key of ['', 'x'.repeat(257)]) {
+    t.is(code(await t.throwsAsync(c.lock(key))), 'ERR_HEARSAY_KEY')
+    t.is(code(t.throws(() => c.lead(key, () => {}))), 'ERR_HEARSAY_KEY')
+  }
+  const control = new AbortController()
+  const waits = Array.from({ length: 12 }, () => c.lock('key', { signal: control.signal }))
+  t.is(getEventListeners(control.signal, 'abort').length, 1, 'Node.js warns of more than ten')
+  control.abort()
+  for (const wait of waits) await t.throwsAsync(wait, { name: 'AbortError' })
+})
+
+test('a member that joins gets a lock only when it has what earlier holders wrote', async (t) => {
+  await using a = await Cluster.start()
+  for (let i = 0; i < 10_000; i++) a.state.set(`fill/${i}`, 'x'.repeat(1_000))
+  await a.lock('count', () => a.state.set('count', 1))
+  const newcomer = { seeds: [a.self.address], joinTimeoutMs: 10 }
+  await using b = await Cluster.start(newcomer)
+  await using c = await Cluster.start(newcomer)
+  const seen = [
+    b.lock('count', () => [b.state.get('count'), b.state.size], { timeoutMs }),
+    (async () => {
+      await using _held = await c.lock('other', { timeoutMs })
+      return [c.state.get('count'), c.state.size]
+    })(),
+    new Promise((resolve) => b.lead('task', () => resolve([b.state.get('count'), b.state.size]))),
+  ]
+  t.deepEqual(await Promise.all(seen), Array(3).fill([1, 10_001]))
+})
+
+test('a member that was cut off gets a lock only when it has what holders wrote meanwhile', async (t) => {
+  await using tc = await createTestCluster(5)
+  const [away, near] = tc.clusters as [Cluster, Cluster]
+  const count = (cluster: Cluster): Promise<number> =>
+    cluster.lock(
+      'count',
+      async () => {
+        const value = Number(cluster.state.get('count') ?? 0) + 1
+        cluster.state.set('count', value)
+        await cluster.state.spread('count', { timeoutMs })
+        return value
+      },
+      { timeoutMs },
+    )
+  t.is(await count(away), 1)
+  tc.partition([0], [1, 2, 3, 4])
+  while (near.member('m0')?.liveness !== 'dead') await sleep(20)
+  for (let value = 2; value <= 20; value++) t.is(await count(near), value)
+  const waits = count(away)
+  tc.heal()
+  t.is(await waits, 21)
+})
+
+test('a lock that ends in the moment in which it is granted runs nothing', async (t) => {
+  const given: number[] = []
+  const native = { lock: () => 7, unlock: (request: number) => given.push(request), holdsLock: () => true }
+  const locks = new Locks({ native: () => native, isWhole: () => true } as unknown as LockHost)
+  const control = new AbortController()
+  const aborted = locks.lock('', 'key', () => t.fail(), { signal: control.signal })
+  locks.deliver({ type: 'lockGranted', request: 7, token: 1 })
+  control.abort()
+  await t.throwsAsync(aborted, { name: 'AbortError' })
+  t.deepEqual(given, [7])
+  const lost = locks.lock('', 'key', () => t.fail())
+  locks.deliver({ type: 'lockGranted', request: 7, token: 2 })
+  locks.deliver({ type: 'lockLost', request: 7 })
+  t.is(code(await t.throwsAsync(lost)), 'ERR_HEARSAY_LOCK_LOST')
+})
+
+test('who leads again and again leaves no listeners behind', async (t) => {
+  const listeners: number[] = []
+  const held = { signal: new AbortController().signal, release: async () => {} }
+  const acquire = async (_space: string, _key: string, { signal }: { signal: AbortSignal }) => {
+    listeners.push(getEventListeners(signal, 'abort').length)
+    return held
+  }
+  const host = { locks: { acquire }, self: () => ({ tags: {} }), failed: () => t.fail() }
+  // No cluster keeps this process alive.
+  const alive = setInterval(() => {}, 1_000)
+  await new Promise<void>((resolve) => {
+    const post = lead(host as unknown as LeadHost, '', 'task', () => {
+      if (listeners.length === 2) post.stop().then(resolve)
+    })
+  })
+  clearInterval(alive)
+  t.deepEqual(listeners, [0, 0])
+  t.is(getEventListeners(held.signal, 'abort').length, 0)
+})
+
+test('a member that is cut off loses its lock before another one gets it, and its function rejects', async (t) => {
+  await using members = await createTestCluster(3)
+  const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
+  await a.lock('first', () => undefined, { timeoutMs })
+  const order: string[] = []
+  const lost = c.lock(
+    'key',
+    async ({ signal }) => {
+      order.push('held')
+      await new Promise((resolve) => signal.addEventListener('abort', resolve, { once: true }))
+      order.push('lost')
+    },
+    { timeoutMs },
+  )
+  const failed = t.throwsAsync(lost)
+  while (order.length === 0) await sleep(5)
+  const next = b.lock('key', () => order.push('next'), { timeoutMs })
+  members.isolate(2)
+  await next
+  t.deepEqual(order, ['held', 'lost', 'next'])
+  t.is(code(await failed), 'ERR_HEARSAY_LOCK_LOST')
+  const alone = await t.throwsAsync(c.lock('key', { timeoutMs: 500 }))
+  t.is(code(alone), 'ERR_HEARSAY_NO_QUORUM')
+  members.heal()
+  await c.lock('key', () => order.push('again'), { timeoutMs })
+  t.is(order.at(-1), 'again')
+})
+
+test('who cannot lock learns which voters are missing, and can give them up', async (t) => {
+  await using members = await createTestCluster(5)
+  const [a, b] = members.clusters as [Cluster, Cluster]
+  await a.lock('key', () => undefined, { timeoutMs })
+  for (const lost of [2, 3, 4]) members.isolate(lost)
+  const names = ['m2', 'm3', 'm4']
+  const problem = async () => {
+    const { problems } = await a.health()
+    return problems.find(({ code }) => code === 'no-lock-quorum')?.message ?? ''
+  }
+  while (!names.every((name) => b.member(name)?.liveness === 'dead')) await sleep(50)
+  while (!names.every((name) => a.member(name)?.liveness === 'dead')) await sleep(50)
+  const refused = await t.throwsAsync(a.lock('key', { timeoutMs: 500 }))
+  t.is(code(refused), 'ERR_HEARSAY_NO_QUORUM')
+  for (const text of [String(refused), await problem()]) {
+    t.regex(text, /2 of 5 voters answer/)
+    for (const name of names) t.regex(text, new RegExp(`${name} \\(dead for \\d+ s\\)`))
+    t.regex(text, /call forceLeave for each: m\d, m\d, m\d/)
+  }
+  for (const name of names) await a.forceLeave(name)
+  t.is(await b.lock('key', () => 'locked', { timeoutMs }), 'locked')
+  t.is(await problem(), '')
+})
+
+test('a task has one leader, and another one when that stands down or ends', async (t) => {
+  await using members = await createTestCluster(3)
+  const led: string[] = []
+  const posts = members.clusters.map((cluster) =>
+    cluster.lead('task', async ({ signal }) => {
+      led.push(cluster.self.name)
+      await new Promise((resolve) => signal.addEventListener('abort', resolve, { once: true }))
+    }),
+  )
+  const leader = async (count: number): Promise<number> => {
+    while (led.length < count) await sleep(5)
+    t.is(posts.filter((post) => post.leads).length, 1)
+    return posts.findIndex((post) => post.leads)
+  }
+  const first = await leader(1)
+  await posts[first]?.stop()
+  t.false(posts[first]?.leads)
+  const second = await leader(2)
+  t.not(second, first)
+  await members.clusters[second]?.leave()
+  const third = await leader(3)
+  t.is(new Set([first, second, third]).size, 3)
+  await Promise.all(posts.map((post) => post.stop()))
+})
+
+test('who gives its task back leads no more', async (t) => {
+  await using members = await createTestCluster(1)
+  const [a] = members.clusters as [Cluster]
+  const seen: boolean[] = []
+  await new Promise<void>((resolve) => {
+    const post = a.lead('task', async (held) => {
+      seen.push(post.leads)
+      await held.release()
+      seen.push(post.leads)
+      resolve()
+    })
+  })
+  t.deepEqual(seen, [true, false])
+})
+
+test('operators see who holds which lock and who leads, on every member', async (t) => {
+  await using members = await createTestCluster(3)
+  const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
+  const { url } = await a.listen({ port: 0 })
+  await using held = await b.lock('order\u001b[2J', { timeoutMs })
+  await new Promise<void>((resolve) => {
+    c.namespace('shop').lead('prices', async ({ signal }) => {
+      resolve()
+      await new Promise((ended) => signal.addEventListener('abort', ended, { once: true }))
+    })
+  })
+  const told = await hearsay(['locks', '--json', '--http', url])
+  const { locks, more, silent } = JSON.parse(told.stdout)
+  t.like(locks, [
+    { key: held.key, leads: false, holder: 'm1', token: held.token },
+    { key: 'prices', leads: true, holder: 'm2', namespace: 'shop' },
+  ])
+  t.deepEqual([more, silent], [0, []])
+  const shown = await hearsay(['locks', '--http', url])
+  t.regex(shown.stdout, /^order\\u001b\[2J +lock +m1 .*\nprices +leader +m2 .* shop\n$/m)
+})
+
+test('processes that are killed, stopped, cut off and replaced never write with an old token', async (t) => {
+  const { trial } = (await import('../system/trials/locks.mjs' as string)) as {
+    trial(of: object): Promise<{ locks: number; violations: string[] }>
+  }
+  const { locks, violations } = await trial({ rounds: 5, members: 4, seed: 1, longestMs: 1_000 })
+  t.deepEqual(violations, [])
+  t.true(locks > 5)
+})
+
+test('hearsay lock runs a command while it holds the lock, and passes its exit code on', async (t) => {
+  await using members = await createTestCluster(2)
+  const [a, b] = members.clusters as [Cluster, Cluster]
+  const before = await b.lock('job', ({ token }) => token, { timeoutMs })
+  const join = ['lock', '--join', a.self.address]
+  const ran = await hearsay([
+    ...join,
+    'job',
+    '--',
+    'node',
+    '-p',
+    'process.exitCode = 7; process.env.HEARSAY_LOCK_TOKEN',
+  ])
+  t.is(ran.code, 7, ran.stderr)
+  t.true(Number(ran.stdout.split('\n')[0]) > before)
+  await using _held = await b.lock('job', { timeoutMs })
+  const refused = await hearsay([...join, '--wait', '0', 'job', '--', 'node', '-p', '1'])
+  t.deepEqual([refused.code, refused.stdout], [1, ''])
+  t.regex(refused.stderr, /m1 holds it/)
+})

@@ -1,0 +1,85 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import type { Cluster, Held } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { gate } from '../support/gate.js'
+
+/** Work that needs some time to end once it is told to. */
+const work =
+  (name: string, events: string[], begun: () => void = () => {}) =>
+  async ({ signal }: Held) => {
+    events.push(`${name} begins`)
+    begun()
+    while (!signal.aborted) await sleep(5)
+    await sleep(200)
+    events.push(`${name} ends`)
+    return name
+  }
+
+test('a lock and a task of a member that leaves pass on when its functions have settled', async (t) => {
+  await using tc = await createTestCluster(3)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const locked: string[] = []
+  const led: string[] = []
+  const both = [gate(), gate()]
+  const first = a.lock('key', work('a', locked, both[0]?.open))
+  a.lead('task', work('a', led, both[1]?.open))
+  await Promise.all(both.map(({ opened }) => opened))
+  const second = b.lock('key', () => locked.push('b begins'))
+  const next = new Promise<void>((resolve) => {
+    b.lead('task', () => {
+      led.push('b begins')
+      resolve()
+    })
+  })
+  const open = await a.lock('without a function')
+  const leaving = a.leave({ timeoutMs: 60_000 })
+  t.true(open.signal.aborted)
+  await t.throwsAsync(a.lock('other'), { code: 'ERR_HEARSAY_STOPPED' })
+  t.is(await first, 'a')
+  await Promise.all([leaving, second, next])
+  t.deepEqual(locked, ['a begins', 'a ends', 'b begins'])
+  t.deepEqual(led, ['a begins', 'a ends', 'b begins'])
+})
+
+test('a member that is about to leave waits for no lock, and takes none', async (t) => {
+  await using tc = await createTestCluster(3)
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  await new Promise<void>((resolve) => {
+    a.lead('endless', () => {
+      resolve()
+      return new Promise(() => {})
+    })
+  })
+  const held = await b.lock('key')
+  const waiting = t.throwsAsync(a.lock('key'), { code: 'ERR_HEARSAY_STOPPED' })
+  await sleep(50)
+  const leaving = a.leave({ timeoutMs: 2_000_000_000 })
+  await waiting
+  await held.release()
+  t.is(await c.lock('key', () => 'c', { timeoutMs: 20_000 }), 'c')
+  await a.stop()
+  await leaving
+})
+
+test('functions that do not end hold up a leave for timeoutMs, and a stop not at all', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const begun = [a, b].map(
+    (cluster, n) =>
+      new Promise<Held>((resolve) => {
+        cluster.lead(`task ${n}`, (held) => {
+          resolve(held)
+          return new Promise(() => {})
+        })
+      }),
+  )
+  const [first, second] = (await Promise.all(begun)) as [Held, Held]
+  await a.leave({ timeoutMs: 50 })
+  t.false(first.valid)
+  const leaving = b.leave({ timeoutMs: 2_000_000_000 })
+  t.true(second.signal.aborted)
+  await b.stop()
+  await leaving
+  t.false(second.valid)
+})

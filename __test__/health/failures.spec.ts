@@ -1,0 +1,44 @@
+import test from 'ava'
+import { type FailureKind, Failures } from '../../ts/health/failures.js'
+
+const failureCount = (failures: Failures, wanted: FailureKind): number =>
+  failures.all().reduce((sum, { kind, count }) => (kind === wanted ? sum + count : sum), 0)
+
+test('failures are counted by kind and name, with the last error', (t) => {
+  const [failures, other] = [new Failures(), new Failures()]
+  failures.note('leader', 'report', new Error('first'))
+  failures.note('leader', 'report', new Error('second'))
+  failures.note('responder', 'report', 'no error object')
+  const shown = failures.all().map(({ kind, name, count, lastError }) => ({
+    kind,
+    name,
+    count,
+    lastError,
+  }))
+  t.deepEqual(shown, [
+    { kind: 'leader', name: 'report', count: 2, lastError: 'second' },
+    { kind: 'responder', name: 'report', count: 1, lastError: 'no error object' },
+  ])
+  t.true(failures.all().every(({ lastAt }) => Math.abs(Date.now() - lastAt) < 60_000))
+  t.deepEqual(other.all(), [])
+  t.is(failureCount(other, 'leader'), 0)
+})
+
+test('the table of names has a maximum, and no failure is lost from the count', (t) => {
+  const failures = new Failures()
+  for (let turn = 0; turn < 2; turn++) {
+    for (let i = 0; i < 1_000; i++) failures.note('leader', `task ${i}`, new Error(`error ${i}`))
+  }
+  t.is(failureCount(failures, 'leader'), 2_000)
+  t.is(failureCount(failures, 'responder'), 0)
+  const names = failures.all().map(({ name }) => name)
+  t.is(names.length, 257)
+  t.true(names.includes('') && names.includes('task 999') && !names.includes('task 0'))
+})
+
+test('an error that has no text is counted too', (t) => {
+  const failures = new Failures()
+  const error = Object.create(null)
+  failures.note('responder', 'topic', error)
+  t.is(failureCount(failures, 'responder'), 1)
+})

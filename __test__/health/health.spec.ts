@@ -1,0 +1,241 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { type AddressInfo, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { isRunning, nativeOf } from '../../ts/addon/natives.js'
+import { Cluster, type ClusterOptions, type Problem, type ProblemCode } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+
+const key = (fill: number): Buffer => Buffer.alloc(32, fill)
+
+/** Resolves with the problem of this code, once it is told as an event. */
+async function told(
+  cluster: Cluster,
+  code: ProblemCode,
+  type: 'problem' | 'problemEnded' = 'problem',
+): Promise<Problem> {
+  for (;;) {
+    const [problem] = (await once(cluster, type)) as [Problem]
+    if (problem.code === code) return problem
+  }
+}
+
+test('the manual has a line for every code, and no other', (t) => {
+  const source = readFileSync(new URL('../../ts/health/health.ts', import.meta.url), 'utf8')
+  const union = /type ProblemCode =([\s\S]*?)\n\n/.exec(source)?.[1] ?? ''
+  const codes = [...union.matchAll(/'([\w-]+)'/g)].map(([, code]) => code)
+  const manual = readFileSync(new URL('../../docs/health.md', import.meta.url), 'utf8')
+  const problems = manual.slice(manual.indexOf('## Problems'), manual.indexOf('## Events'))
+  const lines = [...problems.matchAll(/^\| `([\w-]+)` \|/gm)].map(([, code]) => code)
+  t.true(codes.length > 10)
+  t.deepEqual(lines.sort(), codes.sort())
+})
+
+test('members whose seeds name only those that are ready get ready', async (t) => {
+  // A headless service of Kubernetes lists a pod once its readiness probe succeeds.
+  const listed = new Map<string, string>()
+  const pods = await Promise.all(
+    [0, 1, 2].map((i) =>
+      Cluster.start({ name: `pod-${i}`, profile: 'local', seeds: () => [...listed.values()] }),
+    ),
+  )
+  t.teardown(() => Promise.all(pods.map((pod) => pod.stop())))
+  while (listed.size < pods.length) {
+    for (const pod of pods) if (pod.health().ready) listed.set(pod.self.name, pod.self.address)
+    await sleep(20)
+  }
+  await Promise.all(pods.map((pod) => pod.waitFor({ members: 3, timeoutMs: 60_000 })))
+  t.deepEqual(
+    pods.map((pod) => pod.health().healthy),
+    [true, true, true],
+  )
+})
+
+test('a member that finds no room in a full cluster says why, as do the others', async (t) => {
+  const limits = { membersMax: 2 }
+  const start = (name: string, ...seeds: string[]) => Cluster.start({ name, profile: 'local', limits, seeds })
+  const first = await start('a')
+  const second = await start('b', first.self.address)
+  await second.ready({ members: 2, timeoutMs: 60_000 })
+  const refused = told(first, 'members-full')
+  const third = await start('c', first.self.address)
+  t.teardown(() => Promise.all([first, second, third].map((cluster) => cluster.stop())))
+  const own = await told(third, 'members-full')
+  t.is(own.severity, 'error')
+  t.regex(own.message, /membersMax/)
+  t.deepEqual(
+    third.health().problems.map(({ code }) => code),
+    ['members-full'],
+  )
+  t.false(third.health().ready)
+  const { severity, member } = await refused
+  t.deepEqual([severity, member], ['warning', 'c'])
+  t.true(first.health().healthy)
+
+  await second.leave()
+  await third.ready({ members: 2, timeoutMs: 60_000 })
+  t.deepEqual(third.health().problems, [])
+})
+
+test('who hears nobody says so, while the others stay in its view, and when it is over', async (t) => {
+  await using tc = await createTestCluster(3, { profile: 'lan' })
+  const [, , cut] = tc.clusters as [Cluster, Cluster, Cluster]
+  await cut.ready({ members: 3, timeoutMs: 60_000 })
+  const isolated = told(cut, 'isolated')
+  tc.isolate(2)
+  const problem = await isolated
+  t.is(cut.size, 3, 'nobody is known to be dead yet')
+  t.like(problem, { severity: 'error', evidence: { living: 2, dead: 0 } })
+  t.like(cut.health(), { healthy: false, live: true, ready: true })
+  t.is(cut.metrics().healthy, 0)
+  const ended = told(cut, 'isolated', 'problemEnded')
+  tc.heal()
+  await ended
+  t.true(cut.health().healthy)
+})
+
+test('members with the same wrong keys, who have found only each other, are not healthy, and the rest are', async (t) => {
+  const start = (seeds: string[], of: number) =>
+    Cluster.start({ profile: 'local', seeds, keys: [key(of)], logger: {} })
+  await using a = await start([], 1)
+  await using b = await start([a.self.address], 1)
+  await using c = await start([a.self.address], 1)
+  await Promise.all([a, b, c].map((cluster) => cluster.waitFor({ members: 3 })))
+  const seeds = [a, b, c].map((cluster) => cluster.self.address)
+  await using d = await start(seeds, 2)
+  await using e = await start([d.self.address, ...seeds], 2)
+  await Promise.all([d, e].map((cluster) => cluster.waitFor({ members: 2 })))
+  for (const apart of [d, e]) {
+    const refused = () => apart.health().problems.find((p) => p.severity === 'error')
+    while (refused()?.code !== 'key-differs') await sleep(100)
+    t.true(seeds.includes(refused()?.address ?? ''))
+    t.like(apart.health(), { healthy: false, live: true })
+  }
+  t.true([a, b, c].every((cluster) => cluster.health().healthy))
+})
+
+const strangers: [string, ClusterOptions, ClusterOptions, ProblemCode, ProblemCode][] = [
+  ['another key', { keys: [key(1)] }, { keys: [key(2)] }, 'key-differs', 'key-differs'],
+  ['no key', { keys: [key(1)] }, {}, 'key-missing-there', 'key-missing-here'],
+  ['a key where none is', {}, { keys: [key(2)] }, 'key-missing-here', 'key-missing-there'],
+  ['another label', { cluster: 'prod' }, { cluster: 'production' }, 'label-differs', 'label-differs'],
+]
+for (const [what, one, two, seen, own] of strangers) {
+  test(`a newcomer with ${what} is named on both sides, once`, async (t) => {
+    const lines: string[] = []
+    const logger = { warn: (fields: object): unknown => 'code' in fields && lines.push(String(fields.code)) }
+    await using seed = await Cluster.start({ name: 'seed', profile: 'local', logger, ...one })
+    const at = told(seed, seen)
+    await using newcomer = await Cluster.start({
+      name: 'newcomer',
+      profile: 'local',
+      seeds: [seed.self.address],
+      ...two,
+    })
+    const { address } = seed.self
+    const [there, here] = await Promise.all([at, told(newcomer, own)])
+    t.like(there, { severity: 'warning', address: newcomer.self.address })
+    t.like(here, { severity: 'error', address })
+    t.true(seed.health().healthy, 'what strangers send makes nobody unhealthy')
+    t.false(newcomer.health().healthy)
+    await sleep(2_500)
+    t.deepEqual(lines, [seen])
+  })
+}
+
+test('packets of an outsider fill nothing and leave the member healthy', async (t) => {
+  const lines: string[] = []
+  const logger = { warn: (_: object, message: string): unknown => lines.push(message) }
+  await using cluster = await Cluster.start({ name: 'a', keys: [key(1)], logger })
+  const port = Number(cluster.self.address.split(':')[1])
+  const socket = createSocket('udp4')
+  t.teardown(() => socket.close())
+  const packet = Buffer.alloc(200, 7)
+  packet[0] = 1
+  const problem = told(cluster, 'label-differs')
+  for (let i = 0; i < 2_000; i++) {
+    packet.writeUInt32LE(i, 4)
+    socket.send(packet, port, '127.0.0.1')
+    if (i % 100 === 0) await sleep(1)
+  }
+  await problem
+  await sleep(1_500)
+  const { healthy, problems } = cluster.health()
+  t.true(healthy)
+  t.is(problems.length, 1)
+  t.is(lines.length, 1)
+})
+
+test('a full store and a closed seed are named, and the sentence says what to do', async (t) => {
+  const socket = createSocket('udp4').bind(0, '127.0.0.1')
+  await once(socket, 'listening')
+  t.teardown(() => socket.close())
+  const seed = `127.0.0.1:${socket.address().port}`
+  await using cluster = await Cluster.start({ profile: 'local', seeds: [seed], limits: { entriesMax: 1 } })
+  const silent = await told(cluster, 'seed-silent')
+  t.like(silent, { severity: 'error', address: seed })
+  cluster.state.set('a', 1)
+  t.throws(() => cluster.state.set('b', 1), { code: 'ERR_HEARSAY_STORE_FULL' })
+  const { reasons, problems } = cluster.health()
+  t.true(reasons.includes('the store is full: new keys are refused'))
+  for (const { message, remedy, code } of problems) {
+    t.notRegex(message, /undefined|NaN/, code)
+    t.regex(remedy, /^[A-Z].*\.$/, code)
+  }
+})
+
+test('a seed whose process stands still is not taken for one with other keys', async (t) => {
+  // The system accepts connections for a stopped process, and keeps what is sent to it.
+  const streams = createServer(() => {}).listen(0, '127.0.0.1')
+  await once(streams, 'listening')
+  const { port } = streams.address() as AddressInfo
+  const datagrams = createSocket('udp4').bind(port, '127.0.0.1')
+  await once(datagrams, 'listening')
+  t.teardown(() => {
+    datagrams.close()
+    streams.close()
+  })
+  await using cluster = await Cluster.start({ profile: 'local', seeds: [`127.0.0.1:${port}`] })
+  const messages = (): string =>
+    cluster
+      .health()
+      .problems.map(({ message }) => message)
+      .join()
+  while (!messages().includes('nothing answers')) await sleep(50)
+  t.false(cluster.health().problems.some(({ code }) => code.startsWith('key-')))
+})
+
+test('overload that lasts is named with how much was dropped, and a burst is not', async (t) => {
+  // What a second carries is far below what is written, so rumors are dropped in every sample.
+  const bandwidth = { bytesPerSecondMax: 16_000 }
+  await using a = await Cluster.start({ name: 'a', profile: 'local', bandwidth })
+  await using b = await Cluster.start({ name: 'b', profile: 'local', bandwidth, seeds: [a.self.address] })
+  await b.ready({ members: 2, timeoutMs: 60_000 })
+  let number = 0
+  const burst = (): void => {
+    for (let i = 0; i < 6_000; i++) a.state.set(`k/${number++ % 50_000}`, number)
+  }
+  burst()
+  t.true(a.health().healthy)
+  const writes = setInterval(burst, 500)
+  // Declared last, so it ends before the members do.
+  using _ = { [Symbol.dispose]: () => clearInterval(writes) }
+  const problem = await told(a, 'overload')
+  t.like(problem, { severity: 'error' })
+  t.true(Number(problem.evidence.dropped) > 0)
+  t.regex(problem.remedy, /bytesPerSecondMax/)
+  t.like(a.health(), { live: true, healthy: false })
+})
+
+test('a member that has ended by itself is not running, even before its event has come', async (t) => {
+  const cluster = await Cluster.start({ seeds: () => [] })
+  nativeOf(cluster).stop()
+  while (isRunning(cluster)) {
+    const { live, ready, problems } = cluster.health()
+    if (problems[0]?.code === 'not-running') t.deepEqual([live, ready], [false, false])
+    await new Promise(setImmediate)
+  }
+  t.like(cluster.health(), { healthy: false, live: false })
+})

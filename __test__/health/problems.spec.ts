@@ -1,0 +1,196 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
+import { child } from '../support/child.js'
+import { hearsay } from '../support/cli.js'
+
+/** The problem of this code, once the member has it. */
+async function problem(cluster: Cluster, code: ProblemCode): Promise<Problem> {
+  for (;;) {
+    const found = cluster.health().problems.find((one) => one.code === code)
+    if (found !== undefined) return found
+    await sleep(50)
+  }
+}
+
+const codes = (cluster: Cluster): string[] => cluster.health().problems.map(({ code }) => code)
+
+test('after a crash the command line says who is dead, since when, and what to do', async (t) => {
+  await using a = await Cluster.start({ name: 'a', profile: 'local' })
+  const name = "b's; $(x)"
+  const options = { name, profile: 'local', seeds: [a.self.address] } as const
+  // With nobody left, it would also say that it hears nobody.
+  await using _c = await Cluster.start({ name: 'c', profile: 'local', seeds: [a.self.address] })
+  const b = await Cluster.start(options)
+  const { url } = await a.listen({ port: 0 })
+  const env = { HEARSAY_HTTP: url }
+  t.notRegex((await hearsay(['members'], env)).stdout, /SINCE/, 'nobody is gone')
+  await a.waitFor({ members: 3 })
+  const before = Date.now()
+  const { address } = b.self
+  await b.stop()
+  const found = await problem(a, 'member-dead')
+  t.like(found, { severity: 'warning', member: name, address })
+  t.true(a.health().healthy)
+  const goneAt = a.member(name)?.goneAt ?? 0
+  t.true(goneAt >= before - 1_000 && goneAt <= Date.now())
+  t.is(a.self.goneAt, undefined)
+
+  const day = new Date(goneAt).toISOString().slice(0, 10)
+  const health = await hearsay(['health'], env)
+  t.is(health.code, 0)
+  t.true(
+    health.stdout.includes(`member-dead: ${name} at ${address} has been dead since ${day}`),
+    health.stdout,
+  )
+  const command = `hearsay force-leave 'b'\\''s; $(x)'`
+  t.true(health.stdout.includes(command), health.stdout)
+  const members = await hearsay(['members'], env)
+  t.regex(members.stdout, new RegExp(`SINCE[^]*dead +- +${day} \\d\\d:\\d\\d:\\d\\d UTC`))
+  t.true(members.stderr.includes(`${name} has been dead since ${day}`), members.stderr)
+  t.true(members.stderr.includes(command))
+  const listed = JSON.parse((await hearsay(['members', '--json'], env)).stdout) as { name: string }[]
+  t.like(
+    listed.find((member) => member.name === name),
+    { liveness: 'dead' },
+  )
+
+  await using _again = await Cluster.start(options)
+  await a.waitFor({ members: 3, timeoutMs: 60_000 })
+  while (codes(a).includes('member-dead')) await sleep(50)
+  t.is(a.member(name)?.goneAt, undefined, 'it runs again')
+})
+
+test('a dead member is no problem once another one runs at its address, or it is known not to come back', async (t) => {
+  await using a = await Cluster.start({ name: 'a', profile: 'local' })
+  const seeds = [a.self.address]
+  const b = await Cluster.start({ name: 'b', profile: 'local', seeds })
+  const c = await Cluster.start({ name: 'c', profile: 'local', seeds })
+  await using _other = await Cluster.start({ name: 'e', profile: 'local', seeds })
+  await a.waitFor({ members: 4 })
+  const { address } = b.self
+  await Promise.all([b.stop(), c.stop()])
+  // Their closed ports may be problems of their own for a moment.
+  const dead = () =>
+    a.health().problems.flatMap(({ code, member }) => (code === 'member-dead' ? [member] : []))
+  while (dead().length < 2) await sleep(50)
+  await using _successor = await Cluster.start({ name: 'd', profile: 'local', seeds, bind: address })
+  while (dead().length > 1) await sleep(50)
+  t.deepEqual(dead(), ['c'])
+  await a.forceLeave('c')
+  t.deepEqual(dead(), [])
+  t.true(Number(a.member('c')?.goneAt) > 0)
+})
+
+test('keys that are undefined where others reach the member are named on stderr and by health', async (t) => {
+  const start = (options: string): string => `
+    const cluster = await Cluster.start(${options})
+    const { healthy, problems } = cluster.health()
+    console.log(JSON.stringify({ healthy, codes: problems.map(({ code }) => code) }))
+    await cluster.stop()`
+  const open = await child(
+    start("{ name: 'a', bind: '0.0.0.0:0', keys: process.env.NO_SUCH_KEYS?.split(',') }"),
+  )
+  t.deepEqual(JSON.parse(open.stdout), { healthy: true, codes: ['no-keys'] }, open.stderr)
+  t.regex(
+    open.stderr,
+    /^hearsay: a: `keys` is undefined, and others reach 0\.0\.0\.0:\d+: .*\. Set the variable/m,
+  )
+  for (const meant of [
+    "{ bind: '0.0.0.0:0' }",
+    '{ keys: undefined }',
+    "{ bind: 'localhost:0', keys: undefined }",
+  ]) {
+    const { stdout, stderr } = await child(start(meant))
+    t.deepEqual(JSON.parse(stdout), { healthy: true, codes: [] }, meant)
+    t.is(stderr, '', meant)
+  }
+})
+
+test('leaders and responders that fail again and again are counted by name, and named by health', async (t) => {
+  await using a = await Cluster.start({ name: 'a', logger: {} })
+  a.respond('ask', () => {
+    throw new Error('no ink')
+  })
+  for (let i = 0; i < 5; i++) await a.request('a', 'ask').catch(() => {})
+  t.deepEqual(a.metrics().failures, { leader: {}, responder: { ask: 5 } })
+  t.deepEqual(codes(a), [], 'a responder may refuse some requests')
+  for (let i = 0; i < 30; i++) await a.request('a', 'ask').catch(() => {})
+  const found = await problem(a, 'work-failing')
+  t.like(found, { severity: 'warning', evidence: { kind: 'responder', name: 'ask', lastError: 'no ink' } })
+  t.regex(found.message, /^the responder of 'ask' fails again and again: no ink/)
+  const leading = a.lead('task "1"', () => {
+    throw new Error('no paper')
+  })
+  while (codes(a).length < 2) await sleep(50)
+  leading.stop()
+  t.true(a.health().healthy)
+  t.regex(a.prometheus(), /^hearsay_failures_total\{kind="leader",name="task \\"1\\""\} [3-9]$/m)
+  t.regex(a.prometheus(), /^hearsay_failures_total\{kind="responder",name="ask"\} 35$/m)
+})
+
+test('a member whose store is full says if it lacks keys that others have', async (t) => {
+  await using a = await Cluster.start({ name: 'a', profile: 'local' })
+  for (let i = 0; i < 1_000; i++) a.state.set(`key/${i}`, i)
+  const limits = { entriesMax: 500 }
+  await using b = await Cluster.start({
+    name: 'b',
+    profile: 'local',
+    seeds: [a.self.address],
+    limits,
+    logger: {},
+  })
+  const full = await problem(b, 'store-full')
+  t.true(Number(full.evidence.refused) > 0)
+  t.regex(full.message, /this member lacks keys that others have/)
+  await using c = await Cluster.start({ name: 'c', limits: { entriesMax: 1 }, logger: {} })
+  c.state.set('a', 1)
+  t.regex((await problem(c, 'store-full')).message, /^the store is full: new keys are refused$/)
+})
+
+test('a listener for a misspelt event is refused, one for an event of the program is not', async (t) => {
+  await using a = await Cluster.start()
+  const add = (name: string) => a.on(name as 'ready', () => {})
+  for (const name of ['memberdied', 'member-died', 'memberDead', 'partitionHealled', 'Ready'])
+    t.throws(
+      () => add(name),
+      { code: 'ERR_HEARSAY_ARGUMENT', message: /^there is no event '.*'; did you mean '\w+'\?$/ },
+      name,
+    )
+  t.throws(() => a.once('memberleft' as 'memberLeft', () => {}), { message: /did you mean 'memberLeft'/ })
+  for (const name of ['memberDied', 'mine', 'read', 'close']) t.notThrows(() => add(name), name)
+})
+
+test('ready() says why a member cannot join, once it is known', async (t) => {
+  const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64')
+  await using a = await Cluster.start({ name: 'a', keys: [key(1)], logger: {} })
+  await using b = await Cluster.start({ name: 'b', keys: [key(2)], seeds: [a.self.address], logger: {} })
+  await problem(b, 'key-differs')
+  await t.throwsAsync(b.ready({ timeoutMs: 10 }), {
+    code: 'ERR_HEARSAY_TIMEOUT',
+    message:
+      /^waited 10 ms to be ready: no seed has let this member in yet; the seed \S+ does not accept this member/,
+  })
+})
+
+test('a problem whose severity changes ends before it begins anew, for those who keep problems by their code', async (t) => {
+  const seeds = () => {
+    throw new Error('the registry is down')
+  }
+  await using a = await Cluster.start({ name: 'a', seeds, joinTimeoutMs: 10, logger: {} })
+  const told: string[] = []
+  const changed = new Promise<void>((resolve) => {
+    a.on('problem', ({ code, severity }) => {
+      if (code !== 'seeds-failing') return
+      told.push(`${severity} begins`)
+      if (severity === 'warning') resolve()
+    })
+    a.on('problemEnded', ({ code, severity }) => {
+      if (code === 'seeds-failing') told.push(`${severity} ends`)
+    })
+  })
+  while (told.length === 0) await sleep(20)
+  await using _b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  await changed
+  t.deepEqual(told, ['error begins', 'error ends', 'warning begins'])
+})

@@ -1,0 +1,89 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { child } from '../support/child.js'
+import { hearsay } from '../support/cli.js'
+
+const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64')
+
+/** Options of members that find nobody, with what says why and the beginning of what helps. */
+async function lonely(): Promise<[what: string, options: ClusterOptions, why: RegExp, remedy: RegExp][]> {
+  // Takes datagrams and connections, and never answers.
+  const silent = createSocket('udp4').bind(0, '127.0.0.1')
+  await once(silent, 'listening')
+  const { port } = silent.address()
+  const tcp = createServer(() => {}).listen(port, '127.0.0.1')
+  await once(tcp, 'listening')
+  const refusing = createServer().listen(0, '127.0.0.1')
+  await once(refusing, 'listening')
+  const closed = (refusing.address() as AddressInfo).port
+  refusing.close()
+  for (const socket of [silent, tcp]) socket.unref()
+  return [
+    [
+      'a name that does not resolve',
+      { seeds: ['nobody.invalid:7946'] },
+      /nobody\.invalid:7946 cannot be used/,
+      /^Look at the name service/,
+    ],
+    // Nothing is sent: a socket of the loopback address cannot reach others.
+    ['bind on loopback', { seeds: ['192.0.2.1:7946'] }, /192\.0\.2\.1:7946 cannot be used: .*bind/, /`bind`/],
+    ['another IP family', { seeds: ['[::1]:7946'] }, /\[::1\]:7946 cannot be used/, /`bind`/],
+    [
+      'a port that refuses',
+      { seeds: [`127.0.0.1:${closed}`] },
+      new RegExp(`127\\.0\\.0\\.1:${closed} does not answer`),
+      /^Start the member there/,
+    ],
+    [
+      'a port that is silent',
+      { seeds: [`127.0.0.1:${port}`], keys: [key(1)] },
+      new RegExp(`127\\.0\\.0\\.1:${port} does not`),
+      /keys|Start the member/,
+    ],
+  ]
+}
+
+test('a member that is alone says why and what to do, by health() and on the command line', async (t) => {
+  for (const [what, options, why, remedy] of await lonely()) {
+    await using member = await Cluster.start({ profile: 'local', joinTimeoutMs: 100, logger: {}, ...options })
+    const until = performance.now() + 60_000
+    const own = () => member.health().problems.find(({ severity }) => severity === 'error')
+    while (!why.test(own()?.message ?? '') && performance.now() < until) await sleep(50)
+    const problem = own()
+    t.regex(problem?.message ?? '', why, what)
+    t.regex(
+      problem?.message ?? '',
+      /until a seed answers, `ready\(\)` and `claim` wait, and this member gets no locks/,
+      what,
+    )
+    t.regex(problem?.remedy ?? '', remedy, what)
+    t.like(member.health(), { healthy: false, live: true }, what)
+    const { url } = await member.listen({ port: 0 })
+    const { code, stdout } = await hearsay(['health'], { HEARSAY_HTTP: url })
+    t.is(code, 1, what)
+    t.regex(stdout, /^not healthy/, what)
+    t.regex(stdout, why, what)
+  }
+})
+
+test('it prints the same to stderr while it lasts, and once', async (t) => {
+  const { stderr } = await child(`
+    const member = await Cluster.start({ name: 'lone', seeds: ['nobody.invalid:7946'], joinTimeoutMs: 100 })
+    const write = process.stderr.write.bind(process.stderr)
+    const printed = new Promise((resolve) => {
+      process.stderr.write = (...line) => {
+        resolve()
+        return write(...line)
+      }
+    })
+    await printed
+    await member.stop()`)
+  t.regex(
+    stderr,
+    /^hearsay: lone: the seed nobody\.invalid:7946 cannot be used: .*gets no locks\. Look at the name service.*\n$/,
+  )
+})

@@ -1,0 +1,111 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+// @ts-expect-error It has no types of its own.
+import { freePort } from '../../benches/processes.mjs'
+import { Cluster, type Health, type Problem } from '../../ts/index.js'
+import { child } from '../support/child.js'
+
+/** Waits until a problem with this code is there. */
+async function problem(cluster: Cluster, code: string): Promise<Problem> {
+  for (;;) {
+    const found = cluster.health().problems.find((one) => one.code === code)
+    if (found !== undefined) return found
+    await sleep(50)
+  }
+}
+
+test('the late answer of a slow seed function is used', async (t) => {
+  await using a = await Cluster.start({ name: 'a', profile: 'local' })
+  let calls = 0
+  let give = (_seeds: string[]): void => {}
+  // Only the first call is slow.
+  const seeds = () =>
+    ++calls > 1
+      ? [a.self.address]
+      : new Promise<string[]>((resolve) => {
+          give = resolve
+        })
+  await using b = await Cluster.start({ name: 'b', profile: 'local', seeds, joinTimeoutMs: 200 })
+  t.is(b.size, 1)
+  t.like(await problem(b, 'seeds-failing'), {
+    severity: 'error',
+    evidence: { detail: 'no answer in 200 ms' },
+  })
+  t.false(b.health().ready)
+  await sleep(1_500)
+  t.is(calls, 1, 'a function that has not answered is not called again')
+  give([a.self.address])
+  await b.ready({ members: 2, timeoutMs: 60_000 })
+  t.deepEqual(
+    b.health().problems.filter(({ code }) => code === 'seeds-failing'),
+    [],
+  )
+})
+
+test('blank seeds are skipped, wrong ones are a problem, and good ones are used', async (t) => {
+  await using a = await Cluster.start({ name: 'a', profile: 'local' })
+  let more = ['', ' \r', 'nowhere']
+  const seeds = () => [`${a.self.address}\r`, ...more]
+  await using b = await Cluster.start({ name: 'b', profile: 'local', seeds })
+  await b.ready({ members: 2, timeoutMs: 60_000 })
+  t.like(await problem(b, 'seeds-failing'), { severity: 'warning' })
+  more = ['']
+  await using c = await Cluster.start({ name: 'c', profile: 'local', seeds })
+  await c.ready({ members: 3, timeoutMs: 60_000 })
+  t.deepEqual(
+    c.health().problems.filter(({ code }) => code.startsWith('seeds-')),
+    [],
+  )
+})
+
+test('a seed function that gives nothing is a problem while the member is alone', async (t) => {
+  await using a = await Cluster.start({ name: 'a', profile: 'local', seeds: () => ['', '\n'] })
+  t.like(await problem(a, 'seeds-empty'), { severity: 'warning' })
+  t.true(a.health().healthy)
+  await using _b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
+  await a.waitFor({ members: 2 })
+  t.deepEqual(a.health().problems, [])
+})
+
+test('who has a name for a seed that does not resolve is not ready because it is alone', async (t) => {
+  const seeds = ['no-such-host.invalid:7946']
+  await using cluster = await Cluster.start({ profile: 'local', seeds, joinTimeoutMs: 100 })
+  t.false(cluster.health().ready)
+  await t.throwsAsync(cluster.claim('job', { timeoutMs: 100 }), { code: 'ERR_HEARSAY_TIMEOUT' })
+})
+
+test('ready() resolves when a state that takes longer than a join is here, with a seed by name', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  for (let i = 0; i < 5_000; i++) a.state.set(`key/${i}`, 'x'.repeat(200))
+  const seeds = [a.self.address.replace('127.0.0.1', 'localhost')]
+  await using b = await Cluster.start({ name: 'b', seeds, joinTimeoutMs: 100 })
+  await b.ready({ timeoutMs: 60_000 })
+  t.is(b.state.size, 5_000)
+})
+
+test('a member with a wrong key says so on stderr and is not ready, and the others stay so', async (t) => {
+  const silent = await freePort()
+  const late = `127.0.0.1:${await freePort()}`
+  const key = (fill: number) => Buffer.alloc(32, fill).toString('base64')
+  await using a = await Cluster.start({ name: 'a', keys: [key(1)] })
+  const { stdout, stderr } = await child(`
+    const c = await Cluster.start({ name: 'b', keys: ['${key(2)}'], seeds: ['${a.self.address}'] })
+    const lone = await Cluster.start({ name: 'lone', seeds: ['127.0.0.1:${silent}'] })
+    const early = await Cluster.start({ name: 'early', seeds: ['${late}'] })
+    const other = await Cluster.start({ name: 'other', bind: '${late}' })
+    // A lone member is ready after ten seconds.
+    await new Promise((resolve) => setTimeout(resolve, 12_000))
+    console.log(JSON.stringify(c.health()))
+    await Promise.all([c, lone, early, other].map((member) => member.stop()))
+  `)
+  const { ready, reasons } = JSON.parse(stdout) as Health
+  t.false(ready)
+  t.regex(reasons.join(), /does not accept this member/)
+  t.regex(
+    stderr,
+    /^hearsay: b: the seed 127\.0\.0\.1:\d+ does not accept this member.* Give all members the same `keys`/m,
+  )
+  t.regex(stderr, /^hearsay: lone: the seed 127\.0\.0\.1:\d+ does not answer/m)
+  t.notRegex(stderr, /^hearsay: early:/m, 'its seed has only started later')
+  t.like(a.health(), { ready: true, healthy: true })
+})

@@ -1,0 +1,196 @@
+import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { type Answer, Cluster } from '../../ts/index.js'
+import { createTestCluster, faults } from '../../ts/testing.js'
+import { gate } from '../support/gate.js'
+
+async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
+  const list: Answer[] = []
+  for await (const answer of answers) list.push(answer)
+  return list
+}
+
+test('who leaves answers what it accepted, and what comes later is for others', async (t) => {
+  await using tc = await createTestCluster(3)
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  const [work, asked] = [gate(), gate()]
+  c.respond('work', async () => {
+    asked.open()
+    await work.opened
+    c.state.set('done', true)
+    await c.send('m1', 'log', 'done')
+    return 'done'
+  })
+  b.respond('work', () => 'mine')
+  const log = new Promise((resolve) => b.subscribe('log', resolve))
+  const answers = all(a.query('work', null, { timeoutMs: 60_000 }))
+  await asked.opened
+  const left = once(a, 'memberLeft')
+  const leaving = c.leave({ timeoutMs: 60_000 })
+  t.like(c.health(), { live: true, ready: false, reasons: ['the member is leaving'] })
+  await left
+  t.deepEqual(await all(a.query('work', null, { timeoutMs: 60_000 })), [{ from: 'm1', value: 'mine' }])
+  work.open()
+  t.deepEqual(await answers, [
+    { from: 'm1', value: 'mine' },
+    { from: 'm2', value: 'done' },
+  ])
+  t.is(await log, 'done')
+  await leaving
+  t.throws(() => c.state.set('late', 1), { code: 'ERR_HEARSAY_STOPPED' })
+  await tc.converged()
+  t.true(a.state.get('done'))
+})
+
+test('a wait ends when the member it waits for leaves in the middle of it', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const asked = gate()
+  b.respond('work', () => {
+    asked.open()
+    return new Promise(() => {})
+  })
+  const answers = all(a.query('work', null, { timeoutMs: 600_000 }))
+  await asked.opened
+  await b.leave({ timeoutMs: 200 })
+  const [answer] = await answers
+  t.is(answer?.from, 'm1')
+  t.like(answer?.error, { code: 'ERR_HEARSAY_NO_ANSWER', message: 'm1 left or died before it answered' })
+  await t.throwsAsync(a.send('m1', 't', 1, { timeoutMs: 600_000 }), {
+    code: 'ERR_HEARSAY_UNKNOWN_MEMBER',
+    message: 'm1 has left',
+  })
+  t.deepEqual(await a.broadcast('t', 1).reached({ timeoutMs: 600_000 }), { members: 1, of: 1 })
+})
+
+test('a wait ends when the member it waits for dies', async (t) => {
+  await using tc = await createTestCluster(3)
+  const [a] = tc.clusters as [Cluster]
+  tc.clusters[2]?.respond('work', () => new Promise(() => {}))
+  const long = { timeoutMs: 600_000 }
+  await sleep(100)
+  tc.isolate(2)
+  const answers = all(a.query('work', null, long))
+  const sent = t.throwsAsync(a.send('m2', 't', 1, long), {
+    code: 'ERR_HEARSAY_UNKNOWN_MEMBER',
+    message: 'm2 left or died before it confirmed',
+  })
+  t.deepEqual(await a.broadcast('t', 1).reached(long), { members: 2, of: 3 })
+  t.like(await answers, [{ from: 'm2', error: { code: 'ERR_HEARSAY_NO_ANSWER' } }])
+  await sent
+})
+
+test('spread also counts a member that starts after another one has died', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a] = tc.clusters as [Cluster]
+  tc.isolate(1)
+  a.state.set('k', 1)
+  const spread = a.state.spread('k', { others: 1, timeoutMs: 600_000 })
+  await once(a, 'memberDied')
+  await using next = await Cluster.start({ profile: 'local', seeds: [a.self.address] })
+  await t.notThrowsAsync(spread)
+  t.is(next.state.get('k'), 1)
+})
+
+test('who leaves says first what it has broadcast, however slow its streams are', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const heard: unknown[] = []
+  b.subscribe('news', (n) => heard.push(n))
+  await a.broadcast('news', 'hello').reached({ timeoutMs: 60_000 })
+  faults(a).delay(500)
+  const news = Array.from({ length: 50 }, (_, n) => n)
+  for (const n of news) a.broadcast('news', n)
+  await a.leave({ timeoutMs: 60_000 })
+  // The process has them all, and its subscribers get them in a later turn.
+  for (let turn = 0; turn < 500 && heard.length <= news.length; turn++) await sleep(10)
+  t.deepEqual(heard, ['hello', ...news])
+})
+
+test('spread on a member that leaves says so, not that others are missing', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a] = tc.clusters as [Cluster]
+  a.state.set('k', 1)
+  const waits = t.throwsAsync(a.state.spread('k', { others: 2, timeoutMs: 600_000 }))
+  await a.leave()
+  t.like(await waits, { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('who leaves hands over large values, a backlog, and what a responder writes later', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [asked, left] = [gate(), once(a, 'memberLeft')]
+  const large = 'x'.repeat(300_000)
+  b.respond('work', async () => {
+    asked.open()
+    await left
+    b.state.set('late', large)
+  })
+  const answer = a.request(b.self.name, 'work', null, { timeoutMs: 60_000 })
+  await asked.opened
+  for (let i = 0; i < 8_000; i++) b.state.set(`small/${i}`, i)
+  b.state.set('large', large)
+  await Promise.all([b.leave({ timeoutMs: 120_000 }), answer])
+  t.is(a.state.keys({ prefix: 'small/' }).length, 8_000)
+  t.true(a.state.get('large') === large && a.state.get('late') === large)
+})
+
+test('who leaves before its writes are confirmed says how many they are', async (t) => {
+  const warnings: object[] = []
+  const logger = { warn: (fields: object, message: string) => void warnings.push({ ...fields, message }) }
+  await using a = await Cluster.start({ name: 'a' })
+  const bandwidth = { bytesPerSecondMax: 10_000 }
+  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address], bandwidth, logger })
+  await b.ready({ members: 2, timeoutMs: 60_000 })
+  await a.waitFor({ members: 2, timeoutMs: 60_000 })
+  for (const key of ['one', 'two']) b.state.set(key, 'x'.repeat(900_000))
+  await b.leave({ timeoutMs: 100 })
+  const message = 'left before a member that stays had confirmed all writes'
+  t.like(warnings.at(-1), { message, writes: 2 })
+})
+
+test('no call waits for readiness, members or seeds while its member leaves', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  await b.ready({ timeoutMs: 60_000 })
+  const [asked, left] = [gate(), once(a, 'memberLeft')]
+  const long = { timeoutMs: 600_000 }
+  const outcome = (call: Promise<unknown>) =>
+    call.then(
+      () => 'resolved',
+      (error) => error.code,
+    )
+  b.respond('work', async () => {
+    const before = outcome(b.waitFor({ members: 3, ...long }))
+    asked.open()
+    await left
+    const calls = [b.ready(long), b.waitFor({ members: 2, ...long }), b.ready({ members: 3, ...long })]
+    const refused = [b.claim('job', long), b.lock('key', long), b.join([a.self.address], long)]
+    return Promise.all([...[...calls, ...refused].map(outcome), before])
+  })
+  const answer = a.request(b.self.name, 'work', null, long)
+  await asked.opened
+  const leaving = b.leave({ timeoutMs: 60_000 })
+  t.deepEqual(await answer, ['resolved', 'resolved', ...Array(5).fill('ERR_HEARSAY_STOPPED')])
+  await leaving
+})
+
+test('a leave with the longest time takes no longer than it needs', async (t) => {
+  const [a] = [await Cluster.start({ name: 'a', profile: 'local' })]
+  await using b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
+  await b.waitFor({ members: 2, timeoutMs: 2_147_483_647 })
+  const left = once(b, 'memberLeft')
+  const died = once(b, 'memberDied').then(() => t.fail('it looked like a crash'))
+  await a.leave({ timeoutMs: 2_147_483_647 })
+  await Promise.race([left, died])
+  t.is(b.member('a')?.liveness, 'left')
+})
+
+test('a signal, which other things that end take, does not keep a member from leaving', async (t) => {
+  await using members = await createTestCluster(1)
+  const [cluster] = members.clusters as [Cluster]
+  const ending = { timeoutMs: 200, signal: new AbortController().signal }
+  await cluster.leave(ending)
+  t.throws(() => cluster.members(), { code: 'ERR_HEARSAY_STOPPED' })
+})

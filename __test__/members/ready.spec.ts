@@ -1,0 +1,123 @@
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { Joining } from '../../ts/members/joining.js'
+
+test('a first member without seeds is ready at once, and says so once', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  const told: string[] = []
+  a.on('ready', (self) => told.push(self.name))
+  await a.ready({ timeoutMs: 5_000 })
+  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  await b.ready({ members: 2, timeoutMs: 10_000 })
+  t.deepEqual(told, ['a'])
+  await t.throwsAsync(a.ready({ members: 3, timeoutMs: 20 }), {
+    code: 'ERR_HEARSAY_TIMEOUT',
+    message: 'waited 20 ms for 3 members, there are 2',
+  })
+  const signal = AbortSignal.abort()
+  await t.throwsAsync(a.ready({ signal }), { name: 'AbortError' })
+  const waiting = t.throwsAsync(a.ready({ members: 9 }), { code: 'ERR_HEARSAY_STOPPED' })
+  await a.stop()
+  await waiting
+})
+
+test('a first member whose seeds are a function that names nobody but itself is ready', async (t) => {
+  const listed = new Set<string>()
+  await using a = await Cluster.start({ name: 'a', seeds: async () => [...listed] })
+  await a.ready({ timeoutMs: 5_000 })
+  listed.add(a.self.address)
+  await using b = await Cluster.start({
+    name: 'b',
+    seeds: async () => [...listed],
+    joinTimeoutMs: 60_000,
+  })
+  t.is(b.size, 2)
+  await b.ready({ members: 2, timeoutMs: 10_000 })
+})
+
+test('a member whose seeds do not answer is not ready yet', async (t) => {
+  await using a = await Cluster.start({ name: 'a', seeds: ['127.0.0.1:9'], joinTimeoutMs: 100 })
+  await t.throwsAsync(a.ready({ timeoutMs: 300 }), { code: 'ERR_HEARSAY_TIMEOUT', message: /no seed/ })
+})
+
+test('once ready, a newcomer holds every key', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  for (let i = 0; i < 5_000; i++) a.state.set(`key/${i}`, `value ${i} ${'x'.repeat(60)}`)
+  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  await b.ready({ timeoutMs: 60_000 })
+  t.is(b.state.size, 5_000)
+})
+
+test('a start right after a crash finds the members that live, and their state', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  a.state.set('config', 42)
+  const seeds = [a.self.address]
+  for (const name of ['api', 'api', 'other', 'another']) {
+    const old = await Cluster.start({ name, seeds, joinTimeoutMs: 10_000 })
+    t.is(old.state.get('config'), 42, name)
+    await old.stop()
+  }
+  t.true(b.size >= 2)
+})
+
+test('a seed that moved is found by members that have each other', async (t) => {
+  let address = ''
+  const seeds = async () => [address]
+  const old = await Cluster.start({ name: 'server', profile: 'local' })
+  address = old.self.address
+  await using a = await Cluster.start({ name: 'a', profile: 'local', seeds })
+  await using b = await Cluster.start({ name: 'b', profile: 'local', seeds })
+  await Promise.all([a, b].map((c) => c.waitFor({ members: 3 })))
+  await old.leave()
+  await using server = await Cluster.start({ name: 'server', profile: 'local' })
+  address = server.self.address
+  await Promise.all([a, b, server].map((c) => c.waitFor({ members: 3, timeoutMs: 60_000 })))
+  t.is(a.member('server')?.address, address)
+})
+
+test('who cannot learn its seeds yet is not ready because it is alone', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  let asked = 0
+  const seeds = async () => {
+    if (asked++ === 0) throw new Error('the registry is away')
+    return [a.self.address]
+  }
+  await using b = await Cluster.start({ name: 'b', seeds })
+  await b.ready({ timeoutMs: 20_000 })
+  t.is(b.size, 2)
+})
+
+test('a later join keeps the seeds of the start', async (t) => {
+  const begun: string[][][] = []
+  const host = {
+    begin: (...seeds: string[][]) => void begun.push(seeds),
+    check() {},
+    size: () => 1,
+    failed() {},
+    troubled() {},
+    joinTimeoutMs: 1,
+    seeds: ['a:1'],
+  }
+  const joining = new Joining(host)
+  await joining.join(['b:1'])
+  await joining.join(['c:1', 'a:1'])
+  t.deepEqual(begun, [
+    [['b:1'], ['a:1']],
+    [['c:1', 'a:1'], []],
+  ])
+})
+
+test('a first member whose only seed is a proxy without members passes its readiness probe', async (t) => {
+  const proxy = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
+  t.teardown(() => proxy.close())
+  await once(proxy, 'listening')
+  const { port } = proxy.address() as AddressInfo
+  await using cluster = await Cluster.start({ seeds: [`127.0.0.1:${port}`], logger: {} })
+  for (let tries = 0; tries < 450 && !cluster.health().ready; tries++) await sleep(200)
+  t.true(cluster.health().ready)
+  await t.throwsAsync(cluster.ready({ timeoutMs: 0 }), { code: 'ERR_HEARSAY_TIMEOUT' })
+})

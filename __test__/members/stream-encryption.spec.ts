@@ -1,0 +1,141 @@
+import { randomBytes } from 'node:crypto'
+import { createSocket } from 'node:dgram'
+import { connect, type Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { portOf, startRecorder } from '../support/recorder.js'
+
+const keys = [randomBytes(32)]
+const timeoutMs = 60_000
+
+/** Writes a recorded stream to a member, and resolves to the number of bytes that came back before the member closed it. */
+function replay(stream: readonly Buffer[], port: number): Promise<number> {
+  return new Promise((resolve) => {
+    const socket = connect(port, '127.0.0.1')
+    socket.on('error', () => {}).on('close', () => resolve(socket.bytesRead))
+    socket.resume().end(Buffer.concat(stream))
+  })
+}
+
+/** Starts a member that others reach through `advertise`, and returns its real port. */
+async function startBehind(advertise: string): Promise<[Cluster, number]> {
+  for (;;) {
+    let port: number
+    {
+      using free = await startRecorder()
+      port = portOf(free.address)
+    }
+    try {
+      return [await Cluster.start({ keys, name: 'receiver', advertise, bind: `127.0.0.1:${port}` }), port]
+    } catch (error) {
+      if ((error as { code?: string }).code !== 'ERR_HEARSAY_BIND') throw error
+    }
+  }
+}
+
+test('a recorded stream reveals nothing, and its replay runs nothing and gets no reply at any member', async (t) => {
+  let runs = 0
+  const serve = (member: Cluster) => {
+    member.respond('secret-topic', () => ++runs)
+    member.subscribe('secret-topic', () => void runs++)
+  }
+  using recorder = await startRecorder()
+  const [first, port] = await startBehind(recorder.address)
+  await using receiver = first
+  recorder.target = port
+  const seeds = [recorder.address]
+  await using sender = await Cluster.start({ keys, seeds, name: 'secret-name', tags: { a: 'secret-tag' } })
+  await using other = await Cluster.start({ keys, seeds })
+  serve(receiver)
+  serve(other)
+  for (const member of [receiver, sender, other]) await member.waitFor({ members: 3, timeoutMs })
+  sender.state.set('secret-key', 'secret-value')
+  for (let n = 0; n < 3; n++)
+    await sender.request('receiver', 'secret-topic', 'secret-payload', { timeoutMs })
+  await sender.send('receiver', 'secret-topic', 'secret-payload', { timeoutMs })
+  while (runs < 4 || !receiver.state.has('secret-key')) await sleep(10)
+  t.false(Buffer.concat([...recorder.streams.flat(), ...recorder.datagrams]).includes('secret-'))
+
+  // Liveness connections carry one datagram and no frames.
+  const streams = recorder.streams.filter(([bytes]) => bytes && ![0xb6, 0xb7].includes(bytes[0] ?? 0))
+  t.true(streams.length >= 2, 'gossip and messages')
+  const replayAll = async (at: number) =>
+    (await Promise.all(streams.map((stream) => replay(stream, at)))).reduce((sum, bytes) => sum + bytes)
+  t.is(await replayAll(port), 0, 'the same process')
+  t.is(await replayAll(portOf(other.self.address)), 0, 'another member')
+  await receiver.stop()
+  const [second, nextPort] = await startBehind(recorder.address)
+  await using restarted = second
+  serve(restarted)
+  t.is(await replayAll(nextPort), 0, 'after a restart')
+  t.is(runs, 4)
+})
+
+test('acknowledgements that are replayed to another member are dropped', async (t) => {
+  using recorder = await startRecorder()
+  const [first, port] = await startBehind(recorder.address)
+  await using receiver = first
+  recorder.target = port
+  await using sender = await Cluster.start({ keys, seeds: [recorder.address] })
+  await using other = await Cluster.start({ keys, seeds: [recorder.address] })
+  for (const member of [receiver, sender, other]) await member.waitFor({ members: 3, timeoutMs })
+  for (const member of [receiver, sender, other]) await member.lock('a', () => {})
+  receiver.state.set('key', 1)
+  await receiver.state.spread('key', { others: 2, timeoutMs })
+  t.true((receiver.metrics().messagesReceived.seen ?? 0) >= 2)
+
+  const before = other.metrics()
+  const socket = createSocket('udp4')
+  t.teardown(() => socket.close())
+  for (const bytes of [...recorder.datagrams]) {
+    await new Promise((sent) => socket.send(bytes, portOf(other.self.address), '127.0.0.1', sent))
+  }
+  // A datagram that is too short marks the end of the replay.
+  while (other.metrics().dropped.size === before.dropped.size) {
+    socket.send('end', portOf(other.self.address), '127.0.0.1')
+    await sleep(50)
+  }
+  await sleep(50)
+  const after = other.metrics()
+  t.is(after.messagesReceived.seen, before.messagesReceived.seen)
+  t.true(after.dropped.replay > before.dropped.replay)
+})
+
+test('idle connections do not keep a new member out, and health reports them', async (t) => {
+  await using seed = await Cluster.start({ keys, name: 'seed' })
+  // Too large for a datagram, so only a stream can carry it.
+  const large = 'x'.repeat(50_000)
+  seed.state.set('large', large)
+  seed.respond('length', (payload) => String(payload).length)
+  const idle = new Set<Socket>()
+  let isOpening = true
+  const open = (): void => {
+    if (!isOpening) return
+    const socket = connect(portOf(seed.self.address), '127.0.0.1').resume()
+    idle.add(socket)
+    socket
+      .on('error', () => {})
+      .on('close', () => {
+        idle.delete(socket)
+        setTimeout(open, 10)
+      })
+  }
+  t.teardown(() => {
+    isOpening = false
+    for (const socket of idle) socket.destroy()
+  })
+  for (let n = 0; n < 140; n++) open()
+  while (seed.metrics().socket.streamsRefused < 40) await sleep(10)
+
+  await using newcomer = await Cluster.start({ keys, seeds: [seed.self.address] })
+  await newcomer.ready({ timeoutMs })
+  t.is(newcomer.state.get('large'), large)
+  t.is(await newcomer.request('seed', 'length', large, { timeoutMs }), large.length)
+  const { healthy, problems } = seed.health()
+  t.true(healthy)
+  t.like(
+    problems.find(({ code }) => code === 'idle-connections'),
+    { severity: 'warning', address: '127.0.0.1' },
+  )
+})

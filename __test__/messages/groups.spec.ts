@@ -1,0 +1,231 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import type { MemberEvent } from '../../ts/addon/packed.js'
+import { HearsayError } from '../../ts/common/errors.js'
+import type { Cluster, Member } from '../../ts/index.js'
+import { type Ask, Groups, Places } from '../../ts/messages/groups.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { seeded } from '../support/seeded.js'
+
+const member = (name: string, tags: Record<string, string> = {}): Member => ({
+  id: name,
+  name,
+  generation: 1,
+  incarnation: 0,
+  address: '127.0.0.1:1',
+  tags,
+  liveness: 'alive',
+  zone: tags.zone ?? null,
+})
+
+/** Members that take a millisecond or two for each request, and of which some die in the middle of it. */
+function world(seed: number, count: number, options: { places: number; deaths: number }) {
+  const random = seeded(seed)
+  const members = Array.from({ length: count }, (_, n) => member(`m${n}`, { zone: n % 2 === 0 ? 'a' : 'b' }))
+  const places = new Map(
+    members.map(({ name }) => [name, new Places({ concurrency: options.places, queueMax: 0 })]),
+  )
+  const runs = new Map<number, string[]>()
+  const counts = { asked: 0, refused: 0 }
+  let deaths = options.deaths
+  const anyone = new Groups({
+    name: 'm0',
+    members: () => members.map((one) => ({ ...one })),
+    load: (name) => places.get(name)?.load ?? 0,
+    random,
+  })
+  const ask =
+    (request: number): Ask =>
+    async (name) => {
+      counts.asked++
+      await sleep(random())
+      const place = places.get(name) as Places
+      if (members.every((one) => one.name !== name))
+        throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'dead')
+      if ((await place.enter()) !== true) {
+        counts.refused++
+        throw new HearsayError('ERR_HEARSAY_BUSY', 'full')
+      }
+      runs.set(request, [...(runs.get(request) ?? []), name])
+      await sleep(1 + random())
+      place.leave()
+      if (deaths > 0 && random() < 0.05) {
+        deaths--
+        members.splice(
+          members.findIndex((one) => one.name === name),
+          1,
+        )
+        anyone.notice({ type: 'memberDied' } as MemberEvent)
+        throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'died', { mayHaveRun: true })
+      }
+      return name
+    }
+  return { anyone, ask, runs, counts, members }
+}
+
+test('200 callers share 16 places: every request runs once, and few are refused', async (t) => {
+  for (const seed of [1, 2]) {
+    const { anyone, ask, runs, counts } = world(seed, 4, { places: 4, deaths: 0 })
+    let next = 0
+    const caller = async (): Promise<void> => {
+      while (next < 1_500) {
+        const request = next++
+        await anyone.ask({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(request))
+      }
+    }
+    await Promise.all(Array.from({ length: 200 }, caller))
+    t.is(runs.size, 1_500)
+    t.true([...runs.values()].every((by) => by.length === 1))
+    t.true(counts.asked < 3_000, `seed ${seed}: ${counts.asked} asked, ${counts.refused} refused`)
+  }
+})
+
+test('while all are full, requests run in the order of the calls, whatever refuses them first', async (t) => {
+  const members = [member('m0'), member('m1')]
+  const places = new Map(members.map(({ name }) => [name, new Places({ concurrency: 1, queueMax: 0 })]))
+  const runs: number[] = []
+  const finish: (() => void)[] = []
+  const refused = new Set<number>()
+  const anyone = new Groups({
+    name: 'm0',
+    members: () => members,
+    load: (name) => places.get(name)?.load ?? 0,
+    random: seeded(7),
+  })
+  const ask =
+    (request: number): Ask =>
+    async (name) => {
+      const place = places.get(name) as Places
+      if ((await place.enter()) !== true) {
+        // At first one member refuses much later than the other, and each later request sooner than the one before.
+        if (!refused.has(request)) await sleep(name === 'm0' ? 1 : 2 * (40 - request))
+        refused.add(request)
+        throw new HearsayError('ERR_HEARSAY_BUSY', 'full')
+      }
+      runs.push(request)
+      await new Promise<void>((resolve) => finish.push(resolve))
+      place.leave()
+      return name
+    }
+  const all = Array.from({ length: 40 }, (_, n) =>
+    anyone.ask({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(n)),
+  )
+  while (refused.size < 38) await sleep(1)
+  for (let n = 0; n < all.length; n++) {
+    while (finish.length <= n) await sleep(1)
+    finish[n]?.()
+  }
+  await Promise.all(all)
+  t.deepEqual(runs.slice(2), [...runs].sort((x, y) => x - y).slice(2))
+})
+
+test('members die: only what is idempotent runs again, and an error says whether it may have run', async (t) => {
+  for (const seed of [1, 2, 3]) {
+    const { anyone, ask, runs } = world(seed, 8, { places: 4, deaths: 6 })
+    const outcomes = await Promise.all(
+      Array.from({ length: 300 }, (_, request) => {
+        const idempotent = request % 2 === 0
+        const asked = anyone.ask({ tags: {} }, 't', { timeoutMs: 60_000, idempotent }, ask(request))
+        return asked.then(
+          () => 'answered',
+          (error: HearsayError) => `${error.code} ${error.mayHaveRun}`,
+        )
+      }),
+    )
+    for (const [request, outcome] of outcomes.entries()) {
+      const ran = runs.get(request)?.length ?? 0
+      if (request % 2 === 0) t.deepEqual([outcome, ran > 0], ['answered', true])
+      else
+        t.deepEqual([outcome === 'answered' || outcome === 'ERR_HEARSAY_UNKNOWN_MEMBER true', ran], [true, 1])
+    }
+  }
+})
+
+test('requests that wait for a place do not run any more once the cluster has ended', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const runs: string[] = []
+  let finish = (): void => {}
+  const respond = (payload: unknown): Promise<void> => {
+    runs.push(String(payload))
+    return new Promise((resolve) => {
+      finish = resolve
+    })
+  }
+  b.respond('job', respond, { concurrency: 1 })
+  const ask = (payload: string) =>
+    t.throwsAsync(a.request(b.self.name, 'job', payload, { timeoutMs: 60_000 }))
+  const first = ask('first')
+  while (runs.length < 1) await sleep(5)
+  const second = ask('second')
+  // A later request is refused, as the second one waits.
+  await t.throwsAsync(a.request(b.self.name, 'job', 'third'), { code: 'ERR_HEARSAY_BUSY' })
+  await b.stop()
+  finish()
+  await Promise.all([first, second])
+  await sleep(10)
+  t.deepEqual(runs, ['first'])
+})
+
+test('a request that is refused while the cluster ends waits for nobody', async (t) => {
+  const { anyone } = world(1, 1, { places: 1, deaths: 0 })
+  const stopped = new HearsayError('ERR_HEARSAY_STOPPED', 'the cluster has ended')
+  const ask: Ask = async () => {
+    anyone.end(stopped)
+    throw new HearsayError('ERR_HEARSAY_BUSY', 'full')
+  }
+  await t.throwsAsync(anyone.ask({ tags: {} }, 't', { timeoutMs: 60_000 }, ask), { is: stopped })
+})
+
+test('near members first, as long as one of them has room', async (t) => {
+  const { anyone, ask } = world(5, 6, { places: 2, deaths: 0 })
+  const near = await Promise.all(
+    Array.from({ length: 3 }, (_, n) => anyone.ask({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
+  )
+  t.true(near.every((name) => ['m0', 'm2', 'm4'].includes(name as string)))
+  const many = await Promise.all(
+    Array.from({ length: 60 }, (_, n) => anyone.ask({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
+  )
+  t.true(many.some((name) => ['m1', 'm3', 'm5'].includes(name as string)))
+})
+
+test('a member with the tags answers; while all are full the request waits, and then says why', async (t) => {
+  await using tc = await createTestCluster(3)
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  await Promise.all([b.updateTags({ role: 'pdf' }), c.updateTags({ role: 'pdf' })])
+  await tc.converged()
+  const finish: (() => void)[] = []
+  const begun: unknown[] = []
+  const slow = (from: string) => (n: unknown) => {
+    begun.push(n)
+    return new Promise((resolve) => finish.push(() => resolve([from, n])))
+  }
+  b.respond('render', slow('m1'), { concurrency: 1, queueMax: 0 })
+  const pdf = { tags: { role: 'pdf' } }
+  // m2 has no responder yet, so both go to m1, one after the other.
+  const first = a.request(pdf, 'render', 1, { timeoutMs: 60_000 })
+  while (begun.length < 1) await sleep(5)
+  const busy = await t.throwsAsync(a.request(pdf, 'render', 2, { timeoutMs: 2_000 }))
+  t.like(busy, { code: 'ERR_HEARSAY_BUSY', mayHaveRun: false })
+  const second = a.request(pdf, 'render', 3, { timeoutMs: 60_000 })
+  finish[0]?.()
+  t.deepEqual(await first, ['m1', 1])
+  while (begun.length < 2) await sleep(5)
+  c.respond('render', (n) => ['m2', n])
+  t.deepEqual(await a.request(pdf, 'render', 4, { timeoutMs: 60_000 }), ['m2', 4])
+  finish[1]?.()
+  t.deepEqual(await second, ['m1', 3])
+  t.deepEqual(begun, [1, 3])
+  t.like(await t.throwsAsync(a.request({ tags: { role: 'none' } }, 'render', 5, { timeoutMs: 20 })), {
+    code: 'ERR_HEARSAY_BUSY',
+    message: 'no member took the request within 20 ms: no member has the tags role=none',
+  })
+  c.respond('fails', () => Promise.reject(new Error('no paper')))
+  t.like(await t.throwsAsync(a.request(pdf, 'fails', 5)), { code: 'ERR_HEARSAY_RESPONDER', mayHaveRun: true })
+  await t.throwsAsync(a.request('m1', 'render', 5, { idempotent: true }), { code: 'ERR_HEARSAY_OPTION' })
+  await t.throwsAsync(a.request({ tag: {} } as never, 'render', 5), { code: 'ERR_HEARSAY_OPTION' })
+  t.throws(() => c.respond('x', () => 1, { concurrency: 0 }), { code: 'ERR_HEARSAY_OPTION' })
+  const waits = t.throwsAsync(a.request({ tags: { role: 'none' } }, 'render', 6, { timeoutMs: 60_000 }))
+  await a.stop()
+  t.like(await waits, { code: 'ERR_HEARSAY_STOPPED', mayHaveRun: false })
+})

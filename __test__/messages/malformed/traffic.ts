@@ -1,0 +1,77 @@
+import { HearsayError } from '../../../ts/common/errors.js'
+import { type Space, Topics } from '../../../ts/messages/router.js'
+import { State } from '../../../ts/state/state.js'
+
+/** A topic on which hearsay itself listens. */
+export interface Listened {
+  kind: 'subscribe' | 'respond'
+  topic: string
+  space: Space | undefined
+  /** Valid payloads and answers that were seen on it. */
+  payloads: unknown[]
+  answers: unknown[]
+}
+
+/** Samples that are kept of each topic. */
+const SAMPLES_MAX = 40
+
+/** Observes all members of this process: their topics, the places in `ts/` that open them, and samples of valid traffic. */
+export class Traffic {
+  readonly listened = new Map<string, Listened>()
+  /** By source file: the positions of its calls of `subscribe` and `respond` that have run. */
+  readonly callers = new Map<string, Set<string>>()
+  readonly values: { state: State; key: string; value: unknown }[] = []
+  /** What responders threw other than a `HearsayError`. A responder's error ends no process, but shows a missing check. */
+  readonly untyped: unknown[] = []
+  /** The `Topics` of the member that started last. */
+  newest!: Topics
+  isRecording = true
+
+  constructor() {
+    Error.stackTraceLimit = 30
+    const traffic = this
+    const { subscribe, respond } = Topics.prototype
+    Topics.prototype.subscribe = function (topic, handler, space) {
+      return subscribe.call(this, topic, traffic.#observe('subscribe', topic, space, handler), space)
+    }
+    Topics.prototype.respond = function (topic, handler, options, space) {
+      if (space === undefined) traffic.newest = this
+      return respond.call(this, topic, traffic.#observe('respond', topic, space, handler), options, space)
+    }
+    const { set } = State.prototype
+    State.prototype.set = function (key, value, options) {
+      if (traffic.isRecording) traffic.values.push({ state: this, key, value })
+      return set.call(this, key, value, options)
+    }
+  }
+
+  #observe(
+    kind: Listened['kind'],
+    topic: string,
+    space: Space | undefined,
+    handler: (...given: never[]) => unknown,
+  ) {
+    const frames = [...String(new Error().stack).matchAll(/\/ts\/([\w/-]+\.ts):(\d+:\d+)/g)]
+    const [, file, position = ''] = frames.find(([, name]) => !name?.startsWith('messages/')) ?? []
+    if (file === undefined) return handler as never
+    this.callers.set(file, (this.callers.get(file) ?? new Set<string>()).add(position))
+    const id = `${kind} ${space?.prefix ?? ''}${topic}`
+    const listened = this.listened.get(id) ?? { kind, topic, space, payloads: [], answers: [] }
+    this.listened.set(id, listened)
+    const keep = (samples: unknown[], sample: unknown): void => {
+      if (this.isRecording && samples.length < SAMPLES_MAX)
+        samples.push(sample instanceof Uint8Array ? Buffer.from(sample) : sample)
+    }
+    return async (payload: unknown, sender: unknown) => {
+      keep(listened.payloads, payload)
+      try {
+        const answer = await handler(payload as never, sender as never)
+        keep(listened.answers, answer)
+        return answer
+      } catch (error) {
+        if (kind === 'respond' && !(error instanceof HearsayError)) this.untyped.push(error)
+        throw error
+      }
+    }
+  }
+}

@@ -1,0 +1,156 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { child } from '../support/child.js'
+
+async function until(done: () => boolean, withinMs = 30_000): Promise<void> {
+  const end = performance.now() + withinMs
+  while (!done()) {
+    if (performance.now() > end) throw new Error(`not within ${withinMs} ms`)
+    await sleep(10)
+  }
+}
+
+const numbers = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, n) => from + n)
+
+/** What each member hears of a topic. */
+function listen(clusters: readonly Cluster[], topic = 't'): unknown[][] {
+  return clusters.map((cluster) => {
+    const heard: unknown[] = []
+    cluster.subscribe(topic, (payload) => heard.push(payload))
+    return heard
+  })
+}
+
+test('a burst in one turn reaches everybody whole, the sender too', async (t) => {
+  await using tc = await createTestCluster(3)
+  const heard = listen(tc.clusters)
+  for (const n of numbers(0, 10_000)) tc.clusters[0]?.broadcast('t', n)
+  await until(() => heard.every((list) => list.length >= 10_000))
+  for (const list of heard) t.deepEqual(list, numbers(0, 10_000))
+})
+
+test('who is cut off while much is said gets all of it after the heal, once', async (t) => {
+  await using tc = await createTestCluster(3)
+  const heard = listen(tc.clusters)
+  let said = 0
+  const say = async (turns: number): Promise<void> => {
+    for (let turn = 0; turn < turns; turn++) {
+      for (let i = 0; i < 10; i++) tc.clusters[0]?.broadcast('t', said++)
+      await sleep(5)
+    }
+  }
+  await say(20)
+  tc.isolate(2)
+  await say(100)
+  t.true((heard[2]?.length ?? 0) < said)
+  tc.heal()
+  await say(20)
+  await until(() => heard.every((list) => list.length >= said))
+  for (const list of heard) t.deepEqual(list, numbers(0, said))
+})
+
+test('what was said outlives its sender', async (t) => {
+  await using tc = await createTestCluster(4)
+  const heard = listen(tc.clusters)
+  tc.isolate(3)
+  for (const n of numbers(0, 100)) tc.clusters[0]?.broadcast('t', n)
+  await until(() => heard.slice(0, 3).every((list) => list.length === 100))
+  await tc.kill(0)
+  t.deepEqual(heard[3], [])
+  tc.heal()
+  await until(() => heard[3]?.length === 100)
+  await sleep(300)
+  t.deepEqual(heard[3], numbers(0, 100))
+})
+
+test('who subscribes anew misses nothing from then on and hears nothing twice', async (t) => {
+  await using tc = await createTestCluster(4)
+  const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
+  let said = 0
+  for (let round = 0; round < 30; round++) {
+    const heard: number[] = []
+    const first = said
+    const off = d.subscribe('t', (payload) => heard.push(payload as number))
+    for (let i = 0; i < 20; i++) {
+      a.broadcast('t', said++)
+      a.broadcast('another', 0)
+      if (i % 5 === 0) await sleep(1)
+    }
+    await until(() => heard.at(-1) === said - 1)
+    t.deepEqual(heard.slice(heard.indexOf(first)), numbers(first, said), `round ${round}`)
+    t.true(heard.length <= 20 + 20, 'nothing from long before')
+    off()
+    a.broadcast('t', said++)
+    await sleep(round % 3)
+  }
+})
+
+test('a subscriber whose loop is blocked while 32 MB are said gets all of it, in order', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'hearsay-'))
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  const [said, count, bytes] = [join(folder, 'said'), 3_200, 10_000]
+  const sender = await Cluster.start({ name: 'sender', codec: 'bytes' })
+  t.teardown(() => sender.stop())
+  const ended = child(`
+    import { existsSync } from 'node:fs'
+    const slow = await Cluster.start({ name: 'slow', codec: 'bytes', seeds: ['${sender.self.address}'] })
+    slow.on('lagged', (lagged) => console.log('lagged', lagged))
+    let next = 0
+    slow.subscribe('t', (payload) => {
+      const number = new DataView(payload.buffer, payload.byteOffset).getUint32(0)
+      if (number !== next++) console.log('expected', next - 1, 'and got', number)
+      const word = new Int32Array(new SharedArrayBuffer(4))
+      while (!existsSync(${JSON.stringify(said)})) Atomics.wait(word, 0, 0, 20)
+      if (next === ${count}) slow.stop().then(() => console.log('whole'))
+    })
+    slow.state.set('ready', new Uint8Array(1))
+  `)
+  await until(() => sender.state.has('ready'))
+  for (const n of numbers(0, count)) {
+    const payload = new Uint8Array(bytes)
+    new DataView(payload.buffer).setUint32(0, n)
+    sender.broadcast('t', payload)
+    if (n % 50 === 0) await sleep(1)
+  }
+  writeFileSync(said, '')
+  t.like(await ended, { stdout: 'whole\n', code: 0 })
+})
+
+test('callers see that a member is far behind, and when it is not any more', async (t) => {
+  await using tc = await createTestCluster(2, { codec: 'bytes' })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  let heard = 0
+  b.subscribe('t', () => heard++)
+  await a.broadcast('t', new Uint8Array(1)).drained()
+  tc.delay(300)
+  let sent = a.broadcast('t', new Uint8Array(100_000))
+  let count = 2
+  for (; !sent.backlogged && count < 400; count++) {
+    sent = a.broadcast('t', new Uint8Array(100_000))
+    if (count % 10 === 0) await sleep(1)
+  }
+  t.true(sent.backlogged)
+  await t.throwsAsync(sent.drained({ signal: AbortSignal.abort() }), { name: 'AbortError' })
+  const drained = sent.drained()
+  tc.heal()
+  await drained
+  await until(() => heard === count)
+})
+
+test('a limit for all that a member sends holds for its messages too', async (t) => {
+  await using tc = await createTestCluster(2, {
+    codec: 'bytes',
+    bandwidth: { bytesPerSecondMax: 400_000 },
+  })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  let heard = 0
+  b.subscribe('t', () => heard++)
+  for (let i = 0; i < 10; i++) a.broadcast('t', new Uint8Array(100_000))
+  await until(() => heard === 10)
+  t.true((a.metrics().messages.throttled ?? 0) > 0)
+})

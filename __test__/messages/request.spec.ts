@@ -1,0 +1,245 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import type { MemberEvent } from '../../ts/addon/packed.js'
+import { Cluster, type HearsayError } from '../../ts/index.js'
+import { Requests, Status } from '../../ts/messages/requests.js'
+import type { NativeCluster } from '../../ts/native.js'
+import { createTestCluster, faults } from '../../ts/testing.js'
+
+test('one member answers, oneself too; the responder serves queries as well', async (t) => {
+  await using tc = await createTestCluster(3)
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  b.respond('double', (n, { from }) => [from, (n as number) * 2])
+  c.respond('double', () => t.fail())
+  t.deepEqual(await a.request('m1', 'double', 21), ['m0', 42])
+  t.deepEqual(await b.request('m1', 'double', 4), ['m1', 8])
+  const many = await Promise.all(Array.from({ length: 2_000 }, (_, n) => a.request('m1', 'double', n)))
+  t.deepEqual(many.at(-1), ['m0', 3_998])
+  const long = 'x'.repeat(900_000)
+  b.respond('echo', (payload) => payload)
+  t.is(await a.request('m1', 'echo', long), long)
+})
+
+test('what a request rejects with', async (t) => {
+  // The fourth agrees that the second is dead: alone, the first would wait a minute with that.
+  await using tc = await createTestCluster(4)
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  b.respond('fails', () => {
+    throw new TypeError('no disk')
+  })
+  b.respond('no text', () => Promise.reject(Object.create(null)))
+  b.respond('never', () => new Promise(() => {}))
+  c.respond('never', () => new Promise(() => {}))
+  b.respond('long', () => 'x'.repeat(2 << 20))
+  const rejects = (member: string, topic: string, options = {}) =>
+    t.throwsAsync(a.request(member, topic, 1, options))
+  t.like(await rejects('m1', 'fails'), { code: 'ERR_HEARSAY_RESPONDER', message: 'no disk' })
+  t.like(await rejects('m1', 'no text'), { code: 'ERR_HEARSAY_RESPONDER' })
+  t.like(await rejects('m1', 'long'), { code: 'ERR_HEARSAY_RESPONDER' })
+  t.like(await rejects('m1', 'nobody'), { code: 'ERR_HEARSAY_NO_ANSWER' })
+  t.like(await rejects('m0', 'nobody'), { code: 'ERR_HEARSAY_NO_ANSWER' })
+  t.like(await rejects('m9', 'never'), { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
+  t.like(await rejects('m1', 'never', { timeoutMs: 20 }), { code: 'ERR_HEARSAY_TIMEOUT' })
+  t.like(await rejects('m1', 'never', { timeoutMs: 700 }), { code: 'ERR_HEARSAY_TIMEOUT' })
+  t.like(await rejects('m1', ''), { code: 'ERR_HEARSAY_TOPIC' })
+  t.like(await rejects('m1', 'never', { signal: AbortSignal.abort() }), { name: 'AbortError' })
+  t.like(await rejects('m1', 'never', { signal: AbortSignal.timeout(20) }), { name: 'AbortError' })
+  t.like(await rejects(7 as never, 'never'), { code: 'ERR_HEARSAY_ARGUMENT' })
+  t.like(await rejects('m1', 'never', { timeout: 1 }), { code: 'ERR_HEARSAY_OPTION' })
+  const died = rejects('m1', 'never', { timeoutMs: 60_000 })
+  const left = rejects('m2', 'never', { timeoutMs: 60_000 })
+  await Promise.all([tc.kill(1), c.leave({ timeoutMs: 100 })])
+  t.like(await left, { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
+  t.like(await died, { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
+  t.like(await rejects('m1', 'never'), { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
+})
+
+test('an answer that is too long counts as a failure of its responder', async (t) => {
+  const failed: unknown[] = []
+  const warn = ({ topic }: { topic?: string }, text: string): void => {
+    if (text === 'a responder failed') failed.push(topic)
+  }
+  const logger = { debug: () => {}, info: () => {}, warn, error: () => {} }
+  await using tc = await createTestCluster(2, { logger })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  b.respond('long', () => 'x'.repeat(2 << 20))
+  const refused = await t.throwsAsync(a.request('m1', 'long'))
+  t.like(refused, { code: 'ERR_HEARSAY_RESPONDER', mayHaveRun: true })
+  t.regex(refused.message, /^the answer to 'long' cannot be sent: payload must have at most/)
+  for await (const { error } of a.query('long'))
+    t.like(error, { code: 'ERR_HEARSAY_RESPONDER', message: refused.message })
+  t.deepEqual(failed, ['long', 'long'])
+})
+
+test('a responder that returns nothing answers with null, or with no bytes', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  let charged = 0
+  b.respond('charge', async () => {
+    charged++
+  })
+  a.respond('charge', () => {})
+  t.is(await a.request('m1', 'charge', 42), null)
+  t.is(await a.request('m0', 'charge', 42), null)
+  t.is(await a.request({ tags: {} }, 'charge', 42), null)
+  const answers: unknown[] = []
+  for await (const { value, error } of a.query('charge', 42)) answers.push(error ?? value)
+  t.deepEqual(answers, [null, null])
+  t.true(charged >= 2)
+  const [mine, theirs] = [a, b].map((cluster) => cluster.namespace('raw', { codec: 'bytes' }))
+  theirs?.respond('charge', () => undefined as never)
+  t.deepEqual(await mine?.request('m1', 'charge', Buffer.from('x')), new Uint8Array(0))
+})
+
+test('a member that leaves answers what it has accepted, and nothing more', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  let finish = (): void => {}
+  const begun = new Promise<void>((resolve) => {
+    b.respond('slow', async (payload) => {
+      resolve()
+      await new Promise<void>((done) => {
+        finish = done
+      })
+      b.state.set('done', payload)
+      return payload
+    })
+  })
+  const answer = a.request('m1', 'slow', 7, { timeoutMs: 60_000 })
+  await begun
+  const left = new Promise((resolve) => a.once('memberLeft', resolve))
+  const leaving = b.leave({ timeoutMs: 60_000 })
+  await t.throwsAsync(a.request('m1', 'slow', 8), { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
+  await left
+  finish()
+  t.is(await answer, 7)
+  await leaving
+  t.is(a.state.get('done'), 7)
+})
+
+test('while streams break each responder runs once, and every request is answered', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const runs = new Map<number, number>()
+  b.respond('count', async (n) => {
+    runs.set(n as number, (runs.get(n as number) ?? 0) + 1)
+    return n
+  })
+  const asked: Promise<unknown>[] = []
+  for (let round = 0; round < 5; round++) {
+    for (let n = 0; n < 100; n++) asked.push(a.request('m1', 'count', round * 100 + n, { timeoutMs: 60_000 }))
+    if (round % 2 === 0) tc.cut(0, 1)
+    else tc.heal()
+    await new Promise((resolve) => setTimeout(resolve, 100))
+  }
+  tc.heal()
+  t.deepEqual(
+    await Promise.all(asked),
+    Array.from({ length: 500 }, (_, n) => n),
+  )
+  t.is(runs.size, 500)
+  t.true([...runs.values()].every((count) => count === 1))
+})
+
+test('an answer that is too long for mail alone goes over the stream, and no late answer ends the process', async (t) => {
+  const valueBytesMax = 1_000
+  await using tc = await createTestCluster(3, { limits: { valueBytesMax } })
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  for (const [topic, length] of [
+    ['fits', valueBytesMax - 2],
+    ['long', valueBytesMax],
+  ] as const) {
+    b.respond(topic, () => sleep(700).then(() => 'x'.repeat(length)))
+  }
+  const finish: (() => void)[] = []
+  b.respond('later', () => new Promise((resolve) => finish.push(() => resolve('x'.repeat(valueBytesMax)))))
+  const left = t.throwsAsync(c.request('m1', 'later', 0))
+  const [fits] = await Promise.all([
+    a.request('m1', 'fits', 0),
+    t.throwsAsync(a.request('m1', 'long', 0), { code: 'ERR_HEARSAY_RESPONDER' }),
+  ])
+  t.is((fits as string).length, valueBytesMax - 2)
+  await c.leave()
+  await left
+  while (b.members().length > 2) await sleep(20)
+  for (const act of finish) act()
+  t.is(finish.length, 1)
+  // An unhandled rejection would fail the whole file.
+  await sleep(50)
+})
+
+test('a request is for one run of a member: the next one under its name and address never has it', async (t) => {
+  const runs = new Map<number, string[]>()
+  const start = async (run: string, bind: string, seeds: string[]): Promise<Cluster> => {
+    const cluster = await Cluster.start({ name: 'b', bind, seeds })
+    const ran = (n: unknown): void => void runs.set(n as number, [...(runs.get(n as number) ?? []), run])
+    cluster.subscribe('mail', ran)
+    cluster.respond('pay', async (n) => {
+      ran(n)
+      await sleep(1_000)
+      return n
+    })
+    return cluster
+  }
+  await using a = await Cluster.start({ name: 'a' })
+  await using c = await Cluster.start({ name: 'c', seeds: [a.self.address] })
+  let b = await start('0', '127.0.0.1:0', [c.self.address])
+  const { address } = b.self
+  await a.ready({ members: 3 })
+  // The asker learns late of each restart.
+  faults(a).delay(100)
+  const failed: unknown[] = []
+  const asked: Promise<unknown>[] = []
+  for (let round = 1; round <= 3; round++) {
+    for (let n = 0; n < 50; n++) {
+      const number = round * 1_000 + n * 2
+      asked.push(a.request('b', 'pay', number, { timeoutMs: 10_000 }).catch((error) => failed.push(error)))
+      asked.push(a.send('b', 'mail', number + 1, { timeoutMs: 10_000 }).catch((error) => failed.push(error)))
+    }
+    // Requests are repeated after half a second.
+    await sleep(400 + 30 * round)
+    await b.stop()
+    b = await start(`${round}`, address, [c.self.address])
+    await sleep(1_000)
+  }
+  await Promise.all(asked)
+  t.true(runs.size > 0 && failed.length > 0)
+  t.deepEqual(
+    [...runs].filter(([, by]) => by.length > 1),
+    [],
+  )
+  t.true(failed.every((error) => (error as HearsayError).code === 'ERR_HEARSAY_UNKNOWN_MEMBER'))
+  await b.stop()
+})
+
+test('the requests of others at this member count when any one of a group is chosen', async (t) => {
+  const native = { request: () => 7, endRequest: () => {} } as unknown as NativeCluster
+  const requests = new Requests({
+    native: () => native,
+    name: 'a',
+    flushOne: () => {},
+    respond: async () => ({ status: Status.ok, bytes: Buffer.alloc(0), load: 5 }),
+    refuse: () => t.fail() as never,
+  })
+  await requests.ask('a', 't', Buffer.alloc(0), 60_000, undefined)
+  t.is(requests.load('a'), 5)
+  requests.end()
+})
+
+test('a member that has left is forgotten with its last request', async (t) => {
+  const native = { request: () => 7 } as unknown as NativeCluster
+  const requests = new Requests({
+    native: () => native,
+    name: 'a',
+    flushOne: () => {},
+    respond: () => t.fail() as never,
+    refuse: () => t.fail() as never,
+  })
+  const asked = requests.ask('b', 't', Buffer.alloc(0), 60_000, undefined)
+  requests.notice({ type: 'memberLeft', member: { name: 'b' } } as MemberEvent)
+  t.is(requests.load('b'), 1)
+  requests.answered({ number: 7, status: Status.ok, load: 5, bytes: Buffer.from('x') })
+  t.is((await asked).status, Status.ok)
+  t.is(requests.load('b'), 0)
+  requests.end()
+})

@@ -1,0 +1,206 @@
+import { randomBytes } from 'node:crypto'
+import test from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { routes } from '../../ts/operation/http/routes.js'
+import { keyId } from '../../ts/operation/operator/key-id.js'
+import { child } from '../support/child.js'
+import { ask, collect, type Line } from '../support/http.js'
+
+const [token, readToken] = ['token-that-may-change', 'token-that-may-only-read']
+const bearer = (secret: string) => ({ authorization: `Bearer ${secret}` })
+const JSON_TYPE = { 'content-type': 'application/json' }
+const changes = routes
+  .filter(({ method }) => method !== 'GET')
+  .map(({ method, at }) => ({ method, at, path: at.endsWith('/') ? `${at}x` : at }))
+const codes = (cluster: Cluster) => cluster.health().problems.map(({ code }) => code)
+
+test('a page of another origin can change nothing, whatever admits its request', async (t) => {
+  await using a = await Cluster.start({ logger: {} })
+  const foreign = [
+    { origin: 'https://other.example', 'sec-fetch-site': 'cross-site' },
+    { origin: 'https://other.example' },
+    { origin: 'null' },
+    { 'sec-fetch-site': 'cross-site' },
+    { origin: 'https://blog.shop.example', 'sec-fetch-site': 'same-site' },
+  ]
+  for (const options of [{}, { token }, { authorize: () => true }]) {
+    const { port } = await a.listen({ port: 0, ...options })
+    for (const { method, path } of changes) {
+      for (const from of foreign) {
+        const headers = { ...bearer(token), ...JSON_TYPE, ...from }
+        const body = method === 'DELETE' ? undefined : { value: 1 }
+        t.is(
+          (await ask(port, path, { method, headers, body })).status,
+          403,
+          `${method} ${path} ${JSON.stringify(from)}`,
+        )
+      }
+    }
+  }
+  t.is(a.state.size, 0)
+  t.true(a.health().live)
+})
+
+test('own pages and allowed origins can make changes, as JSON, also behind a proxy', async (t) => {
+  await using a = await Cluster.start()
+  const { port, url } = await a.listen({
+    port: 0,
+    authorize: () => true,
+    allowedOrigins: ['https://Admin.example:443/'],
+  })
+  const post = async (headers: Record<string, string>) =>
+    (await ask(port, '/v1/broadcast/t', { method: 'POST', headers, body: { value: 1 } })).status
+  const own: Record<string, string>[] = [
+    { origin: url },
+    { origin: 'https://shop.example', 'sec-fetch-site': 'same-origin' },
+    { origin: 'http://shop.example', 'x-forwarded-host': 'shop.example' },
+    { origin: 'https://admin.example', 'sec-fetch-site': 'cross-site' },
+  ]
+  for (const from of own) {
+    t.is(await post({ ...from, ...JSON_TYPE }), 200)
+    t.is(await post(from), 415)
+    for (const type of ['text/plain', 'text/plain; application/json', 'application/x-www-form-urlencoded'])
+      t.is(await post({ ...from, 'content-type': type }), 415)
+  }
+  t.is(await post({ 'content-type': 'application/x-www-form-urlencoded' }), 200, 'curl -d')
+  t.is(await post({ origin: 'https://admin.example.other.example', ...JSON_TYPE }), 403)
+  for (const wrong of ['*', 'null', 'admin.example', 'https://*.example', 'https://a.example/path'])
+    await t.throwsAsync(a.requestHandler({ allowedOrigins: [wrong] }), { code: 'ERR_HEARSAY_OPTION' })
+})
+
+test('without a token, a request with a header of a known proxy is rejected', async (t) => {
+  await using a = await Cluster.start()
+  const { port } = await a.listen({ port: 0 })
+  const status = async (headers: Record<string, string>) => (await ask(port, '/v1/state', { headers })).status
+  const names =
+    'Via Forwarded X-Forwarded-For X-Forwarded-Host X-Forwarded-Proto X-Forwarded-Port X-Real-IP CF-Connecting-IP True-Client-IP Fastly-Client-IP X-Azure-ClientIP X-Envoy-External-Address CDN-Loop X-Original-Forwarded-For'
+  for (const name of names.split(' ')) t.is(await status({ [name]: 'x' }), 403, name)
+  t.is(await status({ 'sec-fetch-site': 'cross-site' }), 403)
+  t.is(
+    await status({ 'sec-fetch-site': 'none', traceparent: 'x', 'x-request-id': 'x', 'user-agent': 'x' }),
+    200,
+  )
+})
+
+test('a handler without a token is reported in health and on stderr', async (t) => {
+  await using a = await Cluster.start({ logger: {} })
+  await a.listen({ port: 0 })
+  await a.requestHandler({ token })
+  t.deepEqual(codes(a), [])
+  const server = await a.listen({ port: 0, token: undefined })
+  t.deepEqual(codes(a), ['http-unprotected'])
+  t.is((await ask(server.port, '/v1/state')).status, 200)
+  await server.close()
+  t.deepEqual(codes(a), [])
+  await a.requestHandler()
+  t.deepEqual(codes(a), ['http-unprotected'])
+  t.true(a.health().healthy)
+  const { stderr } = await child(`
+    const a = await Cluster.start()
+    await a.requestHandler({ token: process.env.NO_SUCH_VARIABLE })
+    await a.leave()`)
+  t.regex(stderr, /^hearsay: .*`token` of an HTTP handler is undefined.*\n$/)
+})
+
+test('the read token reads everything and changes nothing', async (t) => {
+  await using a = await Cluster.start({ logger: {} })
+  a.state.set('x', 'before')
+  const headers = bearer(readToken)
+  for (const options of [{}, { token }, { authorize: () => true }]) {
+    const { port } = await a.listen({ port: 0, readToken, ...options })
+    for (const path of ['/metrics', '/v1/info', '/v1/members', '/v1/state/x', '/v1/keys', '/v1/locks'])
+      t.is((await ask(port, path, { headers })).status, 200, path)
+    for (const { method, path } of changes)
+      t.like(await ask(port, path, { method, headers }), {
+        status: 403,
+        json: { error: { message: 'this token is read-only' } },
+      })
+    const anonymous = await ask(port, '/v1/state/other', { method: 'DELETE' })
+    t.is(anonymous.status, 'authorize' in options ? 200 : 401)
+    const full = await ask(port, '/v1/state/other', { method: 'DELETE', headers: bearer(token) })
+    t.is(full.status, Object.keys(options).length === 0 ? 401 : 200)
+  }
+  t.is(a.state.get('x'), 'before')
+  t.deepEqual(codes(a), [])
+  await t.throwsAsync(a.listen({ port: 0, token, readToken: token }), {
+    message: 'readToken must differ from token',
+  })
+})
+
+test('every change over HTTP is logged, without values and secrets', async (t) => {
+  const lines: Line[] = []
+  await using a = await Cluster.start({ keys: [randomBytes(32)], logger: collect(lines) })
+  const { port } = await a.listen({ port: 0, token, readToken })
+  const headers = bearer(token)
+  const key = randomBytes(32)
+  const logged = (message: string) =>
+    lines.filter((line) => line.message === message).map(({ fields }) => fields)
+  await ask(port, '/v1/state', { headers })
+  await ask(port, '/v1/state/k', { method: 'PUT', headers, body: { value: 'SECRET' } })
+  await ask(port, '/v1/keys', {
+    method: 'POST',
+    headers,
+    body: { change: 'install', key: key.toString('base64') },
+  })
+  await ask(port, '/v1/keys', {
+    method: 'POST',
+    headers,
+    body: { change: 'use', id: key.toString('base64') },
+  })
+  t.like(logged('change requested over HTTP'), [
+    { method: 'PUT', route: '/v1/state/', target: 'k', credential: 'token', remoteAddress: '127.0.0.1' },
+    { route: '/v1/keys', change: 'install', keyId: keyId(key) },
+    { route: '/v1/keys', change: 'use', keyId: undefined },
+  ])
+  t.like(logged('change over HTTP failed'), [{ change: 'use', status: 409 }])
+  for (let n = 0; n < 5; n++) await ask(port, '/v1/leave', { method: 'POST', headers: bearer(readToken) })
+  t.deepEqual(
+    logged('change over HTTP denied').map(({ status }) => status),
+    [403],
+  )
+  for (const secret of ['SECRET', token, readToken, key.toString('base64')])
+    t.false(JSON.stringify(lines).includes(secret))
+
+  lines.length = 0
+  for (const { method, path } of changes) await ask(port, path, { method, headers })
+  t.deepEqual(
+    logged('change requested over HTTP').map(({ method, route }) => [method, route]),
+    changes.map(({ method, at }) => [method, at]),
+  )
+})
+
+test('an error of authorize is logged and not sent, and weak settings get one warning', async (t) => {
+  const lines: Line[] = []
+  await using a = await Cluster.start({ logger: collect(lines) })
+  const error = new Error('postgres://app:SECRET@db')
+  const failing = await a.listen({ port: 0, authorize: () => Promise.reject(error) })
+  const vague = await a.listen({ port: 0, authorize: () => ({ ok: false }) as never })
+  const short = await a.listen({ port: 0, token: 'x' })
+  for (const _ of [1, 2]) {
+    t.like(await ask(failing.port, '/v1/info'), {
+      status: 500,
+      json: { error: { message: 'the request could not be authorized' } },
+    })
+    t.is((await ask(vague.port, '/v1/info')).status, 200)
+    t.is((await ask(short.port, '/v1/info', { headers: bearer('x') })).status, 200)
+  }
+  const warnings = lines.filter(({ level }) => level === 'warn')
+  t.deepEqual(
+    warnings.map(({ message }) => message),
+    [
+      'an HTTP token has fewer than 16 characters',
+      'authorize threw an error',
+      'authorize did not return a boolean',
+    ],
+  )
+  t.is(warnings[1]?.fields.err, error)
+})
+
+test('the internal topic of operators cannot be reached over HTTP', async (t) => {
+  await using a = await Cluster.start({ keys: [randomBytes(32)] })
+  const { port } = await a.listen({ port: 0 })
+  const body = { value: { install: randomBytes(32).toString('base64') } }
+  for (const route of ['broadcast', 'query'])
+    t.is((await ask(port, `/v1/${route}/%00hearsay%2Foperator`, { method: 'POST', body })).status, 400)
+  t.is((await ask(port, '/v1/keys')).json.keys.length, 1)
+})

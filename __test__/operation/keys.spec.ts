@@ -1,0 +1,269 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { Cluster, type HearsayError } from '../../ts/index.js'
+import { OPERATOR_TOPIC } from '../../ts/messages/router.js'
+import { keyId } from '../../ts/operation/operator/key-id.js'
+import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
+import { createTestCluster } from '../../ts/testing.js'
+
+const [OLD, NEW] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)] as const
+
+/** Broadcasts, messages and writes from every member, without a pause, until they are counted. */
+function traffic(clusters: readonly Cluster[]) {
+  const heard = clusters.map(() => [0, 0] as [broadcasts: number, sends: number])
+  for (const [at, cluster] of clusters.entries()) {
+    const [counts] = [heard[at] as [number, number]]
+    cluster.subscribe('all', () => void counts[0]++)
+    cluster.subscribe('one', () => void counts[1]++)
+  }
+  let running = true
+  let [broadcasts, sends] = [0, 0]
+  const work = clusters.map(async (cluster, at) => {
+    const next = (at + 1) % clusters.length
+    for (let n = 0; running; n++) {
+      cluster.broadcast('all', n)
+      broadcasts++
+      cluster.state.set(`${at}/${n % 50}`, n)
+      // Rejects if it is lost.
+      await cluster.send((clusters[next] as Cluster).self.name, 'one', n, { timeoutMs: 20_000 })
+      sends++
+      await sleep(5)
+    }
+  })
+  /** Resolves when so many more messages to one member have arrived. */
+  const more = async (count: number): Promise<void> => {
+    const until = sends + count
+    while (sends < until) await sleep(5)
+  }
+  const count = async () => {
+    running = false
+    await Promise.all(work)
+    const each = () => heard.every(([count]) => count === broadcasts)
+    for (let n = 0; n < 500 && !each(); n++) await sleep(20)
+    return { heard, broadcasts, sends }
+  }
+  return { more, count }
+}
+
+test('three rounds under traffic lose nothing: rotateKeys', async (t) => {
+  await using tc = await createTestCluster(4, { keys: [OLD] })
+  const { more, count } = traffic(tc.clusters)
+  for (const keys of [[OLD, NEW], [NEW, OLD], [NEW]]) {
+    // Not all at once: between two members any two neighbouring rounds meet.
+    for (const cluster of tc.clusters) {
+      await more(10)
+      await cluster.rotateKeys(keys)
+    }
+  }
+  await more(10)
+  const { heard, broadcasts, sends } = await count()
+  t.true(broadcasts >= 130)
+  t.deepEqual(
+    heard.map(([count]) => count),
+    heard.map(() => broadcasts),
+  )
+  t.is(
+    heard.reduce((sum, [, count]) => sum + count, 0),
+    sends,
+  )
+  await tc.converged({ timeoutMs: 30_000 })
+  await using late = await Cluster.start({
+    keys: [NEW],
+    profile: 'local',
+    seeds: [tc.clusters[0]?.self.address ?? ''],
+  })
+  await late.waitFor({ members: 5 })
+  const keys = tc.clusters[0]?.state.size
+  while (late.state.size !== keys) await sleep(20)
+  t.true(late.state.size > 100)
+})
+
+const timeoutMs = 60_000
+
+test('a rotation under load loses no request and no broadcast, and runs none twice', async (t) => {
+  await using tc = await createTestCluster(3, { keys: [OLD], profile: 'lan' })
+  const padding = 'x'.repeat(5_000)
+  const logs = tc.clusters.map((cluster) => {
+    const log = { heard: tc.clusters.map((): number[] => []), ran: [] as number[], sent: 0 }
+    cluster.subscribe('all', (payload) => {
+      const [from, n] = payload as [number, number]
+      log.heard[from]?.push(n)
+    })
+    cluster.respond('echo', (payload) => {
+      log.ran.push((payload as [number])[0])
+      return payload
+    })
+    return log
+  })
+  let [running, answered] = [true, 0]
+  const callers = logs.flatMap((log, at) => {
+    const [cluster, next] = [tc.clusters[at] as Cluster, `m${(at + 1) % 3}`]
+    return Array.from({ length: 8 }, async () => {
+      while (running) {
+        const n = log.sent++
+        cluster.broadcast('all', [at, n, padding])
+        await cluster.request(next, 'echo', [n, padding], { timeoutMs })
+        answered++
+      }
+    })
+  })
+  const more = async () => {
+    const until = answered + 100
+    while (answered < until) await Promise.race([sleep(5), ...callers])
+  }
+  for (const keys of [[OLD, NEW], [NEW, OLD], [NEW]]) {
+    for (const cluster of tc.clusters) {
+      await more()
+      await cluster.rotateKeys(keys)
+    }
+  }
+  await more()
+  running = false
+  await Promise.all(callers)
+  const sent = logs.map((log) => Array.from({ length: log.sent }, (_, n) => n))
+  const hasAll = () => logs.every(({ heard }) => heard.flat().length >= answered)
+  for (let n = 0; n < 3_000 && !hasAll(); n++) await sleep(20)
+  for (const [at, { heard, ran }] of logs.entries()) {
+    t.deepEqual(heard, sent)
+    t.deepEqual(
+      ran.sort((a, b) => a - b),
+      sent[(at + 2) % 3],
+    )
+  }
+})
+
+test('a member that was unreachable during a rotation gets the broadcasts of the removed key', async (t) => {
+  await using tc = await createTestCluster(2, { keys: [OLD], profile: 'lan' })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const heard: unknown[] = []
+  b.subscribe('all', (payload) => void heard.push(payload))
+  a.broadcast('all', 'before')
+  while (heard.length < 1) await sleep(5)
+  tc.cut(0, 1)
+  a.broadcast('all', 'under the old key')
+  await sleep(0)
+  for (const cluster of [a, b]) await cluster.rotateKeys([NEW])
+  a.broadcast('all', 'under the new key')
+  tc.heal()
+  for (let n = 0; n < 3_000 && heard.length < 3; n++) await sleep(20)
+  t.deepEqual(heard, ['before', 'under the old key', 'under the new key'])
+})
+
+test('after the procedure for a leaked key, its holder can no longer send, read or change anything', async (t) => {
+  await using tc = await createTestCluster(3, { keys: [OLD], profile: 'lan' })
+  const [a, b, holder] = tc.clusters as [Cluster, Cluster, Cluster]
+  const seen: string[] = []
+  for (const cluster of tc.clusters) {
+    const note = (payload: unknown) => seen.push(`${cluster.self.name} got ${payload}`)
+    cluster.respond('ask', note)
+    cluster.subscribe('tell', (payload) => void note(payload))
+  }
+  /** Uses every way from one member to another. */
+  const reach = (from: Cluster, to: Cluster, text: string, timeoutMs: number) => {
+    from.broadcast('tell', text)
+    from.state.set(`${text}/small`, 1)
+    from.state.set(`${text}/large`, 'x'.repeat(50_000))
+    return Promise.allSettled([
+      from.request(to.self.name, 'ask', text, { timeoutMs }),
+      from.send(to.self.name, 'tell', text, { timeoutMs }),
+    ])
+  }
+  // Streams of both kinds are open in both directions, and the holder has installed a key of its own.
+  await Promise.all([reach(holder, a, 'in', timeoutMs), reach(a, holder, 'out', timeoutMs)])
+  await tc.converged({ timeoutMs })
+  const planted = new Uint8Array(32).fill(3)
+  t.true((await changeKeys(holder, { change: 'install', key: planted })).complete)
+
+  for (const keys of [[OLD, NEW], [NEW, OLD], [NEW]])
+    for (const member of [a, b]) await member.rotateKeys(keys)
+
+  const [sent, read] = await Promise.all([
+    reach(holder, a, 'forged', 2_000),
+    reach(a, holder, 'secret', 2_000),
+    changeKeys(holder, { change: 'install', key: OLD }),
+  ])
+  t.deepEqual(
+    [...sent, ...read].map(({ status }) => status),
+    Array(4).fill('rejected'),
+  )
+  while (!seen.includes('m1 got secret') || !b.state.has('secret/large')) await sleep(20)
+  t.deepEqual(
+    seen.filter((line) => /m[01] got forged|m2 got secret/.test(line)),
+    [],
+  )
+  for (const size of ['small', 'large']) {
+    t.false(
+      a.state.has(`forged/${size}`) || b.state.has(`forged/${size}`) || holder.state.has(`secret/${size}`),
+    )
+  }
+  while (a.members().length > 2) await sleep(20)
+  t.like(await listKeys(a), { complete: true, of: 2 })
+  t.deepEqual((await listKeys(a)).keys, [{ id: keyId(NEW), members: 2, sealing: 2 }])
+})
+
+test('a key that arrives before rotateKeys removes the key of its sender is not installed afterwards', async (t) => {
+  await using tc = await createTestCluster(3, { keys: [OLD], profile: 'lan' })
+  const [a, b, holder] = tc.clusters as [Cluster, Cluster, Cluster]
+  const [planted, next] = [new Uint8Array(32).fill(3), new Uint8Array(32).fill(4)]
+  for (const member of [a, b]) await member.rotateKeys([OLD, NEW])
+  // Subscribers run when the message has been decrypted, and before its key is installed.
+  const removed = [a, b].map(async (member) => {
+    await new Promise((resolve) => {
+      const stop = member.subscribe(OPERATOR_TOPIC, () => {
+        stop()
+        resolve(member.rotateKeys([NEW]))
+      })
+    })
+  })
+  const installing = changeKeys(holder, { change: 'install', key: planted }).catch(() => {})
+  await Promise.all(removed)
+  await holder.stop()
+  await installing
+  while (a.members().length > 2) await sleep(20)
+  t.deepEqual((await listKeys(a)).keys, [{ id: keyId(NEW), members: 2, sealing: 2 }])
+  t.true((await changeKeys(a, { change: 'install', key: next })).complete, 'a current key can install')
+})
+
+test('the same for the whole cluster, with any codec; who missed a round is named', async (t) => {
+  await using tc = await createTestCluster(3, { keys: [OLD], codec: 'bytes' })
+  const [a, , c] = tc.clusters as [Cluster, Cluster, Cluster]
+  const [old, fresh] = [keyId(OLD), keyId(NEW)]
+  t.deepEqual(await listKeys(a), {
+    complete: true,
+    of: 3,
+    keys: [{ id: old, members: 3, sealing: 3 }],
+    missing: [],
+  })
+  t.true((await changeKeys(a, { change: 'install', key: NEW })).complete)
+  t.like(await changeKeys(a, { change: 'use', id: fresh }), {
+    complete: true,
+    keys: [
+      { id: fresh, members: 3, sealing: 3 },
+      { id: old, members: 3, sealing: 0 },
+    ],
+  })
+  // One member goes back, as one would that restarted with its old configuration.
+  await c.rotateKeys([OLD, NEW])
+  const early = (await t.throwsAsync(changeKeys(a, { change: 'remove', id: old }))) as HearsayError
+  t.is(early.code, 'ERR_HEARSAY_KEYS')
+  t.regex(early.message, /1 of 3 members encrypt with it/)
+  const forced = await changeKeys(a, { change: 'remove', id: old, force: true })
+  t.false(forced.complete)
+  t.is(forced.missing[0]?.name, 'm2')
+})
+
+test('what cannot be is refused with its cause', async (t) => {
+  await using open = await Cluster.start()
+  await t.throwsAsync(open.rotateKeys([NEW]), { code: 'ERR_HEARSAY_KEYS', message: /started without keys/ })
+  await t.throwsAsync(changeKeys(open, { change: 'install', key: NEW }), { code: 'ERR_HEARSAY_KEYS' })
+  await using sealed = await Cluster.start({ keys: [OLD] })
+  await t.throwsAsync(sealed.rotateKeys([]), { code: 'ERR_HEARSAY_OPTION' })
+  await t.throwsAsync(sealed.rotateKeys(['short']), {
+    code: 'ERR_HEARSAY_OPTION',
+    message: /keys\[0\] must be 32 bytes/,
+  })
+  await t.throwsAsync(changeKeys(sealed, { change: 'use', id: keyId(NEW) }), { message: /install it first/ })
+  await t.throwsAsync(changeKeys(sealed, { change: 'remove', id: keyId(OLD) }), {
+    message: /may still be in use/,
+  })
+})

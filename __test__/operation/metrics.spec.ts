@@ -1,0 +1,344 @@
+import { spawn, spawnSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import test from 'ava'
+import { AggregatorRegistry, Registry } from 'prom-client'
+// @ts-expect-error It has no types of its own.
+import { freePort } from '../../benches/processes.mjs'
+import { Cluster, HearsayError } from '../../ts/index.js'
+import type { Family } from '../../ts/operation/metrics/families.js'
+import { register } from '../../ts/operation/metrics/registry.js'
+import { exposition } from '../../ts/operation/metrics/text.js'
+import { createTestCluster } from '../../ts/testing.js'
+
+/** Whether the machine has a program; a test that needs one it lacks says so by name. */
+function has(program: string): boolean {
+  return spawnSync(program, ['--version']).error === undefined
+}
+
+const NAMES = [
+  'hearsay_members',
+  'hearsay_healthy',
+  'hearsay_info',
+  'hearsay_bytes_total',
+  'hearsay_messages_total',
+  'hearsay_dropped_total',
+  'hearsay_suspicions_total',
+  'hearsay_refutations_total',
+  'hearsay_deaths_total',
+  'hearsay_revivals_total',
+  'hearsay_joins_total',
+  'hearsay_leaves_total',
+  'hearsay_backlog_age_seconds',
+  'hearsay_queue_length',
+  'hearsay_store_keys',
+  'hearsay_store_bytes',
+  'hearsay_clock_offset_seconds',
+  'hearsay_js_blocked_seconds_total',
+]
+
+const sampleOf = (text: string, sample: string): number => {
+  const line = text.split('\n').find((one) => one.startsWith(`${sample} `))
+  return Number(line?.slice(sample.length + 1))
+}
+
+test('prometheus() has every family with help and type, and counts what happens', async (t) => {
+  await using tc = await createTestCluster(3)
+  const [a, b] = tc.clusters as [Cluster, Cluster, Cluster]
+  b.state.set('k', 1)
+  await b.leave()
+  // All three may have met and parted before the first heartbeat.
+  const hasBeats = (direction: string): boolean =>
+    sampleOf(a.prometheus(), `hearsay_messages_total{kind="heartbeat",direction="${direction}"}`) > 0
+  while (a.size > 2 || !hasBeats('sent') || !hasBeats('received')) await sleep(20)
+  const text = a.prometheus()
+  for (const name of NAMES) {
+    t.regex(text, new RegExp(`^# HELP ${name} \\S.*\n# TYPE ${name} (counter|gauge)\n${name}[{ ]`, 'm'), name)
+  }
+  t.is(sampleOf(text, 'hearsay_members{liveness="alive"}'), 2)
+  t.is(sampleOf(text, 'hearsay_members{liveness="left"}'), 1)
+  t.is(sampleOf(text, 'hearsay_joins_total'), 2)
+  t.is(sampleOf(text, 'hearsay_leaves_total'), 1)
+  t.true(sampleOf(text, 'hearsay_bytes_total{channel="datagram",direction="sent"}') > 0)
+  t.regex(text, /^hearsay_events_total\{part="detector",event="probes"\} \d+$/m)
+})
+
+test('byte counters include broadcasts and requests', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  await a.waitFor({ members: 2 })
+  const payload = 'x'.repeat(100_000)
+  const heard = new Promise((resolve) => b.subscribe('news', resolve))
+  b.respond('ask', () => 1)
+  a.broadcast('news', payload)
+  await Promise.all([heard, a.request('b', 'ask', payload)])
+  t.true(sampleOf(a.prometheus(), 'hearsay_bytes_total{channel="stream",direction="sent"}') > 200_000)
+  t.true(sampleOf(b.prometheus(), 'hearsay_bytes_total{channel="stream",direction="received"}') > 200_000)
+})
+
+test('requests have a latency histogram with a bounded number of topics, also in prom-client', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  a.respond('slow', () => sleep(30))
+  await a.request('a', 'slow')
+  await a.request({ tags: {} }, 'slow')
+  await t.throwsAsync(a.namespace('library').request('a', 'user/7'))
+  await a.claim('internal requests do not count')
+  for (let n = 0; n < 100; n++) await t.throwsAsync(a.request('a', `order/${n}`))
+  const registry = new Registry()
+  a.registerMetrics(registry)
+  for (const text of [a.prometheus(), await registry.metrics()]) {
+    const of = (series: string): number => sampleOf(text, `hearsay_request_duration_seconds_${series}`)
+    t.regex(text, /^# TYPE hearsay_request_duration_seconds histogram$/m)
+    t.is(of('bucket{topic="slow",outcome="ok",le="0.025"}'), 0)
+    t.is(of('bucket{topic="slow",outcome="ok",le="+Inf"}'), 2)
+    t.true(of('sum{topic="slow",outcome="ok"}') > 0.05)
+    t.is(of('count{topic="library",outcome="error"}'), 1)
+    t.is(of('count{topic="",outcome="error"}'), 70)
+    t.is(text.match(/^hearsay_request_duration_seconds_count/gm)?.length, 66)
+  }
+})
+
+test('text of a label or of a help stays text', (t) => {
+  const samples = [{ labels: { l: 'a"b\\c\nd' }, value: 1 }]
+  const text = exposition([{ name: 'm', help: 'x\ny\\z', type: 'gauge', samples }])
+  t.is(text, '# HELP m x\\ny\\\\z\n# TYPE m gauge\nm{l="a\\"b\\\\c\\nd"} 1\n')
+})
+
+test('promtool check metrics has nothing to say', async (t) => {
+  if (!has('promtool')) {
+    t.pass("this machine lacks promtool (Debian's package prometheus)")
+    return
+  }
+  await using tc = await createTestCluster(2)
+  tc.clusters[0]?.lead('task', () => {})
+  const checked = spawnSync('promtool', ['check', 'metrics'], { input: tc.clusters[0]?.prometheus() })
+  t.is(`${checked.stdout}${checked.stderr}`, '')
+  t.is(checked.status, 0)
+})
+
+test('a registry of prom-client takes the metrics over in one line', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  const registry = new Registry()
+  const remove = a.registerMetrics(registry)
+  t.regex(await registry.metrics(), /^hearsay_members\{liveness="alive"\} 2$/m)
+  const clash = t.throws(() => b.registerMetrics(registry)) as HearsayError
+  t.is(clash.code, 'ERR_HEARSAY_ARGUMENT')
+  const removeB = b.registerMetrics(registry, { labels: { member: 'b' } })
+  const both = await registry.metrics()
+  t.regex(both, /^hearsay_members\{liveness="alive"\} 2$/m)
+  t.regex(both, /^hearsay_members\{liveness="alive",member="b"\} 2$/m)
+  remove()
+  t.notRegex(await registry.metrics(), /^hearsay_members\{liveness="alive"\} 2$/m)
+  removeB()
+  t.is((await registry.metrics()).trim(), '')
+
+  const open = new Registry()
+  open.setContentType(Registry.OPENMETRICS_CONTENT_TYPE as never)
+  a.registerMetrics(open as never)
+  t.regex(await open.metrics(), /^hearsay_joins_total 1$/m)
+  t.throws(() => a.registerMetrics({} as never), { message: /Registry of prom-client/ })
+})
+
+test('workers of node:cluster: what all see is not added up, what each does is', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  await a.waitFor({ members: 2, timeoutMs: 20_000 })
+  a.state.set('k', 1)
+  await b.ready({ timeoutMs: 20_000 })
+  while (!b.state.has('k')) await sleep(10)
+  const workers = [a, b].map((cluster) => {
+    const registry = new Registry()
+    cluster.registerMetrics(registry)
+    return registry
+  })
+  // As the primary process gets them.
+  const told = await Promise.all(workers.map((registry) => registry.getMetricsAsJSON()))
+  const text = await AggregatorRegistry.aggregate(told).metrics()
+  t.is(sampleOf(text, 'hearsay_healthy'), 1)
+  t.is(sampleOf(text, 'hearsay_members{liveness="alive"}'), 2)
+  t.is(sampleOf(text, 'hearsay_store_keys'), 1)
+  t.is(sampleOf(text, 'hearsay_store_full'), 0)
+  t.regex(text, /^hearsay_info\{version="[^"]+"\} 1$/m)
+  t.is(sampleOf(text, 'hearsay_joins_total'), 2)
+})
+
+test('a registry still answers when a member has ended, which is no longer healthy then', async (t) => {
+  const a = await Cluster.start()
+  const registry = new Registry()
+  a.registerMetrics(registry)
+  t.regex(await registry.metrics(), /^hearsay_healthy 1$/m)
+  // One read is one snapshot, which lasts until then.
+  await setImmediate()
+  await a.stop()
+  t.regex(await registry.metrics(), /^hearsay_healthy 0$/m)
+
+  const other = new Registry()
+  let why: HearsayError | undefined
+  const read = (): Family[] => {
+    if (why !== undefined) throw why
+    return [{ name: 'm', help: 'x', type: 'gauge', samples: [{ labels: {}, value: 1 }] }]
+  }
+  register(other, read)
+  t.regex(await other.metrics(), /^m 1$/m)
+  await setImmediate()
+  why = new HearsayError('ERR_HEARSAY_STOPPED', 'the cluster is stopped')
+  t.notRegex(await other.metrics(), /^m /m)
+})
+
+test('a real Prometheus scrapes /metrics with a token', async (t) => {
+  if (!has('prometheus')) {
+    t.pass("this machine lacks prometheus (Debian's package prometheus)")
+    return
+  }
+  await using tc = await createTestCluster(2)
+  const { port } = await (tc.clusters[0] as Cluster).listen({ port: 0, token: 'let-me-in' })
+  const folder = mkdtempSync(join(tmpdir(), 'hearsay-prometheus-'))
+  const own = `127.0.0.1:${await freePort()}`
+  const config = {
+    global: { scrape_interval: '1s' },
+    scrape_configs: [
+      {
+        job_name: 'hearsay',
+        authorization: { credentials: 'let-me-in' },
+        static_configs: [{ targets: [`127.0.0.1:${port}`] }],
+      },
+    ],
+  }
+  // JSON is YAML.
+  writeFileSync(join(folder, 'prometheus.yml'), JSON.stringify(config))
+  const args = [`--config.file=${folder}/prometheus.yml`, `--storage.tsdb.path=${folder}/data`]
+  const server = spawn('prometheus', [...args, `--web.listen-address=${own}`], { stdio: 'ignore' })
+  const ended = new Promise((resolve) => server.once('exit', resolve))
+  try {
+    let found: { metric: Record<string, string>; value: [number, string] }[] = []
+    const until = performance.now() + 60_000
+    while (found.length === 0 && performance.now() < until) {
+      await sleep(250)
+      const query = encodeURIComponent('hearsay_members{liveness="alive"}')
+      const answer = await fetch(`http://${own}/api/v1/query?query=${query}`).catch(() => undefined)
+      if (answer?.ok) found = ((await answer.json()) as { data: { result: typeof found } }).data.result
+    }
+    t.is(found[0]?.value[1], '2')
+    t.is(found[0]?.metric.job, 'hearsay')
+  } finally {
+    server.kill()
+    await ended
+    rmSync(folder, { recursive: true, force: true })
+  }
+})
+
+const LOCK_AND_LATENCY_ALERTS = [
+  'HearsayNoLeader',
+  'HearsayLocksLost',
+  'HearsayLockWaitsSlow',
+  'HearsayRequestsSlow',
+]
+const docs = new URL('../../docs/', import.meta.url)
+const expressions = (): string[] => {
+  const { panels } = JSON.parse(readFileSync(new URL('grafana/hearsay.json', docs), 'utf8'))
+  return panels.flatMap(({ targets }: { targets: { expr: string }[] }) => targets.map(({ expr }) => expr))
+}
+
+test('alert rules and dashboard name only metrics and labels that exist', async (t) => {
+  await using tc = await createTestCluster(1)
+  tc.clusters[0]?.lead('task', () => {})
+  const text = tc.clusters[0]?.prometheus() ?? ''
+  const used = readFileSync(new URL('prometheus/hearsay.rules.yml', docs), 'utf8') + expressions().join('\n')
+  const names = new Set(used.match(/hearsay_[a-z_]+/g))
+  t.true(names.size >= 12)
+  for (const name of names) t.regex(text, new RegExp(`^${name}[{ ]`, 'm'), name)
+  for (const [, label, value] of used.matchAll(/(liveness|direction|cause)="([a-z_]+)"/g)) {
+    t.true(text.includes(`${label}="${value}"`), `${label}="${value}"`)
+  }
+})
+
+test('promtool takes the alert rules, the queries of the dashboard, and rings for a split', (t) => {
+  if (!has('promtool')) {
+    t.pass("this machine lacks promtool (Debian's package prometheus)")
+    return
+  }
+  const folder = mkdtempSync(join(tmpdir(), 'hearsay-rules-'))
+  const rules = fileURLToPath(new URL('prometheus/hearsay.rules.yml', docs))
+  // The variables that Grafana fills in.
+  const filled = expressions().map((expr) => expr.replaceAll(/\$__\w+/g, '5m').replaceAll(/\$\w+/g, '.*'))
+  const queries = filled.map((expr, at) => ({ record: `query:${at}`, expr }))
+  writeFileSync(
+    join(folder, 'dashboard.yml'),
+    JSON.stringify({ groups: [{ name: 'dashboard', rules: queries }] }),
+  )
+  const members = (instance: string, values: string, cluster = 'c') => {
+    return { series: `hearsay_members{liveness="alive",cluster="${cluster}",instance="${instance}"}`, values }
+  }
+  const split = (cluster: string) => ({
+    exp_labels: { severity: 'critical', cluster },
+    exp_annotations: {
+      summary: `Members of ${cluster} disagree on who is alive`,
+      description: 'The smallest view lacks 2 members. A network that is cut looks so from outside.',
+    },
+  })
+  const unit = {
+    rule_files: [rules],
+    evaluation_interval: '1m',
+    tests: [
+      {
+        interval: '1m',
+        input_series: [
+          members('a', '5x10 3x10'),
+          members('b', '5x20'),
+          ...['d', 'e', 'f', 'g'].map((instance) => members(instance, '4x10 2x10', 'halves')),
+          { series: 'hearsay_failures_total{kind="leader",name="bill",instance="a"}', values: '0x5 1+1x15' },
+          { series: 'hearsay_leader{cluster="c",task="bill",instance="a"}', values: '1x8 0x12' },
+          { series: 'hearsay_leader{cluster="c",task="bill",instance="b"}', values: '0x20' },
+          { series: 'hearsay_locks_lost_total{instance="a"}', values: '0x10 1x10' },
+          ...['hearsay_lock_wait_seconds', 'hearsay_request_duration_seconds'].flatMap((name) => [
+            { series: `${name}_bucket{cluster="c",topic="t",le="1"}`, values: '0+10x3 30x17' },
+            { series: `${name}_bucket{cluster="c",topic="t",le="30"}`, values: '0+10x20' },
+            { series: `${name}_bucket{cluster="c",topic="t",le="+Inf"}`, values: '0+10x20' },
+          ]),
+        ],
+        promql_expr_test: Object.entries({ '3m': [], '18m': LOCK_AND_LATENCY_ALERTS }).map(
+          ([eval_time, names]) => ({
+            eval_time,
+            expr: `count by (alertname) (ALERTS{alertstate="firing",alertname=~"${LOCK_AND_LATENCY_ALERTS.join('|')}"})`,
+            exp_samples: names.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
+          }),
+        ),
+        alert_rule_test: [
+          { eval_time: '5m', alertname: 'HearsayLeaderFails', exp_alerts: [] },
+          {
+            eval_time: '15m',
+            alertname: 'HearsayLeaderFails',
+            exp_alerts: [
+              {
+                exp_labels: { severity: 'warning', kind: 'leader', name: 'bill', instance: 'a' },
+                exp_annotations: {
+                  summary: 'The leader of bill on a fails again and again',
+                  description: 'Its work is not done. The last error: hearsay health --http a',
+                },
+              },
+            ],
+          },
+          { eval_time: '8m', alertname: 'HearsaySplit', exp_alerts: [] },
+          {
+            eval_time: '15m',
+            alertname: 'HearsaySplit',
+            exp_alerts: [split('c'), split('halves')],
+          },
+        ],
+      },
+    ],
+  }
+  writeFileSync(join(folder, 'test.yml'), JSON.stringify(unit))
+  for (const args of [
+    ['check', 'rules', rules, join(folder, 'dashboard.yml')],
+    ['test', 'rules', join(folder, 'test.yml')],
+  ]) {
+    const checked = spawnSync('promtool', args, { encoding: 'utf8' })
+    t.is(checked.status, 0, checked.stdout + checked.stderr)
+  }
+  rmSync(folder, { recursive: true, force: true })
+})

@@ -1,0 +1,86 @@
+import { randomBytes } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { malformedIn } from '../../ts/common/malformed.js'
+import { Cluster } from '../../ts/index.js'
+import { OPERATOR_TOPIC } from '../../ts/messages/router.js'
+import type { Operated } from '../../ts/operation/operated.js'
+import { askAll, askLocks } from '../../ts/operation/operator/ask.js'
+import { keyId } from '../../ts/operation/operator/key-id.js'
+import { report } from '../../ts/operation/operator/report.js'
+import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
+
+const [old, next] = [randomBytes(32), randomBytes(32)]
+
+test('a key that one member has twice counts once, and is removed entirely', async (t) => {
+  await using a = await Cluster.start({ keys: [old, next, next] })
+  await using b = await Cluster.start({ keys: [old], seeds: [a.self.address] })
+  await Promise.all([a.waitFor({ members: 2 }), b.waitFor({ members: 2 })])
+  const id = keyId(next)
+  t.deepEqual((await listKeys(a)).keys[1], { id, members: 1, sealing: 0 })
+  await t.throwsAsync(changeKeys(a, { change: 'use', id }), { message: /1 of 2 members do not have it/ })
+  const removed = await changeKeys(a, { change: 'remove', id })
+  t.true(removed.complete)
+  t.deepEqual(removed.keys, [{ id: keyId(old), members: 2, sealing: 2 }])
+})
+
+test('malformed operator messages are dropped and counted, and change no key', async (t) => {
+  await using a = await Cluster.start({ name: 'a', keys: [old, next] })
+  await using b = await Cluster.start({ keys: [old, next], seeds: [a.self.address] })
+  await Promise.all([a.waitFor({ members: 2 }), b.waitFor({ members: 2 })])
+  const id = keyId(next)
+  const payloads = [
+    null,
+    1,
+    'keys',
+    [],
+    {},
+    { install: 1 },
+    { install: 'x' },
+    { ask: 'later' },
+    { ask: 'keys', change: 'promote', id },
+    { ask: 'keys', change: 'remove' },
+  ]
+  for (const payload of payloads) {
+    await t.throwsAsync(b.request('a', OPERATOR_TOPIC, payload), { message: /does not know the request/ })
+    await b.send('a', OPERATOR_TOPIC, payload)
+  }
+  while (Number(malformedIn(a)) < payloads.length * 2) await sleep(10)
+  t.is(malformedIn(a), payloads.length * 2)
+  t.deepEqual((await listKeys(a)).keys[1], { id, members: 2, sealing: 0 })
+})
+
+test('a malformed answer to an operator is counted, and its member is listed as missing', async (t) => {
+  await using a = await Cluster.start()
+  const good = report(a)
+  const lock = { key: 'k', leads: false, token: 1, heldMs: 1 }
+  const answering = (value: unknown) =>
+    Object.assign(a, {
+      async *query() {
+        yield { from: a.self.name, value }
+      },
+    }) as unknown as Operated
+  const problem = 'sent an answer that this version does not understand'
+  const values = [
+    null,
+    1,
+    [],
+    {},
+    { keys: 'x', held: 'x' },
+    { keys: [1], held: [null], more: 0 },
+    { keys: ['\x1b[2J'], held: [{ ...lock, key: 1 }], more: 0 },
+    { ...good, dead: null },
+    { ...good, locks: { held: [lock], more: '1' } },
+  ]
+  for (const value of values) {
+    const cluster = answering(value)
+    t.like(await listKeys(cluster), { complete: false, of: 1, missing: [{ reason: problem }] })
+    t.like(await askLocks(cluster, 1_000), { more: 0, silent: [{ problem }] })
+    for await (const answer of askAll(cluster, { ask: 'report' }, 1_000)) t.like(answer, { problem })
+  }
+  t.is(malformedIn(a), values.length * 3)
+  t.is(
+    (await askLocks(answering({ held: [{ ...lock, later: 1 }], more: 0, later: 1 }), 1_000)).locks.length,
+    1,
+  )
+})

@@ -1,0 +1,247 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { Agent, createServer, get, type ServerResponse } from 'node:http'
+import { createServer as createSecureServer, get as getSecurely } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import test, { type ExecutionContext } from 'ava'
+import { Server } from 'socket.io'
+import { io as connect } from 'socket.io-client'
+import { WebSocket, WebSocketServer } from 'ws'
+import { Cluster } from '../../ts/index.js'
+import { unix } from '../support/signals.js'
+
+/** How a request ended: its status, or the code of the error. */
+function ask(agent: Agent, port: number, path: string): Promise<number | string> {
+  return new Promise((resolve) => {
+    const sent = get({ host: '127.0.0.1', port, path, agent }, (response) => {
+      response.resume().once('end', () => resolve(response.statusCode ?? 0))
+      response.once('error', (error) => resolve(String(error)))
+    })
+    sent.once('error', (error) => resolve(String(error)))
+  })
+}
+
+/** One instance of the service as a load balancer sees it. */
+interface Instance {
+  readonly process: ChildProcess
+  readonly port: number
+  readonly seed: string
+  /** Whether the load balancer sends requests there. */
+  inService: boolean
+}
+
+const agent = new Agent({ keepAlive: true })
+const file = fileURLToPath(new URL('../../examples/deployment/server.mjs', import.meta.url))
+
+/** Starts the service of the documentation and follows its readiness, with the delay that load balancers have. */
+async function instance(t: ExecutionContext, name: string, seeds = ''): Promise<Instance> {
+  const env = { ...process.env, HOSTNAME: name, HEARSAY_SEEDS: seeds, HEARSAY_BIND: '127.0.0.1:0', PORT: '0' }
+  const child = spawn(process.execPath, [file], {
+    env: { ...env, HEARSAY_KEY: Buffer.alloc(32, 1).toString('base64'), SHUTDOWN_DELAY_MS: '8000' },
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  t.teardown(() => child.kill('SIGKILL'))
+  const [line] = await once(createInterface(child.stdout), 'line')
+  const [, port = '', seed = ''] = /port (\d+), member at (.*)/.exec(line) ?? []
+  const made = { process: child, port: Number(port), seed, inService: false }
+  void (async () => {
+    while (child.exitCode === null && child.signalCode === null) {
+      const ready = (await ask(agent, made.port, '/readyz')) === 200
+      if (made.inService && !ready) await sleep(1_000)
+      made.inService = ready
+      await sleep(100)
+    }
+  })()
+  while (!made.inService) await sleep(20)
+  return made
+}
+
+unix('a rolling deployment under load loses no request', async (t) => {
+  const old = [await instance(t, 'old-1')]
+  const seed = old[0]?.seed
+  old.push(await instance(t, 'old-2', seed))
+  const all = [...old]
+  const answers = new Map<number | string, number>()
+  let over = false
+  const client = async (): Promise<void> => {
+    for (let turn = 0; !over; turn++) {
+      const open = all.filter(({ inService }) => inService)
+      const status = await ask(agent, open[turn % open.length]?.port ?? 0, '/')
+      answers.set(status, (answers.get(status) ?? 0) + 1)
+      await sleep(5)
+    }
+  }
+  const clients = Array.from({ length: 6 }, client)
+  for (const [at, one] of old.entries()) {
+    all.push(await instance(t, `new-${at + 1}`, seed))
+    one.process.kill('SIGTERM')
+    while (one.inService) await sleep(20)
+  }
+  for (const { process: ended } of old) {
+    if (ended.exitCode === null) await once(ended, 'exit')
+    t.is(ended.exitCode, 0)
+  }
+  over = true
+  await Promise.all(clients)
+  agent.destroy()
+  t.deepEqual([...answers.keys()], [200])
+  t.log(`${answers.get(200)} requests`)
+})
+
+test('a server whose close throws does not keep the member from leaving', async (t) => {
+  const cluster = await Cluster.start()
+  const server = {
+    close(): void {
+      throw new Error('not running')
+    },
+  }
+  await cluster.shutdown({ server, delayMs: 0 })
+  t.throws(() => cluster.size, { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('shutdown: the probe fails, requests are served, HTTP closes, the member leaves', async (t) => {
+  const cluster = await Cluster.start()
+  const other = await Cluster.start({ seeds: [cluster.self.address] })
+  const held: (() => void)[] = []
+  const server = createServer((request, response) => {
+    if (request.url === '/slow') held.push(() => response.end('x'))
+    else response.end(String(cluster.health().ready))
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  const url = `http://127.0.0.1:${port}`
+  const slow = fetch(`${url}/slow`)
+  while (held.length === 0) await sleep(5)
+  await t.throwsAsync(cluster.shutdown({ delay: 1 } as never), {
+    message: /unknown option delay; did you mean delayMs/,
+  })
+  await t.throwsAsync(cluster.shutdown({ server: 8080 as never }), {
+    message: /server must be a server with a method close/,
+  })
+  t.true(cluster.health().ready)
+
+  const ended = cluster.shutdown({ server, delayMs: 1_000 })
+  t.false(cluster.health().ready)
+  const during = await fetch(url)
+  t.is(await during.text(), 'false')
+  t.is(during.headers.get('connection'), 'close')
+  while (server.listening) await sleep(5)
+  t.is(other.size, 2)
+  t.is(cluster.size, 2)
+  for (const answer of held) answer()
+  t.is(await (await slow).text(), 'x')
+  await ended
+  await cluster.shutdown()
+  while (other.size > 1) await sleep(5)
+  await other.stop()
+})
+
+test('shutdown closes the clients of Socket.IO before the member leaves', async (t) => {
+  const cluster = await Cluster.start()
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const io = new Server(server)
+  const client = connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, {
+    transports: ['websocket'],
+    reconnection: false,
+  })
+  await new Promise<void>((resolve) => void client.once('connect', resolve))
+  let members = 0
+  for (const socket of io.sockets.sockets.values()) {
+    socket.once('disconnect', () => {
+      members = cluster.size
+    })
+  }
+  const gone = new Promise((resolve) => client.once('disconnect', resolve))
+  // It would last a minute if the open connection held it up.
+  await cluster.shutdown({ server: [server, io], delayMs: 0, timeoutMs: 60_000 })
+  await gone
+  t.is(members, 1)
+})
+
+test('shutdown cuts off what outlasts its time', async (t) => {
+  const cluster = await Cluster.start()
+  const server = createServer((_request, response) => void response.write('begun')).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { body } = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  await cluster.shutdown({ server: [server], delayMs: 0, timeoutMs: 50 })
+  await t.throwsAsync(new Response(body).text())
+  t.throws(() => cluster.state.get('k'))
+})
+
+/** TLS by a key that both sides know, which needs no certificate. */
+const SHARED = { ciphers: 'PSK', maxVersion: 'TLSv1.2' } as const
+const psk = Buffer.alloc(32, 7)
+
+for (const kind of ['http', 'https'] as const) {
+  test(`shutdown closes open WebSockets of ${kind} after the last answer and before the member leaves`, async (t) => {
+    const cluster = await Cluster.start()
+    const held: (() => void)[] = []
+    const answer = (_request: unknown, response: ServerResponse): void =>
+      void held.push(() => response.end('x'))
+    const server =
+      kind === 'http'
+        ? createServer(answer)
+        : createSecureServer({ ...SHARED, pskCallback: () => psk }, answer)
+    server.listen(0, '127.0.0.1')
+    await once(server, 'listening')
+    const { port } = server.address() as AddressInfo
+    const sockets = new WebSocketServer({ server })
+    let members = 0
+    sockets.on('connection', (socket) =>
+      socket.on('close', () => {
+        cluster.state.set('last', 'close')
+        members = cluster.size
+      }),
+    )
+    const tls = {
+      ...SHARED,
+      pskCallback: () => ({ psk, identity: 'a' }),
+      checkServerIdentity: () => undefined,
+    }
+    const client = new WebSocket(`${kind === 'http' ? 'ws' : 'wss'}://127.0.0.1:${port}`, tls as object)
+    await once(client, 'open')
+    const asked = { ...tls, host: '127.0.0.1', port, agent: false as const }
+    const slow = once((kind === 'http' ? get : getSecurely)(asked), 'response')
+    while (held.length === 0) await sleep(5)
+    // It would last a minute if the open connection held it up.
+    const ended = cluster.shutdown({ server, delayMs: 0, timeoutMs: 60_000 })
+    while (server.listening) await sleep(5)
+    await sleep(500)
+    t.is(client.readyState, WebSocket.OPEN)
+    for (const end of held) end()
+    t.is((await slow)[0].statusCode, 200)
+    await Promise.all([once(client, 'close'), ended])
+    t.is(members, 1)
+  })
+}
+
+test('shutdown tells the clients of a WebSocketServer in its list that the server goes away', async (t) => {
+  const cluster = await Cluster.start()
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const sockets = new WebSocketServer({ server })
+  const client = new WebSocket(`ws://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  await once(client, 'open')
+  const closed = once(client, 'close')
+  await cluster.shutdown({ server: [server, sockets], delayMs: 0, timeoutMs: 60_000 })
+  t.is((await closed)[0], 1001)
+})
+
+test('a WebSocket ends although another server in the list waits for the HTTP server', async (t) => {
+  const cluster = await Cluster.start()
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  new WebSocketServer({ server })
+  const client = new WebSocket(`ws://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  await once(client, 'open')
+  const closed = once(client, 'close')
+  // As `io.close` of Socket.IO and `app.close` of Fastify do. It would last a minute if they waited for each other.
+  const framework = { close: (done: () => void) => void server.once('close', done) }
+  await cluster.shutdown({ server: [framework, server], delayMs: 0, timeoutMs: 60_000 })
+  await closed
+  t.throws(() => cluster.size, { code: 'ERR_HEARSAY_STOPPED' })
+})

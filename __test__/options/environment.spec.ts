@@ -1,0 +1,58 @@
+import test from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { environmentOptions, nameVariable } from '../../ts/options/environment.js'
+
+test('a member that the environment describes without keys says so if others reach it', async (t) => {
+  const codes = async (env: NodeJS.ProcessEnv): Promise<string[]> => {
+    await using cluster = await Cluster.start({ ...environmentOptions(env), logger: {} })
+    return cluster.health().problems.map(({ code }) => code)
+  }
+  t.deepEqual(await codes({ HEARSAY_BIND: '0.0.0.0:0' }), ['no-keys'])
+  t.deepEqual(
+    await codes({ HEARSAY_BIND: '0.0.0.0:0', HEARSAY_KEYS: '' }),
+    ['no-keys'],
+    'an unset variable of a shell',
+  )
+  t.deepEqual(await codes({ HEARSAY_BIND: '0.0.0.0:0', HEARSAY_KEYS: 'none' }), [])
+  t.deepEqual(await codes({ HEARSAY_BIND: '127.0.0.1:0' }), [])
+  const keys = Buffer.alloc(32, 7).toString('base64')
+  t.deepEqual(await codes({ HEARSAY_BIND: '0.0.0.0:0', HEARSAY_KEYS: keys }), [])
+})
+
+test('variables may have white space around them, and lists one item per line', (t) => {
+  const env = {
+    HEARSAY_SEEDS: 'a:1\r\nb:2 c:3, d:4\n',
+    HEARSAY_KEYS: 'one\ntwo\n',
+    HEARSAY_BIND: '127.0.0.1:0\r',
+    HEARSAY_ADVERTISE: ' 127.0.0.1:1\n',
+    HEARSAY_CLUSTER: 'shop \n',
+    HEARSAY_NAME: '\uFEFFweb 1\n',
+  }
+  t.deepEqual(environmentOptions(env), {
+    seeds: ['a:1', 'b:2', 'c:3', 'd:4'],
+    keys: ['one', 'two'],
+    bind: '127.0.0.1:0',
+    advertise: '127.0.0.1:1',
+    cluster: 'shop',
+    name: 'web 1',
+  })
+})
+
+test('the error for a wrong variable names it', async (t) => {
+  for (const name of [
+    'HEARSAY_KEYS',
+    'HEARSAY_SEEDS',
+    'HEARSAY_BIND',
+    'HEARSAY_ADVERTISE',
+    'HEARSAY_NAME',
+    'HEARSAY_CLUSTER',
+  ]) {
+    const started = Cluster.start(
+      environmentOptions({ HEARSAY_BIND: '127.0.0.1:0', [name]: `${'x'.repeat(300)}:y` }),
+    )
+    await t.throwsAsync(started.catch(nameVariable), {
+      code: 'ERR_HEARSAY_OPTION',
+      message: new RegExp(`^${name}: `),
+    })
+  }
+})

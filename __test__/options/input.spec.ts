@@ -1,0 +1,58 @@
+import { runInThisContext } from 'node:vm'
+import test from 'ava'
+import { integer } from '../../ts/common/check.js'
+import { encode } from '../../ts/common/codec.js'
+import type { Cluster } from '../../ts/index.js'
+import { checkClusterOptions } from '../../ts/options/check.js'
+import { createTestCluster } from '../../ts/testing.js'
+
+test('an object whose only content is in private fields is refused', (t) => {
+  // As Node.js runs it: the compiler of the tests makes something else of private fields.
+  const [money, price, tick, empty] = runInThisContext(`
+    class Money { #cents = 5; add(cents) { this.#cents += cents } }
+    class Price extends Money {}
+    class Tick { #text() { return 'tick' } toText() { return this.#text() } }
+    class Empty {}
+    ;[new Money(), new Price(), new Tick(), new Empty()]`)
+  for (const value of [money, price]) {
+    t.throws(() => encode('json', 'it', { value }), {
+      code: 'ERR_HEARSAY_CODEC',
+      message: `it cannot be encoded: JSON has no ${value.constructor.name}: it is at value`,
+    })
+  }
+  t.is(encode('json', 'it', [tick, empty]), '[{},{}]')
+})
+
+test('calls without options warn once that they leave some out', async (t) => {
+  const warnings: string[] = []
+  const hear = ({ message }: Error): void => void warnings.push(message)
+  process.on('warning', hear)
+  t.teardown(() => process.off('warning', hear))
+  await using tc = await createTestCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  type Untyped = Record<string, (...given: unknown[]) => unknown>
+  const [state, cluster] = [a.state as never as Untyped, a as never as Untyped]
+  for (let n = 0; n < 2; n++) {
+    t.true(state.setDefault?.(`k${n}`, 1, { ttlMs: 1_000 }))
+    cluster.broadcast?.('t', 1, { filter: {} })
+    cluster.subscribe?.('t', () => {}, { signal: undefined })
+  }
+  await new Promise(setImmediate)
+  const told = warnings.filter((text) => text.includes('takes no options, and leaves out {'))
+  t.deepEqual(
+    told.map((text) => text.split(' ')[0]),
+    ['setDefault', 'broadcast', 'subscribe'],
+  )
+})
+
+test('what is wrong with an address or a number is said', (t) => {
+  for (const bind of ['7946', ':7946']) {
+    t.throws(() => checkClusterOptions({ bind }), {
+      message: `bind must be 'host:port', got '${bind}': the host is missing, as in '127.0.0.1:7946'`,
+    })
+  }
+  t.is(checkClusterOptions({ advertise: '[::1]' }).advertise, '::1')
+  t.throws(() => integer(1)(2 ** 60, 'n'), {
+    message: `n must be an integer in 1..${Number.MAX_SAFE_INTEGER}, got ${2 ** 60}`,
+  })
+})

@@ -1,0 +1,384 @@
+import { readFileSync } from 'node:fs'
+import test from 'ava'
+import { nearest } from '../../ts/common/check.js'
+import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
+import { checkMembers, tags } from '../../ts/common/member.js'
+import { checkWait } from '../../ts/common/wait.js'
+import { Cluster } from '../../ts/index.js'
+import { checkClusterOptions, isLoopback, nativeOptions, seedList } from '../../ts/options/check.js'
+import { PhiAccrualDetector } from '../../ts/tools/phi.js'
+
+type Any = Parameters<typeof checkClusterOptions>[0]
+
+const refused = test.macro((t, options: unknown, code: HearsayErrorCode, message: string | RegExp) => {
+  const error = t.throws(() => checkClusterOptions(options as Any), { instanceOf: HearsayError })
+  t.is(error?.code, code)
+  if (typeof message === 'string') t.is(error?.message, message)
+  else t.regex(error?.message ?? '', message)
+})
+
+test('nothing given: defaults', (t) => {
+  const options = checkClusterOptions(undefined)
+  t.regex(options.name, /.+-[0-9a-f]{8}$/)
+  t.like(options, {
+    cluster: '',
+    bind: '127.0.0.1:0',
+    seeds: [],
+    tags: {},
+    keys: [],
+    profile: 'lan',
+    codec: 'json',
+  })
+  t.not(checkClusterOptions({}).name, options.name)
+})
+
+const O = 'ERR_HEARSAY_OPTION'
+const threshold = (threshold: unknown) => ({ failureDetector: { threshold } })
+test('number', refused, threshold(-1), O, 'failureDetector.threshold must be > 0, got -1')
+test('NaN', refused, threshold(Number.NaN), O, 'failureDetector.threshold must be > 0, got NaN')
+test('string for number', refused, threshold('8'), O, "failureDetector.threshold must be > 0, got '8'")
+test(
+  'range',
+  refused,
+  { failureDetector: { windowSize: 1 } },
+  O,
+  'failureDetector.windowSize must be an integer in 2..10000, got 1',
+)
+test(
+  'fraction',
+  refused,
+  { gossip: { fanout: 1.5 } },
+  O,
+  'gossip.fanout must be an integer in 1..16, got 1.5',
+)
+test(
+  'seed',
+  refused,
+  { seeds: ['nowhere'] },
+  O,
+  "seeds[0] must be 'host:port' with a port of 1..65535, got 'nowhere': the port is missing, as in 'nowhere:7946'",
+)
+test('an address that is nearly right is refused with what to change', (t) => {
+  const hints: [string, string][] = [
+    ['::1:7950', "an IPv6 address needs brackets, as in '[::1]:7950'"],
+    ['fe80::1:7950', "an IPv6 address needs brackets, as in '[fe80::1]:7950'"],
+    ['::1', "write an IPv6 address in brackets, with the port behind them, as in '[::1]:7946'"],
+    ['[::1]', "write an IPv6 address in brackets, with the port behind them, as in '[::1]:7946'"],
+    ['10.0.0.1', "the port is missing, as in '10.0.0.1:7946'"],
+    ['http://db.internal:7946/', "leave out what is before and after 'db.internal:7946'"],
+    ['a:1,b:1', 'write each address as a text of its own'],
+  ]
+  for (const [given, hint] of hints) {
+    const error = t.throws(() => checkClusterOptions({ bind: given }))
+    t.is(error?.message, `bind must be 'host:port', got '${given}': ${hint}`)
+  }
+  t.throws(() => checkClusterOptions({ bind: 'a b' }), { message: "bind must be 'host:port', got 'a b'" })
+})
+test('seed port', refused, { seeds: ['a:1', 'b:0'] }, O, /^seeds\[1\] must be .* got 'b:0'$/)
+test('bind port', refused, { bind: '127.0.0.1:65536' }, O, "bind must be 'host:port', got '127.0.0.1:65536'")
+test('advertise port 0', refused, { advertise: 'me:0' }, O, /^advertise must be/)
+test('unknown at the top', refused, { seed: [] }, O, 'unknown option seed; did you mean seeds?')
+test(
+  'unknown below',
+  refused,
+  { failureDetector: { treshold: 8 } },
+  O,
+  'unknown option failureDetector.treshold; did you mean failureDetector.threshold?',
+)
+test(
+  'unknown limit',
+  refused,
+  { limits: { valueBytes: 1 } },
+  O,
+  'unknown option limits.valueBytes; did you mean limits.valueBytesMax?',
+)
+test(
+  'inherited names are unknown',
+  refused,
+  { constructor: 1 },
+  O,
+  /^unknown option constructor; did you mean/,
+)
+test(
+  'port',
+  refused,
+  { port: 7946 },
+  O,
+  "unknown option port; did you mean bind? It holds host and port, as in '0.0.0.0:7946'",
+)
+test('undefined tags are none', (t) => {
+  const { tags } = checkClusterOptions({ tags: { zone: undefined, role: 'db' } })
+  t.deepEqual(tags, { role: 'db' })
+  t.deepEqual(nativeOptions(checkClusterOptions({ tags: { zone: undefined } })).tags, [])
+})
+test('not an object', refused, null, O, 'options must be an object, got null')
+test('section not an object', refused, { gossip: 'fast' }, O, "gossip must be an object, got 'fast'")
+test('empty name', refused, { name: '' }, O, "name must be 1..128 bytes of printable UTF-8, got ''")
+test('long name', refused, { name: 'é'.repeat(65) }, O, /^name must be 1..128 bytes/)
+test('control character', refused, { name: 'a\nb' }, O, /^name must be/)
+test('half a surrogate', refused, { name: '\ud800' }, O, /^name must be/)
+test('profile', refused, { profile: 'moon' }, O, "profile must be 'local' or 'lan' or 'wan', got 'moon'")
+test(
+  'mode unknown',
+  refused,
+  { gossip: { mode: 'shout' } },
+  O,
+  "gossip.mode must be 'push-pull' or 'push' or 'pull', got 'shout'",
+)
+const rumor = (rumor: unknown) => ({ gossip: { rumor } })
+const whole = /^gossip\.rumor must be 'adaptive' or \{ feedback, loss, k \}, got /
+test('rumor unknown', refused, rumor('cold'), O, whole)
+test('rumor in part', refused, rumor({ feedback: true, k: 2 }), O, whole)
+test(
+  'rumor k',
+  refused,
+  rumor({ feedback: true, loss: 'coin', k: 0 }),
+  O,
+  'gossip.rumor.k must be an integer in 1..255, got 0',
+)
+test(
+  'rumor loss',
+  refused,
+  rumor({ feedback: true, loss: 'dice', k: 1 }),
+  O,
+  "gossip.rumor.loss must be 'coin' or 'counter', got 'dice'",
+)
+test(
+  'rumor feedback',
+  refused,
+  rumor({ feedback: 1, loss: 'coin', k: 1 }),
+  O,
+  'gossip.rumor.feedback must be true or false, got 1',
+)
+test('rumor field', refused, rumor({ feedbak: true }), O, /did you mean gossip\.rumor\.feedback\?$/)
+
+test('modes and loss of interest reach the addon', (t) => {
+  const given = { mode: 'pull', rumor: { feedback: false, loss: 'coin', k: 3 } } as const
+  const native = nativeOptions(checkClusterOptions({ gossip: given }))
+  t.deepEqual(native.settings.slice(0, 4), ['gossip.mode', 'pull', 'gossip.rumor', 'false coin 3'])
+})
+
+test('storage', refused, { storage: '/tmp/x' }, O, /^storage must be an object/)
+test('storage path', refused, { storage: {} }, O, /^storage\.path must be the path of a folder/)
+test('storage path type', refused, { storage: { path: 7 } }, O, /^storage\.path must be the path of a folder/)
+test('storage field', refused, { storage: { pth: '/tmp/x' } }, O, /did you mean storage\.path/)
+test(
+  'key length',
+  refused,
+  { keys: [new Uint8Array(31)] },
+  O,
+  'keys[0] must be 32 bytes or their base64, got 31 bytes',
+)
+for (const [title, text, got] of [
+  ['key text', 'secret', 'the base64 of 4 bytes'],
+  ['key of another length', Buffer.alloc(16).toString('base64'), 'the base64 of 16 bytes'],
+  ['key in hex', 'ab'.repeat(32), "64 hexadecimal digits: give Buffer.from(text, 'hex')"],
+  ['key in quotes', `"${Buffer.alloc(32, 1).toString('base64')}"`, 'a text in quotes: take them off'],
+  ['key that is no base64', 'not this!', 'a text that is not base64'],
+  ['key unset', undefined, 'undefined: is the variable or file set that should hold it?'],
+  ['key empty', ' \n', 'an empty text: is the variable or file set that should hold it?'],
+] as const) {
+  test(title, refused, { keys: [text] }, O, `keys[0] must be 32 bytes or their base64, got ${got}`)
+}
+
+test('keys as files hold them', (t) => {
+  const text = Buffer.alloc(32, 7).toString('base64')
+  const url = Buffer.alloc(32, 0xff).toString('base64url')
+  for (const given of [`${text}\n`, `${text}\r\n`, `\ufeff${text}`, ` ${text}\t`, Buffer.from(`${text}\n`)]) {
+    t.deepEqual(checkClusterOptions({ keys: [given] }).keys, [new Uint8Array(32).fill(7)])
+  }
+  t.deepEqual(checkClusterOptions({ keys: [url] }).keys, [new Uint8Array(32).fill(0xff)])
+})
+
+test('no keys', refused, { keys: [] }, O, 'keys must be an array of 1..16 keys, got 0 keys')
+test('tags type', refused, { tags: { zone: 1 } }, O, 'tags.zone must be a string of at most 255 bytes, got 1')
+test(
+  'tags size',
+  refused,
+  { tags: { a: 'x'.repeat(255), b: 'y'.repeat(255) } },
+  'ERR_HEARSAY_TAGS',
+  'tags must have at most 512 bytes encoded, got 516',
+)
+test(
+  'settle',
+  refused,
+  { antiEntropy: { settleMs: 1500 } },
+  O,
+  'antiEntropy.settleMs must be whole seconds in 1000..60000, got 1500',
+)
+test(
+  'codec',
+  refused,
+  { codec: 'xml' },
+  O,
+  "codec must be 'json' or 'bytes' or { encode, decode }, got 'xml'",
+)
+test('half a codec', refused, { codec: { encode() {} } }, O, /^codec must be/)
+test('logger', refused, { logger: { info: 1 } }, O, 'logger.info must be a function, got 1')
+test('a mere function as logger', refused, { logger: console.log }, O, /^logger must be an object with the/)
+test('signal', refused, { signal: {} }, O, 'signal must be an AbortSignal, got {}')
+
+test('a key is never shown', (t) => {
+  const key = Buffer.alloc(33, 'K').toString('base64')
+  const error = t.throws(() => checkClusterOptions({ keys: [key] }))
+  t.false(error?.message.includes(key.slice(0, 8)))
+})
+
+test('keys as bytes and as base64 are the same', (t) => {
+  const key = Uint8Array.from({ length: 32 }, (_, i) => i * 7)
+  const text = Buffer.from(key).toString('base64')
+  t.deepEqual(checkClusterOptions({ keys: [key] }).keys, checkClusterOptions({ keys: [text] }).keys)
+})
+
+test('what is given reaches the addon, what is not stays out', (t) => {
+  const native = nativeOptions(
+    checkClusterOptions({
+      name: 'a',
+      tags: { zone: 'x', role: 'y' },
+      gossip: { intervalMs: 100, mode: 'push-pull', rumor: 'adaptive' },
+      failureDetector: { threshold: 9, patienceMs: 1000, model: 'exponential' },
+      antiEntropy: { settleMs: 1000 },
+      bandwidth: { bytesPerSecondMax: 10_000 },
+      limits: { valueBytesMax: 100 },
+    }),
+  )
+  t.deepEqual(native, {
+    name: 'a',
+    cluster: '',
+    bind: '127.0.0.1:0',
+    profile: 'lan',
+    seeds: [],
+    keys: [],
+    tags: ['zone', 'x', 'role', 'y'],
+    settings: [
+      ['gossip.intervalMs', '100'],
+      ['gossip.mode', 'push-pull'],
+      ['gossip.rumor', 'adaptive'],
+      ['failureDetector.threshold', '9'],
+      ['failureDetector.patienceMs', '1000'],
+      ['failureDetector.model', 'exponential'],
+      ['antiEntropy.settleMs', '1000'],
+      ['bandwidth.messageBytesPerSecondMax', '10000'],
+      ['bandwidth.bytesPerSecondMax', '10000'],
+      ['limits.valueBytesMax', '100'],
+      ['joinTimeoutMs', '1000'],
+    ].flat(),
+  })
+})
+
+test('the addon knows every option of the manual, and takes its default', async (t) => {
+  const manual = readFileSync(new URL('../../docs/options.md', import.meta.url), 'utf8')
+  const options: Record<string, object | number> = {}
+  for (const [, path = '', value = ''] of manual.matchAll(/^\| `([\w.]+)` \| ([\d,]+)[^|]* \|/gm)) {
+    const [group = '', name] = path.split('.')
+    const number = Number(value.replaceAll(',', ''))
+    if (name === undefined) options[group] = number
+    else options[group] = Object.assign(options[group] ?? {}, { [name]: number })
+  }
+  t.deepEqual(Object.keys(options).sort(), [
+    'antiEntropy',
+    'bandwidth',
+    'broadcastRetentionMs',
+    'failureDetector',
+    'forgetDeadAfterMs',
+    'gossip',
+    'joinTimeoutMs',
+    'limits',
+    'locks',
+  ])
+  t.is(options.joinTimeoutMs, checkClusterOptions({}).joinTimeoutMs)
+  const cluster = await Cluster.start(options)
+  t.is(cluster.size, 1)
+  await cluster.stop()
+})
+
+test('undefined is as not given', (t) => {
+  t.deepEqual(
+    checkClusterOptions({ name: 'a', cluster: undefined, gossip: undefined }),
+    checkClusterOptions({ name: 'a' }),
+  )
+})
+
+test('addresses of both families', (t) => {
+  t.deepEqual(seedList(['[::1]:7946', '10.0.0.1:7946', 'a-b.c_d:1'], 'seeds'), [
+    '[::1]:7946',
+    '10.0.0.1:7946',
+    'a-b.c_d:1',
+  ])
+  for (const bad of ['::1:7946', ':1', 'a:', 'a:b', 'a:1:2', '[::1]', 'a b:1', 7946]) {
+    t.throws(() => seedList([bad], 'seeds'), { message: /^seeds\[0\]/ })
+  }
+  t.true(isLoopback('127.0.0.1:0') && isLoopback('[::1]:7946') && isLoopback('localhost:1'))
+  t.false(isLoopback('0.0.0.0:0') || isLoopback('10.127.0.1:1'))
+})
+
+test('tags are copied', (t) => {
+  const given = { a: '1' }
+  const checked = tags(given, 'tags')
+  given.a = '2'
+  t.is(checked.a, '1')
+})
+
+test('the nearest name', (t) => {
+  t.is(nearest('fanuot', ['mode', 'fanout', 'rumor']), 'fanout')
+  t.is(nearest('JOINTIMEOUT', ['joinTimeoutMs', 'profile']), 'joinTimeoutMs')
+})
+
+test('options of a detector', (t) => {
+  t.notThrows(() => new PhiAccrualDetector({ windowSize: 10 }))
+  t.throws(() => new PhiAccrualDetector({ windowSize: 0 }), {
+    message: 'windowSize must be an integer in 1..65536, got 0',
+  })
+  t.throws(() => new PhiAccrualDetector({ minStdDev: 1 } as object), {
+    message: 'unknown option minStdDev; did you mean minStdDevMs?',
+  })
+})
+
+test('options of a wait', (t) => {
+  t.throws(() => checkWait({ timeoutMs: -1 }, 'waitFor'), {
+    message: /^waitFor\.timeoutMs must be an integer in 0\.\./,
+  })
+  t.throws(() => checkWait({ timeout: 1 }, 'leave'), {
+    message: 'unknown option leave.timeout; did you mean leave.timeoutMs?',
+  })
+  t.throws(() => checkWait({ patience: 1 }, 'leave'), {
+    message: /^unknown option leave\.patience; there are (leave\.\w+, )+leave\.\w+$/,
+  })
+})
+
+test('filter of members', (t) => {
+  t.deepEqual([...checkMembers(undefined).liveness], ['alive', 'suspect'])
+  t.deepEqual([...checkMembers({ liveness: 'all' }).liveness], ['alive', 'suspect', 'dead', 'left'])
+  t.deepEqual([...checkMembers({ liveness: ['dead', 'left'] }).liveness], ['dead', 'left'])
+  t.throws(() => checkMembers({ liveness: 'faulty' }), { message: /^members\.liveness must be 'all' or/ })
+})
+
+test('calls that wait take the same options; misspelt ones are refused', (t) => {
+  t.throws(() => checkWait({ timeOut: 2 }, 'send'), { code: O, message: /^unknown option send\.timeOut/ })
+  t.deepEqual(checkWait({ timeoutMs: undefined, signal: undefined }, 'send'), {})
+  t.deepEqual(checkMembers({ tags: { role: 'db', zone: undefined } }).tags, { role: 'db' })
+})
+
+test('members is accepted with one warning where it has no effect, and never suggested', async (t) => {
+  const warnings: string[] = []
+  const collect = ({ message }: Error) => warnings.push(message)
+  process.on('warning', collect)
+  t.teardown(() => process.off('warning', collect))
+  for (const members of [3, 4]) t.deepEqual(checkWait({ members }, 'lock'), {})
+  await new Promise(setImmediate)
+  t.deepEqual(
+    warnings.filter((text) => text.includes('lock.members')),
+    ['the option lock.members has no effect'],
+  )
+  for (const name of ['quorum', 'headers']) {
+    t.notRegex(t.throws(() => checkWait({ [name]: 1 }, 'request'), { code: O }).message, /members/)
+  }
+})
+
+test('what the addon refuses names the option too', async (t) => {
+  const refused = { advertise: 'no-such-interface', bind: 'name.invalid:0' }
+  for (const [name, value] of Object.entries(refused)) {
+    const message = new RegExp(`^${name}: ${value} does not resolve`)
+    await t.throwsAsync(Cluster.start({ [name]: value }), { code: 'ERR_HEARSAY_RESOLVE', message })
+  }
+})

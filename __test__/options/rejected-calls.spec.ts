@@ -1,0 +1,86 @@
+import test from 'ava'
+import { AbortError } from '../../ts/common/errors.js'
+import { Claims } from '../../ts/coordination/claim.js'
+import { Cluster } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+
+test('lock refuses a function that comes after the options, and keeps no lock', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  for (const first of [{ timeoutMs: 0 }, undefined]) {
+    for (const last of [() => t.fail(), { timeoutMs: 0 }]) {
+      const wrong = a.lock('k', first as never, last as never)
+      await t.throwsAsync(wrong, { code: 'ERR_HEARSAY_ARGUMENT', message: /function before the options/ })
+    }
+  }
+  t.is(await a.lock('k', () => 'free', { timeoutMs: 5_000 }), 'free')
+})
+
+test('request refuses a record of members(), as send does', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  a.respond('echo', (value) => value)
+  const wrong = { code: 'ERR_HEARSAY_ARGUMENT', message: /^a member is named by a string/ }
+  await t.throwsAsync(a.request(a.self, 'echo'), wrong)
+  await t.throwsAsync(a.send(a.self as never, 'echo'), wrong)
+  t.is(await a.request({ tags: {} }, 'echo', 1), 1)
+})
+
+test('errors name keys of a namespace as they were given', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  const { state } = a.namespace('library')
+  state.set('k', 1)
+  await t.throwsAsync(state.spread('k', { others: 1, timeoutMs: 10 }), {
+    message: /^0 of 1 others confirmed 'k' /,
+  })
+  let now = 0
+  const undecided = {
+    name: 'm0',
+    now: () => now,
+    wait: async (ms: number) => {
+      now += ms
+    },
+    later: () => () => {},
+    size: () => 2,
+    hasMet: () => true,
+    owners: () => ['m1'],
+    oldest: () => 'm1',
+    fate: () => undefined,
+    ask: async () => 'later' as const,
+    silent: () => 0,
+    doubt: () => {},
+    read: () => undefined,
+    write: () => {},
+  }
+  const call = { ttlMs: 1_000, minMembers: 1, timeoutMs: 100, signal: undefined }
+  await t.throwsAsync(new Claims(undecided).claim('library\0job', call), {
+    code: 'ERR_HEARSAY_TIMEOUT',
+    message: "the claim of 'job' was not decided in time",
+  })
+})
+
+test('mayHaveRun of an aborted query says whether it was sent', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const ending = new AbortController()
+  b.respond('never', () => {
+    ending.abort()
+    return new Promise(() => {})
+  })
+  const error = await t.throwsAsync(a.query('never', 1, { signal: ending.signal }).next())
+  t.true(error instanceof AbortError && error.mayHaveRun)
+  const unsent = await t.throwsAsync(a.query('never', 1, { signal: ending.signal }).next())
+  t.true(unsent instanceof AbortError && !unsent.mayHaveRun)
+})
+
+test('tags that are given without a filter are told where they belong', async (t) => {
+  await using cluster = await Cluster.start()
+  const message =
+    /; did you mean \w+\.filter\? It holds tags, as in \{ filter: \{ tags: \{ role: \.\.\. \} \} \}$/
+  const options = { tags: { role: 'db' } } as never
+  t.throws(() => cluster.query('t', 1, options), { code: 'ERR_HEARSAY_OPTION', message })
+  t.throws(() => cluster.lead('t', () => {}, options), { code: 'ERR_HEARSAY_OPTION', message })
+  t.throws(() => cluster.ring(options), { code: 'ERR_HEARSAY_OPTION', message })
+  t.throws(() => cluster.lead('t'.repeat(257), () => {}), { message: /^a task's name has 1\.\.256 bytes/ })
+})

@@ -1,0 +1,9 @@
+// `npm run test:package -- NAME`: tests of the packed library. The first lines of each program list its arguments.
+import { dispatch } from '../support/programs.mjs'
+
+await dispatch('test:package', import.meta.url, {
+  packed: ['./packed.mjs', 'installs it from a registry on loopback and runs it'],
+  matrix: ['./matrix.mjs', 'runs it on every supported version of Node.js'],
+  toolchains: ['./toolchains/main.mjs', 'runs it in test runners, compilers and bundlers'],
+  beside: ['./beside.mjs', 'installs it with npm, pnpm and Yarn beside old and new versions of its peers'],
+})

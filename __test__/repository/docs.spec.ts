@@ -1,0 +1,128 @@
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { dirname, join, relative } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import test from 'ava'
+
+const root = fileURLToPath(new URL('../..', import.meta.url))
+const SKIPPED = new Set(['node_modules', 'target', 'dist', 'api', 'npm'])
+
+function files(folder: string, wanted: RegExp): string[] {
+  return readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
+    const path = join(folder, entry.name)
+    if (entry.isDirectory())
+      return SKIPPED.has(entry.name) || entry.name.startsWith('.') ? [] : files(path, wanted)
+    return wanted.test(entry.name) ? [path] : []
+  })
+}
+
+const pages = files(root, /\.md$/)
+const sources = ['crates', 'ts', 'scripts'].flatMap((folder) => files(join(root, folder), /\.(rs|ts|mjs)$/))
+
+/** As GitHub makes an anchor of a heading. */
+const anchor = (heading: string): string =>
+  heading
+    .toLowerCase()
+    .replace(/[^\p{L}\p{N}\s_-]/gu, '')
+    .trim()
+    .replace(/\s/g, '-')
+
+/** Links of a page that lead nowhere. */
+function deadLinks(page: string): string[] {
+  const links = [...readFileSync(page, 'utf8').matchAll(/\]\(([^)\s]+)\)/g)].map(([, link = '']) => link)
+  return links.filter((link) => {
+    if (/^[a-z]+:/.test(link)) return false
+    const [path = '', heading] = link.split('#')
+    const target = path === '' ? page : join(dirname(page), path)
+    if (!existsSync(target)) return true
+    if (heading === undefined || !target.endsWith('.md')) return false
+    const headings = [...readFileSync(target, 'utf8').matchAll(/^#+ (.*)$/gm)]
+    return !headings.some(([, text = '']) => anchor(text) === heading)
+  })
+}
+
+test('every link between pages has a target', (t) => {
+  t.true(pages.length > 10)
+  t.deepEqual(
+    pages.flatMap((page) => deadLinks(page).map((link) => `${relative(root, page)}: ${link}`)),
+    [],
+  )
+})
+
+test('every rule and page that a comment names exists', (t) => {
+  const protocol = pages.filter((page) => page.startsWith(join(root, 'docs/protocol')))
+  const rules = new Set(
+    protocol.flatMap((page) =>
+      [...readFileSync(page, 'utf8').matchAll(/^(?:(?:#+|\||-) )?\**([A-Z]\d+)\b/gm)].map(([, name]) => name),
+    ),
+  )
+  t.true(rules.has('D6') && rules.has('S7'))
+  const faults = sources.flatMap((source) => {
+    const text = readFileSync(source, 'utf8')
+    const comments = [...text.matchAll(/(?:\/\/[/!]?|^\s*\*) (.*)$/gm)].map(([, comment = '']) => comment)
+    return comments.flatMap((comment) => {
+      const named = [...comment.matchAll(/`([DJLMRST]\d+)`/g)].map(([, rule = '']) => rule)
+      const files = [...comment.matchAll(/[\w./-]+\.md\b/g)].map(([file]) => file)
+      const missing = [
+        ...named.filter((rule) => !rules.has(rule)),
+        ...files.filter((file) => ![root, dirname(source)].some((folder) => existsSync(join(folder, file)))),
+        ...(/\bsections? \d/i.test(comment) && !/RFC|paper|et al/.test(comment) ? [comment] : []),
+      ]
+      return missing.map((name) => `${relative(root, source)}: ${name}`)
+    })
+  })
+  t.deepEqual(faults, [])
+})
+
+test('the README answers what newcomers ask first', (t) => {
+  const readme = readFileSync(join(root, 'README.md'), 'utf8')
+  const part = (heading: string): string => readme.split(`\n## ${heading}\n`)[1]?.split('\n## ')[0] ?? ''
+  for (const job of ['Socket.IO', 'Next.js', 'scheduled jobs', 'rate limits', 'presence', 'locks'])
+    t.regex(part('What for'), new RegExp(`^\\| [^|]*${job}[^|]* \\| .*\\]\\(.* \\|$`, 'm'), job)
+  for (const other of ['Redis', 'Postgres', 'NATS'])
+    t.regex(
+      part('What it replaces, and what not'),
+      new RegExp(`^\\| ${other} \\|[^|]+\\|[^|]+\\|$`, 'm'),
+      other,
+    )
+  t.regex(
+    part('What it replaces, and what not'),
+    /cannot run in serverless functions .*Heroku.*Cloud Run.*edge\s+runtimes/s,
+  )
+  t.regex(part('Start'), /Save this as `example\.mjs`/)
+})
+
+test('the manual says what people stumble over', (t) => {
+  const said: [page: string, text: RegExp][] = [
+    ['api.md', /`await using .*\(Node\.js 24;/],
+    ['api.md', /two writes in the same millisecond neither is later/],
+    ['operations.md', /SIGTERM to `npx` ends `npx` alone/],
+    ['operations.md', /\/\/ Express, Connect; Nest on Express/],
+    ['operations.md', /\/\/ Nest on Fastify/],
+    ['deployment.md', /^## Where members run$/m],
+  ]
+  for (const [page, text] of said) t.regex(readFileSync(join(root, 'docs', page), 'utf8'), text)
+  // `shutdown` serves requests until load balancers have noticed.
+  for (const page of pages)
+    for (const [, code = ''] of readFileSync(page, 'utf8').matchAll(/```[jt]s\n([\s\S]*?)```/g))
+      if (/SIGTERM/.test(code) && /server|app\./.test(code)) t.regex(code, /cluster\.shutdown\(/, page)
+})
+
+test('every guarantee is stated once, and names tests that exist', (t) => {
+  const page = readFileSync(join(root, 'docs/guarantees.md'), 'utf8')
+  const rows = page
+    .split('\n')
+    .filter((line) => line.startsWith('| '))
+    .slice(1)
+    .map((line) => line.slice(2, -2).split(' | '))
+  t.is(new Set(rows.map(([feature]) => feature)).size, rows.length)
+  const faults = rows.flatMap((cells) => {
+    const tests = [...(cells[6] ?? '').matchAll(/\[(.+?)\]\(\.\.\/([^)]+)\)/g)]
+    if (cells.length !== 7 || tests.length === 0) return [`${cells[0]}: no test`]
+    const has = (file: string, title: string) =>
+      readFileSync(join(root, file), 'utf8').replaceAll('\\', '').includes(title)
+    return tests
+      .filter(([, title = '', file = '']) => !has(file, title))
+      .map(([, title]) => `${cells[0]}: ${title}`)
+  })
+  t.deepEqual(faults, [])
+})

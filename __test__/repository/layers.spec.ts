@@ -1,0 +1,103 @@
+import { readdirSync, readFileSync } from 'node:fs'
+import { posix } from 'node:path'
+import test from 'ava'
+
+const folder = new URL('../../ts/', import.meta.url)
+/** Paths below `ts/`, with `/` on every system. */
+const sources = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+  .map((name) => name.replaceAll('\\', '/'))
+  .filter((name) => name.endsWith('.ts'))
+  .map((name) => ({ name, text: readFileSync(new URL(name, folder), 'utf8') }))
+
+/** Files that may call the addon. `import type` is free: it says a shape and brings nothing. */
+const CALLERS = [
+  'cli/doctor.ts',
+  'cluster.ts',
+  'coordination/ring.ts',
+  'tools/merkle.ts',
+  'tools/phi.ts',
+  'tools/simulate.ts',
+]
+
+/** The folders of `ts/` as docs/architecture.md lists them: files import only from their own folder and from those before it. */
+const FOLDERS = [
+  'common',
+  'addon',
+  'options',
+  'health',
+  'members',
+  'state',
+  'messages',
+  'coordination',
+  'operation',
+  'tools',
+  '.',
+  'cache',
+  'presence',
+  'counters',
+  'integrations',
+  'cli',
+]
+
+/** What a file imports of `ts/`, by path below `ts/`. */
+function imports({ name, text }: { name: string; text: string }): { from: string; typeOnly: boolean }[] {
+  const found = text.matchAll(
+    /^(?:import|export)\s+(type\s)?[^'"]*?from\s+'(\.[^']+)'|(typeof )?\bimport\('(\.[^']+)'\)/gms,
+  )
+  return [...found].map(([, type, from, typeOf, later = '']) => {
+    const path = posix.join(posix.dirname(name), from ?? later).replace(/\.js$/, '.ts')
+    return { from: path, typeOnly: (type ?? typeOf) !== undefined }
+  })
+}
+
+test('only native.ts knows the binding', (t) => {
+  for (const { name, text } of sources) {
+    if (name === 'native.ts') continue
+    t.notRegex(text, /hearsay\.cjs/, name)
+    const calls = imports({ name, text }).some(({ from, typeOnly }) => from === 'native.ts' && !typeOnly)
+    t.is(calls, CALLERS.includes(name), name)
+  }
+})
+
+test('no source imports an entry point of the package', (t) => {
+  for (const source of sources) {
+    for (const { from } of imports(source)) t.false(['index.ts', 'testing.ts'].includes(from), source.name)
+  }
+})
+
+test('no file imports one that imports it, and types are no exception', (t) => {
+  const edges = new Map(sources.map((source) => [source.name, imports(source).map(({ from }) => from)]))
+  const done = new Set<string>()
+  const visit = (name: string, path: string[]): void => {
+    if (path.includes(name)) t.fail([...path.slice(path.indexOf(name)), name].join(' -> '))
+    if (path.includes(name) || done.has(name)) return
+    for (const next of edges.get(name) ?? []) visit(next, [...path, name])
+    done.add(name)
+  }
+  for (const name of edges.keys()) visit(name, [])
+  for (const { name } of sources) t.true(done.has(name), name)
+})
+
+test('folders import one way too', (t) => {
+  // `native.ts` finds the package from its own place, and is otherwise a part of `addon`.
+  const placeOf = (name: string): number =>
+    FOLDERS.indexOf(name === 'native.ts' ? 'addon' : (posix.dirname(name).split('/')[0] ?? ''))
+  for (const source of sources) {
+    t.true(placeOf(source.name) >= 0, `${source.name} is in an unknown folder`)
+    for (const { from } of imports(source)) {
+      if (from.startsWith('..')) continue
+      t.true(placeOf(from) <= placeOf(source.name), `${source.name} imports ${from}`)
+    }
+  }
+  const manual = readFileSync(new URL('../../docs/architecture.md', import.meta.url), 'utf8')
+  const listed = [...manual.matchAll(/^\| `ts\/(\w*)\/?` \|/gm)].map(([, folder]) => folder || '.')
+  t.deepEqual(listed, FOLDERS)
+})
+
+test('no file is over 600 lines of code', (t) => {
+  for (const { name, text } of sources) {
+    const code = text.replace(/\/\*[\s\S]*?\*\//g, '').split('\n')
+    const lines = code.filter((line) => line.trim() !== '' && !line.trim().startsWith('//'))
+    t.true(lines.length <= 600, `${name}: ${lines.length}`)
+  }
+})

@@ -1,0 +1,164 @@
+import test from 'ava'
+import { Flights } from '../../ts/cache/flights.js'
+import { Memory } from '../../ts/cache/memory.js'
+import { Peers } from '../../ts/cache/peers.js'
+import { check, type Trouble } from './cache-checker.js'
+import { Host, World } from './cache-model.js'
+
+/** `CACHE_SEEDS=1000 npx ava __test__/simulation/cache-histories.spec.ts` tries more. */
+const SEEDS = Number(process.env.CACHE_SEEDS ?? 1)
+const FROM = Number(process.env.CACHE_SEED ?? 1)
+
+/** For each kind of trouble also the seeds that have shown a fault. */
+const TROUBLES: Readonly<Record<string, { troubles: readonly Trouble[]; wrongOnce?: readonly number[] }>> = {
+  'no trouble': { troubles: [] },
+  'members that join, leave and crash': { troubles: ['join', 'leave', 'crash'], wrongOnce: [277] },
+  'members that are replaced together': { troubles: ['replace', 'pause'] },
+  'members that stand still': { troubles: ['pause'], wrongOnce: [13, 316, 12000411] },
+  'members whose event loops are blocked': {
+    troubles: ['block', 'join', 'leave', 'crash'],
+    wrongOnce: [5040],
+  },
+  'members that start alone and meet the others': { troubles: ['meet', 'leave'], wrongOnce: [10] },
+  'groups that start apart and meet the others': {
+    troubles: ['merge', 'join', 'leave', 'crash', 'pause'],
+    wrongOnce: [164, 230, 1200903],
+  },
+  partitions: { troubles: ['cut'], wrongOnce: [221, 1100065] },
+  'all of it': { troubles: ['join', 'meet', 'leave', 'crash', 'pause'], wrongOnce: [501719, 800367] },
+  'all of it, and blocked event loops': {
+    troubles: ['join', 'meet', 'leave', 'crash', 'pause', 'block'],
+    wrongOnce: [5003, 1300282],
+  },
+}
+
+for (const [name, { troubles, wrongOnce = [] }] of Object.entries(TROUBLES)) {
+  test.serial(`no get after a delete gives the old value: ${name}`, async (t) => {
+    t.timeout(SEEDS * 60_000)
+    for (const seed of wrongOnce) t.deepEqual((await check(seed, troubles, {}, 8_000)).wrong, [])
+    let deletes = 0
+    for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+      const verdict = await check(seed, troubles, {}, 8_000)
+      t.deepEqual(verdict.wrong, [])
+      deletes += verdict.deletes
+    }
+    t.true(deletes > 50 * SEEDS)
+  })
+}
+
+/** The checker must notice when a rule is left out. */
+async function isNoticed(troubles: readonly Trouble[] = []): Promise<boolean> {
+  for (let seed = 1; seed <= 10; seed++) {
+    if ((await check(seed, troubles, {}, 8_000)).wrong.length > 0) return true
+  }
+  return false
+}
+
+test.serial('copies made during the first round must go in a second one', async (t) => {
+  const { dropCopies } = Memory.prototype
+  Memory.prototype.dropCopies = () => {}
+  try {
+    t.true(await isNoticed())
+  } finally {
+    Memory.prototype.dropCopies = dropCopies
+  }
+})
+
+test.serial('a delete must mark values that are on their way', async (t) => {
+  const { mark } = Flights.prototype
+  Flights.prototype.mark = () => {}
+  try {
+    t.true(await isNoticed())
+  } finally {
+    Flights.prototype.mark = mark
+  }
+})
+
+test.serial('members that started alone must greet each other as soon as they meet', async (t) => {
+  const { sees } = Host.prototype
+  const { catchUp } = Peers.prototype
+  Peers.prototype.catchUp = function (this: Peers) {
+    return this.settled
+  }
+  // The cache hears of the other member two seconds after its own member sees it.
+  Host.prototype.sees = function (this: Host, other: Host): void {
+    const { events } = this
+    const { emit } = events
+    events.emit = (name: string | symbol, ...given: unknown[]) => {
+      this.later(2_000, () => emit.call(events, name, ...given))
+      return true
+    }
+    sees.call(this, other)
+    events.emit = emit
+  }
+  try {
+    t.true(await isNoticed(['meet']))
+  } finally {
+    Host.prototype.sees = sees
+    Peers.prototype.catchUp = catchUp
+  }
+})
+
+/** What a member reads that stood still during a delete, while it cannot greet all others because another one hangs. */
+async function readAfterPause(): Promise<unknown> {
+  const world = new World(1)
+  let version = 1
+  const hosts = Array.from({ length: 3 }, () => world.join({ ttlMs: 60_000 }, async () => version))
+  const [deleting, reading, hanging] = hosts as [Host, Host, Host]
+  await world.run(500)
+  let value: unknown
+  const read = (): void => {
+    reading.cache.get('x').then((found) => {
+      value = found
+    })
+  }
+  read()
+  await world.run(200)
+  reading.pause(5_000)
+  await world.run(4_000)
+  version = 2
+  await Promise.all([deleting.cache.delete('x'), world.run(500)])
+  hanging.pause(4_000)
+  reading.now(read)
+  await world.run(10_000)
+  for (const host of hosts) host.cache.close()
+  return value
+}
+
+test.serial('a member that stood still must forget everything', async (t) => {
+  const { close } = Memory.prototype
+  t.is(await readAfterPause(), 2)
+  Memory.prototype.close = () => {}
+  try {
+    t.is(await readAfterPause(), 1)
+  } finally {
+    Memory.prototype.close = close
+  }
+})
+
+test.serial('a member that was cut off gets what was written meanwhile to its keys', async (t) => {
+  const world = new World(1)
+  const hosts = Array.from({ length: 3 }, () =>
+    world.join({ ttlMs: 600_000, near: 0 }, async () => undefined),
+  )
+  const away = hosts[2] as Host
+  const others = hosts.slice(0, 2)
+  const pairs = others.flatMap((other): [Host, Host][] => [
+    [away, other],
+    [other, away],
+  ])
+  await world.run(500)
+  away.side = 1
+  for (const [a, b] of pairs) a.loses(b, 'memberDied')
+  const keys = Array.from({ length: 60 }, (_, i) => `k${i}`)
+  await Promise.all([...keys.map((key) => others[0]?.cache.set(key, key)), world.run(1_000)])
+  await world.run(30_000)
+  away.side = 0
+  for (const [a, b] of pairs) a.findsAgain(b)
+  await world.run(25_000)
+  for (const host of hosts) {
+    const [found] = await Promise.all([Promise.all(keys.map((key) => host.cache.get(key))), world.run(5_000)])
+    t.deepEqual(found, keys)
+  }
+  for (const host of hosts) host.cache.close()
+})

@@ -1,0 +1,503 @@
+import {
+  type ClaimCall,
+  type ClaimRequest,
+  Claims,
+  type ClaimsHost,
+  type Verdict,
+} from '../../ts/coordination/claim.js'
+import { SilentMembers } from '../../ts/coordination/silent.js'
+import { seeded } from '../support/seeded.js'
+
+/** Longest time for which a member waits to meet its seeds (C0). */
+const MEET_MAX_MS = 5_250
+
+function hash(text: string): number {
+  let sum = 2166136261
+  for (const char of text) sum = Math.imul(sum ^ char.charCodeAt(0), 16777619)
+  sum = Math.imul(sum ^ (sum >>> 15), 0x2c1b3c6d)
+  return (sum ^ (sum >>> 13)) >>> 0
+}
+
+interface Entry {
+  id: string | undefined
+  version: number
+  /** When its lifetime ends. */
+  until: number
+}
+
+export class Member implements ClaimsHost {
+  readonly claims = new Claims(this)
+  readonly view = new Set<Member>()
+  readonly state = new Map<string, Entry>()
+  readonly waits = new Map<Member, Set<() => void>>()
+  /** Members that this one knows to have left, and those that it takes for dead. */
+  readonly gone = new Map<string, 'left' | 'dead'>()
+  /** Its claims that are under way, of which several may be for one key. */
+  readonly claimed = new Set<{ readonly key: string }>()
+  isRunning = true
+  /** Only its event loop stands still. */
+  isBlocked = false
+  hasCrashed = false
+  /** Nothing passes between it and the others. */
+  isCutOff = false
+  /** What happens to it while it stands still, in order. */
+  #waiting: (() => void)[] | undefined
+  #stoodAt = 0
+  /** When it has worked off the messages that it has got. */
+  #freeAt = 0
+  /** For how long it has stood still. */
+  stoodFor = 0
+  readonly world: World
+  readonly name: string
+  readonly order: number
+  /** Members that start on different sides first form different clusters. */
+  readonly side: number
+  readonly #startedAt: number
+  #hasMet = false
+
+  constructor(world: World, name: string, side: number) {
+    this.world = world
+    this.name = name
+    this.side = side
+    this.#startedAt = world.time
+    this.order = world.members.length
+    this.view.add(this)
+  }
+
+  /** Something happens to this member, after a pause if it stands still. */
+  soon(ms: number, act: () => void): void {
+    this.world.at(ms, () => this.turn(act))
+  }
+
+  /** It learns of another member. The event loop is not needed for that. */
+  learn(act: () => void): void {
+    if (this.isBlocked) act()
+    else this.turn(act)
+  }
+
+  turn(act: () => void): void {
+    if (this.#waiting !== undefined) this.#waiting.push(act)
+    else if (this.isRunning) act()
+  }
+
+  /** It works off a message, after those that came before. */
+  work(act: () => void): void {
+    const { time, workMs } = this.world
+    this.#freeAt = Math.max(this.#freeAt, time) + workMs
+    if (workMs === 0) this.turn(act)
+    else this.soon(this.#freeAt - time, act)
+  }
+
+  get isPaused(): boolean {
+    return this.#waiting !== undefined
+  }
+
+  pause(): void {
+    if (this.#waiting === undefined) this.#stoodAt = this.world.time
+    this.#waiting ??= []
+  }
+
+  resume(): void {
+    const waited = this.#waiting ?? []
+    if (this.#waiting !== undefined) this.stoodFor += this.world.time - this.#stoodAt
+    this.#waiting = undefined
+    for (const act of waited) this.world.at(0, () => this.turn(act))
+  }
+
+  now = (): number => this.world.time
+  wait = (ms: number): Promise<void> => new Promise((resolve) => this.soon(ms, resolve))
+  size = (): number => this.#answering().length
+  later = (ms: number, act: () => void): (() => void) => {
+    let wanted = true
+    this.soon(ms, () => wanted && act())
+    return () => {
+      wanted = false
+    }
+  }
+  readonly #silent: SilentMembers = new SilentMembers(
+    async (name) => {
+      const asked = { ask: 'wants', key: '', id: `${this.name} /0` } as const
+      const until = this.world.time + 5_000
+      const answer = await this.#send(name, asked, 5_000).catch(() => undefined)
+      return answer !== undefined || this.world.time < until
+    },
+    (ms, act) => void this.later(ms, act),
+  )
+  #answering(): Member[] {
+    return [...this.view].filter(({ name }) => !this.#silent.has(name))
+  }
+  isLiving = (name: string): boolean => this.#answering().some((other) => other.name === name)
+  fate = (name: string): 'left' | 'dead' | undefined =>
+    this.isLiving(name) ? undefined : (this.gone.get(name) ?? 'dead')
+  oldest = (): string => this.#answering().reduce((a, b) => (a.order < b.order ? a : b)).name
+  owners = (key: string, count: number): string[] => {
+    const names = this.#answering().map(({ name }) => name)
+    return names.sort((a, b) => hash(key + a) - hash(key + b)).slice(0, count)
+  }
+  silent = (): number => this.#silent.size
+  doubt = (name: string): void => this.#silent.doubt(name)
+  read = (key: string): string | undefined => {
+    const entry = this.state.get(key)
+    return entry === undefined || entry.until <= this.world.time ? undefined : entry.id
+  }
+
+  hasMet(): boolean {
+    const { members, seeds, time } = this.world
+    const isKnown = (seed: Member): boolean => this.view.has(seed) || !seed.isRunning
+    this.#hasMet ||= members.slice(0, seeds).every(isKnown) || time >= this.#startedAt + MEET_MAX_MS
+    return this.#hasMet
+  }
+
+  merge(key: string, entry: Entry): void {
+    if (entry.version <= (this.state.get(key)?.version ?? 0)) return
+    this.state.set(key, entry)
+    if (!this.world.passesOn) return
+    for (const other of this.world.members) {
+      this.world.carry(this.world.upTo(500), this, other, () => this.isRunning && other.merge(key, entry))
+    }
+  }
+
+  write = (key: string, id: string, ttlMs: number): void => {
+    const entry = { id, version: ++this.world.versions, until: this.world.time + ttlMs }
+    this.state.set(key, entry)
+    for (const other of this.world.members) {
+      this.world.carry(this.world.upTo(500), this, other, () => {
+        // A leave ends when all writes have spread. Of a crashed member's last ones half have left it.
+        if (other !== this && !(this.hasCrashed && entry.version % 2 === 1)) other.merge(key, entry)
+      })
+    }
+  }
+
+  /** A message takes up to 20 ms each way. Who asks a member that is gone hears of it when it leaves the view. */
+  ask = (name: string, asked: ClaimRequest, timeoutMs: number): Promise<Verdict> =>
+    this.#silent.until(name, this.#send(name, asked, timeoutMs))
+
+  #send = (name: string, asked: ClaimRequest, timeoutMs: number): Promise<Verdict> =>
+    new Promise((resolve, reject) => {
+      const { world } = this
+      const to = [...this.view].find((other) => other.name === name)
+      if (to === undefined) return reject(new Error('unknown'))
+      const waits = this.waits.get(to) ?? new Set()
+      this.waits.set(to, waits)
+      const gone = (): void => reject(new Error('gone'))
+      waits.add(gone)
+      this.soon(timeoutMs, gone)
+      const answer = (verdict: Verdict): void => {
+        if (!to.isRunning) return
+        world.carry(world.upTo(world.latencyMs), to, this, () =>
+          this.work(() => {
+            waits.delete(gone)
+            resolve(verdict)
+          }),
+        )
+      }
+      world.carry(world.upTo(world.latencyMs), this, to, () =>
+        to.work(() => void to.claims.answer(asked).then(answer)),
+      )
+    })
+
+  /** Sees a member, which takes the place of an earlier one of its name. */
+  meet(member: Member): void {
+    for (const other of this.view) if (other !== member && other.name === member.name) this.forget(other)
+    if (member.isRunning) this.view.add(member)
+  }
+
+  forget(member: Member, as: 'left' | 'dead' = 'dead'): void {
+    this.view.delete(member)
+    this.gone.set(member.name, as)
+    for (const gone of this.waits.get(member) ?? []) gone()
+    this.waits.delete(member)
+  }
+}
+
+/** Members that join, leave, stand still and crash, hear of each other late, and claim keys, in virtual time. */
+export class World {
+  readonly members: Member[] = []
+  readonly trues = new Map<string, string[]>()
+  readonly falses = new Map<string, number>()
+  readonly failed: unknown[] = []
+  /** How long a message between members takes at most. */
+  latencyMs = 20
+  /** How long a member works on each message. */
+  workMs = 0
+  /** Members bring others what they have heard, not only what they wrote. */
+  passesOn = false
+  /** So many of the first members are the seeds of all. */
+  seeds = 0
+  /** When members of different sides begin to find each other. */
+  meetsAt = 0
+  /** Called when a member has got a key. */
+  granted: (member: Member, key: string) => void = () => {}
+  /** Keys of which somebody crashed while it claimed them: it may have got them. */
+  readonly lost = new Set<string>()
+  /** The longest time that a claim took, without that for which its own member stood still. */
+  longest = 0
+  readonly #random: () => number
+  readonly #queue: { at: number; order: number; act: () => void }[] = []
+  #order = 0
+  time = 0
+  versions = 0
+
+  constructor(seed: number) {
+    this.#random = seeded(seed)
+  }
+
+  upTo(most: number): number {
+    return this.#random() * most
+  }
+
+  at(ms: number, act: () => void): void {
+    const event = { at: this.time + ms, order: this.#order++, act }
+    let low = 0
+    for (let high = this.#queue.length; low < high; ) {
+      const middle = (low + high) >> 1
+      const other = this.#queue[middle]
+      if (other !== undefined && other.at > event.at) low = middle + 1
+      else high = middle
+    }
+    this.#queue.splice(low, 0, event)
+  }
+
+  /** What one member sends to another arrives after a cut between them ends. */
+  carry(ms: number, from: Member, to: Member, act: () => void): void {
+    this.at(ms, () => {
+      if (from.isCutOff !== to.isCutOff) this.carry(100, from, to, act)
+      else act()
+    })
+  }
+
+  get running(): Member[] {
+    return this.members.filter((member) => member.isRunning)
+  }
+
+  start(name = `m${this.members.length}`, side = 0): Member {
+    const { running } = this
+    const member = new Member(this, name, side)
+    this.members.push(member)
+    // It has the view and state of one member, and hears of the rest later, as they of it.
+    const seeds = running.filter((other) => !other.isPaused && other.side === side)
+    const seed = seeds[Math.floor(this.upTo(seeds.length))]
+    for (const other of seed?.view ?? []) if (other.isRunning) member.meet(other)
+    for (const [key, entry] of seed?.state ?? []) member.merge(key, entry)
+    seed?.meet(member)
+    for (const other of running) {
+      if (other.side === side) this.#meet(other, member)
+      else this.at(Math.max(0, this.meetsAt - this.time), () => this.#meet(other, member))
+    }
+    return member
+  }
+
+  /** Two members see each other soon, and what the other one holds. */
+  #meet(one: Member, two: Member): void {
+    this.carry(this.upTo(300), one, two, () => {
+      for (const [from, to] of [
+        [one, two],
+        [two, one],
+      ] as const) {
+        for (const [key, entry] of from.state) to.merge(key, entry)
+        to.learn(() => from.isRunning && to.meet(from))
+      }
+    })
+  }
+
+  /** The event loop of a member stands still, and the others see that it lives. */
+  block(member: Member | undefined, ms: number): void {
+    if (member === undefined || !member.isRunning || member.isPaused) return
+    member.pause()
+    member.isBlocked = true
+    this.at(ms, () => {
+      member.isBlocked = false
+      member.resume()
+    })
+  }
+
+  /** A member or its event loop stands still. If that takes longer than 4 to 6 s, the others take it for dead until it is back. */
+  pause(member: Member | undefined, ms: number): void {
+    if (member === undefined || !member.isRunning || member.isPaused) return
+    member.pause()
+    const dead = this.members.filter((other) => {
+      const after = 4_000 + this.upTo(2_000)
+      const notices = other !== member && after < ms
+      if (notices) this.at(after, () => other.learn(() => other.forget(member)))
+      return notices
+    })
+    this.at(ms, () => {
+      member.resume()
+      for (const other of dead) if (other.isRunning) this.#meet(other, member)
+    })
+  }
+
+  /** One member is cut off. After 4 to 6 s it and the others take each other for dead, until the cut ends. */
+  cutOff(member: Member | undefined, ms: number): void {
+    if (member === undefined || !member.isRunning || member.isCutOff) return
+    member.isCutOff = true
+    const others = this.running.filter((other) => other !== member)
+    for (const other of others) {
+      for (const [from, to] of [
+        [member, other],
+        [other, member],
+      ] as const) {
+        const after = 4_000 + this.upTo(2_000)
+        if (after < ms) this.at(after, () => from.learn(() => from.forget(to)))
+      }
+    }
+    this.at(ms, () => {
+      member.isCutOff = false
+      for (const other of others) if (other.isRunning && member.isRunning) this.#meet(other, member)
+    })
+  }
+
+  /** The others notice a crash after 4 to 6 s, and that a member left after up to 300 ms. */
+  end(index: number, crash: boolean): void {
+    const member = this.members[index]
+    if (member === undefined || !member.isRunning || this.running.length < 3) return
+    if (!crash) member.claims.leave()
+    member.isRunning = false
+    member.hasCrashed = crash
+    if (crash) for (const { key } of member.claimed) this.lost.add(key)
+    for (const other of this.members) {
+      const after = crash ? 4_000 + this.upTo(2_000) : this.upTo(300)
+      this.at(after, () => other.learn(() => other.forget(member, crash ? 'dead' : 'left')))
+    }
+  }
+
+  claim(member: Member, key: string, options: Partial<ClaimCall> = {}): void {
+    if (!member.isRunning || member.isPaused) return
+    const claimed = { key }
+    member.claimed.add(claimed)
+    const began = this.time - member.stoodFor
+    const call = { ttlMs: 3_600_000, minMembers: 1, timeoutMs: 60_000, signal: undefined, ...options }
+    const ended = (): void => {
+      member.claimed.delete(claimed)
+      this.longest = Math.max(this.longest, this.time - member.stoodFor - began)
+    }
+    member.claims.claim(key, call).then(
+      (is) => {
+        ended()
+        if (is) this.trues.set(key, [...(this.trues.get(key) ?? []), member.name])
+        if (is) this.granted(member, key)
+        else this.falses.set(key, (this.falses.get(key) ?? 0) + 1)
+      },
+      (error) => {
+        ended()
+        // It has left, or its caller did not want to wait longer.
+        if (member.isRunning && options.timeoutMs === undefined) this.failed.push(error)
+      },
+    )
+  }
+
+  /** Runs until nothing is left to happen. */
+  async run(): Promise<void> {
+    for (let next = this.#queue.pop(); next !== undefined; next = this.#queue.pop()) {
+      this.time = next.at
+      next.act()
+      await new Promise(setImmediate)
+    }
+  }
+}
+
+/** What may happen in a random history. */
+export interface Faults {
+  joins?: boolean
+  pauses?: boolean
+  /** Event loops are blocked for up to half a minute. */
+  blocks?: boolean
+  /** One member is cut off. */
+  cuts?: boolean
+  minMembers?: number
+}
+
+/**
+ * Several members claim the same keys, again and again, while members join, leave, crash, start again under their names and stand still,
+ * mostly at that very moment. Some claimants give up early.
+ */
+export async function history(
+  seed: number,
+  { joins, pauses, blocks, cuts, minMembers = 1 }: Faults,
+): Promise<World> {
+  const world = new World(seed)
+  const first = joins ? 2 + Math.floor(world.upTo(5)) : 5
+  const pick = (): Member | undefined => world.running[Math.floor(world.upTo(world.running.length))]
+  for (let n = 0; n < first; n++) world.at(world.upTo(100), () => world.start())
+  const faults: (() => void)[] = []
+  if (joins) {
+    faults.push(
+      () => {
+        for (let n = world.upTo(4); n > 0; n--) world.start()
+      },
+      () => world.end(world.members.indexOf(pick() as Member), false),
+      () => world.end(world.members.indexOf(pick() as Member), true),
+      () => {
+        const member = pick() as Member
+        world.end(world.members.indexOf(member), world.upTo(2) < 1)
+        world.at(world.upTo(500), () => {
+          if (!world.running.some(({ name }) => name === member.name)) world.start(member.name)
+        })
+      },
+    )
+  }
+  if (pauses) {
+    faults.push(
+      () => world.pause(pick(), world.upTo(12_000)),
+      () => {
+        for (let n = world.upTo(3); n > 0; n--) world.pause(pick(), world.upTo(1_500))
+      },
+    )
+  }
+  if (blocks) faults.push(() => world.block(pick(), world.upTo(30_000)))
+  if (cuts) {
+    faults.push(() => {
+      if (!world.members.some((member) => member.isCutOff)) world.cutOff(pick(), 1_000 + world.upTo(12_000))
+    })
+  }
+  const claimAll = (key: string, within: number): void => {
+    for (const member of world.members) {
+      const options =
+        world.upTo(8) < 1 ? { minMembers, timeoutMs: Math.ceil(world.upTo(60)) } : { minMembers }
+      world.at(world.upTo(within), () => world.claim(member, key, options))
+    }
+  }
+  for (const key of KEYS) {
+    const at = 1_000 + world.upTo(12_000)
+    world.at(at, () => claimAll(key, 100))
+    for (let n = 0; n < 2; n++) {
+      world.at(at + world.upTo(150) - 20, faults[Math.floor(world.upTo(faults.length))] as () => void)
+    }
+    world.at(at + world.upTo(12_000), () => claimAll(key, 1_000))
+    world.at(60_000, () => {
+      for (const member of world.members) world.claim(member, key, { minMembers })
+    })
+  }
+  await world.run()
+  return world
+}
+
+/**
+ * Members start at about the same time, form two or three clusters, each around a seed, and meet within 4 s. Each claims the keys as soon as it
+ * runs, or while they meet. Some give up before.
+ */
+export async function meeting(seed: number): Promise<World> {
+  const world = new World(seed)
+  const sides = 2 + Math.floor(world.upTo(2))
+  const count = sides + Math.floor(world.upTo(6))
+  world.seeds = world.upTo(2) < 1 ? sides : count
+  world.meetsAt = world.upTo(world.upTo(2) < 1 ? 300 : 3_700)
+  // In half of the histories a round trip is over before any timer.
+  if (world.upTo(2) < 1) world.latencyMs = 0.1
+  let startsAt = 0
+  for (let n = 0; n < count; n++) {
+    startsAt += world.upTo(40)
+    world.at(startsAt, () => {
+      const member = world.start(`m${n}`, n < sides ? n : Math.floor(world.upTo(sides)))
+      for (const [k, key] of KEYS.entries()) {
+        const options = n > 0 && world.upTo(4) < 1 ? { timeoutMs: Math.ceil(world.upTo(1_000)) } : {}
+        world.at(k * world.upTo(world.meetsAt / 4), () => world.claim(member, key, options))
+      }
+    })
+  }
+  await world.run()
+  return world
+}
+
+/** The keys of {@link history} and {@link meeting}. */
+export const KEYS = ['job 0', 'job 1', 'job 2', 'job 3', 'job 4', 'job 5']

@@ -1,0 +1,37 @@
+import '../support/virtual-time.js'
+import test from 'ava'
+import { Groups } from '../../ts/messages/groups.js'
+import { history } from './group-model.js'
+
+/** `HEARSAY_GROUP_SEEDS=10000 npx ava __test__/simulation/group-histories.spec.ts` tries more. */
+const SEEDS = Number(process.env.HEARSAY_GROUP_SEEDS ?? 30)
+const FROM = Number(process.env.HEARSAY_GROUP_SEED ?? 1)
+
+for (const changes of [false, true]) {
+  test.serial(
+    `requests wait in order while all are full${changes ? ', and members come and go' : ''}`,
+    async (t) => {
+      t.timeout(SEEDS * 200 + 60_000)
+      let refused = 0
+      for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+        const verdict = await history(seed, { changes })
+        t.deepEqual(verdict.wrong, [], `seed ${seed}`)
+        refused += verdict.refused
+      }
+      t.true(refused >= SEEDS - 1, `${refused} refusals`)
+    },
+  )
+}
+
+test.serial('a refused request must keep its place', async (t) => {
+  const { ask } = Groups.prototype
+  t.teardown(() => Object.assign(Groups.prototype, { ask }))
+  // After its first refusal a request goes to the end of the line, as a new call does.
+  Groups.prototype.ask = function (this: Groups, who, topic, options, send) {
+    const once: typeof send = (...to) => send(...to).catch(() => Promise.reject(new Error('refused')))
+    return ask.call(this, who, topic, options, once).catch(() => ask.call(this, who, topic, options, send))
+  }
+  const wrong: string[] = []
+  for (let seed = 1; seed <= 5; seed++) wrong.push(...(await history(seed, {})).wrong)
+  t.regex(wrong.join(), /was sent while \d+ waited/)
+})

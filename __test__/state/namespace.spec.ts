@@ -1,0 +1,157 @@
+import { deserialize, serialize } from 'node:v8'
+import test from 'ava'
+import { Cluster, type Codec, type StateChange } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+
+test('its keys are its own, in lists, counts and watchers', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [ours, theirs] = [a.namespace('cache', { codec: 'bytes' }), b.namespace('cache', { codec: 'bytes' })]
+  const other = b.namespace('cache2')
+  const seen: StateChange[] = []
+  const [app, watched, prefixed] = [b.state.watch(), theirs.state.watch(), theirs.state.watch('page/')]
+  const following = (async () => {
+    for await (const change of watched) if (seen.push(change) === 3) break
+  })()
+  a.state.set('page/1', 'of the application')
+  ours.state.set('k', Buffer.from([0, 255, 34]))
+  const { version } = ours.state.set('page/1', Buffer.from('<p>'))
+  a.state.set('last', true)
+  await ours.state.spread('page/1', { version, members: 1 })
+  ours.state.delete('k')
+  await following
+  t.deepEqual(
+    seen.map(({ type, key, origin }) => [type, key, origin]),
+    [
+      ['set', 'k', 'm0'],
+      ['set', 'page/1', 'm0'],
+      ['delete', 'k', 'm0'],
+    ],
+  )
+  t.deepEqual(seen[0]?.value, Uint8Array.of(0, 255, 34))
+  const { value: page } = await prefixed.next()
+  t.deepEqual([page.key, Buffer.from(page.value as Uint8Array).toString()], ['page/1', '<p>'])
+  t.deepEqual([(await app.next()).value.key, (await app.next()).value.key], ['page/1', 'last'])
+  t.deepEqual(b.state.entries(), [
+    ['last', true],
+    ['page/1', 'of the application'],
+  ])
+  t.deepEqual([b.state.size, b.state.keys({ prefix: 'page/' })], [2, ['page/1']])
+  t.deepEqual([theirs.state.size, theirs.state.keys(), theirs.state.has('last')], [1, ['page/1'], false])
+  t.deepEqual([other.state.size, other.state.get('page/1')], [0, undefined])
+  t.deepEqual(theirs.state.entries({ prefix: 'p' }), [['page/1', new Uint8Array(Buffer.from('<p>'))]])
+})
+
+test('no key or topic of the application reaches into a namespace', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a] = tc.clusters as [Cluster]
+  const space = a.namespace('x')
+  space.state.set('k', 1)
+  const key = '\u{10ffff}\u{10ffff}hearsay/x\0k'
+  const calls = [
+    () => a.state.set(key, 2),
+    () => a.state.get(key),
+    () => a.state.delete(key),
+    () => a.state.keys({ prefix: '\u{10ffff}\u{10ffff}hearsay/' }),
+    () => a.state.watch(key),
+  ]
+  for (const call of calls) t.throws(call, { code: 'ERR_HEARSAY_KEY' })
+  t.throws(() => a.subscribe('\0hearsay/x\0t', () => {}), { code: 'ERR_HEARSAY_TOPIC' })
+  t.throws(() => space.state.set('', 1), { code: 'ERR_HEARSAY_KEY', message: /got 0$/ })
+  t.throws(() => space.state.set('k'.repeat(600), 1), {
+    code: 'ERR_HEARSAY_KEY',
+    message: /1\.\.512 bytes, got 618, 18 of them for the namespace$/,
+  })
+  t.deepEqual(space.state.entries(), [['k', 1]])
+})
+
+test('keys of the application may begin with the last characters of Unicode, and namespaces stay hidden among them', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  a.namespace('x').state.set('k', 1)
+  const keys = ['\u{10ffff}', '\u{10ffff}\u{10ffff}', '\u{10ffff}\u{10ffff}z']
+  const seen: string[] = []
+  const watching = (async () => {
+    for await (const { key } of b.state.watch('\u{10ffff}')) if (seen.push(key) === keys.length) return
+  })()
+  for (const key of keys) a.state.set(key, key)
+  await watching
+  t.deepEqual(seen.sort(), keys)
+  t.deepEqual([b.state.keys(), b.state.size], [keys, keys.length])
+  t.deepEqual(b.state.keys({ prefix: '\u{10ffff}\u{10ffff}' }), keys.slice(1))
+  t.true(a.state.delete('\u{10ffff}'))
+})
+
+test('the same name is the same namespace; wrong names, options and codecs', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a] = tc.clusters as [Cluster]
+  const space = a.namespace('x', { codec: 'bytes' })
+  t.is(space, a.namespace('x'))
+  t.is(space, a.namespace('x', { codec: 'bytes' }))
+  t.throws(() => a.namespace('x', { codec: 'json' }), { code: 'ERR_HEARSAY_ARGUMENT' })
+  for (const name of ['', 'a\0b', 'x'.repeat(65), '\ud800', 7]) {
+    t.throws(() => a.namespace(name as string), { code: 'ERR_HEARSAY_ARGUMENT' })
+  }
+  t.throws(() => a.namespace('y', { codec: 'xml' as 'json' }), { code: 'ERR_HEARSAY_OPTION' })
+  t.throws(() => a.namespace('y', { codek: 'json' } as object), { code: 'ERR_HEARSAY_OPTION' })
+  await tc.stopAll()
+  t.throws(() => a.namespace('x'), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('who opens a namespace for each tenant learns how many there can be, and what to do instead', async (t) => {
+  await using cluster = await Cluster.start()
+  const open = (): void => {
+    for (let i = 0; i <= 1_024; i++) cluster.namespace(`tenant-${i}`)
+  }
+  t.throws(open, {
+    code: 'ERR_HEARSAY_BUSY',
+    message: /at most 1024 namespaces.*begin the keys with their names/,
+  })
+})
+
+test('messages of each kind carry bytes, beside those of the application', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [ours, theirs] = [a.namespace('io', { codec: 'bytes' }), b.namespace('io', { codec: 'bytes' })]
+  b.subscribe('t', () => t.fail())
+  b.respond('t', () => t.fail())
+  const heard: [string, Uint8Array][] = []
+  const two = new Promise<void>((resolve) => {
+    theirs.subscribe('t', (payload, { from }) => {
+      if (heard.push([from, payload as Uint8Array]) === 2) resolve()
+    })
+  })
+  theirs.respond('t', (payload) => Buffer.concat([payload as Uint8Array, Uint8Array.of(9)]))
+  ours.broadcast('t', Uint8Array.of(1))
+  await ours.send('m1', 't', Uint8Array.of(2))
+  await two
+  // They take different ways.
+  heard.sort(([, a], [, b]) => Number(a[0]) - Number(b[0]))
+  t.deepEqual(heard, [
+    ['m0', Uint8Array.of(1)],
+    ['m0', Uint8Array.of(2)],
+  ])
+  t.deepEqual(await ours.request('m1', 't', Uint8Array.of(3)), Uint8Array.of(3, 9))
+  const answers = ours.query('t', Uint8Array.of(4))
+  t.deepEqual((await answers.next()).value, { from: 'm1', value: Uint8Array.of(4, 9) })
+  t.true((await answers.next()).done)
+})
+
+test('in a cluster with a codec of its own a namespace may have any other', async (t) => {
+  const text: Codec = {
+    encode: (value) => Buffer.from(`${value}`),
+    decode: (bytes) => Buffer.from(bytes).toString(),
+  }
+  for (const codec of [{ encode: serialize, decode: deserialize }, text]) {
+    await using cluster = await Cluster.start({ codec })
+    const bytes = cluster.namespace('bytes', { codec: 'bytes' }).state
+    bytes.set('k', Uint8Array.of(0, 255))
+    const json = cluster.namespace('json', { codec: 'json' })
+    json.state.set('k', { a: [1] })
+    t.deepEqual([bytes.get('k'), json.state.get('k')], [Uint8Array.of(0, 255), { a: [1] }])
+    json.respond('t', (payload) => payload)
+    t.deepEqual(await json.request(cluster.self.name, 't', { b: 2 }), { b: 2 })
+    t.true(await cluster.claim('k'))
+    t.deepEqual(cluster.state.entries(), [])
+  }
+})

@@ -1,0 +1,82 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { copyFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { build } from 'esbuild'
+
+const root = fileURLToPath(new URL('../..', import.meta.url))
+/** The command line in one file, as deep as `dist`: it starts several times faster than its sources do. */
+export const main: string = join(root, `.cache/hearsay-${process.pid}.mjs`)
+await build({
+  entryPoints: [join(root, 'ts/cli/main.ts')],
+  outfile: main,
+  bundle: true,
+  format: 'esm',
+  platform: 'node',
+  target: 'node20.19',
+})
+copyFileSync(join(root, 'ts/operation/http/page.html'), join(root, '.cache/page.html'))
+process.once('exit', () => rmSync(main, { force: true }))
+
+/** How a command ended. */
+export interface Told {
+  code: number | null
+  stdout: string
+  stderr: string
+}
+
+/** A command that runs. */
+export interface Running {
+  readonly process: ChildProcess
+  readonly ended: Promise<Told>
+  /** Resolves with everything printed once it matches; rejects if the command ends before. */
+  printed(pattern: RegExp): Promise<string>
+}
+
+/** Starts `hearsay` with these arguments in a process of its own. */
+export function start(
+  args: readonly string[],
+  env: Record<string, string> = {},
+  input: string | Uint8Array = '',
+): Running {
+  const { HEARSAY_HTTP: _, HEARSAY_TOKEN: __, HEARSAY_READ_TOKEN: ___, ...rest } = process.env
+  const child = spawn(process.execPath, [main, ...args], { cwd: root, env: { ...rest, ...env } })
+  const told: Told = { code: null, stdout: '', stderr: '' }
+  const waiting = new Set<() => void>()
+  child.stdin.on('error', () => {})
+  child.stdin.end(input)
+  child.stdout.on('data', (data) => {
+    told.stdout += data
+    for (const look of waiting) look()
+  })
+  child.stderr.on('data', (data) => {
+    told.stderr += data
+  })
+  const ended = new Promise<Told>((resolve, reject) => {
+    child.on('error', reject)
+    child.on('close', (code) => resolve({ ...told, code }))
+  })
+  const printed = (pattern: RegExp): Promise<string> =>
+    new Promise((resolve, reject) => {
+      const look = (): void => {
+        if (!pattern.test(told.stdout)) return
+        waiting.delete(look)
+        resolve(told.stdout)
+      }
+      waiting.add(look)
+      look()
+      void ended.then(({ code, stdout, stderr }) =>
+        reject(new Error(`ended with ${code}: ${stdout}${stderr}`)),
+      )
+    })
+  return { process: child, ended, printed }
+}
+
+/** Runs `hearsay` with these arguments to its end. */
+export function hearsay(
+  args: readonly string[],
+  env?: Record<string, string>,
+  input?: string,
+): Promise<Told> {
+  return start(args, env, input).ended
+}

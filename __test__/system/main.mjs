@@ -1,0 +1,14 @@
+// `npm run test:system -- NAME`: long-running tests with real processes. The first lines of each program list its arguments.
+import { dispatch } from '../support/programs.mjs'
+
+await dispatch('test:system', import.meta.url, {
+  state: ['./trials/state.mjs', 'shared state with storage, under crashes, pauses and partitions'],
+  locks: ['./trials/locks.mjs', 'locks, leaders and claims, under the same faults'],
+  messages: ['./trials/messages.mjs', 'broadcasts, direct messages and requests, under the same faults'],
+  cache: ['./trials/cache.mjs', 'the cache, under the same faults'],
+  deployed: ['./deployed/main.mjs', "the manual's listings, through a crash and a rolling update"],
+  upgrade: ['./upgrade/main.mjs', 'a rolling upgrade from the older package in a directory'],
+  netns: ['./netns/main.mjs', 'processes in network namespaces (Linux, root)'],
+  soak: ['./soak.mjs', 'leaks of memory, descriptors and threads over a million events'],
+  loopback: ['./loopback.mjs', 'how 200 members in one process join and restart'],
+})

@@ -1,0 +1,58 @@
+// Tests that a running member keeps its lock when the network makes it look as if it had exited. Options are the defaults.
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { ask, MemberProcess } from '../../support/member-process.mjs'
+import { check } from '../../support/until.mjs'
+import { PORT } from './lab.mjs'
+
+const LOCKER = [process.execPath, fileURLToPath(new URL('../trials/lock-holder.mjs', import.meta.url))]
+/** Time in which the keeper makes all members voters. */
+const SETTLE_MS = 3_000
+
+const ip = (n) => `10.9.0.${n}`
+const seeds = (count) => Array.from({ length: count }, (_, i) => `${ip(i + 1)}:${PORT}`)
+
+/** Starts a process on each of four machines, and a member in the first three. The third holds the lock `key`, which the first has granted. */
+async function threeAndASpare(lab) {
+  const machines = [1, 2, 3, 4].map((n) => `m${n}`)
+  lab.connect(Object.fromEntries(machines.map((name, i) => [name, { lan: [`${ip(i + 1)}/24`] }])))
+  const all = machines.map((name) => new MemberProcess(name, [...lab.launcher(name), ...LOCKER]))
+  for (const member of all) lab.members.set(member.name, member)
+  await ask(all, 'loaded')
+  const three = all.slice(0, 3)
+  await ask(three, 'start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(3) })
+  await ask(three, 'ready', 3)
+  await all[0].call('hold', 'first')
+  await sleep(SETTLE_MS)
+  check('token' in (await all[2].call('hold', 'key')), 'no lock before the fault')
+  return all
+}
+
+export const exits = {
+  async 'exit: the address of a running holder goes to a new member'(lab) {
+    const [keeper, waiter, holder, spare] = await threeAndASpare(lab)
+    const granted = waiter.call('hold', 'key')
+    lab.ip('hub', 'link set m3-lan down')
+    lab.ip('m4', 'addr flush dev lan')
+    lab.ip('m4', `addr add ${ip(3)}/24 dev lan`)
+    for (const { name } of [keeper, waiter]) lab.ip(name, 'neigh flush all')
+    await spare.call('start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(3) })
+    check('token' in (await granted), 'the lock did not fail over')
+    check(!(await holder.call('holds', 'key')), 'the lock has two holders')
+  },
+
+  async 'exit: firewalls reject a newcomer'(lab) {
+    const [, , holder, newcomer] = await threeAndASpare(lab)
+    const from = `ip saddr ${ip(4)}`
+    for (const n of [1, 2, 3]) {
+      lab.run(`m${n}`, ['sysctl', '-qw', 'net.ipv4.icmp_ratelimit=0'])
+      lab.filter(`m${n}`, `${from} ip protocol tcp reject with tcp reset`, `${from} reject`)
+    }
+    await newcomer.call('start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(4) })
+    const { code } = await newcomer.call('hold', 'key', 14_000)
+    check(code !== undefined, 'the newcomer got a lock that is held')
+    lab.heal()
+    check('token' in (await newcomer.call('hold', 'other')), 'no lock after the firewalls have opened')
+    check(await holder.call('holds', 'key'), 'the holder lost its lock')
+  },
+}

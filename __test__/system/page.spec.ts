@@ -1,0 +1,211 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import type { Browser, Page } from 'playwright-core'
+import { cache } from '../../ts/cache/index.js'
+import type { Cluster } from '../../ts/index.js'
+import { createTestCluster, type TestCluster } from '../../ts/testing.js'
+import { launchBrowser } from '../support/browser.js'
+
+const MARKUP = '<img src=x onerror="window.hurt=1"><script>window.hurt=1</script>'
+
+/** None if this machine lacks one. */
+let browser: Browser | undefined
+let tc: TestCluster
+let url: string
+
+test.before(async () => {
+  browser = await launchBrowser()
+  if (browser === undefined) return
+  tc = await createTestCluster(5, (i) => ({
+    name: ['api-1', 'api-2', 'worker-1', 'worker-2', MARKUP][i] as string,
+    tags: { role: i < 2 ? 'api' : 'worker', zone: `eu-1${'abc'[i % 3]}`, note: MARKUP },
+  }))
+  url = (await (tc.clusters[0] as Cluster).listen({ port: 0 })).url
+})
+test.after.always(async () => {
+  await browser?.close()
+  await tc?.stopAll()
+})
+
+const pill = (page: Page, name: string) =>
+  page.locator('.members tr', { hasText: name }).first().locator('.pill')
+
+/** Pictures go to this folder, if it is set, for people to look at. */
+const pictures = process.env.HEARSAY_PICTURES
+
+test('a cluster of five loses a member and heals a cut, as text, by keyboard, in every form', async (t) => {
+  const shown = browser
+  if (shown === undefined) {
+    t.pass("this machine lacks a browser (Debian's package chromium)")
+    return
+  }
+  const errors: string[] = []
+  const open = async (width: number, colorScheme: 'light' | 'dark'): Promise<Page> => {
+    const page = await shown.newPage({ viewport: { width, height: 900 }, colorScheme })
+    page.on('console', (message) => void (message.type() === 'error' && errors.push(message.text())))
+    page.on('pageerror', (error) => void errors.push(error.message))
+    await page.goto(url)
+    await page.getByText('All 5 living members see each other.').waitFor()
+    return page
+  }
+  const pages = {
+    'wide-light': await open(1_600, 'light'),
+    'wide-dark': await open(1_600, 'dark'),
+    'narrow-light': await open(400, 'light'),
+    'narrow-dark': await open(400, 'dark'),
+  }
+  const picture = async (name: string): Promise<void> => {
+    for (const [form, page] of Object.entries(pages)) {
+      // Nothing may stand out to the side.
+      t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0, `${name} ${form}`)
+      if (pictures) await page.screenshot({ path: `${pictures}/${name}-${form}.png`, fullPage: true })
+    }
+  }
+  const page = pages['wide-light']
+  const self = tc.clusters[0] as Cluster
+  await page.getByText(/All 5 had answered after \d+ ms/).waitFor()
+  await picture('healthy')
+
+  // By keyboard alone: to the members, open the first one's details, close them.
+  await page.keyboard.press('Tab')
+  t.is(await page.evaluate<string>('document.activeElement.textContent'), 'Skip to the members')
+  await page.keyboard.press('Enter')
+  const focused = (): Promise<string> => page.evaluate<string>('document.activeElement.textContent')
+  for (let n = 0; n < 10 && (await focused()) !== 'api-1'; n++) await page.keyboard.press('Tab')
+  await page.keyboard.press('Enter')
+  t.true(await page.getByText(self.self.id).isVisible())
+  await page.keyboard.press('Space')
+  t.false(await page.getByText(self.self.id).isVisible())
+
+  t.is(await page.evaluate('window.hurt'), undefined)
+  t.is(await page.locator('img').count(), 0)
+  t.true(await page.locator('.members button', { hasText: MARKUP }).isVisible())
+
+  const users = cache(self, MARKUP.slice(0, 32), { load: () => 'x' })
+  for (const _ of [1, 2]) await users.get('ada')
+  await page
+    .locator('.caches tr', { hasText: MARKUP.slice(0, 32) })
+    .getByText('1 value, ')
+    .waitFor()
+
+  // The state: keys and values as text, in every form.
+  self.state.set(MARKUP, { note: `${MARKUP}\u202e` })
+  for (const one of Object.values(pages)) {
+    const key = one.locator('.keys button', { hasText: MARKUP })
+    await key.click()
+    await one.locator('.keys pre', { hasText: '\\u202e' }).waitFor()
+  }
+  await picture('state')
+  self.state.set(MARKUP, 'changed')
+  await page.locator('.keys pre', { hasText: '"changed"' }).waitFor()
+  await page.getByLabel('Show keys that begin with this').fill('flags/')
+  await page.getByText('no keys that begin with flags/').waitFor()
+  t.is(await page.evaluate('window.hurt'), undefined)
+  self.state.delete(MARKUP)
+
+  // A lock is shown with its holder until it is given back.
+  const held = await self.lock(MARKUP)
+  await page.locator('.locks tr', { hasText: MARKUP }).getByText('api-1', { exact: true }).waitFor()
+  await picture('locks')
+  await held.release()
+  await page.locator('.locks').waitFor({ state: 'hidden' })
+  t.is(await page.evaluate('window.hurt'), undefined)
+
+  await tc.kill(3)
+  await page.locator('.members .pill.suspect, .members .pill.dead').first().waitFor()
+  // The table and the row of this member in "Who sees whom" say the same at every moment.
+  const [listed, seen] = await page.evaluate<[string[], string[]]>(`[
+    [...document.querySelectorAll('.members tbody tr')].map((row) => row.querySelector('.pill').textContent[0]),
+    [...[...document.querySelectorAll('.views tbody tr')].find((row) => row.textContent.includes('api-1')).querySelectorAll('.cell')].map((cell) => cell.textContent),
+  ]`)
+  t.deepEqual(seen, listed)
+  t.true(listed.some((mark) => mark !== '●'))
+  await pill(page, 'worker-2').getByText('dead').waitFor()
+  await page.getByText(/cluster: 4 alive, 1 dead/).waitFor()
+  await page.locator('.log li', { hasText: /worker-2 was declared dead: accused by / }).waitFor()
+  await page.getByText('All 4 living members see each other.').waitFor()
+
+  tc.partition([0, 1], [2, 4])
+  await pill(page, 'worker-1').getByText('dead').waitFor()
+  await picture('cut')
+  tc.heal()
+  await pill(page, 'worker-1').getByText('alive').waitFor()
+  await page.getByText('All 4 living members see each other.').waitFor()
+  await page.locator('.log li', { hasText: /worker-1 is back/ }).waitFor()
+  self.state.set('flags/beta', { on: true })
+  await page.locator('.tile', { hasText: 'Keys in the state' }).getByText('1', { exact: true }).waitFor()
+  await page.locator('.log li', { hasText: 'a partition healed' }).waitFor({ timeout: 60_000 })
+  await picture('healed')
+
+  await page.getByLabel('Show members with this').fill('role=api')
+  while ((await page.locator('.members tbody tr').count()) !== 2) await sleep(20)
+  t.deepEqual(errors, [])
+})
+
+test('a member with a token asks for it once', async (t) => {
+  const shown = browser
+  if (shown === undefined) {
+    t.pass("this machine lacks a browser (Debian's package chromium)")
+    return
+  }
+  const { url } = await (tc.clusters[1] as Cluster).listen({ port: 0, token: 'let-me-in' })
+  const page = await shown.newPage()
+  await page.goto(url)
+  const secret = page.getByLabel('This member asks for a token')
+  await secret.fill('wrong')
+  await page.keyboard.press('Enter')
+  await page.getByText('wrong token').waitFor()
+  await secret.fill('let-me-in')
+  await page.keyboard.press('Enter')
+  await page.getByText('api-2', { exact: true }).first().waitFor()
+  await page.reload()
+  await page.getByRole('heading', { name: 'Members' }).waitFor()
+  t.false(await secret.isVisible())
+})
+
+test('a replaced member and steady writes leave nothing red, and a replica that stays behind does', async (t) => {
+  const shown = browser
+  if (shown === undefined) {
+    t.pass("this machine lacks a browser (Debian's package chromium)")
+    return
+  }
+  await using own = await createTestCluster(3, (i) => ({
+    name: ['web-a', 'constructor', 'web-c', 'web-d'][i] as string,
+    logger: {},
+  }))
+  const self = own.clusters[0] as Cluster
+  const page = await shown.newPage({ viewport: { width: 1_400, height: 900 } })
+  const errors: string[] = []
+  page.on('pageerror', (error) => void errors.push(error.message))
+  await page.goto((await self.listen({ port: 0 })).url)
+  await own.kill(2)
+  await page.getByText(/cluster: 2 alive, 1 dead/).waitFor()
+  await own.add()
+  await pill(page, 'web-c').getByText('replaced').waitFor()
+  await page.getByText('cluster: all 3 alive').waitFor()
+  await page.getByText('3 of 3', { exact: true }).waitFor()
+  if (pictures) await page.screenshot({ path: `${pictures}/replaced.png` })
+
+  // Rounds of reports with a chosen clock, in one turn of the page, so that no real round comes between them.
+  const rounds = (roots: string[]) =>
+    page.evaluate<[string, number, string]>(`{
+      const report = state.reports.get('web-a')
+      let now = 0
+      performance.now = () => now
+      for (const root of ${JSON.stringify(roots)}) {
+        now += 10_000
+        state.round = [{ from: 'web-a', value: { ...report, root: 'own' + now } }, { from: 'web-d', value: { ...report, root } }]
+        take('reported', {})
+      }
+      delete performance.now
+      drawTiles()
+      drawMembers()
+      ;[rows.get('web-d').cells.replica.textContent, document.querySelectorAll('.bad, .pill.dead').length, $('#tiles').textContent]
+    }`)
+  const [status, red, tiles] = await rounds(['1', '2', '3', '4'])
+  t.deepEqual([status, red], ['catching up', 0])
+  t.deepEqual(tiles.match(/changes?\b/g), ['changes'])
+  t.like(await rounds(['5', '5', '5']), ['behind', 2])
+  t.deepEqual(errors, [])
+  await page.close()
+})

@@ -1,0 +1,211 @@
+import { type ChildProcess, fork } from 'node:child_process'
+import cluster, { type Worker as ClusterWorker } from 'node:cluster'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { mkdtemp, readdir, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { basename, join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { Worker } from 'node:worker_threads'
+import anyTest, { type ExecutionContext, type TestFn } from 'ava'
+// @ts-expect-error It has no types of its own.
+import { freePort } from '../../benches/processes.mjs'
+import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import type { Asked, Told } from './member.process.js'
+
+const test = anyTest as TestFn<{ ends: (() => unknown)[] }>
+
+test.beforeEach((t) => {
+  t.context = { ends: [] }
+  t.timeout(180_000)
+})
+test.afterEach.always(async (t) => {
+  for (const end of t.context.ends.reverse()) await end()
+})
+
+const main = new URL('member.process.ts', import.meta.url)
+const loader = ['--disable-warning=DEP0205', '--import=@oxc-node/core/register']
+
+interface Process {
+  told: Promise<Told>
+  ask(asked: Asked): Promise<Told>
+  /** Sends `leave` and waits for the end. */
+  leave(): Promise<void>
+  kill(): void
+}
+
+type Context = ExecutionContext<{ ends: (() => unknown)[] }>
+
+function heard(from: { once(event: 'message', heard: (told: Told) => void): unknown }): Promise<Told> {
+  return new Promise((resolve) => from.once('message', resolve))
+}
+
+function processOf(t: Context, child: ChildProcess | ClusterWorker): Process {
+  const kill = (): void => void ('process' in child ? child.process : child).kill('SIGKILL')
+  t.context.ends.push(kill)
+  return {
+    told: heard(child),
+    ask: (asked) => {
+      const answer = heard(child)
+      child.send(asked)
+      return answer
+    },
+    leave: async () => {
+      const end = once(child, 'exit')
+      child.send('leave')
+      await end
+    },
+    kill,
+  }
+}
+
+/** As PM2's fork mode starts them: the same script, arguments and environment each time. */
+function start(t: Context, options: ClusterOptions): Process {
+  const env = { ...process.env, MEMBER_OPTIONS: JSON.stringify(options) }
+  return processOf(t, fork(main, { env, execArgv: loader }))
+}
+
+const members = (count: number): { members: number } => ({ members: count })
+
+test('three processes with one configuration, started at once, are one cluster', async (t) => {
+  const port = await freePort()
+  const options = {
+    name: 'api',
+    bind: `127.0.0.1:${port}`,
+    seeds: [`127.0.0.1:${port}`],
+    profile: 'local' as const,
+  }
+  const all = [1, 2, 3].map(() => start(t, options))
+  for (const told of await Promise.all(all.map((p) => p.told))) t.is(told.error, undefined)
+  const seen = await Promise.all(all.map((p) => p.ask(members(3))))
+  const names = seen.map(({ name }) => name).sort()
+  t.is(new Set(names).size, 3)
+  t.is(names[0], 'api')
+  for (const name of names.slice(1)) t.regex(name, /^api-[0-9a-f]{8}$/)
+  for (const { names: others } of seen) t.deepEqual(others, names)
+  t.is(seen.filter((told) => told.port === port).length, 1)
+})
+
+test('workers of node:cluster with one name, each on a free port, get names of their own', async (t) => {
+  const seed = await Cluster.start({ name: 'seed', profile: 'local' })
+  t.context.ends.push(() => seed.stop())
+  const options = { name: 'web', seeds: [seed.self.address], profile: 'local', joinTimeoutMs: 60_000 }
+  cluster.setupPrimary({ exec: fileURLToPath(main), execArgv: loader })
+  const env = { MEMBER_OPTIONS: JSON.stringify(options) }
+  const first = processOf(t, cluster.fork(env))
+  t.is((await first.told).name, 'web')
+  const others = [1, 2].map(() => processOf(t, cluster.fork(env)))
+  for (const { told } of others) {
+    const { error, name } = await told
+    t.is(error, undefined)
+    t.regex(name, /^web-[0-9a-f]{8}$/)
+  }
+  t.is((await first.ask(members(4))).names.length, 4)
+})
+
+test('worker threads share a port, and a store folder each with its own', async (t) => {
+  const folder = await mkdtemp(join(tmpdir(), 'hearsay-threads-'))
+  t.context.ends.push(() => rm(folder, { recursive: true, force: true }))
+  const port = await freePort()
+  const options = { name: 'thread', bind: `127.0.0.1:${port}`, profile: 'local', storage: { path: folder } }
+  const threads = [1, 2, 3].map(() => new Worker(main, { workerData: options, execArgv: loader }))
+  for (const thread of threads) t.context.ends.push(() => thread.terminate())
+  for (const told of await Promise.all(threads.map(heard))) t.is(told.error, undefined)
+  const answers = threads.map(heard)
+  for (const thread of threads) thread.postMessage(members(3))
+  for (const { names } of await Promise.all(answers)) t.is(new Set(names).size, 3)
+  // Which number a subfolder gets depends on who looks at which folder first.
+  const files = await readdir(folder, { recursive: true })
+  t.is(files.filter((path) => basename(path) === 'hearsay.log').length, 3, files.join())
+})
+
+test('a restart that overlaps: the new process joins through the old one, and then keeps its port for newcomers', async (t) => {
+  const port = await freePort()
+  const path = await mkdtemp(join(tmpdir(), 'hearsay-overlap-'))
+  t.context.ends.push(() => rm(path, { recursive: true, force: true }))
+  const options: ClusterOptions = {
+    name: 'app',
+    bind: `127.0.0.1:${port}`,
+    profile: 'local',
+    joinTimeoutMs: 60_000,
+    storage: { path },
+  }
+  const old = start(t, options)
+  t.is((await old.told).port, port)
+  await old.ask({ ...members(1), set: 'kept' })
+  const young = start(t, options)
+  const first = await young.told
+  t.deepEqual([first.error, first.keys], [undefined, ['kept']])
+  t.not(first.port, port)
+  await young.ask(members(2))
+  await old.leave()
+  await young.ask(members(1))
+  // Elsewhere the address stands among the seeds. Whoever has it meanwhile, newcomers find the cluster by it.
+  const next = await Cluster.start({ name: 'next', seeds: [`127.0.0.1:${port}`], profile: 'local' })
+  t.context.ends.push(() => next.stop())
+  await next.ready({ members: 2, timeoutMs: 120_000 })
+  t.deepEqual(next.state.keys(), ['kept'])
+  const third = start(t, options)
+  t.like(await third.told, { error: undefined, name: 'app' })
+  t.is((await third.ask(members(3))).names.length, 3)
+  if (process.platform !== 'linux') return
+  // The third one takes the port over before a new process has started, so this one does not take itself for the first.
+  young.kill()
+  const fourth = start(t, options)
+  const { error, name } = await fourth.told
+  t.is(error, undefined)
+  t.regex(name, /^app-[0-9a-f]{8}$/)
+  t.is((await fourth.ask(members(3))).names.length, 3)
+})
+
+test('a port of a foreign program or of another cluster is an error', async (t) => {
+  const foreign = createSocket('udp4')
+  await new Promise<void>((resolve) => foreign.bind(0, '127.0.0.1', resolve))
+  t.context.ends.push(() => foreign.close())
+  const key = (byte: number): Uint8Array[] => [new Uint8Array(32).fill(byte)]
+  const labelled = await Cluster.start({ cluster: 'a' })
+  const sealed = await Cluster.start({ keys: key(1) })
+  t.context.ends.push(() => Promise.all([labelled.stop(), sealed.stop()]))
+  const cases: ClusterOptions[] = [
+    { bind: `127.0.0.1:${foreign.address().port}` },
+    { bind: labelled.self.address, cluster: 'b' },
+    { bind: sealed.self.address },
+    { bind: sealed.self.address, keys: key(2) },
+  ]
+  await Promise.all(
+    cases.map((options) =>
+      t.throwsAsync(Cluster.start(options), {
+        code: 'ERR_HEARSAY_BIND',
+        message: new RegExp(options.bind ?? ''),
+      }),
+    ),
+  )
+  const beside = await Cluster.start({ bind: sealed.self.address, keys: key(1) })
+  t.context.ends.push(() => beside.stop())
+  t.is(beside.size, 2)
+})
+
+test('the checks of the scenes with messages notice each broken promise', async (t) => {
+  const { compareLeave, compareMail, overtaken } = await import('./trials/message-checker.mjs' as string)
+  const unsure = { id: 2, code: 'ERR_HEARSAY_UNKNOWN_MEMBER', mayHaveRun: true }
+  t.deepEqual(compareLeave([{ id: 1 }, unsure], [{ id: 1 }]), [
+    'as a member left, request 2 ran 0 times and failed with ERR_HEARSAY_UNKNOWN_MEMBER, mayHaveRun: true',
+  ])
+  t.deepEqual(compareMail([{ id: 1 }, unsure, { id: 3 }, { id: 4 }], [1, 3, 3]), [
+    'send 3 was delivered 2 times',
+    'send 4 was delivered 0 times',
+  ])
+  t.deepEqual(overtaken([0, 2, 4, 3, 1].map((id, at) => ({ id, at }))), { id: 1, by: 3 })
+})
+
+test('what processes say to each other comes once, in order and whole while some are killed, stopped, cut off and replaced', async (t) => {
+  const { trial } = (await import('./trials/messages.mjs' as string)) as {
+    trial(of: object): Promise<{ heard: number; request: number; whole: number; violations: string[] }>
+  }
+  const found = await trial({ rounds: 5, members: 4, seed: 1, longestMs: 1_000 })
+  const { heard, request, whole, violations } = found
+  t.deepEqual(violations, [])
+  // These are held to having heard everything.
+  t.is(whole, 4)
+  t.true(heard > 0 && request > 0)
+})

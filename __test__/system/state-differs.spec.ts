@@ -1,0 +1,32 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import type { Cluster, Problem } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+
+const differs = (cluster: Cluster): Problem | undefined =>
+  cluster.health().problems.find(({ code }) => code === 'state-differs')
+
+// No option shortens the minute after which a difference is reported. The test only waits meanwhile, so others run beside it.
+test('a value that one member cannot take is named by health, until the members are equal again', async (t) => {
+  t.timeout(600_000)
+  await using members = await createTestCluster(2, (index) => ({
+    logger: {},
+    limits: { valueBytesMax: index === 0 ? 1_000 : 16 },
+  }))
+  const [has, lacks] = members.clusters as [Cluster, Cluster]
+  has.state.set('k', 'x'.repeat(100))
+  while (!members.clusters.every(differs)) await sleep(100)
+  t.false(lacks.state.has('k'))
+  for (const [told, other] of [
+    [has, lacks],
+    [lacks, has],
+  ] as const) {
+    t.like(differs(told), { severity: 'error', evidence: { detail: other.self.name } })
+    t.true(Number(differs(told)?.evidence.lastingMs) >= 60_000)
+    t.false(told.health().healthy)
+  }
+
+  has.state.set('k', 'short')
+  while (members.clusters.some(differs)) await sleep(100)
+  t.is(lacks.state.get('k'), 'short')
+})

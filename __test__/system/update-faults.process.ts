@@ -1,0 +1,44 @@
+// A member that stops its own process between a read and a write. Arguments: the seed, and the name of a recipe.
+import { Cluster, type HearsayError } from '../../ts/index.js'
+
+const [seed = '', recipe = ''] = process.argv.slice(2)
+process.on('disconnect', () => process.exit())
+const cluster = await Cluster.start({ name: 'child', seeds: [seed] })
+const { state } = cluster
+
+function pause(): void {
+  process.send?.('pausing')
+  process.kill(process.pid, 'SIGSTOP')
+}
+
+function pausedIncrement(n = 0): number {
+  pause()
+  return n + 1
+}
+
+const recipes: Record<string, () => Promise<unknown>> = {
+  update: () => state.update('orders', pausedIncrement),
+  set: () =>
+    cluster.lock('orders', (lock) =>
+      state.set('orders', pausedIncrement(state.get('orders') as number), { lock }),
+    ),
+  delete: () =>
+    cluster.lock('orders', (lock) => {
+      pause()
+      return state.delete('orders', { lock })
+    }),
+  'fenced update': () =>
+    cluster.lock('orders', (lock) => {
+      const next = pausedIncrement(state.get('orders') as number)
+      return state.update('orders', () => next, { lock })
+    }),
+}
+
+process.once('message', async () => {
+  const failure = await recipes[recipe]?.().catch((error: HearsayError) => error)
+  const { code, mayHaveRun } = failure as HearsayError
+  // An update reads the newest value of all members, so it would return a stale write of this one.
+  process.send?.({ code, mayHaveRun, value: await state.update('orders', (n) => n, { timeoutMs: 90_000 }) })
+})
+await cluster.ready({ timeoutMs: 60_000 })
+process.send?.('ready')

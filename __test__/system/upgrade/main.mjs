@@ -1,0 +1,176 @@
+// `npm run test:system -- upgrade FOLDER [--members N]`: a rolling upgrade on loopback, from the package in FOLDER (an older version with `dist/`
+// and `native/`) to this one. One member after the other is replaced; at each step members of both versions write, broadcast and
+// ask, and everybody must have it all; the calls that only this version has work towards both. Prints one line for each step and ends
+// with 1 if anything is missing.
+
+import { join, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { pathToFileURL } from 'node:url'
+import { parseArgs } from 'node:util'
+import { setup } from '../../../scripts/build/setup.mjs'
+import { until as wait } from '../../support/until.mjs'
+import { checkKeys } from './keys.mjs'
+import { checkRealtime } from './realtime.mjs'
+import { checkStores } from './stores.mjs'
+import { checkTracing } from './tracing.mjs'
+import { tryUpdates } from './updates.mjs'
+import { checkSavedVotes } from './votes.mjs'
+
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  options: { members: { type: 'string', default: '6' } },
+})
+const [folder] = positionals
+const count = Number(values.members)
+if (folder === undefined || !(count >= 2)) {
+  console.error('usage: npm run test:system -- upgrade FOLDER [--members N, at least 2]')
+  process.exit(2)
+}
+const WRITES = 20
+const CLAIMS = 20
+const AT_MOST_MS = 10_000
+/** After this time a request has been repeated. */
+const REPEATED_MS = 700
+/** After more answers than this, a member is told which ones it may forget. */
+const ASKED = 80
+
+await setup()
+const older = await import(pathToFileURL(join(resolve(folder), 'dist/index.js')).href)
+const newer = await import('../../../dist/index.js')
+
+let lastToken = 0
+/** Slow requests that have run. */
+const ran = new Set()
+let slowRequests = 0
+/** @type {{ cluster: any, isNew: boolean, heard: Set<string> }[]} */
+const members = []
+
+async function start({ Cluster }, name, isNew) {
+  const seeds = members.map(({ cluster }) => cluster.self.address)
+  const cluster = await Cluster.start({
+    name,
+    cluster: 'upgrade',
+    bind: '127.0.0.1:0',
+    profile: 'local',
+    seeds,
+  })
+  const heard = new Set()
+  cluster.subscribe('news', (payload) => heard.add(String(payload)))
+  cluster.respond('version', () => (isNew ? 'new' : 'old'))
+  cluster.respond('slow', async (asked) => {
+    if (ran.has(asked)) throw new Error(`request ${asked} runs twice`)
+    ran.add(asked)
+    await sleep(REPEATED_MS)
+    return asked
+  })
+  return { cluster, isNew, heard }
+}
+
+const until = (done, what) => wait(what, AT_MOST_MS, async () => done(), 1)
+
+/** A request that is repeated before it is answered. */
+async function askSlowly(asking, name) {
+  const asked = ++slowRequests
+  const answer = await asking.request(name, 'slow', asked, { timeoutMs: AT_MOST_MS })
+  if (answer !== asked) throw new Error(`${name} answered ${answer} to request ${asked}`)
+}
+
+/** Members of both versions send to and ask each other: many quick requests, and slow ones. */
+async function askEachOther(step) {
+  const asked = []
+  for (const { cluster: asking } of members) {
+    for (const { cluster, isNew, heard } of members) {
+      const text = `${step} from ${asking.self.name} alone`
+      asked.push(asking.send(cluster.self.name, 'news', text).then(() => until(() => heard.has(text), text)))
+      asked.push(askSlowly(asking, cluster.self.name))
+      for (let n = 0; n < ASKED; n++) {
+        const answer = asking.request(cluster.self.name, 'version', null).then((version) => {
+          if (version !== (isNew ? 'new' : 'old')) throw new Error(`${cluster.self.name} answered ${version}`)
+        })
+        asked.push(answer)
+      }
+    }
+  }
+  await Promise.all(asked)
+}
+
+/** Tests calls that only this version has, in a cluster with older members, and checks that older members can still read the state. */
+async function tryNewCalls(step) {
+  const news = members.filter(({ isNew }) => isNew).map(({ cluster }) => cluster)
+  if (news.length === 0) return
+  const bytes = Uint8Array.of(0, 255, step)
+  news[0].namespace('upgrade', { codec: 'bytes' }).state.set('bytes', bytes)
+  const { state } = news.at(-1).namespace('upgrade', { codec: 'bytes' })
+  await until(() => state.get('bytes')?.[2] === step, 'a value of a namespace')
+  const claiming = members.map(({ cluster }) => cluster).filter((cluster) => 'claim' in cluster)
+  for (let i = 0; i < CLAIMS; i++) {
+    const granted = await Promise.all(claiming.map((cluster) => cluster.claim(`step ${step}/${i}`)))
+    if (granted.filter(Boolean).length !== 1) throw new Error(`a claim was granted to ${granted}`)
+  }
+  for (const cluster of news) {
+    const token = await cluster.lock('upgrade', (held) => held.token)
+    if (token <= lastToken) throw new Error(`a lock got token ${token} after ${lastToken}`)
+    lastToken = token
+  }
+  for (const { cluster } of members) cluster.state.entries()
+}
+
+/** Lets all members write in turn. Returns the median and the longest time until all have a write. */
+async function exchange(step) {
+  await Promise.all(members.map(({ cluster }) => cluster.waitFor({ members: count, timeoutMs: AT_MOST_MS })))
+  const times = []
+  for (let i = 0; i < WRITES; i++) {
+    const key = `step${step}/${i}`
+    const began = performance.now()
+    members[i % count].cluster.state.set(key, i)
+    await until(() => members.every(({ cluster }) => cluster.state.get(key) === i), `${key} everywhere`)
+    times.push(performance.now() - began)
+  }
+  for (const { cluster } of members) cluster.broadcast('news', `${step} from ${cluster.self.name}`)
+  const broadcasts = members.map(({ cluster }) => `${step} from ${cluster.self.name}`)
+  await until(() => members.every(({ heard }) => broadcasts.every((text) => heard.has(text))), 'broadcasts')
+  for (const { cluster } of [members[0], members.at(-1)]) {
+    const answers = []
+    for await (const answer of cluster.query('version', null, { timeoutMs: 5_000 })) answers.push(answer)
+    if (answers.length !== count) throw new Error(`${answers.length} of ${count} members answered a query`)
+  }
+  await askEachOther(step)
+  await tryNewCalls(step)
+  await tryUpdates(members)
+  await until(() => new Set(members.map(({ cluster }) => cluster.root())).size === 1, 'equal roots')
+  times.sort((a, b) => a - b)
+  const isNew = members.filter((member) => member.isNew).length
+  console.log(
+    `${count - isNew} older, ${isNew} new: ${WRITES} writes, ${count} broadcasts, 2 queries complete; a write to all in ` +
+      `${times[WRITES / 2].toFixed(1)} ms, the slowest in ${times.at(-1).toFixed(0)} ms`,
+  )
+}
+
+let failed = false
+try {
+  await checkKeys(older, newer)
+  for (let i = 0; i < count; i++) members.push(await start(older, `m${i}`, false))
+  await exchange(0)
+  for (let i = 0; i < count; i++) {
+    const leaving = members[i].cluster
+    // A member that leaves answers what it has accepted.
+    const asked = members
+      .filter(({ cluster }) => cluster !== leaving)
+      .map(({ cluster }) => askSlowly(cluster, leaving.self.name))
+    await sleep(REPEATED_MS / 10)
+    await Promise.all([leaving.leave({ timeoutMs: AT_MOST_MS }), ...asked])
+    const [old] = members.splice(i, 1)
+    await old.cluster.stop()
+    members.splice(i, 0, await start(newer, `m${i}`, true))
+    await exchange(i + 1)
+  }
+  await checkSavedVotes(folder, older, newer)
+  await checkTracing(older, newer)
+  await checkRealtime(folder)
+  await checkStores(folder)
+} catch (error) {
+  failed = true
+  console.error(`FAILED: ${error.message}`)
+}
+await Promise.all(members.map(({ cluster }) => cluster.stop()))
+process.exit(failed ? 1 : 0)

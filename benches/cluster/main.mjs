@@ -1,0 +1,158 @@
+// `npm run bench:cluster`: measures members on loopback in a few processes, beside the simulator, and prints tables. `-- --json` prints one
+// object per row and nothing else, `-- --small` is a quick run, `-- --members 8,32` picks the sizes, `-- --keys 1000000` sets the keys of
+// `state`, `scattered` and `bulk`, `-- --only spread,state,scattered,bulk,cost,crash,waits` runs these parts, `-- --library DIR` measures
+// `waits` with another built version. Other libraries: `npm run bench:peers`.
+import { resolve } from 'node:path'
+import { parseArgs } from 'node:util'
+import { setup } from '../../scripts/build/setup.mjs'
+import { choose, machine, printTable, ROOT } from '../../scripts/build/tools.mjs'
+
+const text = { type: 'string' }
+const flag = { type: 'boolean', default: false }
+const options = { json: flag, small: flag, members: text, only: text, keys: text, library: text }
+const { values } = parseArgs({ options })
+const { small, json } = values
+const sizes = (values.members ?? (small ? '8,32' : '8,32,100')).split(',').map(Number)
+const keys = Number(values.keys ?? (small ? 10_000 : 100_000))
+const say = (line) => process.stderr.write(`  ${line}\n`)
+
+/** Prints an object with all figures, or a title and tables of the most important ones. */
+function print(found, title, ...tables) {
+  if (json) {
+    console.log(JSON.stringify(found))
+    return
+  }
+  console.log(`\n${title}`)
+  for (const table of tables) printTable(table)
+}
+
+await setup({ dev: false })
+const { simulate } = await import('../../dist/index.js')
+const measure = async (part, ...given) => (await import(`./${part}.mjs`)).measure(...given)
+
+/** Measures the spread of updates and broadcasts in the simulator, with this one-way delay between the members. */
+async function simulated(members, delayMs) {
+  const options = { members, seed: 1, delayMs, config: { profile: 'lan' } }
+  const repetitions = small ? 8 : 30
+  const [rumor, broadcast] = await Promise.all([
+    simulate({ ...options, scenario: { kind: 'rumor', writes: repetitions, valueBytes: 100 } }),
+    simulate({ ...options, scenario: { kind: 'broadcast', broadcasts: repetitions, payloadBytes: 100 } }),
+  ])
+  const spread = ({ figures }) => ({
+    t50Ms: figures.halfMs.median,
+    t99Ms: figures.mostMs.median,
+    t100Ms: figures.allMs.median,
+    lost: figures.late,
+  })
+  return { update: spread(rumor), broadcast: spread(broadcast), idle: rumor.figures.idle }
+}
+
+/** What was sent, as a multiple of the bytes that had to move. */
+const withFloor = (figures) => ({ ...figures, besideFloor: figures.bytes / figures.floorBytes })
+
+const PARTS = {
+  async spread() {
+    const { calibrate } = await import('./spread.mjs')
+    const pair = await simulate({ members: 2, scenario: { kind: 'rumor', writes: 200, valueBytes: 100 } })
+    const way = await calibrate(small ? 20 : 60)
+    const simulatedMs = pair.figures.allMs.median
+    const extraMs = Math.max(0, way.otherMs - simulatedMs)
+    const oneWay = { ...way, simulatedMs, extraMs }
+    const what =
+      'One way between two members. "With this machine\'s way" is the simulation with `extraMs` more per hop.'
+    print({ row: 'way', ...oneWay }, what, [oneWay])
+    const plan = {
+      processes: 4,
+      repetitions: small ? 8 : 30,
+      idleMs: small ? 4_000 : 15_000,
+      seconds: small ? 3 : 5,
+      rates: small ? [100, 500] : [50, 100, 250, 500, 750, 1_000, 1_250, 1_500, 2_000],
+      say,
+    }
+    for (const members of sizes) {
+      const ours = await measure('spread', members, plan)
+      const virtual = await simulated(members, 0.3)
+      const withWay = await simulated(members, 0.3 + extraMs)
+      print(
+        { row: 'spread', ...ours, simulated: virtual, simulatedWithWay: withWay },
+        `${members} members in ${ours.processes} processes, joined in ${ours.joinMs.toFixed()} ms: updates and broadcasts of 100 B, idle load of a member, and rates of updates`,
+        {
+          'one update': ours.update,
+          'one update, simulated': virtual.update,
+          "one update, with this machine's way": withWay.update,
+          'one broadcast': ours.broadcast,
+          'one broadcast, simulated': virtual.broadcast,
+          "one broadcast, with this machine's way": withWay.broadcast,
+        },
+        { idle: ours.idle, simulated: virtual.idle },
+        ours.ladder,
+      )
+    }
+  },
+
+  async state() {
+    const idleMs = small ? 5_000 : 15_000
+    const state = await measure('repair', { keys, differing: [1, 10, 1_000], idleMs, say })
+    print(
+      { row: 'state', ...state },
+      `State, ${state.members} members in a process each: keys of 100 B to four newcomers, then keys that differ after a cut, from the heal on`,
+      [withFloor(state.fill)],
+      state.repairs.map(withFloor),
+    )
+  },
+
+  async scattered() {
+    const scattered = await measure('scattered', { keys: keys * 5, say })
+    const title = `Scattered differences among ${scattered.keys} keys of 100 B, written on one of two members while they were apart`
+    print({ row: 'scattered', ...scattered }, title, scattered.repairs)
+  },
+
+  async bulk() {
+    const bulk = await measure('bulk', { keys, idleMs: small ? 10_000 : 30_000, say })
+    const { idle, during, ...copy } = bulk
+    print(
+      { row: 'bulk', ...bulk },
+      'Keys of 100 B to a third member, and the time between heartbeats of the source at the second one',
+      [withFloor(copy)],
+      { idle, meanwhile: during },
+    )
+  },
+
+  async cost() {
+    const plan = { seconds: small ? 2 : 5, repetitions: small ? 2 : 5, say }
+    const cost = await measure('cost', { members: 8, rate: 500, ...plan })
+    print({ row: 'cost', ...cost }, 'Processor time, each member in a process of its own', [cost])
+  },
+
+  async crash() {
+    for (const members of values.members === undefined ? [3, 8, 32] : sizes) {
+      const crash = await measure('crash', { members, crashes: small ? 5 : 20, halves: small ? 2 : 5, say })
+      const { one, half } = crash
+      print(
+        { row: 'crash', ...crash },
+        `Killed processes of ${members}, ms until others are told; ${one.falseDeaths + half.falseDeaths} false deaths`,
+        {
+          'one: first other member': one.firstMs,
+          'one: last': one.lastMs,
+          'half at once: first other member': half.firstMs,
+          'half at once: last': half.lastMs,
+        },
+      )
+    }
+  },
+
+  async waits() {
+    const root = resolve(values.library ?? ROOT)
+    const kills = small ? 3 : 10
+    const waits = await measure('waits', { root, kills, say })
+    const title = `What waits for a member goes on for so many ms after its process was killed, ${kills} times`
+    print({ row: 'waits', root, kills, waits }, title, waits)
+  },
+}
+
+const about = machine()
+print(
+  { row: 'machine', ...about },
+  `${about.text}. Members share these CPUs and this loopback: times are upper bounds. They run from the call in one process to the callback in another, medians of the repetitions over all other members.`,
+)
+for (const part of choose(values.only, Object.keys(PARTS))) await PARTS[part]()

@@ -1,0 +1,117 @@
+// `npm run bench:locks [-- --members 3,10,100]`: how long locks take, beside Redlock on one Redis server. All members
+// of a cluster run in this process, on loopback. Only the holder that is killed has its own process. Prints a table.
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import { MemberProcess } from '../../__test__/support/member-process.mjs'
+import { installPackages, temporary } from '../../scripts/build/tools.mjs'
+import { missing, startServer } from '../messaging/servers.mjs'
+import { quantile } from '../processes.mjs'
+
+const LOCKS = 200
+const KILLS = 5
+const LIBRARIES = ['ioredis@5.8.2', 'redlock@4.2.0']
+
+/** Runs `act` `count` times. Returns the median and 99th percentile of the ms that it returns, or takes if it returns nothing. */
+async function times(count, act) {
+  const durations = []
+  for (let n = 0; n < count; n++) {
+    const began = performance.now()
+    const took = await act(n)
+    durations.push(took ?? performance.now() - began)
+  }
+  const at = (share) => quantile(durations, share).toFixed(2)
+  return `${at(0.5)} ms (median), ${at(0.99)} ms (99 %)`
+}
+
+/** How long a lock takes from its release by one to its release by the other, who waits for it. `lock` takes it for one of the two. */
+const passedOn = (count, [one, other], lock) =>
+  times(count, async () => {
+    const held = await lock(one)
+    const next = lock(other)
+    await sleep(2)
+    const began = performance.now()
+    await held.release()
+    await (await next).release()
+    return performance.now() - began
+  })
+
+async function hearsay(count) {
+  const { createTestCluster } = await import('../../dist/testing.js')
+  const members = await createTestCluster(count)
+  await measure(members, count).finally(() => members.stopAll())
+}
+
+async function measure(members, count) {
+  const [a, b, c] = members.clusters
+  c.respond('ping', () => null)
+  await a.lock('first', () => undefined)
+  // Meanwhile the cluster chooses its voters, by whose majority locks are granted.
+  await sleep(5_000)
+  const print = (what, found) =>
+    console.log(`${String(count).padStart(4)} members  ${what.padEnd(44)} ${found}`)
+  print(
+    'a request and its answer',
+    await times(LOCKS, () => b.request(c.self.name, 'ping', null).then(() => undefined)),
+  )
+  print('a free lock, taken and given back', await times(LOCKS, (n) => b.lock(`free ${n}`, () => undefined)))
+  print('passed on after a release', await passedOn(LOCKS, [b, c], (member) => member.lock('passed')))
+  // A keeper looks for members that have ended lately, so this comes before any is killed.
+  const datagrams = async () => {
+    const sent = () => members.clusters.reduce((sum, member) => sum + member.metrics().messagesSent.locks, 0)
+    const before = sent()
+    await sleep(20_000)
+    return ((sent() - before) / 20).toFixed(1)
+  }
+  const idle = await b.lock('idle')
+  await sleep(1_000)
+  const withOneHolder = await datagrams()
+  const otherLocks = await Promise.all(members.clusters.map((cluster, n) => cluster.lock(`idle ${n}`)))
+  await sleep(1_000)
+  print('messages a second: one holder; all hold', `${withOneHolder}; ${await datagrams()}`)
+  await Promise.all([idle, ...otherLocks].map((lock) => lock.release()))
+  const killed = await times(KILLS, async (n) => {
+    const holder = await MemberProcess.start(`holder-${n}`, [a.self.address], { cluster: undefined })
+    await holder.call('lock', `killed ${n}`)
+    await sleep(3_000)
+    const next = b.lock(`killed ${n}`)
+    await sleep(100)
+    const began = performance.now()
+    void holder.kill()
+    await (await next).release()
+    return performance.now() - began
+  })
+  print('passed on after its holder was killed', killed)
+}
+
+async function redlock() {
+  const server = await startServer('redis')
+  const folder = temporary('redlock')
+  await installPackages(folder, LIBRARIES)
+  const require = createRequire(join(folder, 'package.json'))
+  const client = new (require('ioredis'))(server.port, '127.0.0.1')
+  const locks = new (require('redlock'))([client], { retryDelay: 50, retryCount: 1_000 })
+  const print = (what, found) => console.log(`Redlock, one Redis server  ${what.padEnd(32)} ${found}`)
+  const free = await times(LOCKS, async (n) => {
+    const lock = await locks.lock(`free ${n}`, 10_000)
+    await lock.unlock()
+  })
+  print('a free lock, taken and given back', free)
+  const lock = async () => {
+    const held = await locks.lock('passed', 10_000)
+    return { release: () => held.unlock() }
+  }
+  print('passed on after a release', await passedOn(50, [], lock))
+  console.log(
+    'Redlock, one Redis server  passed on after its holder was killed: when its lifetime is over, 10 s here',
+  )
+  client.disconnect()
+  await server.stop()
+}
+
+const { values } = parseArgs({ options: { members: { type: 'string', default: '3,10,100' } } })
+for (const count of values.members.split(',')) await hearsay(Number(count))
+const why = missing('redis')
+if (why === undefined) await redlock()
+else console.log(`Redlock is skipped: ${why}`)

@@ -1,0 +1,136 @@
+// `npm run bench:presence`: people come and go on five servers, one is killed, one comes, and four are replaced. Prints what that costs.
+// `-- --people 20000` makes a smaller run, `-- --json` prints an object, `-- --built` uses the library as it is built.
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import { MemberProcess } from '../../__test__/support/member-process.mjs'
+import { setup } from '../../scripts/build/setup.mjs'
+import { ROOT } from '../../scripts/build/tools.mjs'
+import { median, sum } from '../processes.mjs'
+
+const flag = { type: 'boolean', default: false }
+const options = { people: { type: 'string', default: '200000' }, json: flag, built: flag }
+const { values } = parseArgs({ options })
+const SERVERS = 5
+const PEOPLE = Number(values.people)
+const EACH = PEOPLE / SERVERS
+const rooms = Math.ceil(PEOPLE / 10)
+
+const MEMBER = [process.execPath, '--expose-gc', join(ROOT, 'benches/presence/member.mjs')]
+const servers = []
+let number = 0
+
+async function start() {
+  const seeds = servers.slice(0, 1).map(({ address }) => address)
+  const server = await MemberProcess.start(`s${++number}`, seeds, { profile: undefined }, MEMBER)
+  servers.push(server)
+  return server
+}
+
+function stop() {
+  return Promise.all(servers.splice(0).map((server) => server.end()))
+}
+
+const all = (act, given) => Promise.all(servers.map((server, i) => server.call(act, given?.(i))))
+
+const mean = (numbers) => sum(numbers) / numbers.length
+async function known(count) {
+  while ((await all('people', () => ({ rooms }))).some((people) => people !== count)) await sleep(20)
+}
+
+const figures = {}
+async function measure() {
+  for (let i = 0; i < SERVERS; i++) await start()
+  const empty = await all('heap')
+  let began = performance.now()
+  await all('open', (i) => ({ from: i * EACH, count: EACH, rooms, aSecond: 10_000 }))
+  await known(PEOPLE)
+  figures['known to all after, ms'] = performance.now() - began
+  const full = await all('heap')
+  figures['heap of a server, MB'] = mean(full) / 1e6
+  figures['heap for a person, B'] = (mean(full) - mean(empty)) / PEOPLE
+
+  let next = PEOPLE
+  /** Opens and closes so many tabs a second at each server; gives the processor's share of each. */
+  const change = (seconds, aSecond) => {
+    const from = next
+    next += SERVERS * seconds * aSecond
+    return all('change', (i) => ({ from: from + i * seconds * aSecond, seconds, rooms, aSecond }))
+  }
+  // The timers of the loop that opens and closes tabs take a part of the processor of their own.
+  const idle = await change(5, 1)
+  // Until as many people go for good as come.
+  const changing = change(8, 200)
+  const delays = []
+  for (let i = 0; i < 30; i++) {
+    const seen = servers[1].call('sees', { room: 'marks', id: `mark ${i}` })
+    const at = await servers[0].call('add', { room: 'marks', id: `mark ${i}` })
+    delays.push((await seen) - at)
+    // Not in step with the messages.
+    await sleep(100 + 50 * Math.random())
+  }
+  await changing
+  const sent = await all('sent')
+  const seconds = 20
+  const cpu = await change(seconds, 200)
+  const sentAfter = await all('sent')
+  figures['1,000 tabs opened and 1,000 closed a second: processor of a server, %'] = mean(cpu) - mean(idle)
+  figures['the same: sent by a server, B a second'] = mean(sentAfter.map((n, i) => n - sent[i])) / seconds
+  figures['a new tab is seen on another server after, ms'] = median(delays)
+  figures['the same, slowest of 30, ms'] = Math.max(...delays)
+
+  await servers[4].call('add', { room: 'marks', id: 'there' })
+  await servers[0].call('sees', { room: 'marks', id: 'there' })
+  const missed = servers[0].call('misses', { room: 'marks', id: 'there' })
+  const killed = performance.timeOrigin + performance.now()
+  await servers.pop().kill()
+  figures['a server is killed: its tabs are gone after, ms'] = (await missed) - killed
+  began = performance.now()
+  await start()
+  figures['a new server has the whole list after, start of the process included, ms'] =
+    performance.now() - began
+}
+
+/** Servers are replaced in turn, by `leave` and by a kill. Their people come back within 3 s, half of them to another server. */
+async function replace() {
+  const count = Math.min(2_000, EACH)
+  const places = { rooms: 1_000, aSecond: count / 2 / 2.5 }
+  for (let i = 0; i < SERVERS; i++) {
+    const server = await start()
+    server.from = i * count
+    await server.call('open', { ...places, from: server.from, count, aSecond: 10_000 })
+  }
+  const eye = servers.shift()
+  while ((await eye.call('people', places)) !== SERVERS * count) await sleep(20)
+  await eye.call('watch', places)
+  for (let i = 0; i < SERVERS - 1; i++) {
+    const old = servers.shift()
+    const next = await start()
+    if (i % 2 === 0) await old.call('leave')
+    await old.kill()
+    const half = { ...places, count: count / 2 }
+    await Promise.all([
+      next.call('open', { ...half, from: old.from }),
+      eye.call('open', { ...half, from: old.from + count / 2 }),
+    ])
+  }
+  await sleep(6_000)
+  const { joined, left } = await eye.call('told')
+  await eye.end()
+  figures['four of five servers replaced: people shown as gone'] = left
+  figures['the same: people shown as new'] = joined
+}
+
+if (!values.built) await setup()
+await measure()
+await stop()
+await replace()
+await stop()
+if (values.json) console.log(JSON.stringify(figures))
+else {
+  console.log(
+    `${PEOPLE.toLocaleString('en')} people in ${rooms.toLocaleString('en')} rooms on ${SERVERS} servers`,
+  )
+  const text = (figure) => figure.toLocaleString('en', { maximumSignificantDigits: 3 })
+  for (const [what, figure] of Object.entries(figures)) console.log(`${text(figure).padStart(10)}  ${what}`)
+}

@@ -1,0 +1,64 @@
+// The texts that tell users how to install hearsay. They stand between `<install>` and `</install>` in the files below. Before the first
+// release users build it from a clone. `node scripts/release/main.mjs published` writes the texts for the time after it.
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { ROOT } from '../build/tools.mjs'
+
+const shellBlock = (text) => `\`\`\`sh\n${text}\n\`\`\``
+
+const NEEDS = 'Node.js 20.19 or later on Linux, macOS or Windows'
+
+const BUILD = shellBlock(
+  [
+    'npm run setup                  # once, in a clone: needs Rust 1.90 and a C compiler, and takes some minutes',
+    'npm run pack                   # writes hearsay-0.1.0.tgz',
+    'cd ../my-app && npm install ../hearsay/hearsay-0.1.0.tgz',
+  ].join('\n'),
+)
+
+/** For each file the texts for the time before and after the first release. */
+const TEXTS = {
+  'README.md': {
+    before: `hearsay is not on npm yet. Until then, install it from a clone of this repository:
+
+${BUILD}
+
+\`npm install git+URL\` of the repository does the same in one step. After the first release it will be \`npm install hearsay\`, which brings a binary
+and compiles nothing. You need ${NEEDS}.`,
+    after: `${shellBlock('npm install hearsay')}
+
+You need ${NEEDS}. The package brings a binary and runs no install script.`,
+  },
+  'docs/getting-started.md': {
+    before: `hearsay is not on npm yet. Until then, install it from a clone of its repository:
+
+${BUILD}`,
+    after: shellBlock('npm install hearsay'),
+  },
+  'examples/deployment/Dockerfile': {
+    before: `# hearsay is not on npm yet: put the packed file here, as the README says.
+COPY hearsay-0.1.0.tgz ./
+RUN npm install --no-audit --no-fund express@5 ./hearsay-0.1.0.tgz`,
+    after: 'RUN npm install --no-audit --no-fund express@5 hearsay',
+  },
+}
+
+const BLOCK = /(<install>(?: -->)?\n)([\s\S]*?)(\n[^\n]*<\/install>)/
+
+/** The files that do not have the text for `when`, which is `before` or `after` the first release. */
+export function differing(when) {
+  return Object.entries(TEXTS)
+    .filter(([file, texts]) => BLOCK.exec(readFileSync(join(ROOT, file), 'utf8'))?.[2] !== texts[when])
+    .map(([file]) => file)
+}
+
+/** Writes the texts for `when`, which is `before` or `after` the first release, into the files below `root`. */
+export function write(when, root = ROOT) {
+  for (const [file, texts] of Object.entries(TEXTS)) {
+    const path = join(root, file)
+    writeFileSync(
+      path,
+      readFileSync(path, 'utf8').replace(BLOCK, (_, begin, __, end) => begin + texts[when] + end),
+    )
+  }
+}

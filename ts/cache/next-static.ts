@@ -1,0 +1,194 @@
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { Cluster } from '../cluster.js'
+import { BoundedMap } from '../common/bounded.js'
+import { HearsayError, messageOf } from '../common/errors.js'
+import { checkVersion } from '../common/supported.js'
+import { performance } from '../common/timers.js'
+import { environmentOptions, nameVariable } from '../options/environment.js'
+import { type Durations, SharedTags } from './next-tags.js'
+
+/** What Next.js asks of a cache handler. */
+export interface NextCacheHandler {
+  /** The entry of a key, null if there is none. */
+  get(key: string, context: object): Promise<unknown>
+  /** Keeps an entry. */
+  set(key: string, data: unknown, context: object): Promise<void>
+  /** Marks the entries that have one of these tags as stale or expired. */
+  revalidateTag(
+    tags: string | string[],
+    durations?: { expire?: number | undefined },
+    /**
+     * Milliseconds since 1970: given for what other instances had revalidated before this one started. Entries that were made later are
+     * still good. Without it, all entries with the tags are concerned.
+     */
+    at?: number,
+  ): Promise<void>
+  /** Forgets what was kept for one request. */
+  resetRequestCache(): void
+}
+
+/** A class of cache handlers; Next.js makes one for each request. */
+export type NextCacheHandlerClass = new (context: object) => NextCacheHandler
+
+/** A class of cache handlers of your own. Next.js calls the methods that it has. */
+export type OwnCacheHandlerClass = new (context: object) => Partial<NextCacheHandler>
+
+// Next.js loads the cache handler by its path, and the application may hold another copy in its bundle: both find the shared tags on the
+// global object.
+const SHARED = Symbol.for('hearsay.next')
+
+const NEXT = ['16.0.0', '17.0.0'] as const
+/** Tags and entries of which is remembered when they were revalidated and asked for. */
+const REMEMBERED_MAX = 100_000
+const FOLDER = 'next/dist/server/lib/incremental-cache'
+const place = globalThis as { [SHARED]?: SharedTags }
+const madeTags = (): SharedTags => (place[SHARED] ??= new SharedTags())
+
+/** The tags that this process shares. The first call starts a member, if the environment describes one; a build starts none. */
+export function sharedTags(Handler: OwnCacheHandlerClass, context: object): SharedTags {
+  const tags = tagsOfProcess()
+  if (!tags.isTold) {
+    tags.isTold = true
+    // This handler outlives the request, so it gets none of the request's data.
+    const lasting = new Handler({ ...context, _requestHeaders: {}, revalidatedTags: [] })
+    tags.applyBy(async (tag, durations, at) => lasting.revalidateTag?.([tag], durations, at))
+  }
+  return tags
+}
+
+/** The tags that this process shares with others, if it has a cluster. */
+export function tagsOfProcess(): SharedTags {
+  if (place[SHARED] !== undefined) return place[SHARED]
+  checkVersion('next', 'next', NEXT)
+  const tags = madeTags()
+  const options = isBuild() ? undefined : environmentOptions()
+  if (options === undefined) tags.settle()
+  else tags.keep(() => Cluster.start(options).catch(nameVariable))
+  return tags
+}
+
+const isBuild = (): boolean => process.env.NEXT_PHASE === 'phase-production-build'
+
+/**
+ * Shares the tags of static pages over the cluster of a handler of `'use cache'`, unless this process has another one for them. Returns the
+ * function that tells the others of tags.
+ */
+export function shareStatic(
+  cluster: Cluster,
+): (tags: readonly string[], durations: Durations | undefined) => Promise<void> {
+  const tags = madeTags()
+  if (!tags.applied) {
+    const Handler = fileSystemCache()
+    const lasting = new Handler({ revalidatedTags: [] })
+    tags.applyBy((tag, durations, at) => lasting.revalidateTag([tag], durations, at))
+  }
+  if (!tags.isKept && tags.cluster === undefined) setCluster(cluster)
+  // The cache handler of hearsay tells the others by itself.
+  return async (names, durations) => {
+    if (!tags.isTold) await tags.tell(names, durations)
+  }
+}
+
+/** Shares tags over this cluster. */
+export function setCluster(cluster: Cluster): void {
+  const tags = madeTags()
+  tags.follow(cluster).catch((error) => {
+    process.emitWarning(`revalidated tags are no longer shared: ${messageOf(error)}`, 'HearsayWarning')
+  })
+}
+
+/** The cluster over which tags are shared. */
+export function getCluster(): Cluster | undefined {
+  return place[SHARED]?.cluster
+}
+
+/** The cache that Next.js uses if none is configured: memory and the files of the build. */
+export function fileSystemCache(): NextCacheHandlerClass {
+  checkVersion('next', 'next', NEXT)
+  const path = `${FOLDER}/file-system-cache`
+  let cause: unknown
+  // Where packages are linked, as in a workspace, only the application's folder leads to Next.js.
+  for (const from of [import.meta.url, join(process.cwd(), 'package.json')]) {
+    try {
+      const require = createRequire(from)
+      const found = require(path).default
+      if (typeof found?.prototype?.revalidateTag !== 'function') continue
+      return dated(found, require(`${FOLDER}/tags-manifest.external`).tagsManifest)
+    } catch (error) {
+      cause ??= error
+    }
+  }
+  throw new HearsayError('ERR_HEARSAY_VERSION', `hearsay/next supports next >=16 <17, which has ${path}`, {
+    cause,
+  })
+}
+
+/** When the entries with a tag became stale, and when they expire, in milliseconds since 1970. */
+export interface Dates {
+  stale?: number
+  expired?: number
+}
+
+/** An entry of the cache of Next.js, as far as it is looked at here. */
+interface Kept {
+  lastModified?: number
+  value?: unknown
+}
+
+/** The tags of a page or of the result of a `fetch`. */
+function tagsOf(value: unknown, context: object): string[] {
+  const { headers, tags = [] } = (value ?? {}) as { headers?: Record<string, unknown>; tags?: string[] }
+  const header = headers?.['x-next-cache-tags']
+  const { tags: more = [] } = context as { tags?: string[] }
+  return [...(typeof header === 'string' ? header.split(',') : []), ...tags, ...more]
+}
+
+/**
+ * The same cache, which can also be told of tags that were revalidated earlier: its own method always takes the present time. It does not keep
+ * a page whose tags were revalidated while it was rendered. Next.js would date it by the end of the rendering, and so serve old data until the
+ * next revalidation.
+ */
+export function dated(
+  Cache: NextCacheHandlerClass,
+  manifest: Map<string, Dates> | undefined,
+): NextCacheHandlerClass {
+  /** When tags were revalidated here, by `performance.now()`. */
+  const revalidated = new BoundedMap<string, number>(REMEMBERED_MAX)
+  /** When entries were asked for last. For one that is old: when it was first asked for, as it is rendered anew since then. */
+  const asked = new BoundedMap<string, { at: number; isOld: boolean }>(REMEMBERED_MAX)
+
+  return class extends Cache {
+    override async get(key: string, context: object): Promise<unknown> {
+      const at = performance.now()
+      const found = (await super.get(key, context)) as Kept | null | undefined
+      const since = found?.lastModified ?? 0
+      const isOld =
+        !found || tagsOf(found.value, context).some((tag) => (manifest?.get(tag)?.stale ?? 0) > since)
+      if (!isOld || !asked.get(key)?.isOld) asked.set(key, { at, isOld })
+      return found
+    }
+
+    override async set(key: string, data: unknown, context: object): Promise<void> {
+      const began = asked.get(key)?.at ?? performance.now()
+      asked.delete(key)
+      if (tagsOf(data, context).some((tag) => (revalidated.get(tag) ?? 0) > began)) return
+      await super.set(key, data, context)
+    }
+
+    override async revalidateTag(tags: string | string[], durations?: Durations, at?: number): Promise<void> {
+      for (const tag of [tags].flat()) revalidated.set(tag, performance.now())
+      if (at === undefined || manifest === undefined) return super.revalidateTag(tags, durations)
+      const later = (one: number | undefined, other: number): number => Math.max(one ?? 0, other)
+      for (const tag of [tags].flat()) {
+        const dates = manifest.get(tag) ?? {}
+        const next: Dates = { ...dates }
+        if (durations !== undefined) next.stale = later(dates.stale, at)
+        if (durations === undefined) next.expired = later(dates.expired, at)
+        else if (durations.expire !== undefined)
+          next.expired = later(dates.expired, at + durations.expire * 1_000)
+        manifest.set(tag, next)
+      }
+    }
+  }
+}

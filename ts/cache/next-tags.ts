@@ -1,0 +1,210 @@
+import { createHash, randomUUID } from 'node:crypto'
+import { spreadToAll } from '../any-cluster.js'
+import type { Cluster } from '../cluster.js'
+import { BoundedMap } from '../common/bounded.js'
+import { deferred, messageOf } from '../common/errors.js'
+import { after, epochMs, sleep } from '../common/timers.js'
+import { Inbound } from '../messages/inbound.js'
+import type { Namespace } from '../namespace.js'
+import { leaveNow } from '../operation/leave-now.js'
+import type { State } from '../state/state.js'
+
+/** What the keys of tags begin with. */
+const PREFIX = 'tags/'
+/** Longer tags are named by their hash: a key has 512 bytes at most. */
+const NAME_BYTES_MAX = 400
+/** How long a tag is remembered for instances that start later. */
+const REMEMBERED_MS = 30 * 86_400_000
+/** A cluster that could not start, or has ended, is tried again after this. */
+const AGAIN_MS = 5_000
+/** Pages wait for a handler that applies the revalidations of others for this long at most. */
+const APPLIED_MS = 1_000
+/** Tags that wait for the cluster's start; beyond it the oldest are forgotten. */
+const WAITING_MAX = 10_000
+
+/** As Next.js gives them with a tag: without `expire` the entry is stale, without durations it has expired at once. */
+export interface Durations {
+  /** Seconds until stale entries may no longer be served. */
+  expire?: number | undefined
+}
+
+/** Applies a revalidation to the cache of this process. `at`, in milliseconds since 1970, is when it was made; undefined: just now. */
+export type Revalidate = (
+  tag: string,
+  durations: Durations | undefined,
+  at: number | undefined,
+) => Promise<void>
+
+interface Revalidated {
+  /** The process that wrote this. It has already applied its own revalidations. */
+  readonly by: string
+  readonly tag: string
+  readonly durations?: Durations
+  /** When it was revalidated, in milliseconds since 1970. Older versions do not say it. */
+  readonly at?: number
+}
+
+const spaceOf = (cluster: Cluster): Namespace => cluster.namespace('next', { codec: 'json' })
+const stateOf = (cluster: Cluster): State => spaceOf(cluster).state
+
+function keyOf(tag: string): string {
+  const long = Buffer.byteLength(tag) > NAME_BYTES_MAX || !tag.isWellFormed()
+  return PREFIX + (long ? `#${createHash('sha256').update(tag).digest('hex')}` : tag)
+}
+
+/** What another member wrote, if it has the right form. */
+function read(value: unknown): Revalidated | undefined {
+  if (typeof value !== 'object' || value === null) return undefined
+  const { by, tag, durations, at } = value as Record<string, unknown>
+  if (typeof tag !== 'string' || typeof by !== 'string') return undefined
+  const revalidated = { by, tag, ...(typeof at === 'number' && { at }) }
+  if (typeof durations !== 'object' || durations === null) return revalidated
+  const { expire } = durations as { expire?: unknown }
+  return { ...revalidated, durations: typeof expire === 'number' && expire >= 0 ? { expire } : {} }
+}
+
+const isRevalidated = (value: unknown): value is Revalidated => read(value) !== undefined
+
+/**
+ * The cache tags that were revalidated on any member. They stand in the shared state, so that an instance which starts later hears of
+ * them too: its pages are as old as its build.
+ */
+export class SharedTags {
+  /** Settled once the revalidations of other members are known, or if tags are not shared. */
+  readonly #known: Promise<void>
+  /** Says that they are known, also if nothing is shared. */
+  readonly settle: () => void
+  /** Settled once those that were known have been applied. */
+  #applied: Promise<unknown> = Promise.resolve()
+  #apply: Revalidate | undefined
+  /** The cluster over which tags are shared at present. */
+  cluster: Cluster | undefined
+  #leaving = false
+  /** Whether this process keeps a member of its own for the tags. */
+  isKept = false
+  /** Whether the cache handler of Next.js tells the others of what is revalidated here. */
+  isTold = false
+  readonly #by = randomUUID()
+  readonly #waiting = new BoundedMap<string, Revalidated>(WAITING_MAX)
+
+  constructor() {
+    const { promise, resolve } = deferred<void>()
+    this.#known = promise
+    this.settle = resolve
+  }
+
+  /** Resolves once the revalidations of other members have been applied, or if tags are not shared. */
+  async joined(): Promise<void> {
+    await this.#known
+    await this.#applied
+  }
+
+  /** Whether there is a cache to which the revalidations of others are applied. */
+  get applied(): boolean {
+    return this.#apply !== undefined
+  }
+
+  /** Sets the function that applies the revalidations of others, also those that have come already. */
+  applyBy(apply: Revalidate): void {
+    this.#apply = apply
+    if (this.cluster !== undefined) this.#hearAll(this.cluster)
+  }
+
+  /**
+   * Keeps a member running: starts it, and another one if it ends. It leaves when the process is asked to end. Failures are warnings
+   * of the process.
+   */
+  keep(start: () => Promise<Cluster>): void {
+    this.isKept = true
+    const run = async (): Promise<void> => {
+      let cluster: Cluster | undefined
+      try {
+        cluster = (await start()).unref()
+        await this.follow(cluster)
+      } catch (error) {
+        const text = `revalidated tags are not shared at present: ${messageOf(error)}`
+        process.emitWarning(text, 'HearsayWarning')
+        this.settle()
+        // This member may still run, and another one is started later.
+        if (!this.#leaving) await cluster?.stop()
+      }
+      if (!this.#leaving) after(AGAIN_MS, run).unref()
+    }
+    for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => this.#leave(signal))
+    void run()
+  }
+
+  /** Shares tags over a cluster until it ends. */
+  async follow(cluster: Cluster): Promise<void> {
+    const inbound = new Inbound(spaceOf(cluster))
+    const changes = stateOf(cluster).watch(PREFIX)
+    this.cluster = cluster
+    try {
+      this.#hearAll(cluster)
+      this.settle()
+      const waiting = [...this.#waiting.values()]
+      this.#waiting.clear()
+      for (const revalidated of waiting) write(cluster, revalidated)
+      for await (const { type, value } of changes)
+        if (type === 'set' && inbound.accepts(value, isRevalidated)) void this.#hear(value, true)
+    } finally {
+      void changes.return?.()
+      if (this.cluster === cluster) this.cluster = undefined
+    }
+  }
+
+  /** Tells the other members of revalidated tags. Resolves when all that are alive know of them, or after half a second. */
+  async tell(tags: readonly string[], durations: Durations | undefined): Promise<void> {
+    const [by, at] = [this.#by, epochMs()]
+    const told = tags.map((tag) => ({ by, tag, at, ...(durations === undefined ? {} : { durations }) }))
+    const cluster = this.cluster
+    if (cluster === undefined) {
+      for (const revalidated of told) this.#waiting.set(revalidated.tag, revalidated)
+      return
+    }
+    const spreading = told.map((revalidated) => {
+      const { key, version } = write(cluster, revalidated)
+      return spreadToAll(cluster, stateOf(cluster), key, version)
+    })
+    await Promise.all(spreading)
+  }
+
+  /**
+   * Next.js, and whoever else listens for the signal, still answers requests and then ends the process: the member leaves in that moment.
+   * If nobody else listens, the member leaves at once, and the process ends as it would without a listener.
+   */
+  async #leave(signal: NodeJS.Signals): Promise<void> {
+    this.#leaving = true
+    if (process.listenerCount(signal) > 0) {
+      process.once('exit', () => this.cluster && leaveNow(this.cluster))
+      return
+    }
+    await this.cluster?.leave()
+    process.kill(process.pid, signal)
+  }
+
+  #hearAll(cluster: Cluster): void {
+    const all = new Inbound(spaceOf(cluster)).entries(PREFIX, isRevalidated)
+    const applied = Promise.all(all.map(([, value]) => this.#hear(value, false)))
+    this.#applied = Promise.race([applied, sleep(APPLIED_MS, { ref: false })])
+  }
+
+  /** `isNew`: it was revalidated a moment ago. Then the clock of this process says when, as it has also dated the pages that are kept here. */
+  async #hear(value: unknown, isNew: boolean): Promise<void> {
+    const revalidated = read(value)
+    if (revalidated === undefined || revalidated.by === this.#by) return
+    const { tag, durations, at } = revalidated
+    try {
+      await this.#apply?.(tag, durations, isNew ? undefined : at)
+    } catch (error) {
+      const text = `a tag of another instance was not revalidated: ${messageOf(error)}`
+      process.emitWarning(text, 'HearsayWarning')
+    }
+  }
+}
+
+function write(cluster: Cluster, revalidated: Revalidated): { key: string; version: string } {
+  const key = keyOf(revalidated.tag)
+  const { version } = stateOf(cluster).set(key, revalidated, { ttlMs: REMEMBERED_MS })
+  return { key, version }
+}

@@ -1,0 +1,85 @@
+import {
+  chmodSync,
+  chownSync,
+  closeSync,
+  fsyncSync,
+  ftruncateSync,
+  openSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
+import { attempt, HearsayError, messageOf } from '../common/errors.js'
+import { keys as checkKeys } from '../options/check.js'
+import { readText } from './text-file.js'
+
+/** Reads the keys in a file: one in base64 on each line, of which the first encrypts. A # begins a comment. */
+export function readKeys(path: string): string[] {
+  let text: string
+  try {
+    text = readText(path)
+  } catch (error) {
+    throw new Error(`the keys file cannot be read: ${messageOf(error)}`)
+  }
+  const keys: string[] = []
+  for (const [at, line] of text.split(/\r\n?|\n/).entries()) {
+    const key = line.replace(/#.*/s, '').trim()
+    if (key === '') continue
+    try {
+      checkKeys([key], 'keys')
+    } catch (error) {
+      throw new HearsayError(
+        'ERR_HEARSAY_OPTION',
+        messageOf(error).replace('keys[0]', () => `${path}, line ${at + 1}: a key`),
+      )
+    }
+    keys.push(key)
+  }
+  if (keys.length === 0) throw new Error(`${path} holds no key; make one: hearsay keygen > ${path}`)
+  return keys
+}
+
+/** Whether other users of the machine may read the file. */
+export function isOpen(path: string): boolean {
+  return process.platform !== 'win32' && (statSync(path).mode & 0o077) !== 0
+}
+
+/** Errors with which a file cannot be replaced, though it may be written: it is mounted by itself, or its folder or owner is not ours. */
+const IN_PLACE = ['EBUSY', 'EACCES', 'EPERM', 'EROFS']
+
+/**
+ * Writes these keys to the file, which keeps its place behind a link, its owner and its mode. After a crash it has either the old or the new
+ * ones, unless it can only be written in place.
+ */
+export function writeKeys(path: string, keys: readonly Uint8Array[]): void {
+  const text = keys.map((key) => `${Buffer.from(key).toString('base64')}\n`).join('')
+  const file = realpathSync(path)
+  const { mode, uid, gid } = statSync(file)
+  const temporary = `${file}.next`
+  try {
+    rmSync(temporary, { force: true })
+    writeFileSync(temporary, text, { mode: 0o600, flag: 'wx' })
+    chownSync(temporary, uid, gid)
+    chmodSync(temporary, mode & 0o777)
+    renameSync(temporary, file)
+  } catch (error) {
+    // It has the keys as well.
+    attempt(() => rmSync(temporary, { force: true }))
+    if (!IN_PLACE.includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+    writeInPlace(file, text)
+  }
+}
+
+function writeInPlace(file: string, text: string): void {
+  const open = openSync(file, 'r+')
+  try {
+    writeSync(open, text)
+    ftruncateSync(open, Buffer.byteLength(text))
+    fsyncSync(open)
+  } finally {
+    closeSync(open)
+  }
+}

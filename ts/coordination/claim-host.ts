@@ -1,0 +1,186 @@
+import { readMember, readMembers } from '../addon/packed.js'
+import { beginWait, endWait } from '../common/alive.js'
+import { integer, object } from '../common/check.js'
+import { attempt, callAddon, codeOf, throwIfAborted } from '../common/errors.js'
+import type { Member } from '../common/member.js'
+import { either, isAnything, isString, listOf, oneOf, recordOf } from '../common/shapes.js'
+import { after, performance, sleep } from '../common/timers.js'
+import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
+import { Inbound } from '../messages/inbound.js'
+import type { Messaging } from '../messages/messaging.js'
+import type { NativeCluster } from '../native.js'
+import type { State } from '../state/state.js'
+import { type ClaimRequest, Claims, type ClaimsHost, type Verdict } from './claim.js'
+import { ClaimBatcher } from './claim-batch.js'
+import { checkKey } from './lock.js'
+import type { ClusterRing } from './ring.js'
+import { SilentMembers } from './silent.js'
+
+const claimOptions = object({
+  ttlMs: integer(1, 31_536_000_000_000),
+  minMembers: integer(1, 65_535),
+  timeoutMs,
+  signal,
+})
+
+/** Topic of the requests that members send each other about claims. */
+const TOPIC = 'claim'
+/** Defaults of `ttlMs` and `timeoutMs`. */
+const TTL_MS = 3_600_000
+const WAIT_MS = 30_000
+/** How long it is remembered who lives. After a blocked event loop goes on, its events about members come only after what it does first. */
+const VIEW_MS = 250
+/** How long a member that does not answer is asked whether it does, before it is asked anew. For so long the question holds the process. */
+const PROBE_MS = 5_000
+
+/** Options of `claim`. */
+export interface ClaimOptions extends WaitOptions {
+  /** How long nobody else gets the key, in milliseconds, 1..31536000000000; default 3,600,000. */
+  ttlMs?: number | undefined
+  /** How many members, this one included, must be visible and know of the claim; otherwise nobody gets the key. Default 1. */
+  minMembers?: number | undefined
+  /** How long the call waits for a result; default 30,000. */
+  timeoutMs?: number | undefined
+}
+
+/** The parts of a cluster that claims need. */
+export interface ClaimParts {
+  name: string
+  /** The running member; throws `ERR_HEARSAY_STOPPED`. */
+  native(): NativeCluster
+  /** A ring of all members. */
+  ring(): ClusterRing
+  /** Holds the granted claims in its state, and carries the requests about claims. */
+  namespace: Pick<Messaging, 'request' | 'respond' | 'subscribe'> & { state: State }
+  /** Resolves when this member is in the cluster and has its whole state. */
+  ready(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
+}
+
+/** `claim` of one cluster and its namespaces. */
+export class Claiming {
+  readonly #parts: ClaimParts
+  readonly #inbound: Inbound
+  readonly #batcher: ClaimBatcher
+  readonly #claims: Claims
+
+  constructor(parts: ClaimParts) {
+    this.#parts = parts
+    this.#inbound = new Inbound(parts.namespace)
+    this.#batcher = new ClaimBatcher((member, asked, timeoutMs) =>
+      this.#inbound.request(member, TOPIC, asked, listOf(isVerdict), { timeoutMs }),
+    )
+    this.#claims = new Claims(hostOf(parts, this.#inbound, this.#batcher))
+  }
+
+  /** Answers the requests of other members about claims. */
+  serve(): void {
+    const answer = (asked: unknown): Promise<Verdict> | Verdict =>
+      this.#inbound.accepts(asked, isClaimRequest) ? this.#claims.answer(asked) : 'later'
+    this.#inbound.respond(TOPIC, isAnything, (asked) =>
+      Array.isArray(asked) ? Promise.all(asked.map(answer)) : answer(asked),
+    )
+  }
+
+  /** Ends this member's calls of `claim`, and tells others what they need to decide later claims without it. Must come before it leaves. */
+  leave(): void {
+    this.#claims.leave()
+    this.#batcher.flush()
+  }
+
+  /** See `Cluster.claim`; `space` is the name of a namespace, or empty. */
+  async claim(space: string, key: string, options?: ClaimOptions): Promise<boolean> {
+    const checked = claimOptions(options ?? {}, 'claim')
+    const { ttlMs = TTL_MS, minMembers = 1, timeoutMs = WAIT_MS, signal } = checked
+    checkKey(key, 'claim')
+    throwIfAborted(signal)
+    beginWait()
+    try {
+      const began = performance.now()
+      await this.#parts.ready(timeoutMs, signal)
+      const left = Math.max(1, timeoutMs - (performance.now() - began))
+      return await this.#claims.claim(`${space}\0${key}`, { ttlMs, minMembers, timeoutMs: left, signal })
+    } finally {
+      endWait()
+    }
+  }
+}
+
+/** Gives {@link Claims} access to the cluster. */
+function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): ClaimsHost {
+  const { name, namespace } = parts
+  let ring: ClusterRing | undefined
+  /** The living members, the oldest first. */
+  let known: { members: readonly Member[]; at: number } | undefined
+  const living = (): readonly Member[] => {
+    const at = performance.now()
+    if (known === undefined || at - known.at >= VIEW_MS) {
+      const members = readMembers(parts.native().members()).filter(isLiving)
+      members.sort((a, b) => a.generation - b.generation || (a.name < b.name ? -1 : 1))
+      known = { members, at }
+      ring?.update(members)
+    }
+    return known.members
+  }
+  const later = (ms: number, act: () => void): (() => void) => after(ms, () => attempt(act)).unref().cancel
+  const nothing = { ask: 'wants', key: '', id: `${name} /0` } satisfies ClaimRequest
+  const probe = (member: string): Promise<boolean> =>
+    namespace.request(member, TOPIC, nothing, { timeoutMs: PROBE_MS }).then(
+      () => true,
+      (error) => codeOf(error) !== 'ERR_HEARSAY_TIMEOUT',
+    )
+  const silent = new SilentMembers(probe, later)
+  return {
+    name,
+    now: () => performance.now(),
+    wait: sleep,
+    later,
+    hasMet: () => callAddon(parts.native(), (native) => native.hasMet()),
+    size: () => parts.native().living() - silent.size,
+    owners(key, count) {
+      ring ??= parts.ring()
+      living()
+      if (silent.size === 0) return ring.owners(key, count)
+      const owners = ring.owners(key, count + silent.size)
+      return owners.filter((owner) => !silent.has(owner)).slice(0, count)
+    },
+    oldest: () => living().find((member) => !silent.has(member.name))?.name,
+    fate(name) {
+      const member = readMember(parts.native().member(name))
+      if (member !== undefined && isLiving(member)) return silent.has(name) ? 'dead' : undefined
+      return member?.liveness === 'left' ? 'left' : 'dead'
+    },
+    ask(member, asked, timeoutMs, signal) {
+      if (asked.ask !== 'claim') return silent.until(member, batcher.ask(member, asked, timeoutMs))
+      // A claim is answered only when other members have agreed, and would hold up the answers to the rest of a batch.
+      const answer = inbound.request(member, TOPIC, asked, isVerdict, { timeoutMs, signal })
+      return silent.until(member, answer)
+    },
+    silent: () => silent.size,
+    doubt: (member) => silent.doubt(member),
+    read(key) {
+      const held = inbound.get(key, isAnything)
+      // A record of an unknown shape still means that the key is taken.
+      return held === undefined || inbound.accepts(held, isString) ? held : ''
+    },
+    write: (key, id, ttlMs) => void namespace.state.set(key, id, { ttlMs }),
+  }
+}
+
+const isVerdict = either(
+  oneOf('yes', 'no', 'later'),
+  recordOf<Exclude<Verdict, string>>({ code: isString, message: isString }),
+)
+
+const isLiving = ({ liveness }: Member): boolean => liveness === 'alive' || liveness === 'suspect'
+
+/** Whether the payload of a request has the form of a {@link ClaimRequest}. */
+function isClaimRequest(value: unknown): value is ClaimRequest {
+  if (typeof value !== 'object' || value === null) return false
+  const { ask, key, id, ttlMs, ageMs, members, withinMs, owners } = value as Record<string, unknown>
+  if (typeof key !== 'string' || typeof id !== 'string') return false
+  if (ask === 'release' || ask === 'forget' || ask === 'wants') return true
+  if (ask === 'agree') return Array.isArray(owners)
+  if (!Number.isSafeInteger(ttlMs)) return false
+  if (ask === 'grant' || ask === 'keep') return ageMs === undefined || Number.isSafeInteger(ageMs)
+  return ask === 'claim' && Number.isSafeInteger(members) && Number.isSafeInteger(withinMs)
+}

@@ -1,0 +1,16 @@
+import { createHash } from 'node:crypto'
+import type { Namespace } from '../../namespace.js'
+
+/** Longest topic in bytes, together with the name of its namespace. */
+const TOPIC_BYTES_MAX = 246
+
+/** The topic for a name of any length: a name that is too long, or no valid UTF-16, is replaced by its hash. */
+export function topicOf(space: Namespace, name: string): string {
+  if (typeof name !== 'string') return name
+  const room = TOPIC_BYTES_MAX - Buffer.byteLength(space.name)
+  const isValid = name.isWellFormed()
+  if (isValid && Buffer.byteLength(name) <= room) return name
+  return `#${createHash('sha256')
+    .update(name, isValid ? 'utf8' : 'utf16le')
+    .digest('base64url')}`
+}

@@ -1,0 +1,99 @@
+import { types } from 'node:util'
+import type { ValueCodec } from '../../common/codec.js'
+
+/** The first byte of a value that JSON alone cannot hold. The length of a JSON text follows, that text, and the bytes to which it refers. */
+const MARKED = 0
+const HEAD = 5
+/** The first character of a string that stands for another value. A normal string that begins with it gets it twice. */
+const MARK = '\0'
+
+const isBytes = (value: unknown): value is ArrayBuffer | ArrayBufferView =>
+  ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value)
+
+function bufferOf(value: ArrayBuffer | ArrayBufferView): Buffer {
+  return ArrayBuffer.isView(value)
+    ? Buffer.from(value.buffer, value.byteOffset, value.byteLength)
+    : Buffer.from(value)
+}
+
+/** Whether the value comes back from JSON as it was. */
+function isPlain(value: unknown): boolean {
+  if (typeof value !== 'object' || value === null) return typeof value !== 'bigint'
+  if (Array.isArray(value)) return value.every(isPlain)
+  if (isBytes(value) || ('toJSON' in value && typeof value.toJSON === 'function')) return false
+  for (const field of Object.values(value)) if (!isPlain(field)) return false
+  return true
+}
+
+/**
+ * A copy in which strings stand for what JSON cannot hold. It is made before `JSON.stringify`, which would first turn each `Buffer` into an
+ * array of numbers.
+ */
+function marked(value: unknown, key: string, putBytes: (bytes: Buffer) => string): unknown {
+  if (typeof value === 'string') return value.startsWith(MARK) ? MARK + value : value
+  if (typeof value === 'bigint') return `${MARK}n${value}`
+  if (typeof value !== 'object' || value === null) return value
+  if (isBytes(value)) return putBytes(bufferOf(value))
+  if (types.isDate(value)) return `${MARK}d${value.getTime()}`
+  if ('toJSON' in value && typeof value.toJSON === 'function') {
+    const given: unknown = value.toJSON(key)
+    return given === value ? fields(value, putBytes) : marked(given, key, putBytes)
+  }
+  if (types.isBoxedPrimitive(value)) return marked(value.valueOf(), key, putBytes)
+  return fields(value, putBytes)
+}
+
+function fields(value: object, putBytes: (bytes: Buffer) => string): unknown {
+  if (Array.isArray(value)) return value.map((item, i) => marked(item, `${i}`, putBytes))
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, marked(item, key, putBytes)]))
+}
+
+function encodeMarked(value: unknown): Uint8Array {
+  const parts: Buffer[] = []
+  let used = 0
+  const text = JSON.stringify(
+    marked(value, '', (bytes) => {
+      parts.push(bytes)
+      used += bytes.length
+      return `${MARK}b${used - bytes.length} ${bytes.length}`
+    }),
+  )
+  const json = Buffer.from(text ?? 'null')
+  const head = Buffer.alloc(HEAD)
+  head.writeUInt8(MARKED)
+  head.writeUInt32LE(json.length, 1)
+  return Buffer.concat([head, json, ...parts])
+}
+
+function decodeMarked(bytes: Buffer): unknown {
+  const end = HEAD + bytes.readUInt32LE(1)
+  const rest = bytes.subarray(end)
+  return JSON.parse(bytes.toString('utf8', HEAD, end), (_key, value: unknown) => {
+    if (typeof value !== 'string' || !value.startsWith(MARK)) return value
+    const text = value.slice(2)
+    switch (value[1]) {
+      case MARK:
+        return value.slice(1)
+      case 'b': {
+        const [from = Number.NaN, length = Number.NaN] = text.split(' ').map(Number)
+        if (!(from >= 0 && length >= 0 && from + length <= rest.length)) throw new Error('bytes are missing')
+        return rest.subarray(from, from + length)
+      }
+      case 'd':
+        return new Date(Number(text))
+      case 'n':
+        return BigInt(text)
+      default:
+        throw new Error('unknown mark')
+    }
+  })
+}
+
+/** JSON in which `Buffer`s (and whatever else holds bytes, which arrives as a `Buffer`), dates and big integers survive. */
+export const values: ValueCodec = {
+  encode: (value) => (isPlain(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeMarked(value)),
+  decode: (encoded) => {
+    const bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length)
+    return bytes[0] === MARKED ? decodeMarked(bytes) : JSON.parse(bytes.toString())
+  },
+}

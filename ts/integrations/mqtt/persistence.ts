@@ -1,0 +1,663 @@
+import { createHash } from 'node:crypto'
+import { Readable } from 'node:stream'
+import { isDeepStrictEqual } from 'node:util'
+import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../../any-cluster.js'
+import { BoundedMap } from '../../common/bounded.js'
+import { type Check, integer, object } from '../../common/check.js'
+import { countDropped } from '../../common/dropped.js'
+import { attempt, codeOf, HearsayError } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
+import {
+  either,
+  isBuffer,
+  isCount,
+  isNumber,
+  isString,
+  listOf,
+  oneOf,
+  optional,
+  recordOf,
+  type Shape,
+} from '../../common/shapes.js'
+import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
+import { Inbound } from '../../messages/inbound.js'
+import type { Quota } from '../../namespace.js'
+import type { State } from '../../state/state.js'
+import { values } from '../common/values.js'
+import { QueueSizes } from './queues.js'
+import { type Subscription, Subscriptions } from './subscriptions.js'
+
+/** What the keys of the shared state begin with; the hash of a client's id or of a topic follows. */
+const SESSION = 's/'
+const OUTGOING = 'o/'
+const INCOMING = 'i/'
+const WILL = 'w/'
+const RETAINED = 'r/'
+/** How many messages are remembered that were acknowledged before their entries of the state came. */
+const EARLY_MAX = 100_000
+/** How long a publisher waits at most until another broker's process holds its message, in milliseconds. */
+const COPY_MS = 1_000
+
+/**
+ * How long a message has to reach a connected client as all others do. After that it is sent from the state: the client had connected before
+ * the entry came here, or the message was lost on its way.
+ */
+const LATE_MS = 5_000
+/** Time between two looks for such messages. */
+const LOOK_MS = 1_000
+
+/** The session of a connected client is rewritten when it is older than this share of `sessionMs`, which is checked equally often. */
+const RENEW_SHARE = 1 / 8
+const RENEW_MS_MAX = 3_600_000
+/** The errors of a write for which a packet is dropped. For an error aedes would close the connection of the publisher. */
+const NO_ROOM = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUOTA']
+
+/** The causes in `metrics().dropped`, with their warnings. */
+const DROPS = {
+  mqttQueueFull: 'the queue of an MQTT client is full and drops new messages: see queueMax and queueBytesMax',
+  mqttNotStored: 'an MQTT message is too large to be kept, or the state has no room for it',
+}
+
+/** Resolves when another broker's process holds what waits for clients of a packet. The publisher hears of its packet after that. */
+export const copied: WeakMap<object, Promise<unknown>> = new WeakMap()
+
+/** How long a retained message counts that another broker has sent, and whose entry of the state has not come. */
+const FRESH_MS = 10_000
+/** By the `mq` of a broker: what hears the retained messages of other brokers. */
+export const hearsRetained: WeakMap<object, (packet: Packet) => void> = new WeakMap()
+
+/**
+ * Does something, and calls back at once whoever calls `then` of the result. aedes numbers a message, calls some methods of the persistence
+ * one after the other, and then emits it. With any pause between, later messages overtake this one, and clients do not get it: by its number
+ * aedes takes it for a message that they have.
+ */
+function atOnce<T>(work: () => T): Promise<T> {
+  let value: T
+  try {
+    value = work()
+  } catch (error) {
+    return Promise.reject(error)
+  }
+  const then = (done?: ((value: T) => unknown) | null): Promise<unknown> =>
+    new Promise((resolve) => resolve(done ? done(value) : value))
+  return Object.assign(Promise.resolve(value), { then }) as Promise<T>
+}
+
+/** Options of a {@link HearsayPersistence}. */
+export interface PersistenceOptions {
+  /** Brokers of the same name share their sessions. Default `mqtt`. */
+  name?: string | undefined
+  /** How long messages wait for clients that are away, in milliseconds. Default a day. */
+  keepMs?: number | undefined
+  /** How long a session outlasts the last connection of its client, in milliseconds, or `Infinity`. Default 30 days. */
+  sessionMs?: number | undefined
+  /** Unacknowledged messages that are queued for one client, or `Infinity`. Further ones are dropped and counted. Default 10,000. */
+  queueMax?: number | undefined
+  /** The same limit for the bytes of their topics and payloads. Default 4,000,000. */
+  queueBytesMax?: number | undefined
+  /** Subscriptions of one session, or `Infinity`. A client that asks for more is disconnected with `ERR_HEARSAY_VALUE`. Default 1,000. */
+  subscriptionsMax?: number | undefined
+  /** Limits what all clients together store. When it is reached, new messages are dropped and new sessions rejected. Default: no limit. */
+  quota?: Quota | undefined
+}
+
+const limit: Check<number> = (value, path) =>
+  value === Number.POSITIVE_INFINITY ? value : integer(1, 10_000_000_000_000)(value, path)
+const checkLimits = object({
+  sessionMs: limit,
+  queueMax: limit,
+  queueBytesMax: limit,
+  subscriptionsMax: limit,
+})
+
+/** A packet of aedes, as far as it matters here. */
+export interface Packet {
+  cmd?: string
+  topic: string
+  payload: Buffer | string
+  qos?: number
+  brokerId?: string
+  brokerCounter?: number
+  messageId?: number | undefined
+  clientId?: string
+  length?: number
+  retain?: boolean
+}
+
+/** A client of a broker. */
+export interface Client {
+  id: string
+}
+
+/** The broker that uses a persistence, as far as it matters here. */
+export interface Broker {
+  id: string
+  /** Those that are connected, by id. */
+  clients?: Record<string, { publish(packet: Packet, done: () => void): void }>
+  /** Has as many messages with its listeners as it may: others wait. */
+  mq?: { current?: number; concurrency?: number }
+}
+
+interface Session {
+  client: string
+  subscriptions: Subscription[]
+  /** When it was written, in milliseconds since 1970. Older versions write neither this nor a TTL. */
+  at?: number
+}
+
+/** A message that waits for its client. */
+interface Queued {
+  packet: Packet
+  /** When it was queued, in milliseconds since 1970. */
+  at: number
+}
+
+const ids = { brokerId: optional(isString), brokerCounter: optional(isNumber), messageId: optional(isCount) }
+const isPacket = recordOf<Packet>({
+  ...ids,
+  cmd: optional(oneOf('publish')),
+  topic: isString,
+  payload: either(isString, isBuffer),
+  qos: optional(isNumber),
+  clientId: optional(isString),
+})
+const isPubrel = recordOf<Packet>({ ...ids, cmd: oneOf('pubrel') })
+const isQueued = recordOf<Queued>({ packet: either(isPacket, isPubrel), at: isNumber })
+const isSession = recordOf<Session>({
+  client: isString,
+  subscriptions: listOf(recordOf<Subscription>({ topic: isString, qos: optional(isNumber) })),
+  at: optional(isNumber),
+})
+
+/**
+ * The `persistence` of aedes, shared by all brokers of a cluster: sessions, queued messages, retained messages and wills. Clients with
+ * `clean: false` may come back to any broker.
+ */
+export class HearsayPersistence {
+  readonly #cluster: AnyCluster
+  readonly #state: State
+  readonly #inbound: Inbound
+  readonly #keepMs: number
+  readonly #sessionMs: number
+  readonly #subscriptionsMax: number
+  readonly #queues: QueueSizes
+  readonly #subscriptions = new Subscriptions()
+  readonly #sessions = new Map<string, Session>()
+  /** By the hash of a client's id and by message id: the keys of the messages that this broker has sent to the client. */
+  readonly #sent = new Map<string, Map<number, string>>()
+  /** Keys of messages that were acknowledged here before their entries came from the publisher's broker. */
+  readonly #early = new BoundedMap<string, true>(EARLY_MAX)
+  /** Retained messages of other brokers that are not in the state here yet, with the time at which they came. An empty one is deleted. */
+  readonly #fresh = new BoundedMap<string, { packet: Packet; at: number }>(EARLY_MAX)
+  /** Keys of messages that came while their client was connected here, and when they are late. */
+  readonly #due = new Map<string, number>()
+  /** The wills of the clients that are connected here, by key. */
+  readonly #wills = new Map<string, Packet>()
+  /** The last write for the list of a SUBSCRIBE packet, and what the list held then. */
+  readonly #added = new WeakMap<Subscription[], { id: string; copy: Subscription[]; done: Promise<void> }>()
+  #looking: NodeJS.Timeout | undefined
+  #renewing: NodeJS.Timeout | undefined
+  readonly #end = new AbortController()
+  #at = 0
+  readonly #warned = new Set<string>()
+  /** The broker that uses this persistence. */
+  broker: Broker | undefined
+
+  /** Works until `destroy`, or until the cluster ends. Throws `ERR_HEARSAY_OPTION`. */
+  constructor(cluster: AnyCluster, options: PersistenceOptions = {}) {
+    const { name = 'mqtt', keepMs = 86_400_000, sessionMs = 30 * 86_400_000 } = options
+    const { queueMax = 10_000, queueBytesMax = 4_000_000, subscriptionsMax = 1_000 } = options
+    checkLimits({ sessionMs, queueMax, queueBytesMax, subscriptionsMax }, '')
+    this.#cluster = cluster
+    const space = checkedCluster(cluster).namespace(name, { codec: values, quota: options.quota })
+    this.#state = space.state
+    this.#inbound = new Inbound(space)
+    this.#keepMs = keepMs
+    this.#sessionMs = sessionMs
+    this.#subscriptionsMax = subscriptionsMax
+    this.#queues = new QueueSizes(queueMax, queueBytesMax)
+    for (const cause of Object.keys(DROPS)) countDropped(cluster, cause, 0)
+  }
+
+  /** Called by aedes when the broker starts: reads the sessions that the cluster has. */
+  async setup(broker: Broker): Promise<void> {
+    this.broker = broker
+    this.#follow(SESSION, isSession, (key, session) => this.#learn(key, session))
+    this.#follow(OUTGOING, isQueued, (key, queued) => {
+      if (queued === undefined) {
+        this.#queues.delete(clientOf(key), key)
+        this.#forgetSent(key)
+      } else if (this.#early.delete(key)) this.#dequeue(key)
+      else {
+        this.#queues.set(clientOf(key), key, bytesOf(queued))
+        this.#expect(key)
+      }
+    })
+    this.#follow(RETAINED, isPacket, (key) => this.#fresh.delete(key))
+    this.#follow(WILL, isPacket, (key, will) => {
+      // The client's previous broker closes the old connection and deletes its will, possibly before it has seen the new one.
+      const own = this.#wills.get(key)
+      if (
+        will === undefined &&
+        own !== undefined &&
+        this.broker?.clients?.[own.clientId ?? ''] !== undefined
+      ) {
+        if (!this.#state.has(key)) this.#put(key, own)
+      }
+    })
+    if (broker.mq) hearsRetained.set(broker.mq, (packet) => this.#hearRetained(packet))
+    // aedes lets clients in after this, and one whose session is missing would get a new one.
+    await untilWhole(this.#cluster)
+    for (const [key, session] of this.#inbound.entries(SESSION, isSession)) this.#learn(key, session)
+    // One at a time, as all queues together may not fit into the heap.
+    for (const key of this.#state.keys({ prefix: OUTGOING })) {
+      const queued = this.#inbound.get(key, isQueued)
+      if (queued !== undefined) this.#queues.set(clientOf(key), key, bytesOf(queued))
+    }
+    if (!Number.isFinite(this.#sessionMs) || this.#end.signal.aborted) return
+    const renewMs = Math.min(this.#sessionMs * RENEW_SHARE, RENEW_MS_MAX)
+    this.#renewing ??= setInterval(() => attempt(() => this.#renewAll()), renewMs).unref()
+  }
+
+  /** Renews the sessions of the clients that are connected here, and sets a TTL on sessions that have none. */
+  #renewAll(): void {
+    for (const [key, { client, at }] of this.#sessions) {
+      if (at === undefined || this.broker?.clients?.[client] !== undefined) this.#renew(key)
+    }
+  }
+
+  #renew(key: string): void {
+    const session = this.#inbound.get(key, isSession)
+    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * RENEW_SHARE) return
+    // A full state must not keep the client out; the next check tries again.
+    attempt(() => this.#save(key, session))
+  }
+
+  /** Writes a session. Its TTL includes the time for which the session of a connected client may go without a renewal. */
+  #save(key: string, session: Session): void {
+    const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * RENEW_SHARE))
+    this.#state.set(key, { ...session, at: epochMs() }, Number.isFinite(ttlMs) ? { ttlMs } : {})
+  }
+
+  /** Another broker has sent a retained message. Clients that subscribe from now on need it, though its entry of the state may come later. */
+  #hearRetained(packet: Packet): void {
+    const key = RETAINED + hash(packet.topic)
+    const known = this.#inbound.get(key, isPacket)
+    if (known?.brokerId === packet.brokerId && known?.brokerCounter === packet.brokerCounter) return
+    const now = performance.now()
+    this.#fresh.deleteWhile(({ at }) => at <= now - FRESH_MS)
+    if (this.#inbound.accepts(packet, isPacket)) this.#fresh.set(key, { packet, at: now })
+  }
+
+  /** The client for which a message waits, if it is connected here. */
+  #connected(key: string): NonNullable<Broker['clients']>[string] | undefined {
+    const client = this.#sessions.get(SESSION + clientOf(key))?.client
+    return client === undefined ? undefined : this.broker?.clients?.[client]
+  }
+
+  #expect(key: string): void {
+    if (this.#connected(key) === undefined) return
+    this.#due.set(key, performance.now() + LATE_MS)
+    this.#looking ??= setInterval(() => attempt(() => this.#sendLate()), LOOK_MS).unref()
+  }
+
+  #sendLate(): void {
+    const { current = 0, concurrency = 0 } = this.broker?.mq ?? {}
+    // The usual way takes longer now.
+    if (concurrency > 0 && current >= concurrency) return
+    const now = performance.now()
+    for (const [key, due] of this.#due) {
+      if (due > now) return
+      this.#due.delete(key)
+      const [client, queued] = [this.#connected(key), this.#inbound.get(key, isQueued)]
+      const isSent = [...(this.#sent.get(clientOf(key))?.values() ?? [])].includes(key)
+      if (client === undefined || queued === undefined || queued.packet.cmd === 'pubrel' || isSent) continue
+      // It gets another number here, and with it an entry of its own.
+      const { brokerId: _, brokerCounter: __, ...packet } = queued.packet
+      this.#dequeue(key)
+      client.publish(packet, () => {})
+    }
+    clearInterval(this.#looking)
+    this.#looking = undefined
+  }
+
+  /** Calls `hear` for each change of a key with this prefix, until `destroy`. */
+  #follow<T>(prefix: string, shape: Shape<T>, hear: (key: string, value: T | undefined) => void): void {
+    this.#inbound.watch(prefix, shape, hear, { signal: this.#end.signal }).catch((error: unknown) => {
+      if (!this.#end.signal.aborted) process.emitWarning(error as Error)
+    })
+  }
+
+  #learn(key: string, session: Session | undefined): void {
+    const old = this.#sessions.get(key)
+    for (const { topic } of old?.subscriptions ?? []) this.#subscriptions.remove(old?.client ?? '', topic)
+    if (session === undefined) {
+      this.#sessions.delete(key)
+      this.#forgetUnqueued(key.slice(SESSION.length))
+    } else this.#sessions.set(key, session)
+    for (const one of session?.subscriptions ?? []) {
+      if (one.qos > 0) this.#subscriptions.add(session?.client ?? '', one)
+    }
+  }
+
+  /** Writes a packet. Returns false if it is too large or the state has no room. */
+  #put(key: string, value: unknown, ttlMs?: number): boolean {
+    try {
+      this.#state.set(key, value, { ttlMs })
+      return true
+    } catch (error) {
+      if (!NO_ROOM.includes(codeOf(error))) throw error
+      return this.#drop('mqttNotStored', error)
+    }
+  }
+
+  /** Counts a packet that is not stored, and warns of the first one of each cause. */
+  #drop(kind: keyof typeof DROPS, cause?: unknown): false {
+    countDropped(this.#cluster, kind)
+    if (!this.#warned.has(kind)) process.emitWarning(new Error(DROPS[kind], { cause }))
+    this.#warned.add(kind)
+    return false
+  }
+
+  /** Changes the session of a client. Resolves when all brokers know it, as the client may go to any of them next. */
+  async #write(client: string, change: (old: Subscription[]) => Subscription[]): Promise<void> {
+    const key = SESSION + hash(client)
+    const old = this.#inbound.get(key, isSession)?.subscriptions ?? []
+    const subscriptions = change(old)
+    if (isDeepStrictEqual(old, subscriptions)) return
+    if (subscriptions.length > Math.max(old.length, this.#subscriptionsMax)) {
+      const text = `an MQTT session has at most ${this.#subscriptionsMax} subscriptions, got ${subscriptions.length}`
+      throw new HearsayError(
+        'ERR_HEARSAY_VALUE',
+        `${text}: none was added; raise subscriptionsMax to allow more`,
+      )
+    }
+    const session = subscriptions.length > 0 ? { client, subscriptions } : undefined
+    if (session) this.#save(key, session)
+    else this.#state.delete(key)
+    this.#learn(key, session)
+    await spreadToAll(this.#cluster, this.#state, key)
+  }
+
+  /** Adds subscriptions to the session of a client. */
+  addSubscriptions({ id }: Client, added: Subscription[]): Promise<void> {
+    // aedes passes the whole list of a packet once for each of its topics.
+    const last = this.#added.get(added)
+    const isSame = ({ topic, qos }: Subscription, index: number): boolean =>
+      last?.copy[index]?.topic === topic && last.copy[index].qos === qos
+    if (last?.id === id && added.every(isSame)) return last.done
+    const done = this.#write(id, (old) => {
+      const all = new Map(old.map((one) => [one.topic, one]))
+      for (const one of added) all.set(one.topic, one)
+      return [...all.values()]
+    }).finally(() => this.#added.delete(added))
+    this.#added.set(added, { id, copy: added.map((one) => ({ ...one })), done })
+    return done
+  }
+
+  /** Takes subscriptions out of the session of a client. */
+  removeSubscriptions({ id }: Client, topics: string[]): Promise<void> {
+    return this.#write(id, (old) => old.filter(({ topic }) => !topics.includes(topic)))
+  }
+
+  /** The subscriptions of a client. aedes calls this when the client connects, so it also renews the TTL of the session. */
+  async subscriptionsByClient({ id }: Client): Promise<Subscription[]> {
+    const key = SESSION + hash(id)
+    this.#renew(key)
+    return this.#inbound.get(key, isSession)?.subscriptions ?? []
+  }
+
+  /** The subscriptions with QoS 1 or 2 that match a topic, with their clients. */
+  subscriptionsByTopic(topic: string): Promise<(Subscription & { clientId: string })[]> {
+    return atOnce(() => this.#subscriptions.match(topic).map(([clientId, one]) => ({ ...one, clientId })))
+  }
+
+  /** Forgets all subscriptions of a client. */
+  async cleanSubscriptions({ id }: Client): Promise<void> {
+    this.#sent.delete(hash(id))
+    await this.#write(id, () => [])
+  }
+
+  /** How many subscriptions and clients there are. */
+  async countOffline(): Promise<{ subsCount: number; clientsCount: number }> {
+    let subsCount = 0
+    for (const { subscriptions } of this.#sessions.values()) {
+      subsCount += subscriptions.filter(({ qos }) => qos > 0).length
+    }
+    return { subsCount, clientsCount: this.#sessions.size }
+  }
+
+  /** The ids of clients that have subscribed to a topic. */
+  getClientList(topic: string): Readable {
+    const has = ({ subscriptions }: Session): boolean => subscriptions.some((one) => one.topic === topic)
+    return Readable.from([...this.#sessions.values()].filter(has).map(({ client }) => client))
+  }
+
+  /** Keeps a message until a client has acknowledged it. */
+  outgoingEnqueue(to: { clientId: string }, packet: Packet): Promise<void> {
+    return this.outgoingEnqueueCombi([to], packet)
+  }
+
+  /**
+   * Keeps a message until each of these clients has acknowledged it. With QoS 2 `HearsayEmitter` lets the publisher wait until another process
+   * holds it too. With QoS 1 aedes has told the publisher already.
+   */
+  outgoingEnqueueCombi(to: { clientId: string }[], packet: Packet): Promise<void> {
+    return atOnce(() => {
+      this.#at = Math.max(this.#at, epochMs())
+      const queued: Queued = { packet: { ...kept(packet), messageId: undefined }, at: this.#at }
+      const wanted = new Set(to.map(({ clientId }) => outgoingKey(clientId, packet)))
+      const keys = [...wanted].filter((key) => this.#enqueue(key, queued))
+      if (packet.qos !== 2 || keys.length === 0 || this.#cluster.members().length === 1) return
+      const copies = keys.map((key) => this.#state.spread(key, { others: 1, timeoutMs: COPY_MS }))
+      copied.set(packet, Promise.allSettled(copies))
+    })
+  }
+
+  /** Writes a message into the queue of its client. Returns false if it was dropped. */
+  #enqueue(key: string, queued: Queued): boolean {
+    const [client, bytes] = [clientOf(key), bytesOf(queued)]
+    if (!this.#queues.admits(client, key, bytes)) return this.#drop('mqttQueueFull')
+    if (!this.#put(key, queued, this.#keepMs)) return false
+    this.#queues.set(client, key, bytes)
+    return true
+  }
+
+  #dequeue(key: string): void {
+    this.#state.delete(key)
+    this.#queues.delete(clientOf(key), key)
+  }
+
+  /** Forgets the ids of sent messages that were dropped from a queue: no change of the state does it for them. */
+  #forgetUnqueued(client: string): void {
+    const sent = this.#sent.get(client)
+    for (const [messageId, key] of sent ?? []) if (!this.#queues.has(client, key)) sent?.delete(messageId)
+    if (sent?.size === 0) this.#sent.delete(client)
+  }
+
+  #sentTo(client: string): Map<number, string> {
+    return getOrMake(this.#sent, hash(client), () => new Map())
+  }
+
+  /** A message waits no longer. Its client may have gone to another broker, and acknowledged it there. */
+  #forgetSent(key: string): void {
+    this.#due.delete(key)
+    const client = clientOf(key)
+    const sent = this.#sent.get(client)
+    for (const [messageId, one] of sent ?? []) if (one === key) sent?.delete(messageId)
+    if (sent?.size === 0) this.#sent.delete(client)
+  }
+
+  /** Remembers the message id by which a packet goes to its client, or puts its release (`pubrel`) in its place. */
+  async outgoingUpdate({ id }: Client, packet: Packet): Promise<void> {
+    const { messageId = 0, cmd, qos } = packet
+    const sent = this.#sentTo(id)
+    const isRelease = cmd === 'pubrel'
+    const key = (isRelease ? sent.get(messageId) : undefined) ?? outgoingKey(id, packet)
+    sent.set(messageId, key)
+    this.#due.delete(key)
+    // The id of a message of QoS 1 is not stored: the client may get the message again by another one.
+    if (!isRelease && qos !== 2) return
+    this.#enqueue(key, { packet: kept(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
+  }
+
+  /**
+   * Deletes a message that the client has acknowledged or must not get, and resolves with it. A message that was not sent yet has no
+   * message id.
+   */
+  async outgoingClearMessageId({ id }: Client, packet: Packet): Promise<Packet | undefined> {
+    const { messageId } = packet
+    const sent = this.#sent.get(hash(id))
+    const key = messageId === undefined ? outgoingKey(id, packet) : sent?.get(messageId)
+    if (key === undefined) return undefined
+    if (messageId !== undefined) sent?.delete(messageId)
+    if (sent?.size === 0) this.#sent.delete(hash(id))
+    const queued = this.#inbound.get(key, isQueued)
+    if (queued !== undefined) this.#dequeue(key)
+    else this.#early.set(key, true)
+    return queued && { ...queued.packet, messageId }
+  }
+
+  /** The messages that wait for a client, in the order in which they came. */
+  outgoingStream({ id }: Client): Readable {
+    const queued = this.#inbound.entries(`${OUTGOING}${hash(id)}/`, isQueued)
+    queued.sort(
+      ([, a], [, b]) => a.at - b.at || (a.packet.brokerCounter ?? 0) - (b.packet.brokerCounter ?? 0),
+    )
+    // Messages that this broker has already sent keep their message ids: the client knows them by these.
+    const ids = new Map([...(this.#sent.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
+    const packets = queued.map(([key, { packet }]) => {
+      const messageId = packet.messageId ?? ids.get(key)
+      if (messageId !== undefined) this.#sentTo(id).set(messageId, key)
+      return packet.cmd === 'pubrel' ? { ...packet, messageId } : { dup: false, ...packet, messageId }
+    })
+    return Readable.from(packets)
+  }
+
+  /** Keeps a message of a client with QoS 2 until the client releases it. */
+  async incomingStorePacket({ id }: Client, packet: Packet): Promise<void> {
+    this.#put(incomingKey(id, packet), kept(packet), this.#keepMs)
+  }
+
+  /** A message that `incomingStorePacket` has kept; rejects if there is none. */
+  async incomingGetPacket({ id }: Client, packet: Packet): Promise<Packet> {
+    const found = this.#inbound.get(incomingKey(id, packet), isPacket)
+    if (found === undefined) throw new Error('no such packet')
+    return found
+  }
+
+  /** Forgets a message that `incomingStorePacket` has kept; rejects if there is none. */
+  async incomingDelPacket({ id }: Client, packet: Packet): Promise<void> {
+    if (!this.#state.delete(incomingKey(id, packet))) throw new Error('no such packet')
+  }
+
+  /** Forgets all messages that `incomingStorePacket` has kept for a client. */
+  async cleanIncoming({ id }: Client): Promise<void> {
+    for (const key of this.#state.keys({ prefix: `${INCOMING}${hash(id)}/` })) this.#state.delete(key)
+  }
+
+  /** Keeps the last message of a topic for later subscribers; an empty payload deletes it. */
+  storeRetained(packet: Packet): Promise<void> {
+    return atOnce(() => {
+      const key = RETAINED + hash(packet.topic)
+      this.#fresh.delete(key)
+      // If the new message cannot be stored, later subscribers must not get the outdated one.
+      if (packet.payload.length === 0 || !this.#put(key, kept(packet))) this.#state.delete(key)
+    })
+  }
+
+  /** The retained messages that match a pattern. */
+  createRetainedStream(pattern: string): Readable {
+    return this.createRetainedStreamCombi([pattern])
+  }
+
+  /** The retained messages that match one of these patterns, each once. */
+  createRetainedStreamCombi(patterns: string[]): Readable {
+    const wanted = new Subscriptions()
+    for (const topic of patterns) wanted.add('', { topic, qos: 0 })
+    const since = performance.now() - FRESH_MS
+    this.#fresh.deleteWhile(({ at }) => at <= since)
+    const retained = new Map<string, Packet>()
+    if (patterns.some((pattern) => /[+#]/.test(pattern))) {
+      for (const [key, packet] of this.#inbound.entries(RETAINED, isPacket)) retained.set(key, packet)
+      for (const [key, { packet }] of this.#fresh) retained.set(key, packet)
+    } else {
+      for (const key of patterns.map((topic) => RETAINED + hash(topic))) {
+        const packet = this.#fresh.get(key)?.packet ?? this.#inbound.get(key, isPacket)
+        if (packet !== undefined) retained.set(key, packet)
+      }
+    }
+    const isWanted = ({ topic, payload }: Packet): boolean =>
+      payload.length > 0 && wanted.match(topic).length > 0
+    return Readable.from([...retained.values()].filter(isWanted))
+  }
+
+  /** Keeps what is to be published when a client is lost. */
+  async putWill({ id }: Client, packet: Packet): Promise<void> {
+    Object.assign(packet, { brokerId: this.broker?.id ?? '', clientId: id })
+    const [key, will] = [WILL + hash(id), kept(packet)]
+    if (this.#put(key, will)) this.#wills.set(key, will)
+  }
+
+  /** The will of a client; undefined if there is none. */
+  async getWill({ id }: Client): Promise<Packet | undefined> {
+    return this.#inbound.get(WILL + hash(id), isPacket)
+  }
+
+  /** Forgets the will of a client, and returns it. With `brokerId`, the will of a connection to another broker stays. */
+  async delWill({ id, brokerId }: Client & { brokerId?: string }): Promise<Packet | undefined> {
+    const key = WILL + hash(id)
+    const isMeant = (will: Packet | undefined): boolean =>
+      will !== undefined && (brokerId === undefined || will.brokerId === brokerId)
+    if (isMeant(this.#wills.get(key))) this.#wills.delete(key)
+    const will = this.#inbound.get(key, isPacket)
+    if (!isMeant(will)) return undefined
+    this.#state.delete(key)
+    return will
+  }
+
+  /** The wills of clients whose brokers are not among `brokers`. */
+  streamWill(brokers: Record<string, unknown> = {}): Readable {
+    const wills = this.#inbound.entries(WILL, isPacket)
+    return Readable.from(
+      wills.map(([, will]) => will).filter(({ brokerId = '' }) => brokers[brokerId] === undefined),
+    )
+  }
+
+  /** Ends the listening; what is stored stays. */
+  async destroy(): Promise<void> {
+    clearInterval(this.#looking)
+    clearInterval(this.#renewing)
+    this.#end.abort()
+  }
+}
+
+/** What is kept of a packet: its length on the wire means nothing later. */
+function kept(packet: Packet): Packet {
+  const { length: _, ...rest } = packet
+  return rest
+}
+
+/** What a message counts towards `queueBytesMax`. A `pubrel` has neither topic nor payload. */
+function bytesOf({ packet: { topic, payload } }: Queued): number {
+  const lengthOf = (part: unknown): number => (isString(part) || isBuffer(part) ? Buffer.byteLength(part) : 0)
+  return lengthOf(topic) + lengthOf(payload)
+}
+
+function hash(text: string): string {
+  return createHash('sha256').update(text).digest('base64url')
+}
+
+function outgoingKey(client: string, { brokerId, brokerCounter, messageId }: Packet): string {
+  const name = brokerId === undefined ? `id ${messageId}` : `${brokerId} ${brokerCounter}`
+  return `${OUTGOING}${hash(client)}/${hash(name)}`
+}
+
+/** The hash of the client for which the message of this key waits. */
+function clientOf(key: string): string {
+  return key.slice(OUTGOING.length, key.indexOf('/', OUTGOING.length))
+}
+
+function incomingKey(client: string, { messageId }: Packet): string {
+  return `${INCOMING}${hash(client)}/${messageId}`
+}

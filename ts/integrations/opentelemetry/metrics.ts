@@ -1,0 +1,56 @@
+import type { BatchObservableResult, Meter, Observable } from '@opentelemetry/api'
+import { isRunning } from '../../addon/natives.js'
+import type { Cluster } from '../../cluster.js'
+import { attempt } from '../../common/errors.js'
+import { BUCKETS } from '../../common/latencies.js'
+import type { Telemetry } from '../../common/telemetry.js'
+import { version } from '../../common/version.js'
+import { type Family, families, type Sample } from '../../operation/metrics/families.js'
+import { HISTOGRAMS } from '../../operation/metrics/histograms.js'
+
+/** `hearsay_store_keys` becomes `hearsay.store_keys`. Exporters for Prometheus add `_total` and the unit of time again. */
+const nameOf = (name: string): string => name.replace(/(_seconds)?(_total)?$/, '').replace('_', '.')
+
+const unitOf = (name: string): string => (/_seconds(_total)?$/.test(name) ? 's' : '')
+
+/** @internal Exports the metrics of `cluster.prometheus()` through a meter, until the cluster stops or the returned function is called. */
+export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Meter): () => void {
+  // Several members can share a process, and so a meter.
+  const member = { 'hearsay.member': cluster.self.name }
+  const read = (): Family[] => families(cluster.metrics(), version())
+  const observables = new Map<string, Observable>()
+  for (const { name, help, type } of read()) {
+    const make = type === 'counter' ? 'createObservableCounter' : 'createObservableGauge'
+    observables.set(name, meter[make](nameOf(name), { description: help, unit: unitOf(name) }))
+  }
+  let tasks: readonly Sample[] = []
+
+  const observe = (result: BatchObservableResult): void => {
+    for (const { name, samples } of attempt(read) ?? []) {
+      const observable = observables.get(name)
+      if (observable === undefined) continue
+      if (name === 'hearsay_leader') {
+        // An SDK can repeat the last value of a series that is no longer observed, so a task that has stopped reports 0 once.
+        for (const { labels } of tasks) result.observe(observable, 0, { ...labels, ...member })
+        tasks = samples
+      }
+      for (const { labels, value } of samples) result.observe(observable, value, { ...labels, ...member })
+    }
+    if (!isRunning(cluster)) stopObserving()
+  }
+  const all = [...observables.values()]
+  const stopObserving = (): void => meter.removeBatchObservableCallback(observe, all)
+  meter.addBatchObservableCallback(observe, all)
+
+  for (const { of, name, help, label } of HISTOGRAMS) {
+    const advice = { explicitBucketBoundaries: [...BUCKETS] }
+    const histogram = meter.createHistogram(nameOf(name), { description: help, unit: 's', advice })
+    telemetry[of].listener = (seconds, series) => {
+      attempt(() => histogram.record(seconds, { [label]: series.name, outcome: series.outcome, ...member }))
+    }
+  }
+  return () => {
+    stopObserving()
+    for (const { of } of HISTOGRAMS) telemetry[of].listener = undefined
+  }
+}

@@ -1,0 +1,210 @@
+import {
+  type Attributes,
+  type Context,
+  context,
+  diag,
+  isSpanContextValid,
+  propagation,
+  ROOT_CONTEXT,
+  type Span,
+  SpanKind,
+  type SpanOptions,
+  type Tracer as SpanSource,
+  SpanStatusCode,
+  TraceFlags,
+  trace,
+} from '@opentelemetry/api'
+import { type Carrier, decodeCarrier } from '../../common/carrier.js'
+import { attempt } from '../../common/errors.js'
+import type { Operation, Scope, Tracer } from '../../common/tracing.js'
+
+type Template = (topic: string, namespace: string | undefined) => string | undefined
+
+/** A valid `traceparent` of W3C Trace Context whose sampled flag is not set. */
+const UNSAMPLED = /^traceparent:00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][02468ace]$/m
+
+/** Activates a context, and makes no span. */
+class Passing implements Scope {
+  readonly context: Context
+  readonly carrier: Carrier | undefined
+
+  constructor(active: Context, carrier?: Carrier) {
+    this.context = active
+    this.carrier = carrier
+  }
+
+  run<T>(act: () => T): T {
+    return context.with(this.context, act)
+  }
+}
+
+const OUTSIDE = new Passing(ROOT_CONTEXT)
+
+/** Activates a span, and ends it with its operation. */
+class Spanning extends Passing {
+  readonly #span: Span
+
+  constructor(span: Span, active: Context, carrier?: Carrier) {
+    super(active, carrier)
+    this.#span = span
+  }
+
+  end(failure: { error: unknown } | undefined): void {
+    safely(() => {
+      // The message of an error is not recorded, because it can contain keys and payloads.
+      if (failure !== undefined) {
+        this.#span.setAttribute('error.type', errorType(failure.error))
+        this.#span.setStatus({ code: SpanStatusCode.ERROR })
+      }
+      this.#span.end()
+    })
+  }
+}
+
+/** A context that is extracted when it is first read. Most subscribers in an unsampled trace never read theirs. */
+class LazyContext implements Context {
+  readonly #extract: () => Context
+  #extracted: Context | undefined
+
+  constructor(extract: () => Context) {
+    this.#extract = extract
+  }
+
+  get #context(): Context {
+    if (this.#extracted === undefined) {
+      // A propagator may read the active context, which is this one.
+      this.#extracted = ROOT_CONTEXT
+      this.#extracted = this.#extract()
+    }
+    return this.#extracted
+  }
+
+  getValue(key: symbol): unknown {
+    return this.#context.getValue(key)
+  }
+
+  setValue(key: symbol, value: unknown): Context {
+    return this.#context.setValue(key, value)
+  }
+
+  deleteValue(key: symbol): Context {
+    return this.#context.deleteValue(key)
+  }
+}
+
+/** @internal Makes the spans of one cluster. A broadcast in an unsampled trace gets none, and only carries its caller's context. */
+export class SpanTracer implements Tracer {
+  readonly #source: SpanSource
+  readonly #template: Template | undefined
+  readonly #counts: { malformed: number }
+  /** The last unsampled broadcast that was sent, and that was received. Those of one trace come in bursts. */
+  #sent: Passing = OUTSIDE
+  #received: { encoded: string; scope: Passing } | undefined
+
+  constructor(source: SpanSource, template: Template | undefined, counts: { malformed: number }) {
+    this.#source = source
+    this.#template = template
+    this.#counts = counts
+  }
+
+  call(operation: Operation): Scope | undefined {
+    try {
+      const parent = context.active()
+      const isBroadcast = operation.operation === 'broadcast'
+      if (isBroadcast && parent === this.#sent.context) return this.#sent
+      const caller = trace.getSpanContext(parent)
+      if (caller === undefined || !isSpanContextValid(caller)) return undefined
+      if (isBroadcast && (caller.traceFlags & TraceFlags.SAMPLED) === 0) {
+        this.#sent = new Passing(parent, inject(parent))
+        return this.#sent
+      }
+      const span = this.#source.startSpan(...this.#describe(operation, true), parent)
+      const active = trace.setSpan(parent, span)
+      return new Spanning(span, active, operation.topic === undefined ? undefined : inject(active))
+    } catch (error) {
+      report(error)
+      return undefined
+    }
+  }
+
+  handle(operation: Operation, encoded: string | undefined): Scope {
+    if (encoded === undefined) return OUTSIDE
+    const isBroadcast = operation.operation === 'broadcast'
+    if (isBroadcast && encoded === this.#received?.encoded) return this.#received.scope
+    if (isBroadcast && UNSAMPLED.test(encoded)) {
+      this.#received = { encoded, scope: new Passing(new LazyContext(() => this.#extract(encoded))) }
+      return this.#received.scope
+    }
+    const parent = this.#extract(encoded)
+    const caller = trace.getSpanContext(parent)
+    if (caller === undefined || (isBroadcast && (caller.traceFlags & TraceFlags.SAMPLED) === 0)) {
+      return new Passing(parent)
+    }
+    const [name, options] = this.#describe(operation, false)
+    if (options.kind === SpanKind.CONSUMER) options.links = [{ context: caller }]
+    const span = safely(() => this.#source.startSpan(name, options, parent))
+    return span === undefined ? new Passing(parent) : new Spanning(span, trace.setSpan(parent, span))
+  }
+
+  /** The caller's context. One that the propagators reject is dropped as a whole, and counted. */
+  #extract(encoded: string): Context {
+    const extracted = safely(() => {
+      const carrier = decodeCarrier(encoded)
+      const parent = propagation.extract(ROOT_CONTEXT, carrier)
+      const caller = trace.getSpanContext(parent)
+      if (caller !== undefined) return isSpanContextValid(caller) ? parent : undefined
+      return 'traceparent' in carrier && propagation.fields().includes('traceparent') ? undefined : parent
+    })
+    if (extracted === undefined) this.#counts.malformed++
+    return extracted ?? ROOT_CONTEXT
+  }
+
+  /** Name, kind and attributes of a span, by the semantic conventions for RPC and messaging. */
+  #describe({ operation, self, namespace, topic }: Operation, isCaller: boolean): [string, SpanOptions] {
+    if (topic === undefined) return [operation, { kind: SpanKind.INTERNAL }]
+    const given = this.#template && safely(() => this.#template?.(topic, namespace))
+    const template = typeof given === 'string' ? given : (namespace ?? topic)
+    if (operation === 'request' || operation === 'query') {
+      const attributes = { 'rpc.system.name': 'hearsay', 'rpc.method': template }
+      return [template, { kind: isCaller ? SpanKind.CLIENT : SpanKind.SERVER, attributes }]
+    }
+    const name = isCaller ? operation : 'process'
+    const attributes: Attributes = {
+      'messaging.system': 'hearsay',
+      'messaging.operation.name': name,
+      'messaging.operation.type': isCaller ? 'send' : 'process',
+      'messaging.destination.name': topic,
+      'messaging.destination.template': template,
+      'messaging.client.id': self,
+    }
+    return [`${name} ${template}`, { kind: isCaller ? SpanKind.PRODUCER : SpanKind.CONSUMER, attributes }]
+  }
+}
+
+function inject(active: Context): Carrier | undefined {
+  return safely(() => {
+    const carrier: Carrier = {}
+    propagation.inject(active, carrier)
+    return carrier
+  })
+}
+
+/** The code of an error, else its name, else the conventions' value for an unknown type. */
+function errorType(error: unknown): string {
+  const { code, name } =
+    attempt(() => ({ code: (error as { code?: unknown }).code, name: (error as Error).name })) ?? {}
+  if (typeof code === 'string' || typeof code === 'number') return String(code)
+  return typeof name === 'string' ? name : '_OTHER'
+}
+
+/** Calls the SDK, a propagator or the template. What these throw goes to the diagnostic log, and never fails a call. */
+function safely<T>(act: () => T): T | undefined {
+  try {
+    return act()
+  } catch (error) {
+    report(error)
+    return undefined
+  }
+}
+
+const report = (error: unknown): void => diag.error('hearsay: tracing failed', error)

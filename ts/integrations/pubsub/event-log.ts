@@ -1,0 +1,493 @@
+import { randomBytes } from 'node:crypto'
+import type { AnyCluster } from '../../any-cluster.js'
+import { linkedTo } from '../../common/abort.js'
+import { beforeLeaving } from '../../common/attached.js'
+import { BoundedMap } from '../../common/bounded.js'
+import { attempt, codeOf, HearsayError, stoppedError } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
+import {
+  isBuffer,
+  isCount,
+  isNumber,
+  isString,
+  listOf,
+  oneOf,
+  optional,
+  recordOf,
+  tupleOf,
+} from '../../common/shapes.js'
+import { Stream, type StreamOptions } from '../../common/stream.js'
+import { after, epochMs, performance, sleep, type Timer } from '../../common/timers.js'
+import { Inbound } from '../../messages/inbound.js'
+import type { Sent } from '../../messages/router.js'
+import type { Namespace } from '../../namespace.js'
+import { shared } from '../common/shared.js'
+import { topicOf } from '../common/topic.js'
+import { values } from '../common/values.js'
+import { formatId, type Had, parseId } from './event-id.js'
+
+const HISTORY = 'history'
+const TAKE = 'take'
+/** Time another server has to take a page of events from one that leaves. Then the next one is asked. */
+const TAKE_MS = 500
+/** Prefix of the broadcast topics that carry events; the name of the events' topic follows. */
+const TOPIC = 'topic '
+/** How long topics are collected before other servers are asked for their events: clients often come back together. */
+const GATHER_MS = 5
+const TOPICS_EACH = 1_000
+/** Time another server has to answer with a page of the events that it keeps, and the most bytes of a page; a single event may have more. */
+const HISTORY_MS = 2_000
+const HISTORY_BYTES = 262_144
+/** Memory that an event takes besides its data, in bytes. It is more than an event takes in a page besides its data. */
+const EVENT_BYTES = 500
+/** Events that wait for a slow reader at most, besides those that it missed before it came back. */
+const WAITING_MAX = 10_000
+/** Shortest time between two looks at what can be forgotten. */
+const SWEEP_MIN_MS = 1_000
+/**
+ * The longest time that an event takes to reach all servers. An id names the last event of each publisher that was heard within twice this
+ * time. Of all other publishers its client had every event that is older than this time.
+ */
+const DELAY_MS = 10_000
+
+/** An event as it is sent: its publisher, its number among the events of that publisher, its data. */
+type Said = [by: string, number: number, data: Buffer]
+
+interface Kept {
+  topic: Topic
+  said: Said
+  /** When the event was published, as far as that is known here, and when it came; both by `performance.now()`. */
+  at: number
+  keptAt: number
+  /** The position of this event in the order in which events came. */
+  place: number
+}
+
+/** An event for a reader. */
+interface Event {
+  id: string
+  data: Buffer
+}
+
+/** The events that a reader gets, each with its id. Every reader gets a decoded copy of the data for itself. */
+export type Events = Stream<Event, [id: string, data: unknown]>
+
+interface Reader {
+  stream: Events
+  options: StreamOptions<Event, [id: string, data: unknown]>
+  /** Ends the stream with an `AbortError`. */
+  ending: AbortController
+  /** Whether this reader has got what its client missed, and now gets each event as it comes. */
+  live: boolean
+  /** What its client had when it came back. Late copies of these events may come until `until`. */
+  had: Had | undefined
+  until: number
+}
+
+interface Topic {
+  name: string
+  /** The events that are kept, by publisher and number. */
+  kept: Map<string, Kept>
+  /** By publisher, the one heard latest last: the number of its last event that came by broadcast, and when that came. */
+  last: Map<string, { number: number; at: number }>
+  readers: Map<Events, Reader>
+  /** Ends the subscription, which goes on for a while without readers. */
+  end: (() => void) | undefined
+  /** When the subscription began, in milliseconds since 1970. */
+  since: number
+  /** When the last reader ended. */
+  readAt: number
+  /** Settled when the other servers have sent the events that they keep of this topic; undefined if one of them has yet to be asked. */
+  whole: Promise<void> | undefined
+}
+
+/** Asks a server for the next page of the events that it keeps: their topics, and where the last page ended. */
+interface Page {
+  topics: string[]
+  from: [topic: number, place: number]
+}
+
+/** An event that a server gives to another one before it leaves. */
+type Given = [topic: string, ageMs: number, ...Said]
+
+interface History {
+  events: [topic: number, ageMs: number, ...Said][]
+  from?: Page['from']
+}
+
+/** The name of a publisher becomes part of event ids, which go into headers and URLs. */
+const isPublisher = (value: unknown): value is string => isString(value) && /^[\w-]{8}$/.test(value)
+const SAID = [isPublisher, isCount, isBuffer] as const
+const isSaid = tupleOf<Said>(...SAID)
+const isPosition = tupleOf<Page['from']>(isCount, isCount)
+const isPage = recordOf<Page>({ topics: listOf(isString), from: isPosition })
+const isGiven = listOf(tupleOf<Given>(isString, isNumber, ...SAID))
+const isHistory = recordOf<History>({
+  events: listOf(tupleOf<History['events'][number]>(isCount, isNumber, ...SAID)),
+  from: optional(isPosition),
+})
+
+/**
+ * The events that this server keeps for every `HearsayEvents` of one name: those that it publishes, and those of topics to which it has
+ * subscribers.
+ */
+export class EventLog {
+  readonly #cluster: AnyCluster
+  readonly #space: Namespace
+  readonly #inbound: Inbound
+  /** How long events are kept. */
+  #keepMs = 0
+  readonly #id: string = randomBytes(6).toString('base64url')
+  readonly #topics = new Map<string, Topic>()
+  /** The kept events of all topics, oldest first. */
+  readonly #kept = new BoundedMap<number, Kept>(0, { weigh: ({ said }) => sizeOf(said), evicted: forget })
+  #number = 0
+  #place = 0
+  #gathering: { topics: string[]; done: Promise<void> } | undefined
+  #sweeper: Timer | undefined
+
+  constructor(cluster: AnyCluster, name: string) {
+    this.#cluster = cluster
+    this.#space = cluster.namespace(name, { codec: values })
+    this.#inbound = new Inbound(this.#space)
+    this.#inbound.respond(HISTORY, isPage, (page) => this.#tell(page))
+    const stopTaking = this.#inbound.respond(TAKE, isGiven, (given) => this.#take(given))
+    beforeLeaving(cluster, async (timeoutMs) => {
+      stopTaking()
+      await this.#giveAll(performance.now() + timeoutMs)
+    })
+    // While it was cut off, it could not be asked for its events.
+    cluster.on('memberRevived', () => this.#askAgain(this.#topics.keys()))
+    void this.#follow()
+  }
+
+  /** Ends all subscriptions when the cluster ends, so that their clients go on at other servers. */
+  async #follow(): Promise<void> {
+    const changes = this.#space.state.watch()
+    while (!(await changes.next()).done);
+    for (const { readers } of this.#topics.values()) {
+      for (const { ending } of [...readers.values()]) ending.abort(stoppedError())
+    }
+    this.#topics.clear()
+    this.#kept.clear()
+  }
+
+  /** Keeps events for so long, and so many bytes of them, unless somebody else wants more. */
+  keep(ms: number, bytesMax: number): void {
+    this.#keepMs = Math.max(this.#keepMs, ms)
+    this.#kept.max = Math.max(this.#kept.max, bytesMax)
+  }
+
+  publish(name: string, data: unknown): Sent {
+    const said: Said = [this.#id, ++this.#number, Buffer.from(values.encode(data))]
+    const sent = this.#space.broadcast(topicOf(this.#space, TOPIC + name), said)
+    const topic = this.#topic(name)
+    // With a subscription the event comes back to `#hear`, which keeps it in order with those of others.
+    if (topic.end === undefined) this.#keep(topic, said, performance.now())
+    return sent
+  }
+
+  subscribe(name: string, lastEventId: string | undefined, signal: AbortSignal | undefined): Events {
+    const topic = this.#topic(name)
+    this.#listen(topic)
+    const { ending, unlink } = linkedTo(signal)
+    const options: Reader['options'] = {
+      max: WAITING_MAX,
+      map: ({ id, data }) => attempt(() => [id, this.#inbound.decode(() => values.decode(data))]),
+      onDropped: () => {
+        const text = `over ${options.max} events wait for their reader`
+        ending.abort(new HearsayError('ERR_HEARSAY_BUSY', text))
+      },
+      onClosed: (closed) => {
+        unlink()
+        topic.readAt = performance.now()
+        topic.readers.delete(closed)
+      },
+      signal: ending.signal,
+    }
+    const stream: Events = new Stream(options)
+    if (ending.signal.aborted) return stream
+    const had = lastEventId ? parseId(lastEventId) : undefined
+    const reader: Reader = { stream, options, ending, live: had === undefined, had, until: 0 }
+    topic.readers.set(stream, reader)
+    if (had !== undefined) void this.#resume(topic, reader, had)
+    return stream
+  }
+
+  #topic(name: string): Topic {
+    this.#sweeper ??= this.#sweepLater()
+    return getOrMake(this.#topics, name, () => ({
+      name,
+      kept: new Map(),
+      last: new Map(),
+      readers: new Map(),
+      end: undefined,
+      since: 0,
+      readAt: 0,
+      whole: undefined,
+    }))
+  }
+
+  #listen(topic: Topic): void {
+    if (topic.end !== undefined) return
+    topic.since = epochMs()
+    topic.end = this.#inbound.subscribe(topicOf(this.#space, TOPIC + topic.name), isSaid, (said) => {
+      this.#hear(topic, said)
+    })
+  }
+
+  #hear(topic: Topic, said: Said): void {
+    const [by, number, data] = said
+    const now = performance.now()
+    this.#keep(topic, said, now)
+    topic.last.delete(by)
+    topic.last.set(by, { number, at: now })
+    // All readers that have had every event get the same id, which is made only once.
+    let common: string | undefined
+    for (const reader of topic.readers.values()) {
+      if (!reader.live) continue
+      if (reader.had !== undefined && reader.until < now) reader.had = undefined
+      if (number <= (reader.had?.numbers.get(by) ?? 0)) continue
+      const { had, stream } = reader
+      if (had === undefined) common ??= formatId(this.#hadBy(topic))
+      stream.push({ id: had === undefined ? String(common) : formatId(this.#hadBy(topic, had)), data })
+    }
+  }
+
+  /** What a client has that got every event heard here so far, and those of `more`, which it had when it came back. */
+  #hadBy({ last, since }: Topic, more?: Had): Had {
+    const from = performance.now() - 2 * DELAY_MS
+    const numbers = new Map(more?.numbers)
+    for (const [by, { number, at }] of last) {
+      if (at < from || number <= (numbers.get(by) ?? 0)) continue
+      numbers.delete(by)
+      numbers.set(by, number)
+    }
+    return { since: Math.max(since, epochMs() - DELAY_MS), numbers }
+  }
+
+  /** Gives a reader what its client missed, and then what comes. */
+  async #resume(topic: Topic, reader: Reader, had: Had): Promise<void> {
+    topic.whole ??= this.#gather(topic.name)
+    await topic.whole
+    const since = performance.now() - (epochMs() - had.since)
+    const missed = [...topic.kept.values()].filter(({ said: [by, number], at }) => {
+      const last = had.numbers.get(by)
+      return last === undefined ? at > since : number > last
+    })
+    reader.options.max += missed.length
+    for (const { said } of inOrder(missed)) {
+      const [by, number, data] = said
+      had.numbers.delete(by)
+      had.numbers.set(by, number)
+      reader.stream.push({ id: formatId(had), data })
+    }
+    reader.until = performance.now() + 2 * DELAY_MS
+    reader.live = true
+  }
+
+  #keep(topic: Topic, said: Said, at: number): void {
+    const key = said[0] + said[1]
+    if (topic.kept.has(key)) return
+    const now = performance.now()
+    // Copied, as the data that came is a part of a larger buffer, which would stay in memory.
+    const copy: Said = [said[0], said[1], Buffer.from(said[2])]
+    const kept = { topic, said: copy, at, keptAt: now, place: ++this.#place }
+    topic.kept.set(key, kept)
+    this.#kept.set(kept.place, kept)
+    this.#prune(now)
+  }
+
+  #prune(now: number): void {
+    this.#kept.deleteWhile((kept) => {
+      const isDue = kept.keptAt + this.#keepMs <= now
+      if (isDue) forget(kept)
+      return isDue
+    })
+  }
+
+  /** Ends subscriptions without readers, and forgets topics of which nothing is kept. */
+  #sweep(): void {
+    const now = performance.now()
+    this.#prune(now)
+    for (const [name, topic] of this.#topics) {
+      for (const [by, { at }] of topic.last) if (at + this.#keepMs < now) topic.last.delete(by)
+      if (topic.readers.size > 0 || topic.readAt + this.#keepMs > now) continue
+      topic.end?.()
+      topic.end = undefined
+      topic.whole = undefined
+      topic.last.clear()
+      if (topic.kept.size === 0) this.#topics.delete(name)
+    }
+    this.#sweeper = this.#topics.size === 0 ? undefined : this.#sweepLater()
+  }
+
+  #sweepLater(): Timer {
+    return after(Math.max(this.#keepMs, SWEEP_MIN_MS), () => this.#sweep()).unref()
+  }
+
+  /** Asks all other servers for the events that they keep of a topic; topics of the same moment share a request. Never rejects. */
+  #gather(topic: string): Promise<void> {
+    let gathering = this.#gathering
+    if (gathering === undefined || gathering.topics.length === TOPICS_EACH) {
+      const topics: string[] = []
+      const done = sleep(GATHER_MS).then(async () => {
+        if (this.#gathering?.topics === topics) this.#gathering = undefined
+        if (!(await this.#askAll(topics))) this.#askAgain(topics)
+      })
+      gathering = { topics, done }
+      this.#gathering = gathering
+    }
+    gathering.topics.push(topic)
+    return gathering.done
+  }
+
+  /** The next client that comes back to one of these topics asks all servers again. */
+  #askAgain(topics: Iterable<string>): void {
+    for (const name of topics) {
+      const topic = this.#topics.get(name)
+      if (topic !== undefined) topic.whole = undefined
+    }
+  }
+
+  /** Whether no server is left that may have more events. */
+  async #askAll(topics: string[]): Promise<boolean> {
+    try {
+      const own = this.#cluster.self.name
+      for (let isAgain = false; ; isAgain = true) {
+        const others = this.#cluster.members().filter(({ name }) => name !== own)
+        const asked = await Promise.all(others.map(({ name }) => this.#ask(name, topics)))
+        // Who has left meanwhile has given its events to another server, which may have answered before that.
+        if (isAgain || !asked.includes('gone')) return !asked.includes('late')
+      }
+    } catch {
+      // The cluster has ended.
+      return false
+    }
+  }
+
+  /** Takes the events that a server keeps. `late`: it did not answer, but may do so later. */
+  async #ask(server: string, topics: string[]): Promise<'whole' | 'late' | 'gone'> {
+    let from: Page['from'] | undefined = [0, 0]
+    try {
+      while (from !== undefined) {
+        const page: Page = { topics, from }
+        const history: History = await this.#inbound.request(server, HISTORY, page, isHistory, {
+          timeoutMs: HISTORY_MS,
+        })
+        // A position that does not advance would be requested forever.
+        if (history.from !== undefined && !isAfter(history.from, from)) throw this.#inbound.drop()
+        const now = performance.now()
+        for (const [index, ageMs, ...said] of history.events) {
+          const topic = this.#topics.get(topics[index] ?? '')
+          if (topic !== undefined) this.#keep(topic, said, now - ageMs)
+        }
+        from = history.from
+      }
+      return 'whole'
+    } catch (error) {
+      const code = codeOf(error)
+      if (code === 'ERR_HEARSAY_UNKNOWN_MEMBER') return 'gone'
+      // Else the server has no events: others may keep the same ones.
+      return code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY' ? 'late' : 'whole'
+    }
+  }
+
+  #take(given: readonly Given[]): boolean {
+    const now = performance.now()
+    for (const [name, ageMs, ...said] of given) this.#keep(this.#topic(name), said, now - ageMs)
+    return true
+  }
+
+  /** Gives all events to another server before this one leaves, the newest first. Never rejects. */
+  async #giveAll(until: number): Promise<void> {
+    try {
+      const own = this.#cluster.self.name
+      const others = this.#cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== own)
+      const servers = others.map(({ name }) => name)
+      // Some may be published meanwhile.
+      for (let given = 0; given < this.#place; ) {
+        const events = [...this.#kept.values()].filter(({ place }) => place > given).reverse()
+        given = this.#place
+        for (const page of pagesOf(events)) {
+          while (!(await this.#give(servers[0], page, until))) servers.shift()
+        }
+      }
+    } catch {
+      // No server takes them, the time is over, or the cluster has ended.
+    }
+  }
+
+  /** Whether the server has taken the events. Throws if there is none, or no time. */
+  async #give(server: string | undefined, events: readonly Kept[], until: number): Promise<boolean> {
+    const now = performance.now()
+    if (server === undefined || now >= until) throw stoppedError()
+    const given = events.map(({ topic, said, at }): Given => [topic.name, now - at, ...said])
+    try {
+      await this.#inbound.request(server, TAKE, given, oneOf(true), {
+        timeoutMs: Math.min(TAKE_MS, Math.ceil(until - now)),
+      })
+      return true
+    } catch {
+      return false
+    }
+  }
+
+  #tell({ topics, from: [first, after] }: Page): History {
+    const now = performance.now()
+    const events: History['events'] = []
+    let bytes = 0
+    for (let index = first; index < topics.length; index++) {
+      for (const { said, at, place } of this.#topics.get(topics[index] ?? '')?.kept.values() ?? []) {
+        if (index === first && place <= after) continue
+        bytes += sizeOf(said)
+        if (bytes > HISTORY_BYTES && events.length > 0) return { events, from: [index, place - 1] }
+        events.push([index, now - at, ...said])
+      }
+    }
+    return { events }
+  }
+}
+
+const isAfter = (a: Page['from'], b: Page['from']): boolean => a[0] > b[0] || (a[0] === b[0] && a[1] > b[1])
+
+function forget({ topic, said: [by, number] }: Kept): void {
+  topic.kept.delete(by + number)
+}
+
+const sizeOf = ([, , data]: Said): number => data.length + EVENT_BYTES
+
+/** Divides events into pages of at most `HISTORY_BYTES`, or of one larger event. */
+function* pagesOf(events: readonly Kept[]): Generator<Kept[]> {
+  let page: Kept[] = []
+  let bytes = 0
+  for (const kept of events) {
+    const size = sizeOf(kept.said) + Buffer.byteLength(kept.topic.name)
+    if (bytes + size > HISTORY_BYTES && page.length > 0) {
+      yield page
+      page = []
+      bytes = 0
+    }
+    page.push(kept)
+    bytes += size
+  }
+  if (page.length > 0) yield page
+}
+
+/** Sorts events by time, but those of each publisher by number, as the times that several servers give for them differ a little. */
+function inOrder(events: Kept[]): Kept[] {
+  const sorted = events.sort((a, b) => a.said[1] - b.said[1])
+  const latest = new Map<string, number>()
+  const timed = sorted.map((kept) => {
+    const [by] = kept.said
+    const at = Math.max(kept.at, latest.get(by) ?? 0)
+    latest.set(by, at)
+    return { kept, at }
+  })
+  return timed.sort((a, b) => a.at - b.at).map(({ kept }) => kept)
+}
+
+/** The event log of this name, which every `HearsayEvents` of the process shares. */
+export const eventLogOf: (cluster: AnyCluster, name: string) => EventLog = shared(
+  (cluster, name) => new EventLog(cluster, name),
+)

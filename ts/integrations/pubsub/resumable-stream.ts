@@ -1,0 +1,145 @@
+import { randomUUID } from 'node:crypto'
+import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../../any-cluster.js'
+import { attempt, codeOf, HearsayError } from '../../common/errors.js'
+import { either, isRecord, isString } from '../../common/shapes.js'
+import { Inbound } from '../../messages/inbound.js'
+import { broadcastParts, isPart, isTooLarge, Parts } from '../common/parts.js'
+import { topicOf } from '../common/topic.js'
+import { values } from '../common/values.js'
+
+/** How long the claim to begin a stream lasts: until all servers surely know of the stream, even if their clocks differ by 10 s. */
+const CLAIM_MS = 30_000
+/** How long a stream waits for the decision who begins it. A member whose event loop is blocked delays that by some seconds. */
+const DECIDED_MS = 2_000
+
+const isMessage = either(isString, isPart)
+/** The channels on which resumable-stream asks for a stream. It parses their messages without checking them. */
+const REQUESTS = ':rs:request:'
+
+function isRequest(message: unknown): message is string {
+  const request: unknown = attempt(() => JSON.parse(message as string))
+  if (!isRecord(request) || !isString(request.listenerId)) return false
+  return typeof (request.skipCharacters ?? 0) !== 'object'
+}
+
+const isCount = (value: string): boolean => /^\d+$/.test(value)
+
+/** A stream goes on while its process ends. Nobody can hear it then, and resumable-stream would leave the error unhandled. */
+function unlessStopped(error: unknown): void {
+  if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
+}
+
+/** What `createResumableStreamContext` takes as `publisher`. */
+export interface StreamPublisher {
+  /** Does nothing: the cluster runs. */
+  connect(): Promise<void>
+  /** Sends a message to the subscribers of all servers. Does nothing once the cluster has ended. */
+  publish(channel: string, message: string): Promise<void>
+  /**
+   * Writes a value; `EX` is its lifetime in seconds. A count stands for a stream that is being written, and is gone when this process is.
+   * Resolves when all servers have the value. Does nothing once the cluster has ended.
+   */
+  set(key: string, value: string, options?: { EX?: number }): Promise<'OK'>
+  /** Reads a value. */
+  get(key: string): Promise<string | null>
+  /** Resolves with 1 once in the whole cluster, and with more afterwards. Rejects if the value is no number. */
+  incr(key: string): Promise<number>
+}
+
+/** What `createResumableStreamContext` takes as `subscriber`. */
+export interface StreamSubscriber {
+  /** Does nothing: the cluster runs. */
+  connect(): Promise<void>
+  /** Hears the messages of a channel from now on. */
+  subscribe(channel: string, callback: (message: string) => void): Promise<void>
+  /** Ends all subscriptions to a channel. */
+  unsubscribe(channel: string): Promise<void>
+}
+
+/**
+ * What resumable-stream needs instead of Redis, for `createResumableStreamContext` of `resumable-stream/generic`. Servers with the same
+ * `name` (default `resumable-stream`) resume each other's streams.
+ */
+export function resumableStream(
+  cluster: AnyCluster,
+  { name = 'resumable-stream' }: { name?: string | undefined } = {},
+): { publisher: StreamPublisher; subscriber: StreamSubscriber } {
+  const space = checkedCluster(cluster).namespace(name, { codec: values })
+  const inbound = new Inbound(space)
+  const sender = randomUUID()
+  const ends = new Map<string, (() => void)[]>()
+  const topic = (channel: string): string => topicOf(space, channel)
+
+  const read = (key: string): string | undefined => inbound.get(topic(key), isString)
+  const write = async (key: string, value: string, seconds: number | undefined): Promise<void> => {
+    const ttlMs = seconds === undefined ? undefined : seconds * 1_000
+    const { version } = space.state.set(topic(key), value, isCount(value) ? { ephemeral: true } : { ttlMs })
+    await spreadToAll(cluster, space.state, topic(key), version)
+  }
+  const send = async (channel: string, message: string): Promise<void> => {
+    let sent: ReturnType<typeof space.broadcast>
+    try {
+      sent = space.broadcast(topic(channel), message)
+    } catch (error) {
+      if (!isTooLarge(error)) throw error
+      sent = broadcastParts(space, topic(channel), sender, Buffer.from(message), error)
+    }
+    if (sent.backlogged) await sent.drained()
+  }
+
+  /** Whether this server may begin the stream. Without a decision it does: nobody else is likely to begin the same one at this moment. */
+  const claim = async (key: string): Promise<boolean> => {
+    try {
+      return await space.claim(topic(key), { ttlMs: CLAIM_MS, timeoutMs: DECIDED_MS })
+    } catch (error) {
+      if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
+      return true
+    }
+  }
+
+  const publisher: StreamPublisher = {
+    async connect() {},
+    async publish(channel, message) {
+      await send(channel, message).catch(unlessStopped)
+    },
+    async set(key, value, { EX } = {}) {
+      await write(key, String(value), EX).catch(unlessStopped)
+      return 'OK'
+    },
+    async get(key) {
+      await untilWhole(cluster)
+      return read(key) ?? null
+    },
+    async incr(key) {
+      const mayBegin = read(key) === undefined && (await claim(key))
+      // A server that has just joined knows the streams of the others only now.
+      const value = read(key)
+      if (value === undefined && mayBegin) {
+        space.state.set(topic(key), '1', { ephemeral: true })
+        return 1
+      }
+      // resumable-stream recognizes the error by this text.
+      if (value !== undefined && !isCount(value))
+        throw new HearsayError('ERR_HEARSAY_VALUE', 'ERR value is not an integer or out of range')
+      return Number(value ?? 1) + 1
+    },
+  }
+
+  const subscriber: StreamSubscriber = {
+    async connect() {},
+    async subscribe(channel, callback) {
+      const parts = new Parts()
+      const end = inbound.subscribe(topic(channel), isMessage, (payload) => {
+        const message = typeof payload === 'string' ? payload : parts.add(payload)?.toString()
+        if (message === undefined) return
+        if (!channel.includes(REQUESTS) || inbound.accepts(message, isRequest)) callback(message)
+      })
+      ends.set(channel, [...(ends.get(channel) ?? []), end])
+    },
+    async unsubscribe(channel) {
+      for (const end of ends.get(channel) ?? []) end()
+      ends.delete(channel)
+    },
+  }
+  return { publisher, subscriber }
+}

@@ -1,0 +1,394 @@
+import { createHash } from 'node:crypto'
+import type { AnyCluster } from '../../any-cluster.js'
+import { beforeLeaving } from '../../common/attached.js'
+import { BoundedMap } from '../../common/bounded.js'
+import { attempt, codeOf, HearsayError } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
+import { isAnything, isString, recordOf } from '../../common/shapes.js'
+import { performance, setImmediate, sleep } from '../../common/timers.js'
+import type { ClusterRing } from '../../coordination/ring.js'
+import { addProbe } from '../../health/probes.js'
+import { Inbound } from '../../messages/inbound.js'
+import type { Namespace } from '../../namespace.js'
+import { shared } from '../common/shared.js'
+import { type Count, Counts, type Hit, type Told } from './counts.js'
+
+/** Options of all stores. */
+export interface RateLimitOptions {
+  /** Goes before each key. Limiters of equal prefixes share their counts. Default none. */
+  prefix?: string | undefined
+  /** Time another server has to answer, in milliseconds; then this one counts alone for a second. Default 250. */
+  timeoutMs?: number | undefined
+  /** Keys that this process remembers, for all its limiters. Beyond it, the largest limiter loses keys, those within their limit first. Default 100,000. */
+  keysMax?: number | undefined
+}
+
+const COUNT = 'count'
+const HERE = 'here'
+const GONE = 'gone'
+const CLEAR = 'clear'
+const RESET = 'reset'
+const TAKE = 'take'
+/** How many members are tried as the owner of a key, besides those that are known to run no limiter. */
+const OWNERS_MAX = 16
+/** How long an owner that did not answer in time is not asked again. */
+const DOUBT_MS = 1_000
+/** How long a new owner waits for what the former one knows. */
+const FORMER_MS = 100
+const NOTHING = Promise.resolve(undefined)
+/** Keys of more characters are replaced by `HASHED` and their hash. */
+const KEY_MAX = 64
+const HASHED = '#'
+/** How long another server has to take the counts of one message. */
+const TAKE_MS = 1_000
+/** Counts in one message. */
+const TAKE_MAX = 200
+/** How many counts are looked at before other work gets its turn. */
+const LOOK_MAX = 1_000
+
+/** Characters of a limiter's name that tell it from others. */
+const LIMITER_MAX = 128
+/** How long after an eviction `health()` warns. */
+const FULL_MS = 60_000
+
+/** The count of a key, as its former owner gives it up: hits, and how long the window still lasts, in milliseconds. */
+type Given = [key: string, hits: number, leftMs: number, limiter?: string, limit?: number]
+
+/**
+ * Counts by key for the whole cluster. The owner of a key on the ring counts, the others ask it and remember its answer. When a key gets
+ * another owner, the former one gives it the count; if that one has died, the others say what they remember. While an owner does not answer,
+ * each server goes on alone.
+ */
+export class Counters {
+  readonly #name: string
+  readonly #cluster: AnyCluster
+  readonly #space: Namespace
+  readonly #inbound: Inbound
+  readonly #ring: ClusterRing
+  readonly #counts = new Counts()
+  /** Members that run no limiter. */
+  readonly #idle = new Set<string>()
+  /** Members that take no counts: those without a limiter, and those of an older version. */
+  readonly #deaf = new Set<string>()
+  /** How many servers have said that they count. An answer that is older than that says nothing about who has a limiter. */
+  #arrivals = 0
+  /** By member that did not answer in time: until when it is not asked. */
+  readonly #doubted = new Map<string, number>()
+  /** When this server began to count. As long as a window that was open then may last, former owners of its keys know hits. */
+  readonly #since = performance.now()
+  /** What the former owner of a key knows, while it is asked; `NOTHING` once it has been. */
+  readonly #former = new BoundedMap<string, Promise<Count | undefined>>(0)
+  /** Whether this server gives all its counts to others, because it leaves. */
+  #isLeaving = false
+  #giving: Promise<void> | undefined
+  #mustGive = false
+
+  constructor(cluster: AnyCluster, space: string) {
+    this.#name = cluster.self.name
+    this.#cluster = cluster
+    this.#space = cluster.namespace(space, { codec: 'json' })
+    this.#inbound = new Inbound(this.#space)
+    this.#ring = cluster.ring()
+    this.#ring.on('change', ({ removed }) => {
+      for (const name of removed) {
+        this.#idle.delete(name)
+        this.#deaf.delete(name)
+        this.#doubted.delete(name)
+      }
+      void this.#give()
+    })
+    this.#inbound.respond(COUNT, isAnything, (asked) => {
+      const told = this.#inbound.decode(() => check(asked))
+      // Members that have not heard yet that this one leaves still ask it.
+      return this.#isLeaving && !told.isPassedOn
+        ? this.#ask({ ...told, isPassedOn: true }, TAKE_MS)
+        : this.#own(told)
+    })
+    this.#inbound.respond(TAKE, isAnything, (given) => this.#take(given))
+    this.#inbound.subscribe(HERE, isAnything, (_payload, { from }) => {
+      this.#arrivals++
+      this.#idle.delete(from)
+      this.#deaf.delete(from)
+      void this.#give()
+    })
+    this.#inbound.subscribe(GONE, isAnything, (_payload, { from }) => this.#idle.add(from))
+    this.#inbound.subscribe(CLEAR, isString, (prefix) => this.#forget(prefix))
+    this.#inbound.subscribe(RESET, isString, (key, { from }) => {
+      if (from !== this.#name) this.#counts.forget(key)
+    })
+    this.#space.broadcast(HERE, true)
+    addProbe(cluster, () => {
+      const { windows, blocks, at } = this.#counts.evicted
+      if (performance.now() - at > FULL_MS) return undefined
+      return {
+        code: 'limiter-full',
+        detail: space,
+        facts: { keysMax: this.keysMax, evicted: windows, blocks },
+      }
+    })
+    beforeLeaving(cluster, (timeoutMs) => this.#leave(timeoutMs))
+  }
+
+  /** Counts this server remembers at most. */
+  get keysMax(): number {
+    return this.#counts.max
+  }
+
+  set keysMax(max: number) {
+    this.#counts.max = max
+    this.#former.max = max
+  }
+
+  /** Forgets all counts whose keys begin with `prefix`, here and on the other servers. Never rejects. */
+  async clear(prefix: string): Promise<void> {
+    this.#forget(prefix)
+    try {
+      await this.#space.broadcast(CLEAR, prefix).reached()
+    } catch {
+      // The cluster has ended: this process counts alone.
+    }
+  }
+
+  /** Only the hash of a long key is known, not its prefix: so all long keys are forgotten. */
+  #forget(prefix: string): void {
+    for (const key of this.#counts.keys()) {
+      if (key.startsWith(prefix) || key.startsWith(HASHED)) this.#counts.forget(key)
+    }
+  }
+
+  /**
+   * Resolves with the count after the change; for `reset`, with the hits before it. If the owner of the key does not answer, or the cluster has
+   * ended, this server counts alone, or the promise rejects if `mustAsk`.
+   */
+  async count(hit: Hit, timeoutMs: number, mustAsk = false): Promise<Count> {
+    const key =
+      hit.key.length > KEY_MAX ? HASHED + createHash('sha256').update(hit.key).digest('base64url') : hit.key
+    const { limiter = '', limit } = hit
+    // JSON has no infinity.
+    const ranked = {
+      limiter: limiter.slice(0, LIMITER_MAX),
+      limit: limit !== undefined && Number.isFinite(limit) ? limit : 1,
+    }
+    return this.#ask({ ...hit, key, ...ranked }, timeoutMs, mustAsk)
+  }
+
+  /** The members that may own a key, the likeliest first. */
+  #owners(key: string): string[] {
+    return this.#ring.owners(key, OWNERS_MAX + this.#idle.size)
+  }
+
+  async #ask(mine: Told, timeoutMs: number, mustAsk = false): Promise<Count> {
+    const { key } = mine
+    // Throws if the cluster has ended.
+    if (mustAsk) this.#cluster.member(this.#name)
+    for (const owner of this.#owners(key)) {
+      if (owner === this.#name && !this.#isLeaving) return this.#own(mine)
+      if (owner === this.#name || this.#idle.has(owner)) continue
+      if ((this.#doubted.get(owner) ?? 0) > performance.now()) {
+        if (mustAsk) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} has not answered a moment ago`)
+        break
+      }
+      const told: Told = { ...mine }
+      const arrivals = this.#arrivals
+      const known = this.#counts.find(key)
+      if (known !== undefined && known.by !== owner) {
+        told.known = { hits: known.hits, leftMs: known.leftMs }
+        told.alone = known.alone
+      }
+      try {
+        const count = await this.#inbound.request(owner, COUNT, told, isCounted, { timeoutMs })
+        this.#counts.learn(key, count, owner, mine)
+        return count
+      } catch (error) {
+        const code = codeOf(error)
+        if (code === 'ERR_HEARSAY_NO_ANSWER' && arrivals === this.#arrivals) this.#idle.add(owner)
+        // It has left or died, so the key has another owner.
+        if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_UNKNOWN_MEMBER') continue
+        if (mustAsk && code !== 'ERR_HEARSAY_TIMEOUT') throw error
+        if (code !== 'ERR_HEARSAY_TIMEOUT') break
+        this.#doubted.set(owner, performance.now() + DOUBT_MS)
+        if (mustAsk) throw error
+        // It counts this hit when it goes on.
+        this.#counts.told(key)
+        return this.#change(mine)
+      }
+    }
+    return this.#change(mine, true)
+  }
+
+  /** Changes the count of a key that this server owns. It asks the former owner once, as long as it is new. */
+  #own(told: Told): Count | Promise<Count> {
+    const { key, windowMs } = told
+    if (performance.now() - this.#since >= windowMs) return this.#change(told)
+    const asked = this.#former.get(key) ?? this.#askFormer(told)
+    if (asked === NOTHING) return this.#change(told)
+    return asked.then((known) => {
+      const { alone = 0 } = told
+      if (known === undefined || known.hits <= (told.known?.hits ?? 0) - alone) return this.#change(told)
+      return this.#change({ ...told, known: { hits: known.hits + alone, leftMs: known.leftMs } })
+    })
+  }
+
+  #askFormer({ key, max, over }: Told): Promise<Count | undefined> {
+    const ask = async (): Promise<Count | undefined> => {
+      for (const owner of this.#owners(key)) {
+        if (owner === this.#name || this.#idle.has(owner)) continue
+        const arrivals = this.#arrivals
+        try {
+          // Without a window, it does not ask a former owner in turn.
+          const told: Told = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
+          return await this.#inbound.request(owner, COUNT, told, isCounted, { timeoutMs: FORMER_MS })
+        } catch (error) {
+          if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
+          if (arrivals === this.#arrivals) this.#idle.add(owner)
+        }
+      }
+      return undefined
+    }
+    const asked = ask().finally(() => this.#former.set(key, NOTHING))
+    this.#former.set(key, asked)
+    return asked
+  }
+
+  #change(told: Told, isAlone = false): Count {
+    const count = this.#counts.change(told, this.#name, isAlone)
+    // Otherwise those who remember the hits would bring them back to the next owner.
+    if (told.act === 'reset' && count.hits > 0) attempt(() => this.#space.broadcast(RESET, told.key))
+    return count
+  }
+
+  #take(given: unknown): boolean {
+    for (const [key, hits, leftMs, limiter, limit] of this.#inbound.decode(() => checkGiven(given))) {
+      this.#counts.take(key, { hits, leftMs, limiter, limit }, this.#name)
+    }
+    // They go on to the next owner if this server leaves itself.
+    if (this.#isLeaving) void this.#give()
+    return true
+  }
+
+  async #leave(timeoutMs: number): Promise<void> {
+    this.#isLeaving = true
+    attempt(() => this.#space.broadcast(GONE, true))
+    await Promise.race([this.#give(), sleep(timeoutMs, { ref: false })])
+  }
+
+  /** Gives each count that belongs to another server now to that one. */
+  #give(): Promise<void> {
+    this.#mustGive = true
+    this.#giving ??= this.#giveAll()
+    return this.#giving
+  }
+
+  async #giveAll(): Promise<void> {
+    try {
+      while (this.#mustGive) {
+        this.#mustGive = false
+        const parcels = await this.#parcels()
+        await Promise.all([...parcels].map(([owner, given]) => this.#giveTo(owner, given)))
+      }
+    } catch {
+      // The cluster has ended.
+    } finally {
+      this.#giving = undefined
+    }
+  }
+
+  /** By their new owners: the counts of this server, and those that it remembers of dead ones. */
+  async #parcels(): Promise<Map<string, Given[]>> {
+    const parcels = new Map<string, Given[]>()
+    const isLost = new Map([[this.#name, true]])
+    // Windows that begin meanwhile come last and need no look: their hits went to the new owners.
+    let left = this.#counts.size
+    for (const key of this.#counts.keys()) {
+      if (left-- === 0) break
+      if (left % LOOK_MAX === 0) await new Promise(setImmediate)
+      const count = this.#counts.find(key)
+      if (count === undefined) continue
+      const { hits, leftMs, by, limiter, limit } = count
+      if (!isLost.has(by)) isLost.set(by, this.#cluster.member(by)?.liveness === 'dead')
+      const owner = isLost.get(by) ? this.#heir(key) : undefined
+      if (owner === undefined || owner === this.#name) continue
+      getOrMake(parcels, owner, () => []).push([key, hits, leftMs, limiter, limit])
+    }
+    return parcels
+  }
+
+  /** The member that counts this key from now on; undefined if there is none. */
+  #heir(key: string): string | undefined {
+    const may = (owner: string): boolean =>
+      owner === this.#name ? !this.#isLeaving : !this.#idle.has(owner) && !this.#deaf.has(owner)
+    const first = this.#ring.owner(key)
+    if (first === undefined || may(first)) return first
+    return this.#ring.owners(key, OWNERS_MAX + this.#idle.size + this.#deaf.size).find(may)
+  }
+
+  async #giveTo(owner: string, all: readonly Given[]): Promise<void> {
+    for (let from = 0; from < all.length; from += TAKE_MAX) {
+      const given = all.slice(from, from + TAKE_MAX)
+      const arrivals = this.#arrivals
+      try {
+        await this.#space.request(owner, TAKE, given, { timeoutMs: TAKE_MS })
+      } catch (error) {
+        // Otherwise it has gone or hangs: the next change of the ring tells who gets them.
+        if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return
+        if (arrivals === this.#arrivals) this.#deaf.add(owner)
+        this.#mustGive = true
+        return
+      }
+      for (const [key, hits] of given) this.#counts.given(key, hits, owner)
+    }
+  }
+}
+
+const isNumber = (value: unknown): value is number => typeof value === 'number' && value >= 0
+const isCounted = recordOf<Count>({ hits: (hits): hits is number => Number.isFinite(hits), leftMs: isNumber })
+
+const isRanked = (limiter: unknown = '', limit: unknown = 1): boolean =>
+  typeof limiter === 'string' && limiter.length <= LIMITER_MAX && Number.isFinite(limit)
+
+/** Checks a hit that another server has sent. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
+function check(told: unknown): Told {
+  const {
+    key,
+    windowMs,
+    max,
+    known,
+    alone = 0,
+    points = 1,
+    blockMs = 0,
+    limiter,
+    limit,
+  } = (told ?? {}) as Partial<Told>
+  const right =
+    typeof key === 'string' &&
+    isNumber(windowMs) &&
+    isNumber(max) &&
+    Number.isFinite(points) &&
+    Number.isFinite(alone) &&
+    isNumber(blockMs) &&
+    isRanked(limiter, limit) &&
+    (known === undefined || (Number.isFinite(known?.hits) && isNumber(known.leftMs)))
+  if (right) return told as Told
+  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this is no hit')
+}
+
+/** Checks counts that another server gives up. Throws `ERR_HEARSAY_ARGUMENT` if they are malformed. */
+function checkGiven(given: unknown): Given[] {
+  const isRight = (one: unknown): boolean =>
+    Array.isArray(one) &&
+    typeof one[0] === 'string' &&
+    Number.isFinite(one[1]) &&
+    isNumber(one[2]) &&
+    isRanked(one[3], one[4])
+  if (Array.isArray(given) && given.every(isRight)) return given
+  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'these are no counts')
+}
+
+const countersIn = shared((cluster: AnyCluster, space) => new Counters(cluster, space))
+
+/** The counters of a cluster: one for all limiters of a process that count in the same namespace. */
+export function countersOf(cluster: AnyCluster, keysMax: number, space = 'rate-limit'): Counters {
+  const found = countersIn(cluster, space)
+  found.keysMax = Math.max(found.keysMax, keysMax)
+  return found
+}

@@ -1,0 +1,118 @@
+import { BoundedMap } from '../../common/bounded.js'
+import { performance } from '../../common/timers.js'
+
+/** How many entries are checked for expiry when a new one is added. So at most a quarter of them have expired. */
+const SWEEP = 4
+/** Keys over their limit take at most this share of a limiter's keys, or new clients would evict each other before they reach the limit. */
+const OVER_SHARE = 0.9
+
+/** What a {@link LimiterTable} needs to know of an entry. */
+export interface Window {
+  hits: number
+  /** By `performance.now()`. */
+  endsAt: number
+  /** The limiter that the key belongs to. */
+  limiter: string
+  /** Hits that the limiter allows. */
+  limit: number
+}
+
+/** The keys of one limiter, the least recently used first. */
+interface Share<W> {
+  within: BoundedMap<string, W>
+  over: BoundedMap<string, W>
+}
+
+const sizeOf = <W>({ within, over }: Share<W>): number => within.size + over.size
+
+/**
+ * The open windows of several limiters, by key. When the table is full, the limiter with the most keys loses one, so a flood of keys at one
+ * limiter leaves the others their share. It loses keys that are within their limit first, so a flood ends no block.
+ */
+export class LimiterTable<W extends Window> {
+  /** The most keys. */
+  max = 0
+  /** Open windows that were evicted, how many of them were over their limit, and when the last was, by `performance.now()`. */
+  readonly evicted: { windows: number; blocks: number; at: number } = {
+    windows: 0,
+    blocks: 0,
+    at: Number.NEGATIVE_INFINITY,
+  }
+  readonly #windows = new Map<string, W>()
+  readonly #shares = new Map<string, Share<W>>()
+  /** Cycles through all entries: a long window must not keep shorter ones behind it from being deleted. */
+  #sweep = this.#windows.entries()
+
+  get size(): number {
+    return this.#windows.size
+  }
+
+  /** In order of insertion. */
+  keys(): Iterable<string> {
+    return this.#windows.keys()
+  }
+
+  get(key: string): W | undefined {
+    return this.#windows.get(key)
+  }
+
+  /** Stores a window, or ranks it again after its hits have changed. The `limiter` of a stored window must not be modified. */
+  set(key: string, window: W): void {
+    const held = this.#windows.get(key)
+    if (held === undefined) this.#makeRoom()
+    else if (held.limiter !== window.limiter) this.delete(key)
+    this.#windows.set(key, window)
+    let share = this.#shares.get(window.limiter)
+    if (share === undefined) {
+      share = {
+        within: new BoundedMap(Number.POSITIVE_INFINITY),
+        over: new BoundedMap(Number.POSITIVE_INFINITY),
+      }
+      this.#shares.set(window.limiter, share)
+    }
+    const [to, from] = window.hits > window.limit ? [share.over, share.within] : [share.within, share.over]
+    from.delete(key)
+    to.set(key, window)
+  }
+
+  delete(key: string): void {
+    const window = this.#windows.get(key)
+    const share = window && this.#shares.get(window.limiter)
+    if (window === undefined || share === undefined) return
+    this.#windows.delete(key)
+    if (!share.within.delete(key)) share.over.delete(key)
+    if (sizeOf(share) === 0) this.#shares.delete(window.limiter)
+  }
+
+  #makeRoom(): void {
+    const now = performance.now()
+    for (let looked = 0; looked < SWEEP; looked++) {
+      const next = this.#sweep.next()
+      if (next.done) {
+        this.#sweep = this.#windows.entries()
+        break
+      }
+      const [key, { endsAt }] = next.value
+      if (endsAt <= now) this.delete(key)
+    }
+    while (this.#windows.size >= this.max) {
+      const victim = this.#victim()
+      if (victim === undefined) return
+      const [key, { endsAt, hits, limit }] = victim
+      this.delete(key)
+      if (endsAt <= now) continue
+      this.evicted.windows++
+      if (hits > limit) this.evicted.blocks++
+      this.evicted.at = now
+    }
+  }
+
+  #victim(): [string, W] | undefined {
+    let largest: Share<W> | undefined
+    for (const share of this.#shares.values()) {
+      if (largest === undefined || sizeOf(share) > sizeOf(largest)) largest = share
+    }
+    if (largest === undefined) return undefined
+    return (largest.over.size > OVER_SHARE * sizeOf(largest) ? largest.over : largest.within).oldest()
+  }
+}

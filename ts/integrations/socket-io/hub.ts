@@ -1,0 +1,203 @@
+import type { AnyCluster } from '../../any-cluster.js'
+import { attempt, codeOf } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
+import type { Member } from '../../common/member.js'
+import { either, isAnything, oneOf } from '../../common/shapes.js'
+import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
+import { Inbound } from '../../messages/inbound.js'
+import type { Namespace } from '../../namespace.js'
+import { values } from '../common/values.js'
+import type { Broken, Wanted } from './recovery.js'
+import { type Answer, type Introduced, isAnswer, isIntroductions, isWanted, type Takes } from './wire.js'
+
+/** Topic of the answers to requests of Socket.IO servers. */
+export const ANSWERS = 'answers'
+/** Topic by which a server asks for the session of a client that has come back to it from another server. */
+export const SESSIONS = 'sessions'
+const ALIVE = 'alive'
+const SERVERS = 'servers'
+/** How long adapters are collected before a member is told of them: members often come together, and so do namespaces. */
+const GATHER_MS = 10
+/** Pause before a member that did not answer is told again. */
+const AGAIN_MS = 1_000
+/** Servers that a message names at most. */
+const SERVERS_EACH = 1_000
+
+/** Members of the last release answer an introduction with `true`. */
+const isIntroducedBack = either(isIntroductions, oneOf(true))
+
+/** The adapter of one Socket.IO namespace on one server, as far as the hub needs it. */
+export interface HubAdapter {
+  readonly introduction: Introduced
+  /** Another member, `from`, has said that it runs the server `uid`. */
+  meet(uid: string, from: string, takes: Takes): void
+  answered(answer: Answer): void
+  /** Forgets the servers that have gone, and waits for none of their answers. */
+  forget(isGone: (run: string | undefined, from: string) => boolean): void
+  /** A member has come, and its servers are not known yet. */
+  expect(): void
+  /** Gives a session to another server, to which its client has come back; undefined if it is not here. */
+  giveAway(wanted: Wanted): Broken | undefined
+  /** Fetches a session of this server from the member to which it went, unless that is this member, `self`. */
+  follow(wanted: Wanted, self: string): Promise<Broken | undefined>
+  /** Remembers that this member has given the session to the member `to`. */
+  gone(wanted: Wanted, to: string): void
+}
+
+/**
+ * What all adapters of a process have in common. A Socket.IO server has an adapter for each of its namespaces, and there may be thousands:
+ * so the process has one heartbeat for all of them, and introduces them together.
+ */
+export class Hub {
+  readonly #cluster: AnyCluster
+  readonly space: Namespace
+  readonly inbound: Inbound
+  /** By Socket.IO namespace. */
+  readonly #adapters = new Map<string, Set<HubAdapter>>()
+  /** When members were heard last. */
+  readonly #heard = new Map<string, number>()
+  /** Adapters that are about to be introduced, by member. */
+  readonly #introductions = new Map<string, Set<HubAdapter>>()
+  #end: (() => void) | undefined
+  #beat: { timer: NodeJS.Timeout; ms: number } | undefined
+
+  constructor(cluster: AnyCluster, name: string) {
+    this.#cluster = cluster
+    this.space = cluster.namespace(name, { codec: values })
+    this.inbound = new Inbound(this.space)
+  }
+
+  /** Adds an adapter. The shortest `heartbeatMs` of all adapters holds for all. */
+  add(adapter: HubAdapter, heartbeatMs: number): void {
+    const [namespace] = adapter.introduction
+    getOrMake(this.#adapters, namespace, () => new Set()).add(adapter)
+    this.#end ??= this.#listen()
+    if (this.#beat !== undefined && this.#beat.ms <= heartbeatMs) return
+    clearInterval(this.#beat?.timer)
+    const tell = (): unknown => attempt(() => this.space.broadcast(ALIVE, true))
+    this.#beat = { ms: heartbeatMs, timer: setInterval(tell, heartbeatMs).unref() }
+  }
+
+  remove(adapter: HubAdapter): void {
+    const [namespace] = adapter.introduction
+    const adapters = this.#adapters.get(namespace)
+    if (adapters?.delete(adapter) && adapters.size === 0) this.#adapters.delete(namespace)
+    if (this.#adapters.size > 0) return
+    clearInterval(this.#beat?.timer)
+    this.#beat = undefined
+    this.#end?.()
+    this.#end = undefined
+  }
+
+  /** The id of a member, which is new after each of its starts; undefined for an unknown member. */
+  idOf(name: string): string | undefined {
+    return this.#cluster.member(name)?.id
+  }
+
+  /** When a member was heard last. */
+  heardAt(member: string): number {
+    return this.#heard.get(member) ?? Number.NEGATIVE_INFINITY
+  }
+
+  /** Tells a member of adapters, soon and together with others. */
+  introduce(member: string, adapters: Iterable<HubAdapter>): void {
+    const waiting = this.#introductions.get(member) ?? new Set()
+    for (const adapter of adapters) waiting.add(adapter)
+    if (this.#introductions.has(member)) return
+    this.#introductions.set(member, waiting)
+    after(GATHER_MS, () => {
+      this.#introductions.delete(member)
+      void this.#send(member, [...waiting])
+    }).unref()
+  }
+
+  *#all(): Generator<HubAdapter> {
+    for (const adapters of this.#adapters.values()) yield* adapters
+  }
+
+  async #send(member: string, adapters: HubAdapter[]): Promise<void> {
+    const introductions = adapters.map(({ introduction }) => introduction)
+    if (member === this.#cluster.self.name) {
+      this.#meet(introductions, member)
+      return
+    }
+    for (let sent = 0; sent < introductions.length; ) {
+      try {
+        const some = introductions.slice(sent, sent + SERVERS_EACH)
+        const back = await this.inbound.request(member, SERVERS, some, isIntroducedBack)
+        if (Array.isArray(back)) this.#meet(back, member)
+        sent += SERVERS_EACH
+      } catch (error) {
+        // Else it has gone, or has no Socket.IO server.
+        if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
+        // The other member hangs, or this one is busy.
+        await sleep(AGAIN_MS)
+      }
+    }
+  }
+
+  #meet(introductions: readonly Introduced[], from: string): void {
+    this.#heard.set(from, performance.now())
+    for (const [namespace, uid, takes] of introductions) {
+      for (const adapter of this.#adapters.get(namespace) ?? []) adapter.meet(uid, from, takes)
+    }
+  }
+
+  /**
+   * The adapters here of the same namespaces. Whoever took this member for dead while it stood still has forgotten them, and this member does
+   * not learn that.
+   */
+  #beside(introductions: readonly Introduced[]): Introduced[] {
+    const namespaces = new Set(introductions.map(([namespace]) => namespace))
+    return [...namespaces].flatMap((namespace) =>
+      [...(this.#adapters.get(namespace) ?? [])].map(({ introduction }) => introduction),
+    )
+  }
+
+  #listen(): () => void {
+    const cluster = this.#cluster
+    const gone = ({ id, name }: Member): void => {
+      this.#heard.delete(name)
+      for (const adapter of this.#all()) adapter.forget((run) => run === id)
+    }
+    // A member that was started anew has another id: what ran before under its name is gone.
+    const came = ({ name, id }: Member): void => {
+      for (const adapter of this.#all()) {
+        adapter.forget((run, from) => from === name && run !== id)
+        adapter.expect()
+      }
+      this.introduce(name, this.#all())
+    }
+    cluster.on('memberDied', gone).on('memberLeft', gone)
+    cluster.on('memberJoined', came).on('memberRevived', came)
+    const ends = [
+      this.inbound.subscribe(ALIVE, isAnything, (_payload, { from }) =>
+        this.#heard.set(from, performance.now()),
+      ),
+      this.inbound.respond(SERVERS, isIntroductions, (introductions, { from }) => {
+        this.#meet(introductions, from)
+        return this.#beside(introductions)
+      }),
+      this.inbound.subscribe(ANSWERS, isAnswer, (answer) => {
+        for (const adapter of this.#all()) adapter.answered(answer)
+      }),
+      this.inbound.respond(SESSIONS, isWanted, (wanted, { from }) => this.#giveAway(wanted, from)),
+    ]
+    return () => {
+      for (const end of ends) end()
+      cluster.off('memberDied', gone).off('memberLeft', gone)
+      cluster.off('memberJoined', came).off('memberRevived', came)
+    }
+  }
+
+  async #giveAway(wanted: Wanted, from: string): Promise<Broken | null> {
+    const here = [...this.#all()]
+    let found: Broken | undefined
+    for (const adapter of here) found ??= adapter.giveAway(wanted)
+    // A member does not ask itself: all its servers have just been looked at.
+    for (const adapter of here) found ??= await adapter.follow(wanted, this.#cluster.self.name)
+    if (found === undefined) return null
+    for (const adapter of here) adapter.gone(wanted, from)
+    return found
+  }
+}

@@ -1,0 +1,140 @@
+import { type ClusterMessage, type ClusterResponse, MessageType } from 'socket.io-adapter'
+import {
+  either,
+  isAnything,
+  isBoolean,
+  isCount,
+  isList,
+  isNumber,
+  isRecord,
+  isString,
+  listOf,
+  optional,
+  recordOf,
+  type Shape,
+  tupleOf,
+} from '../../common/shapes.js'
+import type { Broken, Estate, Wanted } from './recovery.js'
+
+/** Which packets for rooms a server needs: those of its own rooms, or all, because its clients recover them. */
+export type Takes = 'rooms' | 'all'
+
+/** An adapter as a member tells others of it. */
+export type Introduced = [namespace: string, uid: string, takes: Takes]
+
+/** A message to all servers. */
+export type Numbered = ClusterMessage & {
+  /** The number of the packet in this message, if clients get that packet when they recover. */
+  number?: number
+  /** In a heartbeat: which packets for rooms the server that sends it needs. */
+  takes?: Takes
+  /** The number of a packet that is sent to several rooms. */
+  copy?: number
+}
+
+/** A response to one server. */
+export interface Answer {
+  /** The server that asked. */
+  to: string
+  response: ClusterResponse
+  /** Further parts of this answer follow. */
+  more?: boolean
+}
+
+/** A client as `fetchSockets` describes it. */
+export interface SocketDetails {
+  id: string
+  handshake: Record<string, unknown>
+  rooms: unknown[]
+  data?: unknown
+}
+
+type Fields = Record<string, unknown>
+
+/** The type of Socket.IO's packets that are events. */
+export const EVENT = 2
+
+/** An unknown value counts as `all`. */
+const isTakes = isString as Shape<Takes>
+/** Rooms may be any values, as in Socket.IO. */
+const opts = recordOf<Fields>({ rooms: isList, except: isList, flags: optional(isRecord) })
+const packet = (value: unknown): value is Fields =>
+  isRecord(value) && isCount(value.type) && (value.type !== EVENT || isList(value.data))
+const requestId = isString
+
+/** The shape of `data` for each type of message. */
+const MESSAGES = new Map<unknown, Shape<unknown>>([
+  [MessageType.INITIAL_HEARTBEAT, isAnything],
+  [MessageType.HEARTBEAT, isAnything],
+  [MessageType.ADAPTER_CLOSE, isAnything],
+  [MessageType.BROADCAST, recordOf<Fields>({ opts, packet, requestId: optional(requestId) })],
+  [MessageType.SOCKETS_JOIN, recordOf<Fields>({ opts, rooms: isList })],
+  [MessageType.SOCKETS_LEAVE, recordOf<Fields>({ opts, rooms: isList })],
+  [MessageType.DISCONNECT_SOCKETS, recordOf<Fields>({ opts })],
+  [MessageType.FETCH_SOCKETS, recordOf<Fields>({ opts, requestId })],
+  [
+    MessageType.SERVER_SIDE_EMIT,
+    recordOf<Fields>({ packet: tupleOf(either(isString, isNumber)), requestId: optional(requestId) }),
+  ],
+])
+
+const sockets = listOf(recordOf<SocketDetails>({ id: isString, handshake: isRecord, rooms: isList }))
+
+/** The same for responses. */
+const RESPONSES = new Map<unknown, Shape<unknown>>([
+  [MessageType.FETCH_SOCKETS_RESPONSE, recordOf<Fields>({ requestId, sockets })],
+  [MessageType.BROADCAST_CLIENT_COUNT, recordOf<Fields>({ requestId, clientCount: isCount })],
+  [MessageType.BROADCAST_ACK, recordOf<Fields>({ requestId })],
+  [MessageType.SERVER_SIDE_EMIT_RESPONSE, recordOf<Fields>({ requestId })],
+])
+
+const isEnvelope = recordOf<Fields>({
+  uid: isString,
+  nsp: isString,
+  number: optional(isCount),
+  copy: optional(isCount),
+  takes: optional(isTakes),
+})
+
+export const isMessage = (value: unknown): value is Numbered =>
+  isEnvelope(value) && MESSAGES.get(value.type)?.(value.data) === true
+
+const isResponse = (value: unknown): value is ClusterResponse =>
+  isEnvelope(value) && RESPONSES.get(value.type)?.(value.data) === true
+
+export const isAnswer: Shape<Answer> = recordOf<Answer>({
+  to: isString,
+  response: isResponse,
+  more: optional(isBoolean),
+})
+
+export const isIntroductions: Shape<Introduced[]> = listOf(tupleOf<Introduced>(isString, isString, isTakes))
+
+export const isWanted: Shape<Wanted> = recordOf<Wanted>({
+  server: isString,
+  pid: isString,
+  position: isNumber,
+})
+
+const isSession = recordOf<Broken['session']>({
+  sid: isString,
+  pid: isString,
+  rooms: isList as Shape<string[]>,
+})
+const isNumbers = listOf(tupleOf<[string, number]>(isString, isNumber))
+
+export const isBroken: Shape<Broken> = recordOf<Broken>({
+  session: isSession,
+  had: isNumbers,
+  uptimeMs: optional(isNumber),
+  missedMs: optional(isNumbers),
+})
+
+export const isEstate: Shape<Estate> = recordOf<Estate>({
+  server: isString,
+  heard: isNumbers,
+  order: listOf(tupleOf<[number, number]>(isNumber, isNumber)),
+  first: isCount,
+  uptimeMs: optional(isNumber),
+  sessions: listOf(isSession),
+})
