@@ -1,9 +1,12 @@
 //! The commands of the simulator. Without a command it prints a list of them.
 
-use std::collections::BTreeMap;
+mod cli;
+
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::Parser;
 use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
@@ -11,7 +14,7 @@ use hearsay_sim::acceptance::{self, Scale, measure};
 use hearsay_sim::acceptance::{ablation, patience};
 use hearsay_sim::histories::deletes;
 use hearsay_sim::histories::locks::{Kind, RunOptions};
-use hearsay_sim::histories::messages::{Broken, Options, spread};
+use hearsay_sim::histories::messages::{self, Broken, spread};
 use hearsay_sim::histories::swarm::{self, Case};
 use hearsay_sim::histories::{Figures, Summary, play};
 use hearsay_sim::papers::{self, Effort};
@@ -21,143 +24,18 @@ use hearsay_sim::scenarios::{self, Settings};
 use hearsay_sim::table::{Row, table};
 use serde::Serialize;
 
-const USAGE: &str = "hearsay-sim <command> [options]
-  join | leave | crash | partition-heal | replay | broadcast | query | restart    one scenario
-  update              what an update takes and costs: --updates N (200) at --rate updates/s (2) [--value-bytes N (64); --one-writer;
-                      --older N: so many members of a version without the relay tree; --crash N: so many crash as the writes begin]
-  rumor               the same with 20 updates, one each 2 s
-  swarm               random faults; a failure is printed with its command and its shrunk schedule, which `swarm --case FILE` runs
-                      [--bound S: whole within S seconds after the last fault instead of 120; --members N: only the seeds that draw so
-                      many or fewer; --without lists | whole | lifetimes]
-  messages            random histories of broadcasts, messages to one member, requests and queries [--members N: so many, which pass
-                      broadcasts on as in large clusters; --without retention | numbers | repair | bound | farewell | refusals, and with
-                      --members 12 judging; --contexts: broadcasts carry trace context]
-  starts              random histories of restarts: whoever is ready has the state [--without present | vouched | skipped]
-  locks               random histories of locks [--without RULE; --only deployments: ordinary deployments, whose locks must go on within
-                      the documented times; --only foundings: faults just as a group is founded; --only terms: faults just as the
-                      voters decide on a term; --only exits: stale records, reused addresses and firewalls that reject;
-                      --trace 0: prints each step]
-  atomic              randomized tests of state.update, checked for linearizability [--without RULE; --trace 0: prints each step]
-  leaves              random histories of members that write and leave: no write is lost silently [--without handover]
-  deletes             --histories N random histories of deletes, splits and absences: no value comes back [--without-s7; --rough: more
-                      members and faults]
-                      With a rule switched off (--without), these six succeed only if the checks notice it.
-  topics              who gets broadcasts of a topic with three subscribers, and the bytes: sent to everybody, and only where needed
-  acceptance detector | rumors | sync | heal | join | ring | bulk [more parts]    figures beside the required ones [--small; --splits TIMES;
-                      --keys N for bulk; --only NAME: idle, killed, crash, preset, blow, loss, split, stall; single, sustained, overload,
-                      burst; repair, scattered, load, churn; halves, 10/90, three ways, bridge, one way, flapping; mass-64, -300, -580,
-                      burst, restart, rolling, one, split, name, sleep; balance, move, heal]
-  load                what members send at 10 to --members members, idle and at --rate updates/s
-  traffic             payload by kind of message, over --hours member-hours
-  ablation [--small]  each rule of the detector switched off: what it buys
-  patience            what a shorter `patienceMs` costs: --crashes N, --hours H member-hours with loss
-  baseline crash | split    SWIM with Lifeguard in the same network [--crashes N --hours H --no-tcp]
-  demers-1 | demers-2 | demers-3 | karp | spread | serf-formula | phi-paper    tables of papers and peers beside ours [--small]
-  spread --svg FILE   draws how an update reaches the members in time, beside serf's formula
-options: --members N --seed S --seeds COUNT --loss P --duplicate P --reorder P --wan --json --threads N --help
-         --trace HOST: with one scenario or `swarm`, prints each datagram, decision and event of this host (0 is the first)
-         --apart N: in `crash` and `partition-heal` so many members are killed at once, or cut off, instead of half";
+use cli::{BaselineScenario, Cli, Command, LockHistories, Options, UpdateOptions};
 
-/// Options without a value, with a number, and with another value.
-const SWITCHES: &str = "-h --help --contexts --json --no-tcp --one-writer --rough --small --wan --without-s7";
-const NUMBERS: &str = "--apart --bound --crash --crashes --duplicate --histories --hours --keys --loss --members --older --rate --reorder --seed \
-                       --seeds --splits --threads --trace --updates --value-bytes";
-const TEXTS: &str = "--case --only --svg --without";
-
-struct Arguments {
-    command: Vec<String>,
-    options: BTreeMap<String, String>,
-    seed: u64,
-}
-
-impl Arguments {
-    fn read() -> Result<Arguments, String> {
-        let is_in = |list: &str, word: &str| list.split(' ').any(|known| known == word);
-        let (mut command, mut options) = (Vec::new(), BTreeMap::new());
-        let mut words = std::env::args().skip(1);
-        while let Some(word) = words.next() {
-            if !word.starts_with('-') {
-                command.push(word);
-            } else if is_in(SWITCHES, &word) {
-                options.insert(word, String::new());
-            } else if is_in(NUMBERS, &word) || is_in(TEXTS, &word) {
-                let value = words.next().ok_or_else(|| format!("{word} needs a value"))?;
-                if is_in(NUMBERS, &word) {
-                    value.parse::<f64>().map_err(|e| format!("{word}: {e}"))?;
-                }
-                options.insert(word, value);
-            } else {
-                return Err(format!("unknown option {word}\n{USAGE}"));
-            }
-        }
-        let seed = options.get("--seed").map_or(Ok(1), |seed| seed.parse());
-        Ok(Arguments { command, options, seed: seed.map_err(|e| format!("--seed: {e}"))? })
-    }
-
-    fn has(&self, name: &str) -> bool {
-        self.options.contains_key(name)
-    }
-
-    fn text(&self, name: &str) -> Option<&str> {
-        self.options.get(name).map(String::as_str)
-    }
-
-    fn number(&self, name: &str, default: f64) -> f64 {
-        self.text(name).and_then(|text| text.parse().ok()).unwrap_or(default)
-    }
-
-    fn count(&self, name: &str) -> Option<usize> {
-        self.has(name).then(|| self.number(name, 0.0) as usize)
-    }
-
-    fn members(&self) -> usize {
-        self.count("--members").unwrap_or(100)
-    }
-
-    fn seeds(&self) -> std::ops::Range<u64> {
-        self.seed..self.seed + self.number("--seeds", 1.0) as u64
-    }
-
-    fn settings(&self, seed: u64) -> Settings {
-        Settings {
-            loss: self.number("--loss", 0.0),
-            duplicate: self.number("--duplicate", 0.0),
-            reorder: self.number("--reorder", 0.0),
-            wan: self.has("--wan"),
-            trace: self.count("--trace"),
-            apart: self.count("--apart"),
-            ..Settings::lan(self.members(), seed)
-        }
-    }
-
-    /// Updates per second.
-    fn rate(&self) -> Option<f64> {
-        Some(self.number("--rate", 0.0)).filter(|rate| *rate > 0.0)
-    }
-
-    fn threads(&self) -> usize {
-        self.count("--threads").unwrap_or(2)
-    }
-
-    /// The rule that is switched off, by its name.
-    fn without<T: Copy>(&self, rules: &[(&str, T)]) -> Result<Option<T>, String> {
-        let Some(name) = self.text("--without") else { return Ok(None) };
-        let names: Vec<&str> = rules.iter().map(|(name, _)| *name).collect();
-        let known = rules.iter().find(|(known, _)| *known == name);
-        known
-            .map(|(_, rule)| Some(*rule))
-            .ok_or_else(|| format!("--without takes one of {}", names.join(", ")))
-    }
-
+impl Options {
     fn print(&self, value: &impl Serialize, text: impl FnOnce() -> String) {
-        if self.has("--json") {
+        if self.json {
             println!("{}", serde_json::to_string(value).unwrap_or_default());
         } else {
             println!("{}", text());
         }
     }
 
-    /// Prints what came of random histories. They must have failed if a rule was switched off, or the checks would prove nothing.
+    /// Prints the result of a randomized test. With a rule switched off it must have failed, or its checks would prove nothing.
     fn sum_up(&self, summary: &Summary, is_broken: bool) -> bool {
         self.print(summary, || summary.to_string());
         (summary.failed > 0) == is_broken
@@ -175,64 +53,56 @@ impl Arguments {
     }
 }
 
-fn locks(args: &Arguments) -> Result<bool, String> {
+fn locks(args: &Options, only: Option<LockHistories>) -> Result<bool, String> {
     let without = args.without(&LockRule::ALL.map(|(rule, name)| (name, rule)))?;
-    let kind = match args.text("--only") {
+    let kind = match only {
         None => Kind::Random,
-        Some("deployments") => Kind::Deployments,
-        Some("foundings") => Kind::Foundings,
-        Some("terms") => Kind::Terms,
-        Some("exits") => Kind::Exits,
-        Some(other) => {
-            return Err(format!("--only takes deployments, foundings, terms or exits, not {other}"));
-        }
+        Some(LockHistories::Deployments) => Kind::Deployments,
+        Some(LockHistories::Foundings) => Kind::Foundings,
+        Some(LockHistories::Terms) => Kind::Terms,
+        Some(LockHistories::Exits) => Kind::Exits,
     };
-    let options = RunOptions { without, trace: args.has("--trace"), kind };
-    let summary = hearsay_sim::histories::locks::run_many(args.seeds(), args.threads(), &options);
+    let options = RunOptions { without, trace: args.trace.is_some(), kind };
+    let summary = hearsay_sim::histories::locks::run_many(args.seeds(), args.threads, &options);
     Ok(args.sum_up(&summary, without.is_some()))
 }
 
-fn atomic(args: &Arguments) -> Result<bool, String> {
+fn atomic(args: &Options) -> Result<bool, String> {
     let without = args.without(&hearsay_sim::histories::atomic::RULES)?;
     let summary =
-        hearsay_sim::histories::atomic::run_many(args.seeds(), args.threads(), without, args.has("--trace"));
+        hearsay_sim::histories::atomic::run_many(args.seeds(), args.threads, without, args.trace.is_some());
     Ok(args.sum_up(&summary, without.is_some()))
 }
 
-fn leaves(args: &Arguments) -> Result<bool, String> {
+fn leaves(args: &Options) -> Result<bool, String> {
     let without = args.without(&[("handover", RepairRule::Handover)])?;
-    let run = |seed| hearsay_sim::histories::leaves::run(seed, without, args.count("--trace"));
-    Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
+    let run = |seed| hearsay_sim::histories::leaves::run(seed, without, args.trace);
+    Ok(args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some()))
 }
 
-fn messages(args: &Arguments) -> Result<bool, String> {
+fn messages(args: &Options, contexts: bool) -> Result<bool, String> {
     let broken = args.without(&Broken::ALL)?;
-    let options = Options {
-        broken,
-        trace: args.count("--trace"),
-        members: args.count("--members"),
-        contexts: args.has("--contexts"),
-    };
-    let summary = hearsay_sim::histories::messages::run_many(args.seeds(), args.threads(), options);
+    let options = messages::Options { broken, trace: args.trace, members: args.members, contexts };
+    let summary = messages::run_many(args.seeds(), args.threads, options);
     Ok(args.sum_up(&summary, broken.is_some()))
 }
 
-fn starts(args: &Arguments) -> Result<bool, String> {
+fn starts(args: &Options) -> Result<bool, String> {
     let without = args.without(&[
         ("present", RepairRule::Present),
         ("vouched", RepairRule::Vouched),
         ("skipped", RepairRule::Skipped),
     ])?;
-    let run = |seed| hearsay_sim::histories::starts::run(seed, without, args.count("--trace"));
-    Ok(args.sum_up(&play(args.seeds(), args.threads(), without.is_some(), run), without.is_some()))
+    let run = |seed| hearsay_sim::histories::starts::run(seed, without, args.trace);
+    Ok(args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some()))
 }
 
-fn swarm(args: &Arguments) -> Result<bool, String> {
-    let bound = Duration::from_secs_f64(args.number("--bound", swarm::WHOLE_WITHIN.as_secs_f64()));
-    let traced = args.count("--trace");
-    if let Some(path) = args.text("--case") {
-        let text = std::fs::read_to_string(path).map_err(|e| format!("{path}: {e}"))?;
-        let case: Case = serde_json::from_str(&text).map_err(|e| format!("{path}: {e}"))?;
+fn swarm(args: &Options, bound: Option<f64>, case: Option<&Path>) -> Result<bool, String> {
+    let bound = bound.map_or(swarm::WHOLE_WITHIN, Duration::from_secs_f64);
+    let traced = args.trace;
+    if let Some(path) = case {
+        let text = std::fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
+        let case: Case = serde_json::from_str(&text).map_err(|e| format!("{}: {e}", path.display()))?;
         let result = case.run_within(bound, traced);
         println!("{result:?}");
         return Ok(result.is_ok());
@@ -242,9 +112,9 @@ fn swarm(args: &Arguments) -> Result<bool, String> {
         ("whole", RepairRule::Whole),
         ("lifetimes", RepairRule::Lifetimes),
     ])?;
-    let most = args.count("--members").unwrap_or(usize::MAX);
+    let most = args.members.unwrap_or(usize::MAX);
     let seeds = args.seeds().filter(|seed| swarm::draw(*seed).members <= most);
-    let summary = play(seeds, args.threads(), without.is_some(), |seed| {
+    let summary = play(seeds, args.threads, without.is_some(), |seed| {
         let case = Case { without, ..swarm::draw(seed) };
         let failure = match case.run_within(bound, traced) {
             Ok(figures) => return (figures, None),
@@ -268,107 +138,114 @@ fn swarm(args: &Arguments) -> Result<bool, String> {
 }
 
 /// Measures so many updates, unless the options say otherwise.
-fn update(args: &Arguments, count: usize, rate: f64) -> bool {
+fn update(args: &Options, options: &UpdateOptions, count: usize, rate: f64) -> bool {
     args.show_seeds(|settings| {
         let config = if settings.wan { Config::wan() } else { Config::lan() };
         let updates = Updates {
-            older: args.count("--older").unwrap_or(0).min(settings.members),
-            crashes: args.count("--crash").unwrap_or(0).min(settings.members - 1),
+            older: options.older.min(settings.members),
+            crashes: options.crash.min(settings.members - 1),
             rate: args.rate().unwrap_or(rate),
-            value_bytes: args.count("--value-bytes").unwrap_or(64),
-            one_writer: args.has("--one-writer"),
-            ..Updates::new(Settings { config, ..settings.clone() }, args.count("--updates").unwrap_or(count))
+            value_bytes: options.value_bytes,
+            one_writer: options.one_writer,
+            ..Updates::new(Settings { config, ..settings.clone() }, options.updates.unwrap_or(count))
         };
         updates.run().limit("incomplete", 0.0)
     })
 }
 
-fn acceptance_table(args: &Arguments, parts: &[&str]) -> Result<bool, String> {
-    let mut scale = Scale::new(args.has("--small"), args.seed);
-    scale.sizes = args.count("--members").map_or(scale.sizes, |members| vec![members]);
-    scale.splits = args.count("--splits").unwrap_or(scale.splits);
-    scale.keys = args.count("--keys").unwrap_or(scale.keys);
+fn acceptance_table(
+    args: &Options,
+    scale: &Scale,
+    parts: &[String],
+    only: Option<&str>,
+) -> Result<bool, String> {
     let mut tasks = Vec::new();
     for part in parts {
-        let more = acceptance::tasks(part, &scale);
-        tasks.extend(more.ok_or_else(|| format!("no part {part} of the table\n{USAGE}"))?);
+        tasks.extend(acceptance::tasks(part, scale).ok_or_else(|| format!("no part {part} of the table"))?);
     }
-    tasks.retain(|t| args.text("--only").is_none_or(|only| t.name == only));
-    Ok(args.show(&acceptance::run(tasks, args.threads(), |row| eprintln!("{row}"))))
+    tasks.retain(|task| only.is_none_or(|only| task.name == only));
+    Ok(args.show(&acceptance::run(tasks, args.threads, |row| eprintln!("{row}"))))
 }
 
-fn run(args: &Arguments) -> Result<bool, String> {
-    if args.has("--help") || args.has("-h") {
-        println!("{USAGE}");
-        return Ok(true);
-    }
-    let words: Vec<&str> = args.command.iter().map(String::as_str).collect();
-    let (members, seed, small) = (args.members(), args.seed, args.has("--small"));
-    let (crashes, hours) = (args.count("--crashes").unwrap_or(50), args.number("--hours", 50.0));
-    Ok(match words[..] {
-        ["swarm"] => swarm(args)?,
-        ["starts"] => starts(args)?,
-        ["messages"] => messages(args)?,
-        ["atomic"] => atomic(args)?,
-        ["locks"] => locks(args)?,
-        ["leaves"] => leaves(args)?,
-        ["topics"] => {
+fn paper(args: &Options, name: &str) -> Result<bool, String> {
+    let mut effort = if args.small { Effort::small(args.seed) } else { Effort::whole(args.seed) };
+    effort.members_max = args.members.unwrap_or(effort.members_max);
+    Ok(args.show(&papers::rows(name, &effort).ok_or_else(|| format!("no table {name}"))?))
+}
+
+fn run(command: Command, args: &Options) -> Result<bool, String> {
+    let Options { seed, small, crashes, hours, .. } = *args;
+    let members = args.cluster_size();
+    Ok(match command {
+        Command::Join => args.show_seeds(scenarios::join),
+        Command::Leave => args.show_seeds(scenarios::leave),
+        Command::Crash => args.show_seeds(scenarios::crash),
+        Command::PartitionHeal => args.show_seeds(scenarios::partition_heal),
+        Command::Replay => args.show_seeds(scenarios::replay),
+        Command::Broadcast => args.show_seeds(scenarios::broadcast),
+        Command::Query => args.show_seeds(scenarios::query),
+        Command::Restart => args.show_seeds(scenarios::restart),
+        Command::Update(options) => update(args, &options, 200, 2.0),
+        Command::Rumor(options) => update(args, &options, 20, 0.5),
+        Command::Swarm { bound, case } => swarm(args, bound, case.as_deref())?,
+        Command::Messages { contexts } => messages(args, contexts)?,
+        Command::Starts => starts(args)?,
+        Command::Locks { only } => locks(args, only)?,
+        Command::Atomic => atomic(args)?,
+        Command::Leaves => leaves(args)?,
+        Command::Deletes { histories, without_s7, rough } => {
+            let style = deletes::Style { stale_check: !without_s7, rough };
+            args.sum_up(&deletes::run(seed..seed + histories, style, args.threads), without_s7)
+        }
+        Command::Topics => {
             let cases = [(0, true), (0, false), (5_000, true), (5_000, false)];
             args.show(
                 &cases.map(|(topics_each, everywhere)| spread(seed, members, 3, topics_each, everywhere)),
             )
         }
-        ["update"] => update(args, 200, 2.0),
-        ["rumor"] => update(args, 20, 0.5),
-        ["deletes"] => {
-            let style = deletes::Style { stale_check: !args.has("--without-s7"), rough: args.has("--rough") };
-            let seeds = seed..seed + args.number("--histories", 10_000.0) as u64;
-            args.sum_up(&deletes::run(seeds, style, args.threads()), !style.stale_check)
+        Command::Acceptance { parts, splits, keys, only } => {
+            let mut scale = Scale::new(small, seed);
+            scale.sizes = args.members.map_or(scale.sizes, |members| vec![members]);
+            scale.splits = splits.unwrap_or(scale.splits);
+            scale.keys = keys.unwrap_or(scale.keys);
+            acceptance_table(args, &scale, &parts, only.as_deref())?
         }
-        ["acceptance", ref parts @ ..] if !parts.is_empty() => acceptance_table(args, parts)?,
-        ["load"] => {
-            let most = args.count("--members").unwrap_or(10_000);
+        Command::Load => {
+            let most = args.members.unwrap_or(10_000);
             let sizes: Vec<usize> = [10, 100, 1_000, 10_000].into_iter().filter(|&n| n <= most).collect();
             let rates = args.rate().map_or(vec![0.0, 1.0, 10.0], |rate| vec![rate]);
-            args.show(&acceptance::load::table_of(&sizes, &rates, 60.0, seed, args.threads()))
+            args.show(&acceptance::load::table_of(&sizes, &rates, 60.0, seed, args.threads))
         }
-        ["phi-paper"] => args.show(&phi::rows(&phi_paper::trace(seed))),
-        ["ablation"] => {
+        Command::Traffic => args.show_seeds(|settings| measure::traffic(settings, hours)),
+        Command::Ablation => {
             let scale = if small { ablation::Scale::small(seed) } else { ablation::Scale::whole(seed) };
             args.show(&ablation::rows(&scale))
         }
-        ["patience"] => args.show(&patience::rows(members, crashes, hours, seed)),
-        ["traffic"] => args.show_seeds(|settings| measure::traffic(settings, hours)),
-        ["baseline", "crash"] => {
-            let (loss, wan, tcp) = (args.number("--loss", 0.0), args.has("--wan"), !args.has("--no-tcp"));
-            args.show(&[baseline::crash(seed, members, loss, wan, tcp, crashes, hours)])
+        Command::Patience => args.show(&patience::rows(members, crashes, hours, seed)),
+        Command::Baseline { scenario: BaselineScenario::Crash, no_tcp } => {
+            args.show(&[baseline::crash(seed, members, args.loss, args.wan, !no_tcp, crashes, hours)])
         }
-        ["baseline", "split"] => args.show(&[baseline::split(seed, members)]),
-        ["spread"] if args.has("--svg") => {
-            let path = args.text("--svg").unwrap_or_default();
-            std::fs::write(path, papers::plot(seed).svg()).map_err(|e| format!("{path}: {e}"))?;
+        Command::Baseline { scenario: BaselineScenario::Split, .. } => {
+            args.show(&[baseline::split(seed, members)])
+        }
+        Command::Demers1 => paper(args, "demers-1")?,
+        Command::Demers2 => paper(args, "demers-2")?,
+        Command::Demers3 => paper(args, "demers-3")?,
+        Command::Karp => paper(args, "karp")?,
+        Command::Spread { svg: None } => paper(args, "spread")?,
+        Command::Spread { svg: Some(path) } => {
+            std::fs::write(&path, papers::plot(seed).svg())
+                .map_err(|e| format!("{}: {e}", path.display()))?;
             true
         }
-        ["join"] => args.show_seeds(scenarios::join),
-        ["leave"] => args.show_seeds(scenarios::leave),
-        ["crash"] => args.show_seeds(scenarios::crash),
-        ["partition-heal"] => args.show_seeds(scenarios::partition_heal),
-        ["replay"] => args.show_seeds(scenarios::replay),
-        ["broadcast"] => args.show_seeds(scenarios::broadcast),
-        ["restart"] => args.show_seeds(scenarios::restart),
-        ["query"] => args.show_seeds(scenarios::query),
-        [name] => {
-            let mut effort = if small { Effort::small(seed) } else { Effort::whole(seed) };
-            effort.members_max = args.count("--members").unwrap_or(effort.members_max);
-            let rows = papers::rows(name, &effort);
-            args.show(&rows.ok_or_else(|| format!("no command {name}\n{USAGE}"))?)
-        }
-        _ => return Err(USAGE.to_owned()),
+        Command::SerfFormula => paper(args, "serf-formula")?,
+        Command::PhiPaper => args.show(&phi::rows(&phi::trace(seed))),
     })
 }
 
 fn main() -> ExitCode {
-    match Arguments::read().and_then(|args| run(&args)) {
+    let Cli { command, options } = Cli::parse();
+    match run(command, &options) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
