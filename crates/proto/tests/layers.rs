@@ -1,5 +1,5 @@
-//! The layers of the code (`docs/architecture.md`): imports point down and never in a circle, components do not know each other, files stay
-//! short, and the protocol has no unsafe code.
+//! The layers of the code (`docs/architecture.md`): imports point down, components form no cycle and do not know each other, files
+//! stay short, and the protocol has no unsafe code.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -179,8 +179,9 @@ fn named(own: &[String], path: &str, modules: &BTreeMap<Vec<String>, String>) ->
     Some(at)
 }
 
+/// A component is a top-level module of a crate. Its files may import each other and their parent.
 #[test]
-fn no_file_imports_one_that_imports_it() {
+fn components_form_no_import_cycle() {
     let mut faults = Vec::new();
     for name in ["base", "locks", "messages", "proto"] {
         let src = root().join("crates").join(name).join("src");
@@ -193,7 +194,7 @@ fn no_file_imports_one_that_imports_it() {
         let text = |file: &PathBuf| code(&fs::read_to_string(file).unwrap()).join("\n");
         let files = files.iter().filter(|file| !is_test(file) && !file.ends_with("lib.rs"));
         let modules: BTreeMap<Vec<String>, String> = files.map(|file| (module(file), text(file))).collect();
-        let imports = |own: &Vec<String>| -> BTreeSet<Vec<String>> {
+        let components_used = |own: &Vec<String>| -> BTreeSet<String> {
             let (text, mut found) = (&modules[own], Vec::new());
             let begins = |line: &str| ["use ", "pub use "].iter().any(|word| line.starts_with(word));
             for statement in text.split_inclusive(';').map(str::trim_start).filter(|text| begins(text)) {
@@ -204,23 +205,27 @@ fn no_file_imports_one_that_imports_it() {
             let is_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
             found.extend(text.split(|c| !is_path(c)).filter(|path| path.contains("::")).map(str::to_owned));
             let named = found.iter().filter_map(|path| named(own, path, &modules));
-            named.filter(|to| to != own && !to.is_empty()).collect()
+            named.filter_map(|to| to.into_iter().next()).filter(|to| *to != own[0]).collect()
         };
-        let imports: BTreeMap<_, _> = modules.keys().map(|own| (own, imports(own))).collect();
-        let reaches = |from: &Vec<String>, to: &Vec<String>| {
+        let mut imports: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
+        for own in modules.keys() {
+            imports.entry(&own[0]).or_default().extend(components_used(own));
+        }
+        assert!(imports.values().any(|used| !used.is_empty()), "{name}: no import was found");
+        let reaches = |from: &String, to: &String| {
             let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
             while let Some(at) = next.pop() {
-                next.extend(imports[at].iter().filter(|module| seen.insert(*module)));
+                next.extend(imports[at].iter().filter(|component| seen.insert(*component)));
             }
             seen.contains(to)
         };
-        for own in modules.keys() {
-            for to in imports[own].iter().filter(|to| reaches(to, own)) {
-                faults.push(format!("{name}: {} and {} import each other", own.join("::"), to.join("::")));
+        for (own, used) in &imports {
+            for to in used.iter().filter(|to| reaches(to, own)) {
+                faults.push(format!("{name}: {own} and {to} import each other"));
             }
         }
     }
-    assert!(faults.is_empty(), "circles:\n{}", faults.join("\n"));
+    assert!(faults.is_empty(), "cycles:\n{}", faults.join("\n"));
 }
 
 #[test]
@@ -232,14 +237,16 @@ fn crates_depend_downward_only() {
         ("proto", &["hearsay-base", "hearsay-locks"][..]),
         ("messages", &["hearsay-base", "hearsay-proto"][..]),
         ("runtime", &["hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),
-        ("sim", &["hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),
+        ("bench", &["hearsay-proto"][..]),
+        ("sim-core", &["hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),
+        ("sim", &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-sim-core"][..]),
         (
             "addon",
-            &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-runtime", "hearsay-sim"][..],
+            &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-runtime", "hearsay-sim-core"][..],
         ),
         (
             "fuzz",
-            &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-runtime", "hearsay-sim"][..],
+            &["hearsay-locks", "hearsay-messages", "hearsay-proto", "hearsay-runtime", "hearsay-sim-core"][..],
         ),
     ]);
     for entry in fs::read_dir(root().join("crates")).unwrap().flatten() {
