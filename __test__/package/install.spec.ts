@@ -67,10 +67,10 @@ async function example(app: string): Promise<string[]> {
   const readme = readFileSync(join(root, 'README.md'), 'utf8')
   writeFileSync(join(app, 'example.mjs'), /```ts\n([\s\S]*?)```/.exec(readme)?.[1] ?? '')
   const { stdout, stderr } = await run(process.execPath, ['example.mjs'], app)
-  return [...stdout.trim().split('\n'), stderr]
+  return [...stdout.trim().replace(/\d+$/, 'N').split('\n'), stderr]
 }
 
-const SAYS = ['set flags/beta { on: true } by api-2', 'api-2 left', '']
+const SAYS = ['beta true', 'hello', 'token N', '']
 
 test.before(async () => {
   mkdirSync(repository)

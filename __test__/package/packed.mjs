@@ -12,8 +12,8 @@ import { must, ROOT, run, temporary, tools } from '../../scripts/build/tools.mjs
 import { pack, stage } from '../../scripts/release/stage.mjs'
 import { serve } from './registry.mjs'
 
-/** What the README's example prints. */
-const SAYS = ['set flags/beta { on: true } by api-2', 'api-2 left']
+/** What the README's example prints. N is the fencing token. */
+const SAYS = ['beta true', 'hello', 'token N']
 
 /**
  * Packs the library and installs it in `folder/app`.
@@ -82,7 +82,7 @@ export async function runExamples(app, node = [process.execPath], examples = exa
     writeFileSync(join(app, name), text)
     const began = performance.now()
     const { code, output } = await run([...node, name], { quiet: true, cwd: app })
-    const ok = code === 0 && output.trim() === SAYS.join('\n')
+    const ok = code === 0 && output.trim().replace(/\d+$/, 'N') === SAYS.join('\n')
     const ms = Math.round(performance.now() - began)
     found.push({ node: version.trim(), name, ok, ms, ...(ok ? {} : { code, output }) })
   }

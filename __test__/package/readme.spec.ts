@@ -27,7 +27,7 @@ test('the example of the README runs from the packed file, as it says', async (t
   writeFileSync(join(folder, 'example.mjs'), example)
   const { stdout, stderr } = await run(process.execPath, ['example.mjs'], { cwd: folder, timeout: 60_000 })
   t.is(stderr, '')
-  t.deepEqual(stdout.trim().split('\n'), ['set flags/beta { on: true } by api-2', 'api-2 left'])
+  t.deepEqual(stdout.trim().replace(/\d+$/, 'N').split('\n'), ['beta true', 'hello', 'token N'])
 })
 
 test('the first screen has the two commands of a clone, which prepare it themselves', async (t) => {
@@ -79,7 +79,7 @@ test('how to install hearsay is said in one way, which a release changes everywh
     cpSync(join(root, file), join(copy, file))
   write('after', copy)
   const readme = readFileSync(join(copy, 'README.md'), 'utf8')
-  t.regex(readme, /## Start\n\n<!-- <install> -->\n```sh\nnpm install hearsay\n```/)
+  t.regex(readme, /## Install\n\n<!-- <install> -->\n```sh\nnpm install hearsay\n```/)
   t.notRegex(readme, /not on npm/)
   t.notRegex(readFileSync(join(copy, 'examples/deployment/Dockerfile'), 'utf8'), /tgz/)
 })

@@ -77,24 +77,18 @@ test('the README answers what newcomers ask first', (t) => {
   const readme = readFileSync(join(root, 'README.md'), 'utf8')
   const part = (heading: string): string => readme.split(`\n## ${heading}\n`)[1]?.split('\n## ')[0] ?? ''
   for (const job of ['Socket.IO', 'Next.js', 'scheduled jobs', 'rate limits', 'presence', 'locks'])
-    t.regex(part('What for'), new RegExp(`^\\| [^|]*${job}[^|]* \\| .*\\]\\(.* \\|$`, 'm'), job)
+    t.regex(part('Use cases'), new RegExp(`^\\| [^|]*${job}[^|]* \\| .*\\]\\(.* \\|$`, 'm'), job)
+  const comparison = readFileSync(join(root, 'docs/coming-from.md'), 'utf8')
   for (const other of ['Redis', 'Postgres', 'NATS'])
-    t.regex(
-      part('What it replaces, and what not'),
-      new RegExp(`^\\| ${other} \\|[^|]+\\|[^|]+\\|$`, 'm'),
-      other,
-    )
-  t.regex(
-    part('What it replaces, and what not'),
-    /cannot run in serverless functions .*Heroku.*Cloud Run.*edge\s+runtimes/s,
-  )
-  t.regex(part('Start'), /Save this as `example\.mjs`/)
+    t.regex(comparison, new RegExp(`^\\| ${other} \\|[^|]+\\|[^|]+\\|$`, 'm'), other)
+  t.regex(part('Limits'), /cannot run in serverless functions .*Heroku.*Cloud Run.*edge\s+runtimes/s)
+  t.regex(readme, /Save this as `example\.mjs`/)
 })
 
 test('the manual says what people stumble over', (t) => {
   const said: [page: string, text: RegExp][] = [
-    ['api.md', /`await using .*\(Node\.js 24;/],
-    ['api.md', /two writes in the same millisecond neither is later/],
+    ['membership.md', /`await using .*needs Node\.js 24/],
+    ['state.md', /two writes in the same millisecond, the member IDs break the tie/],
     ['operations.md', /SIGTERM to `npx` ends `npx` alone/],
     ['operations.md', /\/\/ Express, Connect; Nest on Express/],
     ['operations.md', /\/\/ Nest on Fastify/],

@@ -1,4 +1,4 @@
-// Random histories of requests to a group whose members are mostly full. The checks follow "Ask any one of a group" in docs/api.md.
+// Random histories of requests to a group whose members are mostly full. The checks follow "Load balancing" in docs/rpc.md.
 import '../support/virtual-time.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import type { Member } from '../../ts/common/member.js'

@@ -23,11 +23,10 @@ const TEXTS = {
 
 ${BUILD}
 
-\`npm install git+URL\` of the repository does the same in one step. After the first release it will be \`npm install hearsay\`, which brings a binary
-and compiles nothing. You need ${NEEDS}.`,
+\`npm install git+URL\` with the URL of this repository does the same in one step. You need ${NEEDS}.`,
     after: `${shellBlock('npm install hearsay')}
 
-You need ${NEEDS}. The package brings a binary and runs no install script.`,
+You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,
   },
   'docs/getting-started.md': {
     before: `hearsay is not on npm yet. Until then, install it from a clone of its repository:

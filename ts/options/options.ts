@@ -152,7 +152,7 @@ export interface ClusterOptions {
     | undefined
   /**
    * How values and messages are encoded: `'json'`, `'bytes'` (`Uint8Array`), or `{ encode, decode }`. The same on all members. A namespace
-   * may have another (docs/api.md#use-a-cluster-from-a-library). Default `'json'`.
+   * may have another (docs/namespaces.md). Default `'json'`.
    */
   codec?: Codec | undefined
   /**
@@ -186,14 +186,12 @@ export interface ClusterOptions {
   locks?:
     | {
         // <locks> written by scripts/build/generate.mjs from crates/proto/src/config.rs
-        /**
-         * A process whose event loop is blocked for this long gives its locks back (docs/coordination.md). 1000..86400000; default 30000.
-         */
+        /** A process whose event loop is blocked for this long gives its locks back (docs/locks.md). 1000..86400000; default 30000. */
         blockedMaxMs?: number | undefined
         /**
          * After this time a dead member counts as ended for certain. Without it, no locks are granted after most voters were lost with
-         * their machines (docs/coordination.md#when-no-lock-is-granted). With it, a member that still runs on the other side of a partition
-         * may hold a lock at the same time as another. 10000..31536000000; default never.
+         * their machines (docs/locks.md#when-no-lock-is-granted). With it, a member that still runs on the other side of a partition may
+         * hold a lock at the same time as another. 10000..31536000000; default never.
          */
         presumeDeadAfterMs?: number | undefined
         // </locks>

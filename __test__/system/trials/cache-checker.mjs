@@ -1,4 +1,4 @@
-// Checks a history of a cache against "What it promises" and the option `ttlMs` in docs/cache.md. Times are milliseconds of one monotonic clock
+// Checks a history of a cache against "Guarantees" and the option `ttlMs` in docs/cache.md. Times are milliseconds of one monotonic clock
 // that all processes share.
 //
 // - `calls`: `{ op, id, run, start, end, result }`. `result` is `ok`, the code of an error, or undefined if the process ended before. A value is

@@ -1,4 +1,4 @@
-// Checks a history of locks, leaders and claims against what docs/coordination.md and "What holds" in docs/protocol/locks.md promise. Times are
+// Checks a history of locks, leaders and claims against what docs/locks.md, docs/jobs.md and "What holds" in docs/protocol/locks.md promise. Times are
 // nanoseconds of one monotonic clock that all processes share.
 //
 // - `writes`: `{ key, token, at }`. The writer held the lock of `key` at that moment, as `valid` or the signal told it just after.

@@ -1,4 +1,4 @@
-// Holds the histories of `messages.mjs` and of its scenes to what docs/api.md, docs/protocol/messaging.md and docs/protocol/queries.md promise.
+// Holds the histories of `messages.mjs` and of its scenes to what docs/pubsub.md, docs/rpc.md, docs/protocol/messaging.md and docs/protocol/queries.md promise.
 
 /** How long a call may take. */
 export const TIMEOUT_MS = 4_000

@@ -1,4 +1,4 @@
-// Checks a history of the shared state against what "Share state" in docs/api.md, docs/storage.md and "Entries" in docs/protocol/records.md
+// Checks a history of the shared state against what docs/state.md, docs/storage.md and "Entries" in docs/protocol/records.md
 // promise. Times are milliseconds of one monotonic clock that all processes share.
 //
 // A call is `{ op, id, name, run, start, end, result }`. `result` is `ok`, the code of an error, or undefined if the process ended before.

@@ -14,7 +14,9 @@ const CacheModule = { register: createCache }
 const { cluster } = globalThis
 ${listing('cache.md', 'KeyvStore')}
 export { keyv }`,
-    'server.mjs': `import { query, serve } from './agent.mjs'
+    'server.mjs': `import { Cluster } from 'hearsay'
+import { query, serve } from './agent.mjs'
+const cluster = await Cluster.start({ seeds: process.env.HEARSAY_SEEDS?.split(',') })
 // The listing reads and updates user 42 at startup, without handling errors.
 const db = { users: { find: async (id) => (id === '42' ? {} : query('find', id)), update() {} } }
 const changes = {}

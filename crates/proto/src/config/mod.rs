@@ -283,10 +283,10 @@ options! {
 options! {
     /// What users can set of the locks. [`LocksConfig`] has the rest, and its times in microseconds.
     pub struct LockTimes {
-        /// A process whose event loop is blocked for this long gives its locks back (docs/coordination.md).
+        /// A process whose event loop is blocked for this long gives its locks back (docs/locks.md).
         pub blocked_max: Duration = ms(30_000) => "locks.blockedMaxMs" in 1_000..=86_400_000,
         /// After this time a dead member counts as ended for certain. Without it, no locks are granted after most voters were lost with their
-        /// machines (docs/coordination.md#when-no-lock-is-granted). With it, a member that still runs on the other side of a partition may hold a
+        /// machines (docs/locks.md#when-no-lock-is-granted). With it, a member that still runs on the other side of a partition may hold a
         /// lock at the same time as another. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
     }
