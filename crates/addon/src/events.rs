@@ -227,7 +227,7 @@ impl EventQueue {
             Event::NameConflict { other } => self.pack(Kind::NameConflict, |w| w.member(&other)),
             Event::Rejoined { dropped } => self.pack(Kind::Rejoined, |w| w.number(dropped as f64)),
             Event::ClockOff { off_ms } => self.pack(Kind::ClockOff, |w| w.number(off_ms as f64)),
-            Event::Noted(note) => {
+            Event::Logged(note) => {
                 self.pack(Kind::Noted, |w| w.byte(note.level as u8).text(note.text).text(&note.facts_json()))
             }
             Event::AddressChosen { address, why } => {

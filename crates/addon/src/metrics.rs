@@ -30,7 +30,7 @@ pub fn parts(metrics: &Metrics) -> Parts {
     let mut put = |part: &str, name: &str, value: f64| {
         *parts.entry(to_camel_case(part)).or_default().entry(to_camel_case(name)).or_default() += value;
     };
-    let Metrics { protocol, host, logs } = metrics;
+    let Metrics { protocol, host, messenger } = metrics;
     protocol.traffic.each(&mut put);
     protocol.detector.each(&mut put);
     protocol.rumors.each(&mut put);
@@ -39,11 +39,11 @@ pub fn parts(metrics: &Metrics) -> Parts {
     protocol.transfer.each(&mut put);
     protocol.gauges.each(&mut put);
     host.each(&mut put);
-    logs.each(&mut put);
+    messenger.each(&mut put);
     let messaging = MessagingMetrics {
-        broadcasts_sent: logs.sent,
-        broadcasts_delivered: logs.delivered,
-        broadcasts_skipped: logs.lost,
+        broadcasts_sent: messenger.sent,
+        broadcasts_delivered: messenger.delivered,
+        broadcasts_skipped: messenger.lost,
         ..protocol.messaging
     };
     messaging.each(&mut put);

@@ -46,7 +46,7 @@ impl NativeCluster {
         if let Some(value) = value {
             check_memory(&*self.handle()?, &key, value)?;
         }
-        let ttl = if keeps_ttl { UpdateTtl::Kept } else { UpdateTtl::New(ttl_ms.map(|ms| ms as u64)) };
+        let ttl = if keeps_ttl { UpdateTtl::Unchanged } else { UpdateTtl::New(ttl_ms.map(|ms| ms as u64)) };
         let write = UpdateWrite { value: value.map(Arc::from), ttl, fence: fence.map(|fence| fence as u64) };
         let written =
             self.update(|gossip, now| gossip.write_update(now, request as u64, key.as_bytes(), write))?;

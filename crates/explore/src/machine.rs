@@ -50,7 +50,7 @@ impl Machine {
     pub(crate) fn start(&mut self, id: MemberId, config: LocksConfig, has_storage: bool, wants_from: Time) {
         let mut locks = Locks::new(id, config, Rng::from_number(id.0));
         if has_storage {
-            locks.keep_votes();
+            locks.persist_votes();
             self.disk.values().for_each(|saved| locks.restore_vote(saved.clone()));
         }
         let contacts = BTreeMap::new();

@@ -182,7 +182,8 @@ impl World {
             let Some(other) = &other.process else { continue };
             live.push(other.id);
             process.contacts.entry(other.id).or_insert_with(|| {
-                self.in_flight.extend(process.locks.beside_welcome().map(|message| (me, other.id, message)));
+                self.in_flight
+                    .extend(process.locks.welcome_piggyback().map(|message| (me, other.id, message)));
                 Contact { machine, presence: Presence::Dead, reached: now }
             });
         }
@@ -204,7 +205,7 @@ impl World {
         let ready = unseen * 2 < self.machines.len();
         process.locks.set_joined(Joined { ready, at: 1, sees_all: unseen == 0, ..Joined::default() }, 0);
         if let Some(to) = live.get((now / (2 * SECOND)) as usize % live.len().max(1)) {
-            self.in_flight.extend(process.locks.beside_beat(now).map(|message| (me, *to, message)));
+            self.in_flight.extend(process.locks.heartbeat_piggyback(now).map(|message| (me, *to, message)));
         }
         self.machines[at].process = Some(process);
         self.input(at, |_, _| {});

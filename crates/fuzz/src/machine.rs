@@ -71,7 +71,7 @@ fn is_foreign(plain: &[u8], framing: Framing) -> bool {
     decode(plain, &LIMITS, framing).map_or(true, |decoded| decoded.header.label != label_hash(LABEL))
 }
 
-fn is_for_logs(plain: &[u8]) -> bool {
+fn is_for_messenger(plain: &[u8]) -> bool {
     plain.get(HEADER_BYTES).is_some_and(|kind| KINDS.contains(kind))
 }
 
@@ -136,10 +136,10 @@ impl Trial {
         let next = Rc::clone(&damage);
         world.meddler = Some(Box::new(move |way, bytes| {
             let framing = match way {
-                Way::Datagram if is_for_logs(bytes) => None,
+                Way::Datagram if is_for_messenger(bytes) => None,
                 Way::Datagram => Some(Framing::Datagram),
                 Way::Frame => Some(Framing::Frame),
-                Way::Logs => None,
+                Way::Messengers => None,
             };
             if let Some(framing) = framing {
                 let decoded = decode(bytes, &LIMITS, framing);
@@ -217,9 +217,11 @@ impl Trial {
     }
 
     fn datagram(&mut self, host: usize, from: SocketAddr, plain: &[u8]) {
-        if let Some(header) = peek_header(plain).ok().filter(|_| is_for_logs(plain)) {
+        if let Some(header) = peek_header(plain).ok().filter(|_| is_for_messenger(plain)) {
             let message = plain.get(HEADER_BYTES..).unwrap_or_default();
-            self.world.on_logs(host, |logs, now| logs.handle_note(now, (header.sender, from), message));
+            self.world.lock_messenger(host, |messenger, now| {
+                messenger.handle_datagram(now, (header.sender, from), message)
+            });
         } else {
             let input = |g: &mut Gossip, now| g.handle_datagram(now, from, plain);
             self.world.command(host, |g, now| unchanged(g, plain, Framing::Datagram, |g| input(g, now)));
@@ -274,18 +276,20 @@ impl Trial {
     fn poke(&mut self, script: &mut Script<'_>) {
         let (from, way, bytes) = (MemberId(u64::from(script.byte() % 9)), script.byte(), script.slice());
         let (stream, chunk) = (u64::from(way >> 4), bytes.get(40..).unwrap_or_default());
-        let say = |logs: &mut Messenger, now: Mono| -> Result<(), Malformed> {
+        let say = |messenger: &mut Messenger, now: Mono| -> Result<(), Malformed> {
             match way % 5 {
-                0 => logs.accept(now, from, bytes).map(|_| ()),
-                1 => logs.handle_opened(now, from, stream, bytes),
-                2 => logs.handle_back(now, from, stream, bytes),
-                _ => match logs.handle_frame(now, from, bytes, &Nobody, &mut Nobody)? {
-                    Some(announced) => logs.handle_chunk(now, from, &announced, chunk, &Nobody, &mut Nobody),
+                0 => messenger.accept(now, from, bytes).map(|_| ()),
+                1 => messenger.handle_opened(now, from, stream, bytes),
+                2 => messenger.handle_reverse_frame(now, from, stream, bytes),
+                _ => match messenger.handle_frame(now, from, bytes, &Nobody, &mut Nobody)? {
+                    Some(announced) => {
+                        messenger.handle_chunk(now, from, &announced, chunk, &Nobody, &mut Nobody)
+                    }
                     None => Ok(()),
                 },
             }
         };
-        self.world.on_logs(0, |logs, now| say(logs, now).is_ok());
+        self.world.lock_messenger(0, |messenger, now| say(messenger, now).is_ok());
     }
 
     /// A call chosen by the script; faults of the caller are answered, never fatal.
@@ -298,27 +302,29 @@ impl Trial {
             }
             1 => {
                 world.unsubscribe(host, "t");
-                world.on_logs(host, |logs, _| logs.unrespond("q"));
+                world.lock_messenger(host, |messenger, _| messenger.unrespond("q"));
             }
             2 => {
                 world.publish(host, "t", &script.payload());
-                world.reached(host, u64::from(script.byte()), script.time());
+                world.wait_for_delivery(host, u64::from(script.byte()), script.time());
             }
             3 => {
                 world.send(host, to, "t", &script.payload().into(), script.time());
-                world.on_logs(host, |logs, _| logs.cancel_send(script.word()));
+                world.lock_messenger(host, |messenger, _| messenger.cancel_send(script.word()));
             }
             4 => {
                 let role = [("role".to_owned(), "fuzz".to_owned())].into();
                 let filter = if script.byte() < 128 { Tags::new() } else { role };
                 world.query(host, "q", script.slice(), &filter, script.time());
-                world.on_logs(host, |logs, _| logs.cancel_query(u32::from(script.byte())));
+                world.lock_messenger(host, |messenger, _| messenger.cancel_query(u32::from(script.byte())));
             }
             5 => {
                 let status = [AnswerStatus::Ok, AnswerStatus::None, AnswerStatus::Error];
                 let status = status[usize::from(script.byte() % 3)];
                 let (query, payload) = (u64::from(script.byte() % 8), script.payload().into());
-                world.on_logs(host, |logs, now| logs.answer_query(now, query, status, payload).is_ok());
+                world.lock_messenger(host, |messenger, now| {
+                    messenger.answer_query(now, query, status, payload).is_ok()
+                });
             }
             // A third of these numbers, so that enough keys are written.
             6 if to < 3 => {

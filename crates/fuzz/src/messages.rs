@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hearsay_messages::{
-    Announced, ChunkHead, ChunkName, DatagramMessage, Head, Malformed, Messenger, MessengerAction,
-    REQUEST_TOPIC, Scope, Seal, Settings, Sink, Told, hello, topic_hash,
+    Announced, ChunkHead, ChunkName, DatagramMessage, ExchangeEvent, Head, Malformed, Messenger,
+    MessengerAction, REQUEST_TOPIC, Scope, Seal, Settings, Sink, hello, topic_hash,
 };
 use hearsay_proto::Config;
 use hearsay_proto::border::{Peer, View};
@@ -57,8 +57,8 @@ impl Sink for Reach {
         assert!(TOPICS[..3].contains(&topic), "only subscribed topics are delivered: {topic:?}");
         self.delivered += 1;
     }
-    fn told(&mut self, told: Told<'_>) {
-        if let Told::Run { run, .. } = told {
+    fn exchange_event(&mut self, told: ExchangeEvent<'_>) {
+        if let ExchangeEvent::Request { ticket: run, .. } = told {
             self.requests += 1;
             self.runs.push(run);
         }
@@ -139,7 +139,7 @@ impl Host {
                 messenger.handle_opened(now, from, *stream, bytes)?;
                 *is_answered = true;
             }
-            (BACK, _, Some((stream, true))) => messenger.handle_back(now, from, *stream, bytes)?,
+            (BACK, _, Some((stream, true))) => messenger.handle_reverse_frame(now, from, *stream, bytes)?,
             (step, accepted, _) => {
                 match step {
                     CHUNK => {
@@ -149,12 +149,14 @@ impl Host {
                             messenger.handle_chunk(now, from, &announced, text, &Unsealed, sink)?;
                         }
                     }
-                    DATAGRAM => messenger.handle_note(now, (from, address(from)), bytes),
+                    DATAGRAM => messenger.handle_datagram(now, (from, address(from)), bytes),
                     WAIT => self.now = now + Duration::from_millis(u64::from(number).pow(2)),
                     PUBLISH => {
                         drop(messenger.publish(now, TOPICS[usize::from(number % 3)], bytes, &Unsealed))
                     }
-                    ASK => drop(messenger.ask(now, (from, "m".into()), "a", bytes, Duration::from_secs(5))),
+                    ASK => {
+                        drop(messenger.request(now, (from, "m".into()), "a", bytes, Duration::from_secs(5)))
+                    }
                     SUBSCRIBE if number.is_multiple_of(2) => drop(messenger.subscribe("c")),
                     SUBSCRIBE => messenger.unsubscribe("c"),
                     CLOSE => self.close(from),
@@ -169,7 +171,7 @@ impl Host {
 
     fn close(&mut self, id: MemberId) {
         if let Some((stream, _)) = self.accepted.remove(&id) {
-            self.messenger.handle_lost(self.now, id, stream);
+            self.messenger.handle_incoming_closed(self.now, id, stream);
         }
         if let Some((stream, _)) = self.opened.remove(&id) {
             self.messenger.handle_closed(self.now, id, stream);
@@ -177,13 +179,13 @@ impl Host {
     }
 
     /// Carries out what the messenger wants, and checks that all it sends decodes.
-    fn turn(&mut self) {
+    fn tick(&mut self) {
         let (messenger, now) = (&mut self.messenger, self.now);
         for run in std::mem::take(&mut self.reach.runs) {
             drop(messenger.answer_request(now, run, 0, 0, b"done"));
         }
         messenger.flush(now, &Unsealed);
-        for action in messenger.turn(now, &Unsealed, &mut self.reach) {
+        for action in messenger.tick(now, &Unsealed, &mut self.reach) {
             match action {
                 MessengerAction::Open { peer, stream } => drop(self.opened.insert(peer.id, (stream, false))),
                 MessengerAction::Send { message, .. } => {
@@ -206,7 +208,7 @@ impl Host {
             check(&mut std::iter::from_fn(|| Some(messenger.next_frame(now, id, stream)?.head)));
         }
         for (&id, &(stream, _)) in &self.accepted {
-            check(&mut std::iter::from_fn(|| messenger.next_back(id, stream)));
+            check(&mut std::iter::from_fn(|| messenger.next_reverse_frame(id, stream)));
         }
     }
 }
@@ -224,7 +226,7 @@ pub fn play(data: &[u8]) -> Reach {
             Ok(false) => {}
             Err(Malformed) => host.close(from),
         }
-        host.turn();
+        host.tick();
     }
     host.reach
 }

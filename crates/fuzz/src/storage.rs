@@ -103,7 +103,7 @@ fn row(maker: &mut Maker, hasher: &RecordHasher) -> Write {
         incarnation = Incarnation(maker.number());
     }
     let entry: Entry = maker.any();
-    let place = if maker.one_in(8) { maker.number() } else { hasher.place(&entry.key) };
+    let place = if maker.one_in(8) { maker.number() } else { hasher.key_hash(&entry.key) };
     match maker.below(10) {
         0 | 1 => {
             let clock: Stamp = maker.any();
@@ -120,8 +120,8 @@ fn row(maker: &mut Maker, hasher: &RecordHasher) -> Write {
             address: maker.any(),
         }),
         5 if maker.one_in(2) => Write::NoMember(name),
-        5 => Write::NoEntry { place },
-        _ => Write::Entry { place, entry: Arc::new(entry) },
+        5 => Write::NoEntry { key_hash: place },
+        _ => Write::Entry { key_hash: place, entry: Arc::new(entry) },
     }
 }
 

@@ -164,7 +164,7 @@ fn the_second_of_two_voters_delays_new_holders_when_its_host_vanishes() {
 #[test]
 fn voters_whose_disks_are_slower_than_an_election_still_elect_a_keeper() {
     let mut net = Net::new();
-    net.members.iter_mut().for_each(Locks::keep_votes);
+    net.members.iter_mut().for_each(Locks::persist_votes);
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
     net.still = Some(0);

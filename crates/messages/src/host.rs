@@ -8,7 +8,7 @@ use hearsay_proto::member::MemberId;
 use hearsay_proto::output::Event;
 
 use crate::chunk::Seal;
-use crate::exchange::Told;
+use crate::exchange::ExchangeEvent;
 
 /// Takes the delivered messages, in order.
 pub trait Sink {
@@ -20,8 +20,8 @@ pub trait Sink {
         self.message(from, topic, payload);
     }
     /// News of a request, of this member or to it.
-    fn told(&mut self, told: Told<'_>) {
-        let _ = told;
+    fn exchange_event(&mut self, event: ExchangeEvent<'_>) {
+        let _ = event;
     }
 }
 
@@ -58,10 +58,10 @@ pub enum MessengerAction {
         to: MemberId,
         stream: u64,
     },
-    /// Frames wait to go back on the stream that this member opened: write [`Messenger::next_back`](crate::Messenger::next_back).
-    Answer(MemberId),
+    /// Frames wait to go back on the stream that this member opened: write [`Messenger::next_reverse_frame`](crate::Messenger::next_back).
+    WriteReverse(MemberId),
     /// End this stream. The member that opened it then opens another one.
-    End {
+    CloseIncoming {
         /// The member that opened the stream.
         from: MemberId,
         stream: u64,
@@ -73,7 +73,7 @@ pub enum MessengerAction {
         message: Vec<u8>,
     },
     /// Tell the user.
-    Tell(Event),
+    Emit(Event),
     /// The slowest member has taken most of what waited for it: callers may go on.
     Drained,
 }

@@ -94,7 +94,7 @@ impl Incoming {
     }
 
     /// The next frame that goes back on this stream.
-    pub fn next_back(&mut self, stream: u64) -> Option<Vec<u8>> {
+    pub fn next_reverse_frame(&mut self, stream: u64) -> Option<Vec<u8>> {
         if self.stream == stream { self.back.pop_front() } else { None }
     }
 

@@ -4,13 +4,13 @@
 //! [`Messenger`] is the state machine of all messages of a member, beside [`hearsay_proto::gossip::Gossip`] and without a socket or a clock. It has the
 //! log of this member and those of others, and an `Exchange` for messages to one member, requests and queries. How the host drives it:
 //! - [`Messenger::set_view`] before the first message, sent or received, and then after each change of the living members.
-//! - [`Messenger::turn`] at [`Messenger::deadline`] or when [`Messenger::wants_turn`]. It returns what the host must do.
+//! - [`Messenger::turn`] at [`Messenger::deadline`] or when [`Messenger::needs_tick`]. It returns what the host must do.
 //! - [`Messenger::take_for_engine`] and [`Messenger::handle_engine`] after every call of either state machine.
 //! - [`MessengerAction::Open`]: connect, send [`hello`], hand in the answer by [`Messenger::handle_opened`]. What comes back later goes to
-//!   [`Messenger::handle_back`].
+//!   [`Messenger::handle_reverse_frame`].
 //! - After every call: for each member of [`Messenger::take_ready`] write [`Messenger::next_frame`] until there is none.
 //! - A stream was accepted: answer [`Messenger::accept`], hand in frames by [`Messenger::handle_frame`] and, where it says so, the chunk
-//!   behind them by [`Messenger::handle_chunk`]; write [`Messenger::next_back`].
+//!   behind them by [`Messenger::handle_chunk`]; write [`Messenger::next_reverse_frame`].
 //!
 //! Each component owns its state, and `messenger/` hands inputs to them. What members say goes through these:
 //! - `own.rs` has the log of this member, `others.rs` those of others, `kept.rs` the chunks of both, and `chunk.rs` and `frames.rs` the bytes
@@ -46,7 +46,7 @@ mod wrap;
 
 pub use chunk::{Chunk, ChunkName, Malformed, Seal, topic_hash};
 pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};
-pub use exchange::{ASKED_MAX, Ended, REQUEST_TOPIC, Told, status};
+pub use exchange::{Ended, ExchangeEvent, REQUEST_TOPIC, REQUESTS_MAX, status};
 pub use frames::{Announced, ChunkHead, DatagramMessage, Head, KINDS, Scope, hello};
 pub use host::{MessengerAction, Published, Sink};
 pub use messenger::Messenger;

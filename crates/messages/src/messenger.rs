@@ -38,7 +38,7 @@ use crate::ring::Ring;
 use crate::settings::Settings;
 use crate::subscriptions::{QUERIES, Subscriptions};
 
-/// Period of [`Messenger::turn`] while something is under way, and while somebody waits for an answer.
+/// Period of [`Messenger::tick`] while something is under way, and while somebody waits for an answer.
 const TICK: Duration = Duration::from_millis(100);
 const TICK_SHORT: Duration = Duration::from_millis(20);
 /// Time that a living sender has to bring a message itself which other members already hold.
@@ -77,11 +77,11 @@ pub struct Messenger {
     farewell: Option<Farewell>,
     exchange: Exchange,
     for_engine: Vec<ToEngine>,
-    /// What the user is told of requests by the next [`Messenger::turn`].
+    /// What the user is told of requests by the next [`Messenger::tick`].
     to_tell: Vec<Waiting>,
     actions: VecDeque<MessengerAction>,
     planned: Mono,
-    /// Whether [`Messenger::turn`] is due at once.
+    /// Whether [`Messenger::tick`] is due at once.
     urgent: bool,
     metrics: LogMetrics,
 }
@@ -200,13 +200,13 @@ impl Messenger {
         self.closed = true;
     }
 
-    /// When [`Messenger::turn`] is due.
+    /// When [`Messenger::tick`] is due.
     pub fn deadline(&self) -> Mono {
         self.planned
     }
 
-    /// Whether [`Messenger::turn`] is due sooner than [`Messenger::deadline`] said, or has something for the host to do.
-    pub fn wants_turn(&self, now: Mono) -> bool {
+    /// Whether [`Messenger::tick`] is due sooner than [`Messenger::deadline`] said, or has something for the host to do.
+    pub fn needs_tick(&self, now: Mono) -> bool {
         self.is_urgent()
             || !self.to_tell.is_empty()
             || self.topics.has_queries()
@@ -214,12 +214,12 @@ impl Messenger {
             || (self.planned > now + TICK && self.is_busy())
     }
 
-    /// Whether [`Messenger::turn`] is due now, which [`Messenger::next_frame`] can cause.
+    /// Whether [`Messenger::tick`] is due now, which [`Messenger::next_frame`] can cause.
     pub fn is_urgent(&self) -> bool {
         self.urgent || !self.actions.is_empty()
     }
 
-    /// Whether anything is under way for which [`Messenger::turn`] must be called at short intervals.
+    /// Whether anything is under way for which [`Messenger::tick`] must be called at short intervals.
     fn is_busy(&self) -> bool {
         let end = self.direct_end();
         !self.reached.is_empty()
@@ -231,7 +231,7 @@ impl Messenger {
     }
 
     /// Does what is due, and returns what the host must do. Gaps are given up here, so messages may be delivered.
-    pub fn turn(&mut self, now: Mono, seal: &dyn Seal, sink: &mut dyn Sink) -> Vec<MessengerAction> {
+    pub fn tick(&mut self, now: Mono, seal: &dyn Seal, sink: &mut dyn Sink) -> Vec<MessengerAction> {
         self.look_after_farewell(now, seal);
         self.urgent = false;
         let retention = u64::try_from(self.settings.retention.as_nanos()).unwrap_or(u64::MAX);
@@ -280,13 +280,13 @@ impl Messenger {
     fn lose(&mut self, dropped: u64) {
         if dropped > 0 {
             self.metrics.lost = self.metrics.lost.saturating_add(dropped);
-            self.actions.push_back(MessengerAction::Tell(Event::BroadcastsLagged { dropped }));
+            self.actions.push_back(MessengerAction::Emit(Event::BroadcastsLagged { dropped }));
         }
     }
 
     /// Waits until all living members hold the message with this number of this member's log. [`Event::Confirmed`] with the returned
     /// number follows, at the latest after `timeout`. `None`: there are too many waits.
-    pub fn reached(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
+    pub fn wait_for_delivery(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
         if self.reached.len() >= WAITS_MAX {
             return None;
         }
@@ -297,8 +297,8 @@ impl Messenger {
         Some(wait)
     }
 
-    /// Ends a wait of [`Messenger::reached`] without an event.
-    pub fn cancel_reached(&mut self, wait: u64) {
+    /// Ends a wait of [`Messenger::wait_for_delivery`] without an event.
+    pub fn cancel_delivery_wait(&mut self, wait: u64) {
         self.reached.cancel(wait);
     }
 
@@ -308,7 +308,7 @@ impl Messenger {
             self.note(id, &DatagramMessage::AskHeld);
         }
         for (waiter, count, of) in self.reached.ended(now) {
-            self.actions.push_back(MessengerAction::Tell(Event::Confirmed {
+            self.actions.push_back(MessengerAction::Emit(Event::Confirmed {
                 waiter,
                 count,
                 of,

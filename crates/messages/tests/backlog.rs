@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::Plain;
-use hearsay_messages::{Messenger, MessengerAction, Settings, Sink, Told, hello};
+use hearsay_messages::{ExchangeEvent, Messenger, MessengerAction, Settings, Sink, hello};
 use hearsay_proto::border::{Peer, View};
 use hearsay_proto::config::Config;
 use hearsay_proto::member::{MemberId, Tags};
@@ -20,7 +20,7 @@ struct Deaf;
 
 impl Sink for Deaf {
     fn message(&mut self, _: &str, _: &str, _: &[u8]) {}
-    fn told(&mut self, _: Told<'_>) {}
+    fn exchange_event(&mut self, _: ExchangeEvent<'_>) {}
 }
 
 const NOW: Mono = Mono(1_000_000_000_000);
@@ -28,20 +28,20 @@ const NOW: Mono = Mono(1_000_000_000_000);
 fn member(id: u64, other: u64) -> Messenger {
     let (now, me) = (Now { mono: NOW, wall: Wall(0) }, MemberId(id));
     let settings = Settings::new(&Config::lan());
-    let mut logs = Messenger::new(settings, me, Arc::from(format!("m{id}")), NOW, Rng::from_number(id));
+    let mut messenger = Messenger::new(settings, me, Arc::from(format!("m{id}")), NOW, Rng::from_number(id));
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let peers = vec![Peer { id: MemberId(other), address, suspect: false, started: Wall(0) }];
-    logs.set_view(View { now, me, tags: Tags::new(), peers, wait: Duration::ZERO });
-    logs
+    messenger.set_view(View { now, me, tags: Tags::new(), peers, wait: Duration::ZERO });
+    messenger
 }
 
 /// Broadcasts 5 MB. Returns the stream that is to be opened, and whether the last caller was told to wait.
-fn say_much(logs: &mut Messenger) -> (u64, bool) {
+fn say_much(messenger: &mut Messenger) -> (u64, bool) {
     let (mut stream, mut backlogged) = (None, false);
     for _ in 0..50 {
-        backlogged = logs.publish(NOW, "t", &[0; 100_000], &Plain).unwrap().backlogged;
-        logs.flush(NOW, &Plain);
-        for action in logs.turn(NOW, &Plain, &mut Deaf) {
+        backlogged = messenger.publish(NOW, "t", &[0; 100_000], &Plain).unwrap().backlogged;
+        messenger.flush(NOW, &Plain);
+        for action in messenger.tick(NOW, &Plain, &mut Deaf) {
             if let MessengerAction::Open { stream: opened, .. } = action {
                 stream = Some(opened);
             }
@@ -50,28 +50,28 @@ fn say_much(logs: &mut Messenger) -> (u64, bool) {
     (stream.unwrap(), backlogged)
 }
 
-fn is_drained(logs: &mut Messenger) -> bool {
-    logs.turn(NOW, &Plain, &mut Deaf).contains(&MessengerAction::Drained)
+fn is_drained(messenger: &mut Messenger) -> bool {
+    messenger.tick(NOW, &Plain, &mut Deaf).contains(&MessengerAction::Drained)
 }
 
 #[test]
 fn what_waits_for_a_stream_that_is_being_opened_counts() {
-    let (mut logs, mut other) = (member(1, 2), member(2, 1));
+    let (mut messenger, mut other) = (member(1, 2), member(2, 1));
     other.subscribe("t").unwrap();
-    let (stream, backlogged) = say_much(&mut logs);
+    let (stream, backlogged) = say_much(&mut messenger);
     assert!(backlogged);
     let (_, answer) = other.accept(NOW, MemberId(1), &hello()).unwrap();
-    logs.handle_opened(NOW, MemberId(2), stream, &answer).unwrap();
-    assert!(!is_drained(&mut logs));
-    while logs.next_frame(NOW, MemberId(2), stream).is_some() {}
-    assert!(is_drained(&mut logs));
+    messenger.handle_opened(NOW, MemberId(2), stream, &answer).unwrap();
+    assert!(!is_drained(&mut messenger));
+    while messenger.next_frame(NOW, MemberId(2), stream).is_some() {}
+    assert!(is_drained(&mut messenger));
 }
 
 #[test]
 fn nobody_waits_for_a_member_to_which_no_stream_opens() {
-    let mut logs = member(1, 2);
-    let (stream, backlogged) = say_much(&mut logs);
+    let mut messenger = member(1, 2);
+    let (stream, backlogged) = say_much(&mut messenger);
     assert!(backlogged);
-    logs.handle_closed(NOW, MemberId(2), stream);
-    assert!(is_drained(&mut logs));
+    messenger.handle_closed(NOW, MemberId(2), stream);
+    assert!(is_drained(&mut messenger));
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::Plain;
-use hearsay_messages::{Ended, Messenger, MessengerAction, Settings, Sink, Told, hello, status};
+use hearsay_messages::{Ended, ExchangeEvent, Messenger, MessengerAction, Settings, Sink, hello, status};
 use hearsay_proto::border::{FromEngine, Peer, ToEngine, View};
 use hearsay_proto::config::Config;
 use hearsay_proto::member::{MemberId, Tags};
@@ -26,10 +26,10 @@ impl Sink for Heard {
     fn message(&mut self, _: &str, _: &str, payload: &[u8]) {
         self.0.push(String::from_utf8(payload.to_vec()).unwrap());
     }
-    fn told(&mut self, told: Told<'_>) {
+    fn exchange_event(&mut self, told: ExchangeEvent<'_>) {
         match told {
-            Told::Answered { status, .. } => self.1.push(status),
-            Told::Run { run, .. } => self.2.push(run),
+            ExchangeEvent::Answered { status, .. } => self.1.push(status),
+            ExchangeEvent::Request { ticket: run, .. } => self.2.push(run),
             _ => {}
         }
     }
@@ -85,13 +85,13 @@ impl Net {
         let (fanout, bytes_per_second) = (self.fanout, self.rate);
         let settings = Settings { fanout, bytes_per_second, ..Settings::new(&Config::lan()) };
         let rng = Rng::from_number(id);
-        let logs = Messenger::new(settings, MemberId(id), Arc::from(format!("m{id}")), self.now, rng);
+        let messenger = Messenger::new(settings, MemberId(id), Arc::from(format!("m{id}")), self.now, rng);
         self.started.insert(id, self.now.0 / 1_000_000);
-        self.members.insert(id, (logs, Heard::default()));
+        self.members.insert(id, (messenger, Heard::default()));
         self.see();
     }
 
-    fn logs(&mut self, id: u64) -> &mut Messenger {
+    fn messenger(&mut self, id: u64) -> &mut Messenger {
         &mut self.members.get_mut(&id).unwrap().0
     }
 
@@ -101,8 +101,8 @@ impl Net {
 
     fn say(&mut self, id: u64, topic: &str, text: &str) {
         let now = self.now;
-        self.logs(id).publish(now, topic, text.as_bytes(), &Plain).unwrap();
-        self.logs(id).flush(now, &Plain);
+        self.messenger(id).publish(now, topic, text.as_bytes(), &Plain).unwrap();
+        self.messenger(id).flush(now, &Plain);
         self.carry();
     }
 
@@ -121,11 +121,11 @@ impl Net {
                 self.streams.push((from, to, out, inn));
                 continue;
             }
-            if let Some((logs, _)) = self.members.get_mut(&to) {
-                logs.handle_lost(now, MemberId(from), inn);
+            if let Some((messenger, _)) = self.members.get_mut(&to) {
+                messenger.handle_incoming_closed(now, MemberId(from), inn);
             }
-            if let Some((logs, _)) = self.members.get_mut(&from) {
-                logs.handle_closed(now, MemberId(to), out);
+            if let Some((messenger, _)) = self.members.get_mut(&from) {
+                messenger.handle_closed(now, MemberId(to), out);
             }
         }
     }
@@ -138,10 +138,10 @@ impl Net {
             started: Wall(self.started.get(id).copied().unwrap_or(0)),
         };
         let all: Vec<Peer> = self.members.keys().chain(&self.ghosts).map(peer).collect();
-        for (id, (logs, _)) in &mut self.members {
+        for (id, (messenger, _)) in &mut self.members {
             let peers = all.iter().filter(|peer| peer.id.0 != *id).copied().collect();
             let (now, wait) = (Now { mono: self.now, wall: Wall(self.now.0 / 1_000_000) }, Duration::ZERO);
-            logs.set_view(View { now, me: MemberId(*id), tags: Tags::new(), peers, wait });
+            messenger.set_view(View { now, me: MemberId(*id), tags: Tags::new(), peers, wait });
         }
     }
 
@@ -154,8 +154,8 @@ impl Net {
             }
             while self.carry_one(from, to, out) {}
             while !self.mute.contains(&to) {
-                let Some(back) = self.logs(to).next_back(MemberId(from), inn) else { break };
-                self.logs(from).handle_back(now, MemberId(to), out, &back).unwrap();
+                let Some(back) = self.messenger(to).next_reverse_frame(MemberId(from), inn) else { break };
+                self.messenger(from).handle_reverse_frame(now, MemberId(to), out, &back).unwrap();
             }
         }
     }
@@ -163,12 +163,12 @@ impl Net {
     /// Writes and reads the next frame of a stream. False if none waits.
     fn carry_one(&mut self, from: u64, to: u64, stream: u64) -> bool {
         let now = self.now;
-        let Some(frame) = self.logs(from).next_frame(now, MemberId(to), stream) else { return false };
-        let (logs, heard) = self.members.get_mut(&to).unwrap();
-        let announced = logs.handle_frame(now, MemberId(from), &frame.head, &Plain, heard).unwrap();
+        let Some(frame) = self.messenger(from).next_frame(now, MemberId(to), stream) else { return false };
+        let (messenger, heard) = self.members.get_mut(&to).unwrap();
+        let announced = messenger.handle_frame(now, MemberId(from), &frame.head, &Plain, heard).unwrap();
         if let Some(announced) = announced {
             let sealed = &frame.chunk.unwrap().sealed;
-            logs.handle_chunk(now, MemberId(from), &announced, sealed, &Plain, heard).unwrap();
+            messenger.handle_chunk(now, MemberId(from), &announced, sealed, &Plain, heard).unwrap();
         }
         true
     }
@@ -177,15 +177,15 @@ impl Net {
         let end = self.now + time;
         while self.now < end {
             self.now = self.now + Duration::from_millis(20);
-            self.turn();
+            self.tick();
         }
     }
 
     /// Everybody does what is due.
-    fn turn(&mut self) {
+    fn tick(&mut self) {
         let (now, mut actions) = (self.now, Vec::new());
-        for (id, (logs, heard)) in &mut self.members {
-            actions.extend(logs.turn(now, &Plain, heard).into_iter().map(|action| (*id, action)));
+        for (id, (messenger, heard)) in &mut self.members {
+            actions.extend(messenger.tick(now, &Plain, heard).into_iter().map(|action| (*id, action)));
         }
         for (id, action) in actions {
             self.act(id, action);
@@ -197,21 +197,21 @@ impl Net {
         let now = self.now;
         match action {
             MessengerAction::Open { peer, stream } if self.ghosts.contains(&peer.id.0) => {
-                self.logs(id).handle_closed(now, peer.id, stream);
+                self.messenger(id).handle_closed(now, peer.id, stream);
             }
             MessengerAction::Open { peer, stream } => {
                 let to = peer.id.0;
-                let (inn, answer) = self.logs(to).accept(now, MemberId(id), &hello()).unwrap();
-                self.logs(id).handle_opened(now, peer.id, stream, &answer).unwrap();
+                let (inn, answer) = self.messenger(to).accept(now, MemberId(id), &hello()).unwrap();
+                self.messenger(id).handle_opened(now, peer.id, stream, &answer).unwrap();
                 self.streams.push((id, to, stream, inn));
             }
             MessengerAction::Send { .. } if self.slow == Some(id) => self.late.push(action),
             MessengerAction::Send { to, message } if self.members.contains_key(&u64::from(to.port())) => {
                 let from = (MemberId(id), SocketAddr::from(([127, 0, 0, 1], id as u16)));
-                self.logs(u64::from(to.port())).handle_note(now, from, &message);
+                self.messenger(u64::from(to.port())).handle_datagram(now, from, &message);
             }
-            MessengerAction::Tell(Event::BroadcastsLagged { dropped }) => self.lagged += dropped,
-            MessengerAction::Tell(Event::Confirmed { count, .. }) => self.confirmed.push(count),
+            MessengerAction::Emit(Event::BroadcastsLagged { dropped }) => self.lagged += dropped,
+            MessengerAction::Emit(Event::Confirmed { count, .. }) => self.confirmed.push(count),
             _ => {}
         }
     }
@@ -225,42 +225,46 @@ const LONG: Duration = Duration::from_secs(10);
 fn earlier_streams_end_with_the_newest() {
     let mut net = Net::new(2);
     let now = net.now;
-    let [first, second] = [(); 2].map(|()| net.logs(1).accept(now, MemberId(2), &hello()).unwrap().0);
-    net.logs(1).handle_lost(now, MemberId(2), second);
-    let actions = net.logs(1).turn(now, &Plain, &mut Heard::default());
-    assert!(actions.contains(&MessengerAction::End { from: MemberId(2), stream: first }), "{actions:?}");
+    let [first, second] = [(); 2].map(|()| net.messenger(1).accept(now, MemberId(2), &hello()).unwrap().0);
+    net.messenger(1).handle_incoming_closed(now, MemberId(2), second);
+    let actions = net.messenger(1).tick(now, &Plain, &mut Heard::default());
+    assert!(
+        actions.contains(&MessengerAction::CloseIncoming { from: MemberId(2), stream: first }),
+        "{actions:?}"
+    );
 }
 
 /// Member 1, which sees these others but has no stream to them, and holds 10,000 bytes for each.
 fn alone(others: &[u64]) -> Messenger {
     let (now, id) = (Now { mono: Mono(0), wall: Wall(0) }, MemberId(1));
     let settings = Settings { queue_bytes_max: 10_000, ..Settings::new(&Config::lan()) };
-    let mut logs = Messenger::new(settings, id, Arc::from("m1"), now.mono, Rng::from_number(1));
+    let mut messenger = Messenger::new(settings, id, Arc::from("m1"), now.mono, Rng::from_number(1));
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let peers = others
         .iter()
         .map(|id| Peer { id: MemberId(*id), address, suspect: false, started: Wall(0) })
         .collect();
-    logs.set_view(View { now, me: id, tags: Tags::new(), peers, wait: Duration::ZERO });
-    logs
+    messenger.set_view(View { now, me: id, tags: Tags::new(), peers, wait: Duration::ZERO });
+    messenger
 }
 
 #[test]
 fn old_requests_leave_room_for_new_ones_although_no_stream_opens() {
-    let mut logs = alone(&[2]);
-    let mut ask = |now: Mono| logs.ask(now, (MemberId(2), Arc::from("m2")), "t", &[0; 6_000], LONG).is_ok();
+    let mut messenger = alone(&[2]);
+    let mut ask =
+        |now: Mono| messenger.request(now, (MemberId(2), Arc::from("m2")), "t", &[0; 6_000], LONG).is_ok();
     assert_eq!([(); 3].map(|()| ask(Mono(0))), [true, true, false]);
     assert!(ask(Mono(0) + LONG));
 }
 
 #[test]
 fn a_query_does_not_wait_for_a_member_that_ended_just_before_it() {
-    let mut logs = alone(&[2]);
+    let mut messenger = alone(&[2]);
     let to = BTreeMap::from([(MemberId(3), Arc::from("m3"))]);
-    logs.query(Mono(0), to, "t", b"", &Tags::new(), LONG, &Plain).unwrap();
+    messenger.query(Mono(0), to, "t", b"", &Tags::new(), LONG, &Plain).unwrap();
     let mut ended =
-        logs.turn(Mono(0) + LONG / 10, &Plain, &mut Heard::default()).into_iter().filter_map(|action| {
-            if let MessengerAction::Tell(Event::QueryEnded { gone, .. }) = action { Some(gone) } else { None }
+        messenger.tick(Mono(0) + LONG / 10, &Plain, &mut Heard::default()).into_iter().filter_map(|action| {
+            if let MessengerAction::Emit(Event::QueryEnded { gone, .. }) = action { Some(gone) } else { None }
         });
     assert_eq!(ended.next(), Some(vec![Arc::from("m3")]));
 }
@@ -269,12 +273,12 @@ fn a_query_does_not_wait_for_a_member_that_ended_just_before_it() {
 fn a_new_topic_is_heard_though_its_sender_ends_before_it_knows_of_it() {
     for subscriber in [2, 4] {
         let mut net = Net::new(4);
-        net.logs(subscriber).subscribe("old").unwrap();
+        net.messenger(subscriber).subscribe("old").unwrap();
         net.say(1, "old", "first");
         net.run(SHORT);
         assert_eq!(net.heard(subscriber), ["first"]);
         net.mute.insert(subscriber);
-        net.logs(subscriber).subscribe("new").unwrap();
+        net.messenger(subscriber).subscribe("new").unwrap();
         net.say(1, "new", "second");
         net.say(1, "old", "third");
         net.end(1);
@@ -289,11 +293,11 @@ fn a_new_topic_is_heard_though_its_sender_ends_before_it_knows_of_it() {
 /// The stream from 1 to 4 stands still while 4 subscribes to another topic and gives up waiting for the answer.
 fn held_up() -> Net {
     let mut net = Net::new(4);
-    net.logs(4).subscribe("old").unwrap();
+    net.messenger(4).subscribe("old").unwrap();
     net.say(1, "old", "first");
     net.run(SHORT);
     net.still.insert((1, 4));
-    net.logs(4).subscribe("new").unwrap();
+    net.messenger(4).subscribe("new").unwrap();
     net.run(LONG);
     net.say(1, "new", "second");
     net
@@ -313,12 +317,12 @@ fn an_answer_that_comes_late_hides_nothing_that_was_skipped_before_it() {
 fn a_topic_subscribed_to_while_something_is_missing_is_heard_once() {
     let mut net = held_up();
     let now = net.now;
-    net.logs(1).publish(now, "old", b"third", &Plain).unwrap();
+    net.messenger(1).publish(now, "old", b"third", &Plain).unwrap();
     net.say(1, "newer", "fourth");
     net.still.clear();
     net.carry();
     assert_eq!(net.heard(4), ["first"]);
-    net.logs(4).subscribe("newer").unwrap();
+    net.messenger(4).subscribe("newer").unwrap();
     net.run(LONG);
     let mut heard = net.heard(4);
     heard.sort_unstable();
@@ -331,15 +335,15 @@ fn a_topic_given_up_while_its_messages_are_repeated_is_heard_once() {
     net.say(1, "newer", "third");
     net.still.clear();
     net.carry();
-    net.logs(4).subscribe("newer").unwrap();
+    net.messenger(4).subscribe("newer").unwrap();
     net.carry();
     let stream = net.streams.iter().find(|(from, to, ..)| (*from, *to) == (1, 4)).unwrap().2;
     while !net.heard(4).contains(&"third") {
         assert!(net.carry_one(1, 4, stream));
     }
     // The answer is still under way.
-    net.logs(4).unsubscribe("newer");
-    net.logs(4).subscribe("newer").unwrap();
+    net.messenger(4).unsubscribe("newer");
+    net.messenger(4).subscribe("newer").unwrap();
     net.run(LONG);
     let mut heard = net.heard(4);
     heard.sort_unstable();
@@ -350,13 +354,13 @@ fn a_topic_given_up_while_its_messages_are_repeated_is_heard_once() {
 #[test]
 fn a_log_that_is_read_again_twice_is_heard_once() {
     let mut net = Net::new(4);
-    net.logs(4).subscribe("old").unwrap();
+    net.messenger(4).subscribe("old").unwrap();
     net.say(1, "old", "first");
     net.run(SHORT);
     net.mute.insert(4);
-    net.logs(4).subscribe("new").unwrap();
+    net.messenger(4).subscribe("new").unwrap();
     let now = net.now;
-    net.logs(1).publish(now, "old", b"second", &Plain).unwrap();
+    net.messenger(1).publish(now, "old", b"second", &Plain).unwrap();
     net.say(1, "new", "third");
     net.say(1, "new", "fourth");
     net.say(1, "old", "fifth");
@@ -366,7 +370,7 @@ fn a_log_that_is_read_again_twice_is_heard_once() {
         net.break_streams(1);
         net.run(SHORT);
         assert_eq!(net.heard(4), ["first", "second", "fifth", "third"]);
-        net.logs(4).subscribe(topic).unwrap();
+        net.messenger(4).subscribe(topic).unwrap();
     }
     net.mute.clear();
     net.still.clear();
@@ -378,8 +382,8 @@ fn a_log_that_is_read_again_twice_is_heard_once() {
 #[test]
 fn a_new_keeper_gets_what_it_did_not_subscribe_to() {
     let mut net = Net::new(5);
-    net.logs(4).subscribe("b").unwrap();
-    net.logs(5).subscribe("a").unwrap();
+    net.messenger(4).subscribe("b").unwrap();
+    net.messenger(5).subscribe("a").unwrap();
     let five = net.members.remove(&5).unwrap();
     net.see();
     for (topic, text) in [("b", "first"), ("a", "second"), ("b", "third"), ("a", "fourth")] {
@@ -390,7 +394,7 @@ fn a_new_keeper_gets_what_it_did_not_subscribe_to() {
         net.end(id);
         net.run(SHORT);
     }
-    assert_eq!(net.logs(4).metrics().chunks_received, 4);
+    assert_eq!(net.messenger(4).metrics().chunks_received, 4);
     net.end(1);
     net.members.insert(5, five);
     net.see();
@@ -405,13 +409,13 @@ fn a_new_keeper_gets_what_it_did_not_subscribe_to() {
 #[test]
 fn a_new_keeper_that_was_cut_off_gets_the_whole_log() {
     let mut net = Net::new(5);
-    net.logs(5).subscribe("a").unwrap();
+    net.messenger(5).subscribe("a").unwrap();
     let five = net.members.remove(&5).unwrap();
     net.see();
     net.say(1, "a", "first");
     net.say(1, "b", "second");
     net.run(SHORT);
-    net.logs(4).subscribe("a").unwrap();
+    net.messenger(4).subscribe("a").unwrap();
     net.run(SHORT);
     net.still.insert((1, 4));
     [2, 3].into_iter().for_each(|id| net.end(id));
@@ -429,11 +433,11 @@ fn a_new_keeper_that_was_cut_off_gets_the_whole_log() {
 #[test]
 fn what_is_not_sent_yet_survives_a_new_id() {
     let mut net = Net::new(2);
-    net.logs(2).subscribe("a").unwrap();
+    net.messenger(2).subscribe("a").unwrap();
     net.say(1, "a", "first");
     net.run(SHORT);
     let now = net.now;
-    net.logs(1).publish(now, "a", b"second", &Plain).unwrap();
+    net.messenger(1).publish(now, "a", b"second", &Plain).unwrap();
     let one = net.members.remove(&1).unwrap();
     net.end(1);
     net.members.insert(3, one);
@@ -450,14 +454,14 @@ fn streams_that_nobody_uses_are_closed_in_every_mode() {
         net.fanout = fanout;
         (1..=5).for_each(|id| net.start(id));
         for id in 1..=5 {
-            net.logs(id).subscribe("a").unwrap();
+            net.messenger(id).subscribe("a").unwrap();
         }
         net.say(1, "a", "first");
         net.run(SHORT);
         assert_eq!(net.heard(5), ["first"]);
-        assert!(net.logs(1).metrics().streams_open > 0);
+        assert!(net.messenger(1).metrics().streams_open > 0);
         net.run(Duration::from_secs(70));
-        assert!((1..=5).all(|id| net.logs(id).metrics().streams_open == 0), "fanout {fanout}");
+        assert!((1..=5).all(|id| net.messenger(id).metrics().streams_open == 0), "fanout {fanout}");
     }
 }
 
@@ -471,21 +475,21 @@ fn a_member_may_subscribe_to_100_000_topics() {
             net.run(SHORT);
         }
         for topic in 0..100_000 {
-            net.logs(5).subscribe(&format!("user/{topic}")).unwrap();
+            net.messenger(5).subscribe(&format!("user/{topic}")).unwrap();
         }
         for topic in [0, 7_999, 99_999] {
             net.say(1, &format!("user/{topic}"), "early");
             net.say(1, "other", "early");
         }
         net.run(LONG);
-        let skipped = net.logs(1).metrics().chunks_skipped;
+        let skipped = net.messenger(1).metrics().chunks_skipped;
         net.say(1, "other", "late");
-        assert_eq!(net.logs(1).metrics().chunks_skipped, skipped + 2, "members 4 and 5 do not want it");
+        assert_eq!(net.messenger(1).metrics().chunks_skipped, skipped + 2, "members 4 and 5 do not want it");
         net.say(1, "user/50000", "late");
         net.run(LONG);
         assert_eq!((net.heard(5), net.lagged), (vec!["early", "early", "early", "late"], 0));
         for topic in 0..100_000 {
-            net.logs(5).unsubscribe(&format!("user/{topic}"));
+            net.messenger(5).unsubscribe(&format!("user/{topic}"));
         }
         net.run(SHORT);
         net.say(1, "user/50000", "last");
@@ -498,15 +502,15 @@ fn a_member_may_subscribe_to_100_000_topics() {
 #[test]
 fn who_waits_is_told_as_soon_as_all_members_hold_a_message() {
     let mut net = Net::new(5);
-    net.logs(5).subscribe("a").unwrap();
+    net.messenger(5).subscribe("a").unwrap();
     net.say(1, "a", "first");
     net.run(SHORT);
     let now = net.now;
-    let number = net.logs(1).publish(now, "a", b"second", &Plain).unwrap().number;
-    net.logs(1).reached(now, number, LONG).unwrap();
-    net.turn();
-    net.logs(1).flush(now, &Plain);
-    (0..4).for_each(|_| net.turn());
+    let number = net.messenger(1).publish(now, "a", b"second", &Plain).unwrap().number;
+    net.messenger(1).wait_for_delivery(now, number, LONG).unwrap();
+    net.tick();
+    net.messenger(1).flush(now, &Plain);
+    (0..4).for_each(|_| net.tick());
     assert_eq!(net.confirmed, [5]);
 }
 
@@ -515,7 +519,7 @@ fn who_waits_is_told_as_soon_as_all_members_hold_a_message() {
 fn who_was_cut_off_hears_a_sender_that_has_ended() {
     for (noticed_after, silence) in [(Duration::ZERO, SHORT), (LONG, SHORT), (LONG, LONG * 3)] {
         let mut net = Net::new(5);
-        net.logs(5).subscribe("a").unwrap();
+        net.messenger(5).subscribe("a").unwrap();
         net.say(1, "a", "first");
         net.run(SHORT);
         let five = net.members.remove(&5).unwrap();
@@ -546,7 +550,7 @@ fn who_was_cut_off_for_long_is_told_how_much_it_has_missed() {
         let mut net = Net::new(0);
         net.fanout = fanout;
         (1..=5).for_each(|id| net.start(id));
-        net.logs(5).subscribe("a").unwrap();
+        net.messenger(5).subscribe("a").unwrap();
         if knows_sender {
             net.say(1, "a", "first");
         }
@@ -578,7 +582,7 @@ fn what_a_member_said_while_it_was_cut_off_for_long_is_not_lost_silently() {
             let mut net = Net::new(0);
             net.fanout = fanout;
             (1..=members).for_each(|id| net.start(id));
-            (2..=members).for_each(|id| net.logs(id).subscribe("a").unwrap());
+            (2..=members).for_each(|id| net.messenger(id).subscribe("a").unwrap());
             net.run(SHORT);
             let mut others = net.members.split_off(&2);
             net.see();
@@ -626,7 +630,7 @@ fn who_alone_has_missed_the_others_asks_them_what_was_said() {
 #[test]
 fn a_stream_that_breaks_after_the_retention_is_opened_again_to_report_the_loss() {
     let mut net = Net::new(2);
-    net.logs(2).subscribe("a").unwrap();
+    net.messenger(2).subscribe("a").unwrap();
     net.say(1, "a", "first");
     net.run(SHORT);
     net.slow = Some(1);
@@ -642,7 +646,7 @@ fn a_stream_that_breaks_after_the_retention_is_opened_again_to_report_the_loss()
         net.break_streams(1);
         net.run(SHORT);
     }
-    assert_eq!((net.logs(1).metrics().streams_open, net.lagged), (0, 1));
+    assert_eq!((net.messenger(1).metrics().streams_open, net.lagged), (0, 1));
 }
 
 /// Members 2 and 3 were cut off while member 1 spoke. Member 4 starts just before the heal, long after that.
@@ -666,15 +670,15 @@ fn a_newcomer_has_not_missed_what_others_report_as_lost() {
 #[test]
 fn frames_without_messages_do_not_keep_a_member_from_asking_others() {
     let mut net = Net::new(3);
-    net.logs(3).subscribe("a").unwrap();
+    net.messenger(3).subscribe("a").unwrap();
     net.say(1, "a", "first");
     net.run(LONG);
     net.still.insert((1, 3));
     net.say(1, "a", "second");
     let mark = [&[6][..], &[0; 16]].concat();
     for _ in 0..30 {
-        let (now, (logs, heard)) = (net.now, net.members.get_mut(&3).unwrap());
-        logs.handle_frame(now, MemberId(1), &mark, &Plain, heard).unwrap();
+        let (now, (messenger, heard)) = (net.now, net.members.get_mut(&3).unwrap());
+        messenger.handle_frame(now, MemberId(1), &mark, &Plain, heard).unwrap();
         net.run(SHORT);
     }
     assert_eq!(net.heard(3), ["first", "second"]);
@@ -704,10 +708,10 @@ fn a_newcomer_has_not_missed_what_another_member_has_given_up() {
 fn who_knows_nothing_of_a_sender_misses_nothing_silently() {
     for topics in [["a", "b"], ["b", "a"]] {
         let mut net = Net::new(4);
-        net.logs(4).subscribe("b").unwrap();
+        net.messenger(4).subscribe("b").unwrap();
         net.start(5);
-        net.logs(5).subscribe("a").unwrap();
-        net.logs(5).subscribe("b").unwrap();
+        net.messenger(5).subscribe("a").unwrap();
+        net.messenger(5).subscribe("b").unwrap();
         // Member 5 is out of reach of all but member 4.
         let five = net.members.remove(&5).unwrap();
         net.see();
@@ -727,7 +731,7 @@ fn who_knows_nothing_of_a_sender_misses_nothing_silently() {
 fn who_is_older_than_all_holders_gets_what_they_have() {
     let mut net = Net::new(0);
     net.start(5);
-    net.logs(5).subscribe("a").unwrap();
+    net.messenger(5).subscribe("a").unwrap();
     let five = net.members.remove(&5).unwrap();
     net.run(SHORT);
     net.start(1);
@@ -747,8 +751,8 @@ fn who_is_older_than_all_holders_gets_what_they_have() {
 #[test]
 fn many_gaps_are_given_up_together() {
     let mut net = Net::new(5);
-    net.logs(4).subscribe("b").unwrap();
-    ["a", "b"].into_iter().for_each(|topic| net.logs(5).subscribe(topic).unwrap());
+    net.messenger(4).subscribe("b").unwrap();
+    ["a", "b"].into_iter().for_each(|topic| net.messenger(5).subscribe(topic).unwrap());
     net.say(1, "b", "first");
     net.run(SHORT);
     let five = net.members.remove(&5).unwrap();
@@ -764,7 +768,7 @@ fn many_gaps_are_given_up_together() {
     net.run(Duration::from_secs(70));
     assert_eq!((net.heard(5).len(), net.lagged), (11, 10));
     // Member 5 has asked dozens of times.
-    assert_eq!(net.logs(4).metrics().chunks_repeated, 10);
+    assert_eq!(net.messenger(4).metrics().chunks_repeated, 10);
 }
 
 /// The question of member 5 where the log of member 1 begins for it arrives two seconds late.
@@ -775,7 +779,7 @@ fn a_late_question_does_not_make_the_asker_younger() {
     net.run(SHORT);
     net.still.insert((1, 5));
     net.start(5);
-    net.logs(5).subscribe("a").unwrap();
+    net.messenger(5).subscribe("a").unwrap();
     // Member 2 has a stream to member 5, so that its first answer counts.
     net.say(2, "a", "hello");
     net.run(SHORT);
@@ -795,22 +799,22 @@ fn a_late_question_does_not_make_the_asker_younger() {
 #[test]
 fn messages_behind_a_gap_are_delivered_when_later_ones_are_lost() {
     let mut net = Net::new(2);
-    net.logs(2).subscribe("a").unwrap();
+    net.messenger(2).subscribe("a").unwrap();
     net.say(1, "a", "0");
     net.run(SHORT);
     let now = net.now;
     let (.., stream, _) = net.streams.iter().copied().find(|(from, ..)| *from == 1).unwrap();
     for text in ["1", "2", "3", "4", "5"] {
-        net.logs(1).publish(now, "a", text.as_bytes(), &Plain).unwrap();
-        net.logs(1).flush(now, &Plain);
+        net.messenger(1).publish(now, "a", text.as_bytes(), &Plain).unwrap();
+        net.messenger(1).flush(now, &Plain);
         if ["1", "4"].contains(&text) {
-            net.logs(1).next_frame(now, MemberId(2), stream).unwrap();
+            net.messenger(1).next_frame(now, MemberId(2), stream).unwrap();
         } else {
             if text == "5" {
                 let lost: Vec<u8> =
                     [5].into_iter().chain([1, 5, 1_u64].map(u64::to_le_bytes).concat()).collect();
-                let (logs, heard) = net.members.get_mut(&2).unwrap();
-                assert!(logs.handle_frame(now, MemberId(1), &lost, &Plain, heard).unwrap().is_none());
+                let (messenger, heard) = net.members.get_mut(&2).unwrap();
+                assert!(messenger.handle_frame(now, MemberId(1), &lost, &Plain, heard).unwrap().is_none());
             }
             net.carry_one(1, 2, stream);
         }
@@ -822,20 +826,20 @@ fn messages_behind_a_gap_are_delivered_when_later_ones_are_lost() {
 /// Whether this member still keeps the others from hearing of its leave; none if it has not said so since the last call.
 fn is_saying(net: &mut Net, id: u64) -> Option<bool> {
     let last =
-        |wanted: ToEngine| if let ToEngine::Saying(is_saying) = wanted { Some(is_saying) } else { None };
-    net.logs(id).take_for_engine().into_iter().filter_map(last).next_back()
+        |wanted: ToEngine| if let ToEngine::Draining(is_saying) = wanted { Some(is_saying) } else { None };
+    net.messenger(id).take_for_engine().into_iter().filter_map(last).next_back()
 }
 
 #[test]
 fn who_leaves_waits_until_the_others_have_what_it_said() {
     let mut net = Net::new(3);
-    net.logs(3).subscribe("a").unwrap();
+    net.messenger(3).subscribe("a").unwrap();
     net.say(1, "a", "first");
     net.run(SHORT);
     net.still.insert((1, 3));
     let now = net.now;
-    net.logs(1).publish(now, "a", b"second", &Plain).unwrap();
-    assert!(!net.logs(1).leave(now, LONG), "no answers are under way");
+    net.messenger(1).publish(now, "a", b"second", &Plain).unwrap();
+    assert!(!net.messenger(1).leave(now, LONG), "no answers are under way");
     net.run(SHORT);
     assert_eq!(is_saying(&mut net, 1), Some(true));
     net.still.clear();
@@ -849,7 +853,7 @@ fn who_has_said_nothing_lately_leaves_at_once() {
     net.say(1, "a", "first");
     net.run(LONG * 7);
     let now = net.now;
-    assert!(!net.logs(1).leave(now, LONG));
+    assert!(!net.messenger(1).leave(now, LONG));
     assert_eq!(is_saying(&mut net, 1), Some(false));
 }
 
@@ -857,25 +861,25 @@ fn who_has_said_nothing_lately_leaves_at_once() {
 fn nothing_is_lost_silently_that_a_responder_says_after_the_leave() {
     for (is_read, said) in [(true, 1), (false, 1), (false, 0)] {
         let mut net = Net::new(2);
-        net.logs(2).subscribe("a").unwrap();
+        net.messenger(2).subscribe("a").unwrap();
         let now = net.now;
-        net.logs(2).ask(now, (MemberId(1), Arc::from("m1")), "t", b"", LONG).unwrap();
+        net.messenger(2).request(now, (MemberId(1), Arc::from("m1")), "t", b"", LONG).unwrap();
         (0..said).for_each(|_| net.say(1, "a", "first"));
         net.run(SHORT);
         let now = net.now;
-        assert!(net.logs(1).leave(now, LONG));
+        assert!(net.messenger(1).leave(now, LONG));
         net.run(SHORT);
         assert_eq!(is_saying(&mut net, 1), Some(false));
-        net.logs(2).handle_engine(now, FromEngine::Gone { id: MemberId(1), left: true });
+        net.messenger(2).handle_engine(now, FromEngine::Gone { id: MemberId(1), left: true });
         let view = Now { mono: net.now, wall: Wall(0) };
         let (tags, wait) = (Tags::new(), Duration::ZERO);
-        net.logs(2).set_view(View { now: view, me: MemberId(2), tags, peers: Vec::new(), wait });
+        net.messenger(2).set_view(View { now: view, me: MemberId(2), tags, peers: Vec::new(), wait });
         if !is_read {
             net.still.insert((1, 2));
         }
         net.say(1, "a", "last");
         let now = net.now;
-        net.logs(1).reached(now, 1, LONG).unwrap();
+        net.messenger(1).wait_for_delivery(now, 1, LONG).unwrap();
         net.run(SHORT);
         assert_eq!(net.confirmed, if is_read { vec![2] } else { vec![] }, "who has it says so");
         net.members.remove(&1);
@@ -890,19 +894,19 @@ fn nothing_is_lost_silently_that_a_responder_says_after_the_leave() {
 fn what_a_member_could_not_say_before_it_left_comes_from_others_or_is_reported() {
     for (count, stuck) in [(2, vec![2]), (3, vec![2, 3]), (3, vec![3])] {
         let mut net = Net::new(count);
-        (2..=count).for_each(|id| net.logs(id).subscribe("a").unwrap());
+        (2..=count).for_each(|id| net.messenger(id).subscribe("a").unwrap());
         net.say(1, "a", "first");
         net.run(SHORT);
         net.still = stuck.iter().map(|id| (1, *id)).collect();
         (0..5).for_each(|_| net.say(1, "a", "more"));
         let now = net.now;
-        net.logs(1).leave(now, LONG / 5);
+        net.messenger(1).leave(now, LONG / 5);
         net.run(LONG / 5);
         assert_eq!(is_saying(&mut net, 1), Some(false), "it does not wait forever");
         net.end(1);
         let now = net.now;
         (2..=count).for_each(|id| {
-            net.logs(id).handle_engine(now, FromEngine::Gone { id: MemberId(1), left: true });
+            net.messenger(id).handle_engine(now, FromEngine::Gone { id: MemberId(1), left: true });
         });
         net.run(LONG * 2 / 5);
         let lost = if stuck.len() as u64 == count - 1 { 5 * (count - 1) } else { 0 };
@@ -920,8 +924,8 @@ struct News(Vec<(u64, Ended)>);
 
 impl Sink for News {
     fn message(&mut self, _: &str, _: &str, _: &[u8]) {}
-    fn told(&mut self, told: Told<'_>) {
-        if let Told::Ended { number, why } = told {
+    fn exchange_event(&mut self, told: ExchangeEvent<'_>) {
+        if let ExchangeEvent::Failed { number, why } = told {
             self.0.push((number, why));
         }
     }
@@ -930,18 +934,18 @@ impl Sink for News {
 #[test]
 fn a_request_that_no_stream_took_has_not_run() {
     for repeated in [false, true] {
-        let mut logs = alone(&[2]);
-        let number = logs.ask(Mono(0), (MemberId(2), Arc::from("m2")), "t", b"", LONG).unwrap();
+        let mut messenger = alone(&[2]);
+        let number = messenger.request(Mono(0), (MemberId(2), Arc::from("m2")), "t", b"", LONG).unwrap();
         let (mut now, mut news) = (Mono(0), News::default());
         if repeated {
             now = now + LONG / 10;
-            logs.turn(now, &Plain, &mut news);
-            logs.repeat_requests(now);
+            messenger.tick(now, &Plain, &mut news);
+            messenger.repeat_requests(now);
         }
         let (view, wait) = (Now { mono: now, wall: Wall(0) }, Duration::ZERO);
-        logs.set_view(View { now: view, me: MemberId(1), tags: Tags::new(), peers: Vec::new(), wait });
-        logs.turn(now + LONG / 10, &Plain, &mut news);
-        assert_eq!(news.0, [(number, if repeated { Ended::Gone } else { Ended::Unsent })]);
+        messenger.set_view(View { now: view, me: MemberId(1), tags: Tags::new(), peers: Vec::new(), wait });
+        messenger.tick(now + LONG / 10, &Plain, &mut news);
+        assert_eq!(news.0, [(number, if repeated { Ended::MemberGone } else { Ended::Unsent })]);
     }
 }
 
@@ -952,25 +956,25 @@ fn a_member_that_leaves_refuses_requests_of_members_that_it_does_not_know_yet() 
     net.start(2);
     let (now, wait) = (Now { mono: net.now, wall: Wall(0) }, Duration::ZERO);
     let view = View { now, me: MemberId(2), tags: Tags::new(), peers: Vec::new(), wait };
-    net.logs(2).set_view(view);
+    net.messenger(2).set_view(view);
     let now = net.now;
-    net.logs(2).leave(now, LONG);
-    net.logs(1).ask(now, (MemberId(2), Arc::from("m2")), "t", b"", LONG).unwrap();
-    (0..3).for_each(|_| net.turn());
+    net.messenger(2).leave(now, LONG);
+    net.messenger(1).request(now, (MemberId(2), Arc::from("m2")), "t", b"", LONG).unwrap();
+    (0..3).for_each(|_| net.tick());
     let busy = |wanted: ToEngine| if let ToEngine::Busy(is_busy) = wanted { Some(is_busy) } else { None };
-    let last = net.logs(2).take_for_engine().into_iter().filter_map(busy).next_back();
+    let last = net.messenger(2).take_for_engine().into_iter().filter_map(busy).next_back();
     assert_eq!(last, Some(true), "it has to answer");
     net.see();
     net.run(SHORT);
     assert_eq!(
-        net.logs(2).take_for_engine().into_iter().find_map(busy),
+        net.messenger(2).take_for_engine().into_iter().find_map(busy),
         None,
         "another request may be on its way"
     );
     // Member 1 has heard of the leave.
     net.break_streams(1);
     net.run(SHORT / 5);
-    let last = net.logs(2).take_for_engine().into_iter().filter_map(busy).next_back();
+    let last = net.messenger(2).take_for_engine().into_iter().filter_map(busy).next_back();
     assert_eq!((last, net.members[&1].1.1.as_slice()), (Some(false), &[status::LEFT][..]));
 }
 
@@ -982,16 +986,16 @@ fn a_stream_that_waits_for_the_rate_is_written_though_another_one_was_first_to_f
     net.run(SHORT);
     // One of the two gets it, which uses up the rate.
     net.say(1, "t", &"x".repeat(40_000));
-    assert!(net.logs(1).is_urgent(), "a turn is due, or nobody would write the other one");
-    net.turn();
-    net.logs(1).take_ready();
+    assert!(net.messenger(1).is_urgent(), "a turn is due, or nobody would write the other one");
+    net.tick();
+    net.messenger(1).take_ready();
     net.now = net.now + Duration::from_secs(1);
     let now = net.now;
     let mut streams = net.streams.clone().into_iter().filter(|(from, ..)| *from == 1);
     let [(_, first, stream, _), (_, second, ..)] = [(); 2].map(|()| streams.next().unwrap());
-    net.logs(1).send(now, MemberId(first), "t", Arc::from(*b"short"), LONG).unwrap();
+    net.messenger(1).send(now, MemberId(first), "t", Arc::from(*b"short"), LONG).unwrap();
     while net.carry_one(1, first, stream) {}
-    net.logs(1).take_ready();
-    net.logs(1).turn(now, &Plain, &mut Heard::default());
-    assert_eq!(net.logs(1).take_ready(), [MemberId(second)]);
+    net.messenger(1).take_ready();
+    net.messenger(1).tick(now, &Plain, &mut Heard::default());
+    assert_eq!(net.messenger(1).take_ready(), [MemberId(second)]);
 }

@@ -26,14 +26,14 @@ const POLL_INTERVAL: Duration = Duration::from_micros(2_223);
 /// After all members of a round were asked, the next round begins after this time.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A round of `spread` asks this many members more than are missing.
-const EXTRA_ASKED: usize = 3;
+const EXTRA_TARGETS: usize = 3;
 /// The first round begins at once, because a member that lacks the version answers when it comes. The second one, for answers that were
 /// lost, waits until the version has probably arrived everywhere: this long for each doubling of the number of members.
-const SPREAD_STEP: Duration = Duration::from_millis(25);
+const SPREAD_ROUND_INTERVAL: Duration = Duration::from_millis(25);
 /// Most answers that this member owes to others, because it lacks the versions they ask for.
 const QUESTIONS_MAX: usize = 1_024;
 /// How long this member owes such an answer.
-const QUESTIONS_FOR: Duration = Duration::from_secs(1);
+const PENDING_QUERY_TTL: Duration = Duration::from_secs(1);
 /// Most members that a wait names when it times out.
 const NAMED_MAX: usize = 10;
 /// Most ids in one POLL.
@@ -45,7 +45,7 @@ pub enum AckAction {
     /// Send a POLL in a datagram.
     Send { to: MemberId, message: Message },
     /// Tell the user of an event.
-    Tell(Event),
+    Emit(Event),
 }
 
 /// A caller that waits until enough members have a version.
@@ -58,13 +58,13 @@ struct Waiter {
     /// Members that have confirmed the version.
     confirmed: BTreeSet<MemberId>,
     /// Members that are still to be asked in this round.
-    still_to_ask: BTreeSet<MemberId>,
+    unqueried: BTreeSet<MemberId>,
     /// When the next round begins.
     next_round: Mono,
     /// Time from the current round to the next one.
     round_interval: Duration,
     /// Whether a round has begun.
-    has_asked: bool,
+    has_queried: bool,
     /// When the caller's time is over.
     until: Mono,
 }
@@ -78,7 +78,7 @@ impl Waiter {
     }
 
     fn deadline(&self, send_at: Mono) -> Mono {
-        self.until.min(if self.still_to_ask.is_empty() { self.next_round } else { send_at })
+        self.until.min(if self.unqueried.is_empty() { self.next_round } else { send_at })
     }
 }
 
@@ -130,17 +130,17 @@ impl ReplicationAcks {
         self.next_number += 1;
         self.awaited += wanted;
         let doublings = usize::BITS - roster.living().leading_zeros();
-        let arrives = (SPREAD_STEP * doublings).saturating_sub(age);
+        let arrives = (SPREAD_ROUND_INTERVAL * doublings).saturating_sub(age);
         let round_interval = if arrives.is_zero() { ROUND_INTERVAL } else { arrives };
         let waiter = Waiter {
             key,
             ids,
             wanted,
             confirmed: BTreeSet::new(),
-            still_to_ask: BTreeSet::new(),
+            unqueried: BTreeSet::new(),
             next_round: now.mono,
             round_interval,
-            has_asked: false,
+            has_queried: false,
             until: now.mono + timeout,
         };
         self.waiters.insert(number, waiter);
@@ -168,14 +168,14 @@ impl ReplicationAcks {
     /// Notes that a member left, died or was replaced. Waits go on even if too few others are left: the one that takes its place counts too.
     pub fn handle_gone(&mut self, id: MemberId) {
         for waiter in self.waiters.values_mut() {
-            waiter.still_to_ask.remove(&id);
+            waiter.unqueried.remove(&id);
         }
     }
 
     fn end(&mut self, number: u64, missing: Vec<Arc<str>>) {
         if let Some(waiter) = self.remove(number) {
             let (count, of) = (waiter.confirmed.len() as u64, waiter.wanted as u64);
-            self.actions.push_back(AckAction::Tell(Event::Confirmed { waiter: number, count, of, missing }));
+            self.actions.push_back(AckAction::Emit(Event::Confirmed { waiter: number, count, of, missing }));
         }
     }
 
@@ -188,14 +188,14 @@ impl ReplicationAcks {
     }
 
     /// Notes that `to` has asked for versions that this member lacks. It will answer when they come.
-    pub fn note_question(&mut self, now: Mono, to: MemberId, ids: impl Iterator<Item = RumorId>) {
+    pub fn record_query(&mut self, now: Mono, to: MemberId, ids: impl Iterator<Item = RumorId>) {
         for id in ids {
             if self.open_questions.entry(id).or_default().insert(to) {
                 self.questions_by_time.push_back((now, id, to));
             }
         }
         while self.questions_by_time.len() > QUESTIONS_MAX
-            || self.questions_by_time.front().is_some_and(|(since, ..)| *since + QUESTIONS_FOR <= now)
+            || self.questions_by_time.front().is_some_and(|(since, ..)| *since + PENDING_QUERY_TTL <= now)
         {
             let Some((_, id, to)) = self.questions_by_time.pop_front() else { return };
             if let Some(open_questions) = self.open_questions.get_mut(&id) {
@@ -213,7 +213,7 @@ impl ReplicationAcks {
     }
 
     /// Called when a version has come. Returns the members that are to be told so.
-    pub fn take_askers(&mut self, id: RumorId) -> BTreeSet<MemberId> {
+    pub fn take_requesters(&mut self, id: RumorId) -> BTreeSet<MemberId> {
         self.open_questions.remove(&id).unwrap_or_default()
     }
 
@@ -224,7 +224,7 @@ impl ReplicationAcks {
         for (&number, waiter) in &mut self.waiters {
             if waiter.ids.iter().any(|id| ids.contains(id)) && waiter.confirmed.insert(from) {
                 *seen += 1;
-                waiter.still_to_ask.remove(&from);
+                waiter.unqueried.remove(&from);
                 done.push(number);
             }
         }
@@ -257,18 +257,18 @@ impl ReplicationAcks {
             self.end(number, missing);
         }
         for waiter in self.waiters.values_mut() {
-            if !waiter.still_to_ask.is_empty() || waiter.next_round > now.mono {
+            if !waiter.unqueried.is_empty() || waiter.next_round > now.mono {
                 continue;
             }
-            if waiter.has_asked {
+            if waiter.has_queried {
                 waiter.round_interval = ROUND_INTERVAL;
             }
-            waiter.has_asked = true;
+            waiter.has_queried = true;
             waiter.next_round = now.mono + waiter.round_interval;
             let confirmed = &waiter.confirmed;
             let missing = waiter.wanted.saturating_sub(confirmed.len());
-            let others = roster.pick(rng, missing + EXTRA_ASKED, |id| !confirmed.contains(&id));
-            waiter.still_to_ask = others.into_iter().filter(|id| roster.is_living(*id)).collect();
+            let others = roster.pick(rng, missing + EXTRA_TARGETS, |id| !confirmed.contains(&id));
+            waiter.unqueried = others.into_iter().filter(|id| roster.is_living(*id)).collect();
         }
         while self.tokens > 0 {
             let Some((to, ids)) = self.next_poll(now.mono) else { break };
@@ -280,21 +280,21 @@ impl ReplicationAcks {
 
     /// The next member to ask, with the versions that all callers want to know of.
     fn next_poll(&mut self, now: Mono) -> Option<(MemberId, Vec<RumorId>)> {
-        let has_round = |(number, w): (&u64, &Waiter)| w.still_to_ask.first().map(|to| (*number, *to));
+        let has_round = |(number, w): (&u64, &Waiter)| w.unqueried.first().map(|to| (*number, *to));
         let turn = self.waiters.range(self.turn..).find_map(has_round);
         let (number, to) = turn.or_else(|| self.waiters.iter().find_map(has_round))?;
         self.turn = number + 1;
         let mut ids: Vec<RumorId> = Vec::new();
         let mut is_full = false;
         for waiter in self.waiters.values_mut() {
-            if is_full || !waiter.still_to_ask.contains(&to) {
+            if is_full || !waiter.unqueried.contains(&to) {
                 continue;
             }
             is_full = ids.len() + waiter.ids.len() > POLL_IDS_MAX;
             if is_full {
                 continue;
             }
-            waiter.still_to_ask.remove(&to);
+            waiter.unqueried.remove(&to);
             waiter.next_round = now + waiter.round_interval;
             ids.extend(waiter.ids.iter().copied().filter(|id| !ids.contains(id)).collect::<Vec<_>>());
         }

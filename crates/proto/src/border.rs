@@ -14,9 +14,9 @@ use crate::time::{Now, Wall};
 use crate::wire::Message;
 
 /// Longest time between two readings of the [`View`] while anything is under way.
-pub const VIEW_AGE: Duration = Duration::from_secs(1);
+pub const VIEW_TTL: Duration = Duration::from_secs(1);
 /// Least time between two readings, unless a message waits for one. When many members join at once, one reading covers all of them.
-pub const VIEW_PAUSE: Duration = Duration::from_millis(20);
+pub const VIEW_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// Another living member as messages know it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,7 +64,7 @@ pub fn changes_view(event: &Event) -> bool {
 #[derive(Clone, PartialEq, Debug)]
 pub enum FromEngine {
     /// A DIRECT, ANSWER, DONE or LEAVING of the member `name` has come by datagram.
-    Heard { from: MemberId, name: Arc<str>, message: Message },
+    Received { from: MemberId, name: Arc<str>, message: Message },
     /// This could not be sent.
     Failed { to: MemberId, message: Message },
     /// This run of a member has died or was replaced or, with `left`, it has left and may still answer.
@@ -77,7 +77,7 @@ pub enum ToEngine {
     /// Send this by datagram, or over a stream of the engine if it is long.
     Send { to: MemberId, message: Message },
     /// This member leaves, and others may lack what it has broadcast (true): they must not hear of the leave yet.
-    Saying(bool),
+    Draining(bool),
     /// This member leaves, and answers others or waits for acknowledgements (true), or has finished (false).
     Busy(bool),
 }

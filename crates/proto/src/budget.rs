@@ -8,7 +8,7 @@ use crate::time::Mono;
 pub const DATAGRAM_OVERHEAD: usize = 28;
 
 /// When an entry written here has waited for longer than this, `set` returns `backlogged: true`.
-pub const BACKLOG_AGE: Duration = Duration::from_secs(1);
+pub const BACKLOG_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The class by which a datagram is charged to the budget. Datagrams of earlier classes are held back less.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use hearsay_locks::types::Term;
 
 use crate::entry::{Entry, Version};
+use crate::log_record::LogRecord;
 use crate::member::Member;
-use crate::note::Note;
 use crate::persistence::rows::Batch;
 use crate::time::Mono;
 use crate::wire::AnswerStatus;
@@ -165,7 +165,7 @@ pub enum Event {
         off_ms: i64,
     },
     /// A decision with its evidence, for the log. Told only after `Gossip::set_notes`.
-    Noted(Note),
+    Logged(LogRecord),
     /// This member has chosen the address that others use, because the user gave none. Told for the first choice and each change.
     AddressChosen {
         address: SocketAddr,

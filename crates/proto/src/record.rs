@@ -48,8 +48,8 @@ pub struct RumorId {
 /// once and passed on.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryHash {
-    /// See [`RecordHasher::place`].
-    pub place: u64,
+    /// See [`RecordHasher::key_hash`].
+    pub key_hash: u64,
     /// Long hash of the key, from which the other hashes are computed.
     pub name: [u8; 32],
     /// See [`RumorId::tag`].
@@ -59,7 +59,7 @@ pub struct EntryHash {
 impl EntryHash {
     /// Rumor id of this version.
     pub fn rumor(&self) -> RumorId {
-        RumorId { bucket: RecordHasher::bucket(self.place), tag: self.tag }
+        RumorId { bucket: RecordHasher::bucket(self.key_hash), tag: self.tag }
     }
 }
 
@@ -78,14 +78,14 @@ pub enum Hashes {
 #[derive(Clone, Debug)]
 pub struct RecordHasher {
     key: HashKey,
-    /// The bits of [`RecordHasher::place`] and of tags that are used: all, except in simulations.
-    place_bits: u64,
+    /// The bits of [`RecordHasher::key_hash`] and of tags that are used: all, except in simulations.
+    key_hash_bits: u64,
     tag_bits: u32,
 }
 
 /// With short hashes, 4 of the 16 bits of a bucket are used, 4 of the 16 bits that tell the keys of a bucket apart in a LIST, and 8 of the 32
 /// bits of a version.
-const SHORT_PLACE_BITS: u64 = 0xf000_f000_ffff_ffff;
+const SHORT_KEY_HASH_BITS: u64 = 0xf000_f000_ffff_ffff;
 const SHORT_TAG_BITS: u32 = 0xff;
 
 fn first_u64(b: &[u8; 32]) -> u64 {
@@ -106,14 +106,14 @@ fn hash_input(domain: u8, name: &[u8; 32], fields: &[u64]) -> [u8; 64] {
 impl RecordHasher {
     /// A hasher for the cluster with this label.
     pub fn new(label: &str) -> RecordHasher {
-        RecordHasher { key: HashKey::new(label), place_bits: u64::MAX, tag_bits: u32::MAX }
+        RecordHasher { key: HashKey::new(label), key_hash_bits: u64::MAX, tag_bits: u32::MAX }
     }
 
     /// The same hasher with as many bits as `hashes` says. All members of a cluster must have the same.
     pub fn with_hashes(self, hashes: Hashes) -> RecordHasher {
-        let place_bits = if hashes == Hashes::Whole { u64::MAX } else { SHORT_PLACE_BITS };
+        let key_hash_bits = if hashes == Hashes::Whole { u64::MAX } else { SHORT_KEY_HASH_BITS };
         let tag_bits = if hashes == Hashes::Short { SHORT_TAG_BITS } else { u32::MAX };
-        RecordHasher { place_bits, tag_bits, ..self }
+        RecordHasher { key_hash_bits, tag_bits, ..self }
     }
 
     /// The key under which everything is hashed.
@@ -122,30 +122,30 @@ impl RecordHasher {
     }
 
     /// The place of a key or name, which is its 64-bit hash. Lists of records are in this order, and the first 16 bits are the bucket.
-    pub fn place(&self, name: &[u8]) -> u64 {
-        self.key.name(name) & self.place_bits
+    pub fn key_hash(&self, name: &[u8]) -> u64 {
+        self.key.name(name) & self.key_hash_bits
     }
 
     /// The bucket of a place in the Merkle tree.
-    pub fn bucket(place: u64) -> u16 {
-        HashKey::bucket_of(place)
+    pub fn bucket(key_hash: u64) -> u16 {
+        HashKey::bucket_of(key_hash)
     }
 
     /// 16 bits of a place that tell records of one bucket apart in a LIST.
-    pub fn tag(place: u64) -> u16 {
-        (place >> 32) as u16
+    pub fn tag(key_hash: u64) -> u16 {
+        (key_hash >> 32) as u16
     }
 
     /// The hashes of an entry.
     pub fn entry(&self, entry: &Entry) -> EntryHash {
-        self.version(self.place(&entry.key), &entry.key, entry.version)
+        self.version(self.key_hash(&entry.key), &entry.key, entry.version)
     }
 
-    /// The hashes of a version of this key. `place` must be the key's place.
-    pub fn version(&self, place: u64, key: &[u8], v: Version) -> EntryHash {
+    /// The hashes of a version of this key. `key_hash` must be the key's place.
+    pub fn version(&self, key_hash: u64, key: &[u8], v: Version) -> EntryHash {
         let name = self.key.long(key);
         let tag = self.key.element(&hash_input(3, &name, &[v.stamp.0, v.writer.0])) as u32 & self.tag_bits;
-        EntryHash { place, name, tag }
+        EntryHash { key_hash, name, tag }
     }
 
     /// The hash by which an entry counts in the Merkle tree: of key, version and lifetime. `name` is [`EntryHash::name`].
@@ -186,7 +186,7 @@ impl RecordHasher {
         let name = self.key.long(p.name.as_bytes());
         let tag =
             self.key.element(&hash_input(4, &name, &[p.generation.0, p.revision])) as u32 & self.tag_bits;
-        RumorId { bucket: RecordHasher::bucket(self.place(p.name.as_bytes())), tag }
+        RumorId { bucket: RecordHasher::bucket(self.key_hash(p.name.as_bytes())), tag }
     }
 
     /// The hash of a member's version that a LIST has, from its [`RecordHasher::member_element`].
@@ -210,7 +210,7 @@ mod tests {
             tombstone: false,
             ttl_ms: None,
         };
-        assert_eq!(hasher.entry_rumor(&entry).bucket, RecordHasher::bucket(hasher.place(b"key")));
+        assert_eq!(hasher.entry_rumor(&entry).bucket, RecordHasher::bucket(hasher.key_hash(b"key")));
         let other = Entry { version: Version { stamp: Stamp(8), writer: MemberId(9) }, ..entry.clone() };
         assert_ne!(hasher.entry_rumor(&entry), hasher.entry_rumor(&other));
         let element = |entry: &Entry| {

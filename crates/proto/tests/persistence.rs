@@ -10,7 +10,7 @@ use std::time::Duration;
 use hearsay_proto::entry::Entry;
 use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags};
 use hearsay_proto::persistence::rows::{Acquaintance, Batch, Own, Write};
-use hearsay_proto::persistence::{GATHER_FOR, ROWS_MAX};
+use hearsay_proto::persistence::{BATCH_DELAY, ROWS_MAX};
 use hearsay_proto::time::{Mono, Now, Second, Stamp, Wall};
 use hearsay_proto::wire::{Framing, Limits, Message, decode};
 use hearsay_proto::{Config, Gossip, Identity, Output};
@@ -41,14 +41,15 @@ impl Disk {
                 Write::History(table) => self.heard = table,
                 Write::Member(member) => drop(self.members.insert(member.name.clone(), member)),
                 Write::NoMember(name) => drop(self.members.remove(&name)),
-                Write::Entry { place, entry } => drop(self.entries.insert(place, entry)),
-                Write::NoEntry { place } => drop(self.entries.remove(&place)),
+                Write::Entry { key_hash, entry } => drop(self.entries.insert(key_hash, entry)),
+                Write::NoEntry { key_hash } => drop(self.entries.remove(&key_hash)),
             }
         }
     }
 
     fn rows(&self) -> Vec<Write> {
-        let entries = self.entries.iter().map(|(&place, entry)| Write::Entry { place, entry: entry.clone() });
+        let entries =
+            self.entries.iter().map(|(&key_hash, entry)| Write::Entry { key_hash, entry: entry.clone() });
         let members = self.members.values().cloned().map(Write::Member);
         let own = self.own.iter().cloned().map(Write::Own);
         own.chain([Write::History(self.heard.clone())]).chain(members).chain(entries).collect()
@@ -147,8 +148,8 @@ fn writes_share_batches_and_count_as_saved_only_once_they_are() {
     set(&mut gossip, begun, "k", "1");
     set(&mut gossip, begun, "l", "1");
     let (none, _, wait) = drain(&mut gossip, begun);
-    assert!(none.is_empty() && wait <= begun.mono + GATHER_FOR, "{none:?}, {wait:?}");
-    let later = at(101 + GATHER_FOR.as_millis() as u64);
+    assert!(none.is_empty() && wait <= begun.mono + BATCH_DELAY, "{none:?}, {wait:?}");
+    let later = at(101 + BATCH_DELAY.as_millis() as u64);
     let (batches, ..) = drain(&mut gossip, later);
     assert_eq!(
         batches.iter().map(entries).collect::<Vec<_>>(),
@@ -381,13 +382,13 @@ fn rows_that_lie_are_not_believed() {
     let mut gossip = start(at(0), &disk);
     set(&mut gossip, at(0), "k", "v");
     save_all(&mut gossip, at(0), &mut disk);
-    let (&place, entry) = disk.entries.iter().next().unwrap();
+    let (&key_hash, entry) = disk.entries.iter().next().unwrap();
     let entry = entry.clone();
-    disk.entries.insert(place ^ 1, entry);
+    disk.entries.insert(key_hash ^ 1, entry);
     let mut again = start(at(10), &disk);
     assert_eq!(again.len(), 1);
     again.audit().unwrap();
     save_all(&mut again, at(10), &mut disk);
     assert_eq!(disk.entries.len(), 1);
-    assert_eq!(Duration::from_millis(100), GATHER_FOR);
+    assert_eq!(Duration::from_millis(100), BATCH_DELAY);
 }

@@ -14,7 +14,7 @@ use crate::resolve::Target;
 use crate::shared::Shared;
 
 /// Time between two looks at the interfaces.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The option `advertise`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -90,7 +90,7 @@ pub(crate) async fn watch(shared: Arc<Shared>, advertise: Advertise, mut last: L
     let mut resolved = shared.resolved.subscribe();
     while !shared.is_stopping() {
         // A new resolution of the seeds ends the wait early.
-        let _ = tokio::time::timeout(LOOK_EVERY, resolved.changed()).await;
+        let _ = tokio::time::timeout(CHECK_INTERVAL, resolved.changed()).await;
         let (local, seeds, which) = (shared.local, resolved.borrow_and_update().clone(), advertise.clone());
         let Ok(found) = tokio::task::spawn_blocking(move || find_local(&which, local, &seeds)).await else {
             return;

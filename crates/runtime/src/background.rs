@@ -15,23 +15,23 @@ use crate::shared::{SeedNames, Shared};
 /// Longest time for a lookup; the first one has [`SeedLookup::first_timeout`].
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// While this member knows no other, seeds are resolved again after this long, then after pauses that grow by half each time.
-const ALONE_FIRST: Duration = Duration::from_secs(5);
+const ALONE_RESOLVE_DELAY: Duration = Duration::from_secs(5);
 /// Longest pause while alone.
 const ALONE_MAX: Duration = Duration::from_secs(10);
 /// The pause while alone and a name has no address. The name may list this member as soon as its readiness probe passes.
-const UNLISTED: Duration = Duration::from_secs(2);
+const UNLISTED_RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 /// While other members are known, seeds are resolved at most this often, to find a seed that has moved to another address (`J4`).
 const AMONG_OTHERS_MIN: Duration = Duration::from_secs(10);
 /// The pause grows by this much with each living member, so that all of them together ask the name service at most four times a second.
-const PER_MEMBER: Duration = Duration::from_millis(250);
+const PER_MEMBER_DELAY: Duration = Duration::from_millis(250);
 /// After a member has died or left, seeds are resolved again after this time and a random part of a quarter of the usual pause.
-const AFTER_DEPARTURE: Duration = Duration::from_secs(1);
+const DEPARTURE_RESOLVE_DELAY: Duration = Duration::from_secs(1);
 
 /// When another member of this machine has the port of `bind`, this one joins by that neighbour alone for up to this time, and only then by
 /// the seeds. So one member decides which of several processes with the same configuration may have its name.
-const NEIGHBOUR_FIRST: Duration = Duration::from_secs(10);
+const NEIGHBOUR_JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two checks whether the join by the neighbour has ended.
-const CHECK_NEIGHBOUR_EVERY: Duration = Duration::from_millis(10);
+const NEIGHBOUR_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What the background lookup of the seeds needs to know at its start.
 pub(crate) struct SeedLookup {
@@ -69,11 +69,11 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
         // Users are told of one end of a join only, and the join by the neighbour has ended. So the seeds start no further join.
         let SeedNames { names, .. } = seeds.borrow_and_update().clone();
         let found = look_up(&names, first_timeout).await;
-        tell(&shared, |gossip, now| gossip.refresh_seeds(now, found));
+        emit(&shared, |gossip, now| gossip.refresh_seeds(now, found));
     } else if !seeds_follow {
         seeds.mark_changed();
     }
-    let mut pause = ALONE_FIRST;
+    let mut pause = ALONE_RESOLVE_DELAY;
     let mut seeds_at = Instant::now() + pause;
     while !shared.is_stopping() {
         tokio::select! {
@@ -86,13 +86,13 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
                 // A name that was not found is looked up again at once, with more time: the name service may be slow, or may only now learn
                 // of it.
                 let is_missing = found.iter().any(|seed| seed.addresses.is_err()) || is_unlisted(&found);
-                tell(&shared, |gossip, now| gossip.join_with_requested(now, found, asked));
-                pause = ALONE_FIRST;
+                emit(&shared, |gossip, now| gossip.join_with_requested(now, found, asked));
+                pause = ALONE_RESOLVE_DELAY;
                 seeds_at = if is_missing { Instant::now() } else { Instant::now() + pause };
             }
             () = shared.departed.notified() => {
                 let most = resolve_pause(living(&shared)) / 4;
-                seeds_at = seeds_at.min(Instant::now() + AFTER_DEPARTURE + most.mul_f64(chance()));
+                seeds_at = seeds_at.min(Instant::now() + DEPARTURE_RESOLVE_DELAY + most.mul_f64(chance()));
             }
             () = wait_until(&shared, seeds_at) => {
                 let SeedNames { names, .. } = seeds.borrow().clone();
@@ -100,12 +100,12 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
                 if !names.is_empty() || neighbour.is_some() {
                     let found = look_up(&names, RESOLVE_TIMEOUT).await;
                     if is_unlisted(&found) {
-                        most = UNLISTED;
+                        most = UNLISTED_RESOLVE_INTERVAL;
                     }
-                    tell(&shared, |gossip, now| gossip.refresh_seeds(now, found));
+                    emit(&shared, |gossip, now| gossip.refresh_seeds(now, found));
                 }
                 let living = living(&shared);
-                pause = if living > 1 { ALONE_FIRST } else { (pause + pause / 2).min(most) };
+                pause = if living > 1 { ALONE_RESOLVE_DELAY } else { (pause + pause / 2).min(most) };
                 let next = if living > 1 { resolve_pause(living).mul_f64(0.9 + chance() / 5.0) } else { pause };
                 seeds_at = Instant::now() + next;
             }
@@ -121,13 +121,13 @@ async fn wait_until(shared: &Shared, at: Instant) {
     }
 }
 
-/// Joins by the neighbour. Resolves once another member is known, the neighbour has not answered in time, or after [`NEIGHBOUR_FIRST`].
+/// Joins by the neighbour. Resolves once another member is known, the neighbour has not answered in time, or after [`NEIGHBOUR_JOIN_TIMEOUT`].
 async fn join_by(shared: &Shared, neighbour: SocketAddr) {
-    tell(shared, |gossip, now| gossip.join(now, vec![seed_of(neighbour)]));
-    let end = Instant::now() + NEIGHBOUR_FIRST;
+    emit(shared, |gossip, now| gossip.join(now, vec![seed_of(neighbour)]));
+    let end = Instant::now() + NEIGHBOUR_JOIN_TIMEOUT;
     let is_joining = || shared.with(|gossip, _| gossip.is_joining()).unwrap_or(false);
     while Instant::now() < end && !shared.is_stopping() && living(shared) < 2 && is_joining() {
-        sleep(CHECK_NEIGHBOUR_EVERY).await;
+        sleep(NEIGHBOUR_CHECK_INTERVAL).await;
     }
 }
 
@@ -140,7 +140,7 @@ fn seed_of(address: SocketAddr) -> Seed {
     Seed { name: address.to_string(), addresses: Ok(vec![address]) }
 }
 
-fn tell(shared: &Shared, act: impl FnOnce(&mut Gossip, Now)) {
+fn emit(shared: &Shared, act: impl FnOnce(&mut Gossip, Now)) {
     if shared.with(act).is_ok() {
         shared.wake.set();
     }
@@ -152,7 +152,7 @@ fn living(shared: &Shared) -> usize {
 
 /// Time between two resolutions by one member of a cluster with this many living members.
 fn resolve_pause(living: usize) -> Duration {
-    AMONG_OTHERS_MIN.max(PER_MEMBER * u32::try_from(living).unwrap_or(u32::MAX))
+    AMONG_OTHERS_MIN.max(PER_MEMBER_DELAY * u32::try_from(living).unwrap_or(u32::MAX))
 }
 
 /// A random number from 0 to below 1, so that members that started together do not ask together.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// Errors in a row before a pause.
 const ERRORS_MAX: u32 = 64;
 /// The first pause; each further one is twice as long, up to a second.
-const PAUSE: Duration = Duration::from_millis(10);
+const FIRST_DELAY: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Pauses in a row before the socket is given up, after about four seconds.
 const TRIES_MAX: u32 = 11;
@@ -35,7 +35,7 @@ impl Backoff {
         if self.errors < ERRORS_MAX {
             return false;
         }
-        let pause = PAUSE.saturating_mul(1 << self.tries.min(TRIES_MAX)).min(PAUSE_MAX);
+        let pause = FIRST_DELAY.saturating_mul(1 << self.tries.min(TRIES_MAX)).min(PAUSE_MAX);
         self.errors = 0;
         self.tries += 1;
         self.until = Some(now + pause);
@@ -85,7 +85,7 @@ mod tests {
     fn one_datagram_makes_up_for_all_errors() {
         let (mut pause, now) = (Backoff::default(), Instant::now());
         for _ in 0..3 * TRIES_MAX {
-            assert_eq!(one_try(&mut pause, now), (PAUSE, false));
+            assert_eq!(one_try(&mut pause, now), (FIRST_DELAY, false));
             pause.works();
         }
         for _ in 0..ERRORS_MAX - 1 {

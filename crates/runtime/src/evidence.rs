@@ -9,23 +9,23 @@ use std::time::{Duration, Instant};
 use crate::lock::lock;
 use crate::seal::Mismatch;
 
-/// Packets that cannot be decrypted are reported from this number on, until none has come for [`STRANGERS_FOR`].
+/// Packets that cannot be decrypted are reported from this number on, until none has come for [`STRANGERS_TTL`].
 const STRANGERS_MIN: u64 = 3;
-const STRANGERS_FOR: Duration = Duration::from_secs(60);
+const STRANGERS_TTL: Duration = Duration::from_secs(60);
 /// Addresses remembered for each cause, as examples.
 const EXAMPLES_MAX: usize = 4;
 /// Most addresses of which failed streams and inquiries are remembered; the oldest goes.
 const PEERS_MAX: usize = 64;
 /// Streams to an address are reported as failing after this time.
-const NO_STREAM_AFTER: Duration = Duration::from_secs(4);
+const NO_STREAM_TIMEOUT: Duration = Duration::from_secs(4);
 /// An address is forgotten when nothing was noted about it for this time.
-const PEERS_FOR: Duration = Duration::from_secs(120);
+const PEERS_TTL: Duration = Duration::from_secs(120);
 /// Samples of the count of dropped packets that are remembered.
 const SAMPLES: u32 = 12;
 /// A member is overloaded if that count grew in this many of the samples.
 const OVERLOADED_MIN: u32 = 3;
 /// Time between two samples.
-pub(crate) const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Packets that could not be decrypted, for one of the causes.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ pub(crate) enum Answerer {
 #[derive(Clone, Debug)]
 struct Peer {
     /// When something was noted last.
-    noted_at: Instant,
+    updated_at: Instant,
     /// When the first stream failed since the last one that worked.
     failing_since: Option<Instant>,
     failures: u64,
@@ -94,16 +94,17 @@ pub(crate) struct Evidence(Mutex<Inner>);
 impl Inner {
     fn peer(&mut self, address: SocketAddr, now: Instant) -> &mut Peer {
         if self.peers.len() >= PEERS_MAX && !self.peers.contains_key(&address) {
-            let oldest = self.peers.iter().min_by_key(|(_, peer)| peer.noted_at).map(|(address, _)| *address);
+            let oldest =
+                self.peers.iter().min_by_key(|(_, peer)| peer.updated_at).map(|(address, _)| *address);
             oldest.and_then(|address| self.peers.remove(&address));
         }
         let peer = self.peers.entry(address).or_insert(Peer {
-            noted_at: now,
+            updated_at: now,
             failing_since: None,
             failures: 0,
             answerer: None,
         });
-        peer.noted_at = now;
+        peer.updated_at = now;
         peer
     }
 }
@@ -114,7 +115,7 @@ impl Evidence {
         let mut inner = lock(&self.0);
         let fresh = || Strangers { count: 0, examples: Vec::new(), last_at: now };
         let strangers = inner.strangers.entry(why).or_insert_with(fresh);
-        if strangers.last_at + STRANGERS_FOR < now {
+        if strangers.last_at + STRANGERS_TTL < now {
             *strangers = fresh();
         }
         strangers.last_at = now;
@@ -127,7 +128,7 @@ impl Evidence {
     /// The causes for which packets cannot be decrypted at present.
     pub(crate) fn strangers(&self, now: Instant) -> Vec<(Mismatch, Strangers)> {
         let inner = lock(&self.0);
-        let lasts = |s: &Strangers| s.count >= STRANGERS_MIN && s.last_at + STRANGERS_FOR >= now;
+        let lasts = |s: &Strangers| s.count >= STRANGERS_MIN && s.last_at + STRANGERS_TTL >= now;
         inner.strangers.iter().filter(|(_, s)| lasts(s)).map(|(why, s)| (*why, s.clone())).collect()
     }
 
@@ -168,14 +169,14 @@ impl Evidence {
         let failing = inner.peers.iter().filter_map(|(address, peer)| {
             let lasting = now.saturating_duration_since(peer.failing_since?);
             let is_reported =
-                peer.failures > 1 && lasting >= NO_STREAM_AFTER && peer.noted_at + PEERS_FOR >= now;
+                peer.failures > 1 && lasting >= NO_STREAM_TIMEOUT && peer.updated_at + PEERS_TTL >= now;
             is_reported.then_some(NoStream { address: *address, failures: peer.failures, lasting })
         });
         failing.collect()
     }
 
     /// Notes who answers at this address.
-    pub(crate) fn note_answerer(&self, now: Instant, address: SocketAddr, answerer: Answerer) {
+    pub(crate) fn record_answerer(&self, now: Instant, address: SocketAddr, answerer: Answerer) {
         let connected = !matches!(answerer, Answerer::Unreachable(_));
         {
             let mut inner = lock(&self.0);
@@ -190,11 +191,11 @@ impl Evidence {
     /// Who answers at this address, and for how long, if it was asked in the last two minutes.
     pub(crate) fn answerer(&self, now: Instant, address: SocketAddr) -> Option<(Duration, Answerer)> {
         let inner = lock(&self.0);
-        let peer = inner.peers.get(&address).filter(|peer| peer.noted_at + PEERS_FOR >= now)?;
+        let peer = inner.peers.get(&address).filter(|peer| peer.updated_at + PEERS_TTL >= now)?;
         peer.answerer.clone().map(|(since, answerer)| (now.saturating_duration_since(since), answerer))
     }
 
-    /// Notes how many packets have been dropped for overload so far; to be called each [`SAMPLE_EVERY`].
+    /// Notes how many packets have been dropped for overload so far; to be called each [`SAMPLE_INTERVAL`].
     pub(crate) fn sample(&self, dropped: u64) {
         let load = &mut lock(&self.0).load;
         let grew = dropped.saturating_sub(load.dropped.replace(dropped).unwrap_or(dropped));
@@ -230,7 +231,7 @@ mod tests {
         assert!(
             matches!(&told[..], [(Mismatch::Key, s)] if s.count == 10_002 && s.examples.len() == EXAMPLES_MAX)
         );
-        let later = start + STRANGERS_FOR + Duration::from_millis(1);
+        let later = start + STRANGERS_TTL + Duration::from_millis(1);
         assert!(evidence.strangers(later).is_empty());
         evidence.stranger(later, address(7), Mismatch::Key);
         assert!(evidence.strangers(later).is_empty(), "a new spell begins anew");
@@ -240,18 +241,18 @@ mod tests {
     fn streams_that_fail_are_told_until_one_connects() {
         let (evidence, start) = (Evidence::default(), Instant::now());
         evidence.stream(start, address(1), false);
-        assert!(evidence.no_streams(start + NO_STREAM_AFTER).is_empty(), "one may be chance");
-        evidence.stream(start + NO_STREAM_AFTER, address(1), false);
-        let told = evidence.no_streams(start + NO_STREAM_AFTER);
+        assert!(evidence.no_streams(start + NO_STREAM_TIMEOUT).is_empty(), "one may be chance");
+        evidence.stream(start + NO_STREAM_TIMEOUT, address(1), false);
+        let told = evidence.no_streams(start + NO_STREAM_TIMEOUT);
         assert!(matches!(&told[..], [n] if n.address == address(1) && n.failures == 2));
-        evidence.stream(start + NO_STREAM_AFTER, address(1), true);
-        assert!(evidence.no_streams(start + NO_STREAM_AFTER).is_empty());
+        evidence.stream(start + NO_STREAM_TIMEOUT, address(1), true);
+        assert!(evidence.no_streams(start + NO_STREAM_TIMEOUT).is_empty());
         evidence.stream(start, address(2), false);
         evidence.stream(start, address(2), false);
         assert_eq!(evidence.failing(), [address(2)]);
         evidence.forget_failures(&[address(2)]);
-        evidence.stream(start + NO_STREAM_AFTER, address(2), false);
-        assert!(evidence.no_streams(start + NO_STREAM_AFTER).is_empty(), "nobody was there before");
+        evidence.stream(start + NO_STREAM_TIMEOUT, address(2), false);
+        assert!(evidence.no_streams(start + NO_STREAM_TIMEOUT).is_empty(), "nobody was there before");
         for port in 0..1_000 {
             evidence.stream(start, address(port), false);
         }

@@ -13,7 +13,7 @@ use crate::lock::lock;
 /// Longest delay that can be asked for.
 pub const DELAY_MAX: Duration = Duration::from_secs(60);
 /// Time a lost TCP segment costs before its first repetition.
-const RESEND_FIRST: Duration = Duration::from_millis(200);
+const RESEND_DELAY: Duration = Duration::from_millis(200);
 /// Longest time that losses hold up one frame.
 const RESEND_MAX: Duration = Duration::from_secs(6);
 
@@ -141,7 +141,7 @@ impl Faults {
             return Duration::ZERO;
         }
         let mut state = self.lock();
-        let (loss, mut held, mut wait) = (state.loss(way), Duration::ZERO, RESEND_FIRST);
+        let (loss, mut held, mut wait) = (state.loss(way), Duration::ZERO, RESEND_DELAY);
         while held < RESEND_MAX && loss > 0.0 && state.roll() < loss {
             held += wait;
             wait *= 2;

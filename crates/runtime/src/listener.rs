@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hearsay_messages::Told;
+use hearsay_messages::ExchangeEvent;
 use hearsay_proto::output::{Event, Payload};
 
 /// Gets all events of a member, in the order in which they happened. It is called on the thread `hearsay` without the lock, and may
@@ -42,8 +42,8 @@ pub trait Listener: Send + Sync + 'static {
     }
 
     /// News of a request of this member or to it. Called on the same threads as [`Listener::message`], and with the same rule.
-    fn told(&self, told: Told<'_>) {
-        let _ = told;
+    fn exchange_event(&self, event: ExchangeEvent<'_>) {
+        let _ = event;
     }
 
     /// All messages that have arrived were passed on. More may follow later.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::lock::lock;
 
 /// After so many bytes of writes the memory is looked at again.
-const LOOK_EACH: u64 = 512 << 10;
+const CHECK_BYTES: u64 = 512 << 10;
 /// What an entry needs beside its key and value, approximately.
 const ENTRY_BYTES: u64 = 200;
 /// Of the memory of a container this share is kept free, within [`SPARE_MIN`] and [`SPARE_MAX`].
@@ -18,8 +18,8 @@ const SPARE_SHARE: u64 = 10;
 const SPARE_MIN: u64 = 16 << 20;
 const SPARE_MAX: u64 = 512 << 20;
 /// For health, the memory is read again after this time; later if there is no limit, which seldom changes.
-const READ_AGAIN: Duration = Duration::from_secs(2);
-const LOOK_FOR_LIMIT: Duration = Duration::from_secs(10);
+const READ_INTERVAL: Duration = Duration::from_secs(2);
+const LIMIT_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// Reading costs as much as a second of idling. So these times are longer by this factor while the store stays as it is and at least half of
 /// the memory is free.
 const IDLE_FACTOR: u32 = 6;
@@ -133,7 +133,7 @@ static STORE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// For how long health relies on what was read. `is_idle`: the store has had the same size since.
 fn relied_on_for(memory: Option<Memory>, is_idle: bool) -> Duration {
-    let time = if memory.is_some() { READ_AGAIN } else { LOOK_FOR_LIMIT };
+    let time = if memory.is_some() { READ_INTERVAL } else { LIMIT_READ_INTERVAL };
     if is_idle && memory.is_none_or(|memory| memory.used <= memory.left()) {
         time * IDLE_FACTOR
     } else {
@@ -162,7 +162,7 @@ static WRITTEN: AtomicU64 = AtomicU64::new(0);
 pub fn has_room(bytes: usize) -> Result<(), Memory> {
     let bytes = bytes as u64 + ENTRY_BYTES;
     let written = WRITTEN.fetch_add(bytes, Ordering::Relaxed) + bytes;
-    if written < LOOK_EACH {
+    if written < CHECK_BYTES {
         return Ok(());
     }
     if let Some(memory) = read().filter(Memory::is_out) {
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn entries_of_few_bytes_count_with_what_they_need() {
         *lock(&READ) = None;
-        for _ in 0..=LOOK_EACH / ENTRY_BYTES {
+        for _ in 0..=CHECK_BYTES / ENTRY_BYTES {
             // The machine of the test may have little memory, too.
             let _ = has_room(3);
         }

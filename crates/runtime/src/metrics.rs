@@ -136,5 +136,5 @@ pub struct Metrics {
     /// Counters of sockets, streams and storage.
     pub host: HostMetrics,
     /// Counters of the logs, which carry broadcasts and messages.
-    pub logs: hearsay_proto::metrics::LogMetrics,
+    pub messenger: hearsay_proto::metrics::LogMetrics,
 }

@@ -25,12 +25,12 @@ use crate::socket::{DATAGRAM_MAX, Sockets, bind, canonical_address};
 /// The owner of the port has this long to answer: it may still be starting, or it may be leaving, which frees the port.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two questions to the owner.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const HELLO_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a port is tried again that is taken though nobody receives datagrams there: its owner may have ended just now.
 const TRIES: u32 = 6;
-const TRY_EVERY: Duration = Duration::from_millis(50);
+const TRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two tries to take over the port of `bind` while no line tells that its owner has ended.
-const TAKE_OVER_EVERY: Duration = Duration::from_secs(2);
+const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(2);
 
 /// First number of the streams that are accepted at the port of `bind` once it is taken over. Streams at this member's first port begin at
 /// 1.
@@ -67,11 +67,11 @@ pub(crate) async fn bind_beside(
             return Err(error);
         }
         let owner = reachable(at);
-        match ask(owner, label, sealer).await {
+        match send_hello(owner, label, sealer).await {
             Owner::Member => return Ok((bind(SocketAddr::new(at.ip(), 0))?, Some(owner))),
             Owner::Nobody if tries > 0 => {
                 tries -= 1;
-                sleep(TRY_EVERY).await;
+                sleep(TRY_INTERVAL).await;
             }
             Owner::Nobody | Owner::Stranger => return Err(error),
         }
@@ -90,7 +90,7 @@ fn reachable(bound: SocketAddr) -> SocketAddr {
 /// Sends a HELLO without a cookie. Any member answers it with a CHALLENGE to the address in it, and keeps no state for it. The HELLO leaves
 /// through a connected socket, because the kernel reports to such a socket that nobody receives there. The answer comes to a second socket,
 /// as it may leave from another port (see [`take_over_port`]).
-async fn ask(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
+async fn send_hello(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
     let free = SocketAddr::new(owner.ip(), 0);
     let (Ok(to), Ok(from)) = (UdpSocket::bind(free).await, UdpSocket::bind(free).await) else {
         return Owner::Stranger;
@@ -106,7 +106,7 @@ async fn ask(owner: SocketAddr, label: &str, sealer: &Sealer) -> Owner {
         if to.send(&sealed).await.is_err_and(|error| means_no_listener(error.kind())) {
             return Owner::Nobody;
         }
-        let next = sleep_until(end.min(Instant::now() + ASK_EVERY));
+        let next = sleep_until(end.min(Instant::now() + HELLO_INTERVAL));
         tokio::pin!(next);
         loop {
             tokio::select! {
@@ -167,7 +167,8 @@ pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_lin
     let sockets = 'free: loop {
         let shared = &acceptor.streams.shared;
         let has_ended = has_lines && lines::until_ended(shared, reachable(port)).await.is_some();
-        let pauses = if has_ended { &lines::LOOKS[..] } else { &[TAKE_OVER_EVERY.as_millis() as u64] };
+        let pauses =
+            if has_ended { &lines::PORT_CHECK_DELAYS[..] } else { &[TAKE_OVER_INTERVAL.as_millis() as u64] };
         for pause in pauses {
             sleep(Duration::from_millis(*pause)).await;
             if let Ok(sockets) = bind(port) {
@@ -190,7 +191,7 @@ async fn receive(shared: &Shared, messages: &Messages, udp: &UdpSocket, port: u1
     loop {
         let Ok((bytes, from)) = udp.recv_from(&mut buf).await else {
             shared.counters.receive_errors.one();
-            sleep(TRY_EVERY).await;
+            sleep(TRY_INTERVAL).await;
             continue;
         };
         let from = canonical_address(from);
@@ -201,7 +202,7 @@ async fn receive(shared: &Shared, messages: &Messages, udp: &UdpSocket, port: u1
             continue;
         }
         match shared.sealer.open(buf.get_mut(..bytes).unwrap_or_default()) {
-            Ok(plain) if Messages::is_note(plain) => messages.handle_note(from, plain),
+            Ok(plain) if Messages::is_for_messenger(plain) => messages.handle_datagram(from, plain),
             Ok(plain) => {
                 let taken = shared.with(|gossip, now| {
                     // A datagram that this member itself sent to the port shows it that no other member has the port.

@@ -91,7 +91,7 @@ async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
     let work = move || {
         let _permit = permit;
         // Nobody waits any more for an answer that comes too late.
-        let _ = done.send(ask(&host, port));
+        let _ = done.send(query_resolver(&host, port));
     };
     thread::Builder::new().name("hearsay-names".to_owned()).stack_size(STACK_BYTES).spawn(work)?;
     found.await.map_err(io::Error::other)?
@@ -99,7 +99,7 @@ async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
 
 /// Asks the system's resolver. Kubernetes and Consul say that a name does not exist while none of its processes is ready, so that is an
 /// answer: the name has no address.
-fn ask(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+fn query_resolver(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
     match getaddrinfo(Some(host), None, Some(hints)) {
         Ok(found) => {

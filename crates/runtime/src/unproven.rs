@@ -16,10 +16,10 @@ use crate::socket::PROOF_TIMEOUT;
 const TOTAL_MAX: usize = 256;
 pub(crate) const PER_ADDRESS_MAX: usize = 128;
 /// A connection counts as idle when it has not authenticated for this long.
-const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// Idle and evicted connections are reported from this number on, until none was closed for [`REPORTED_FOR`].
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Idle and evicted connections are reported from this number on, until none was closed for [`REPORT_TTL`].
 const REPORTED_MIN: u64 = 32;
-const REPORTED_FOR: Duration = Duration::from_secs(60);
+const REPORT_TTL: Duration = Duration::from_secs(60);
 
 struct Connection {
     number: u64,
@@ -82,10 +82,10 @@ impl Table {
     fn recently_closed(&self, now: Instant) -> Option<Closed> {
         let since =
             |closed: &Closed| if closed.count < REPORTED_MIN { closed.first_at } else { closed.last_at };
-        self.closed.filter(|closed| now <= since(closed) + REPORTED_FOR)
+        self.closed.filter(|closed| now <= since(closed) + REPORT_TTL)
     }
 
-    fn note_closed(&mut self, now: Instant, last_source: IpAddr) {
+    fn record_closed(&mut self, now: Instant, last_source: IpAddr) {
         let (count, first_at) = self.recently_closed(now).map_or((0, now), |c| (c.count, c.first_at));
         self.closed = Some(Closed { count: count + 1, first_at, last_at: now, last_source });
     }
@@ -105,7 +105,7 @@ impl Unproven {
     pub(crate) fn add(&self, now: Instant, ip: IpAddr) -> (Slot, oneshot::Receiver<()>) {
         let (mut table, source) = (lock(&self.0), source(ip));
         if let Some(victim) = table.victim(source).and_then(|at| table.oldest_first.remove(at)) {
-            table.note_closed(now, victim.source);
+            table.record_closed(now, victim.source);
             let _ = victim.evict.send(());
         }
         let (number, (evict, evicted)) = (table.next, oneshot::channel());
@@ -117,7 +117,7 @@ impl Unproven {
     /// How many connections are idle or were closed recently for not authenticating, and the address of one. None if they are few.
     pub(crate) fn problem(&self, now: Instant) -> Option<(u64, IpAddr)> {
         let table = lock(&self.0);
-        let idle = table.oldest_first.iter().take_while(|c| c.since + IDLE_AFTER <= now);
+        let idle = table.oldest_first.iter().take_while(|c| c.since + IDLE_TIMEOUT <= now);
         let closed = table.recently_closed(now);
         let count = idle.count() as u64 + closed.map_or(0, |closed| closed.count);
         let source =
@@ -133,7 +133,7 @@ impl Drop for Slot {
         if let Some(connection) = at.ok().and_then(|at| table.oldest_first.remove(at))
             && connection.since.elapsed() >= PROOF_TIMEOUT
         {
-            table.note_closed(Instant::now(), connection.source);
+            table.record_closed(Instant::now(), connection.source);
         }
     }
 }
@@ -186,10 +186,10 @@ mod tests {
         let (table, now) = (Unproven::default(), Instant::now());
         let mut all: Vec<_> = (0..64).map(|_| table.add(now, ip(1))).collect();
         assert_eq!(table.problem(now), None, "a burst of members is no problem");
-        assert_eq!(table.problem(now + IDLE_AFTER), Some((64, ip(1))));
+        assert_eq!(table.problem(now + IDLE_TIMEOUT), Some((64, ip(1))));
         all.extend((0..PER_ADDRESS_MAX).map(|_| table.add(now, ip(1))));
         lock(&table.0).oldest_first.clear();
-        assert_eq!(table.problem(now + REPORTED_FOR), Some((64, ip(1))));
-        assert_eq!(table.problem(now + REPORTED_FOR + IDLE_AFTER), None);
+        assert_eq!(table.problem(now + REPORT_TTL), Some((64, ip(1))));
+        assert_eq!(table.problem(now + REPORT_TTL + IDLE_TIMEOUT), None);
     }
 }

@@ -15,7 +15,7 @@ const TELL_EVERY: Time = 2 * SECOND;
 
 impl Locks {
     /// From now on this member saves how it votes, by [`Locks::unsaved_votes`], before others learn of it.
-    pub fn keep_votes(&mut self) {
+    pub fn persist_votes(&mut self) {
         self.former.keeps = true;
         // Others may make it a voter without its hearing of that, and then need to know that it has accepted nothing.
         let vote = LastVote { id: self.id, group: 0, number: 0, accepted: false };
@@ -91,7 +91,7 @@ impl Locks {
         }
         self.former = before;
         if self.former.keeps {
-            self.keep_votes();
+            self.persist_votes();
         }
     }
 

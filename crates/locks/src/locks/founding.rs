@@ -32,14 +32,14 @@ const TOKENS_FROM_MS: u64 = 1_735_689_600_000;
 
 impl Locks {
     /// The message to send beside a heartbeat, if one is due: the term that this member knows.
-    pub fn beside_beat(&mut self, now: Time) -> Option<LockMessage> {
+    pub fn heartbeat_piggyback(&mut self, now: Time) -> Option<LockMessage> {
         let term = self.term.as_ref().filter(|_| now >= self.founding.compared)?;
         self.founding.compared = now + COMPARE;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
     }
 
     /// What a newcomer is told at once, if this member knows a group: one that is cut off a moment later must not found another (`L17`).
-    pub fn beside_welcome(&self) -> Option<LockMessage> {
+    pub fn welcome_piggyback(&self) -> Option<LockMessage> {
         let term = self.term.clone()?;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Term(term) })
     }

@@ -15,7 +15,7 @@ use super::mail::{For, Mail, MailEnd};
 use super::told::{Ended, Waiting};
 
 /// Requests of this member that are under way at most.
-pub const ASKED_MAX: usize = 65_536;
+pub const REQUESTS_MAX: usize = 65_536;
 /// Time after which an unanswered request is repeated by mail.
 const REPEAT: Duration = Duration::from_millis(500);
 /// Pause before a delivered request is repeated again, as its answer may have been lost. It doubles up to the second value, which is less
@@ -118,7 +118,7 @@ impl Asked {
 
     /// The number of the next request; none if too many are under way.
     pub fn number(&self) -> Option<u64> {
-        (self.open.len() < ASKED_MAX).then_some(self.next)
+        (self.open.len() < REQUESTS_MAX).then_some(self.next)
     }
 
     /// The request with the number that [`Asked::number`] gave has left for this run of a member; none: it is for this member itself.
@@ -218,7 +218,7 @@ impl Asked {
         if peer.open.is_empty() {
             self.peers.remove(&id);
         }
-        over.into_iter().for_each(|(_, number)| self.over(common, number, Ended::Gone));
+        over.into_iter().for_each(|(_, number)| self.over(common, number, Ended::MemberGone));
         goes_on.into_iter().map(|(until, _)| until).max()
     }
 
@@ -245,7 +245,7 @@ impl Asked {
     pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
         while let Some(number) = self.open.next_due(now) {
             if self.open.get(&number).is_some_and(|open| open.until <= now) {
-                self.over(common, number, Ended::Late);
+                self.over(common, number, Ended::TimedOut);
             } else {
                 self.change(number, |open| open.repeat = Mono::FAR);
                 self.silent.insert(number);

@@ -38,8 +38,8 @@ use hearsay_proto::wire::{self, Decoded, Framing, Header, LEAVING_MAX, Message};
 
 use crate::settings::Settings;
 use answers::Answers;
-pub use asked::ASKED_MAX;
 use asked::Asked;
+pub use asked::REQUESTS_MAX;
 use common::{ANSWER, Common, GOES_ON, GRACE, SETTLED};
 pub use common::{Action, REQUEST};
 pub use format::REQUEST_TOPIC;
@@ -47,7 +47,7 @@ use leaving::Leaving;
 use mail::{DIRECT_BIT, For, Mail, MailEnd};
 use queries::Queries;
 use taken::Taking;
-pub use told::{Ended, Heard, Told, Waiting, status};
+pub use told::{Ended, ExchangeEvent, Heard, Waiting, status};
 
 /// How long a DONE may wait for a stream. The mail that it confirms is sent again by datagram, and then confirmed in the same way.
 const DONE_WAIT: Duration = Duration::from_millis(500);
@@ -269,7 +269,7 @@ impl Exchange {
     /// Handles what the engine has for messages.
     pub fn handle_engine(&mut self, now: Mono, news: FromEngine) {
         match news {
-            FromEngine::Heard { from, name, message } => self.hear(now, (from, &name), message, false),
+            FromEngine::Received { from, name, message } => self.hear(now, (from, &name), message, false),
             FromEngine::Failed { to, message } => self.mail.failed(now, to, &message),
             FromEngine::Gone { id, left } => self.gone(now, id, left),
         }

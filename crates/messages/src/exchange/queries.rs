@@ -19,7 +19,7 @@ use super::mail::{DIRECT_BIT, For, Mail};
 use crate::context::{CONTEXT_TOPIC, envelope};
 
 /// Most queries of this member under way; more are refused at the call.
-const ASKED_MAX: usize = 1_024;
+const REQUESTS_MAX: usize = 1_024;
 /// Queries that wait for a responder of this process at most; more are answered with an error.
 const OPEN_MAX: usize = 4_096;
 /// A member without a responder answers 'none' after a random time, at most this x the number of members or a quarter of the timeout. So
@@ -141,8 +141,8 @@ impl Queries {
         filter: &Tags,
         timeout: Duration,
     ) -> Result<(u32, Arc<Entry>), CallError> {
-        if self.asked.len() >= ASKED_MAX {
-            return Err(CallError::TooMany { what: "queries", max: ASKED_MAX });
+        if self.asked.len() >= REQUESTS_MAX {
+            return Err(CallError::TooMany { what: "queries", max: REQUESTS_MAX });
         }
         let number = self.next & !DIRECT_BIT;
         self.next = self.next.wrapping_add(1);

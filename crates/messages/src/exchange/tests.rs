@@ -53,7 +53,7 @@ fn exchange() -> Exchange {
 /// A member has confirmed mail.
 fn confirm(exchange: &mut Exchange, now: Mono, from: u64, seq: u32) {
     let (from, name) = (MemberId(from), Arc::from("b"));
-    exchange.handle_engine(now, FromEngine::Heard { from, name, message: Message::Done { seq } });
+    exchange.handle_engine(now, FromEngine::Received { from, name, message: Message::Done { seq } });
 }
 
 /// The mails by which requests are repeated once the user has read all that has come.
@@ -178,7 +178,7 @@ fn an_unanswered_request_is_repeated_after_growing_pauses_until_it_ends() {
     }
     assert_eq!(sent, [500, 2_500, 6_500, 14_500, 22_500]);
     a.handle_timeout(start + SECOND * 30);
-    assert_eq!(poll(&mut a).ended, [(number, Ended::Late)]);
+    assert_eq!(poll(&mut a).ended, [(number, Ended::TimedOut)]);
     a.asked.end(number, &mut a.mail);
     assert_eq!(a.deadline(), Mono::FAR);
 }
@@ -218,7 +218,7 @@ fn few_requests_are_repeated_at_a_time_and_the_others_follow() {
 #[test]
 fn there_is_an_end_to_requests_under_way() {
     let mut a = exchange();
-    for _ in 0..ASKED_MAX {
+    for _ in 0..REQUESTS_MAX {
         ask(&mut a, Mono(0), 2, SECOND);
     }
     assert_eq!(a.asked.number(), None);
@@ -241,7 +241,10 @@ fn a_member_that_dies_answers_nothing_more_and_one_that_leaves_what_it_says() {
         a.handle_timeout(start + Duration::from_millis(ms));
         ended.extend(poll(&mut a).ended.into_iter().map(|(number, why)| (ms, number, why)));
     }
-    assert_eq!(ended, [(0, dead, Ended::Gone), (1_000, left, Ended::Gone), (6_000, goes_on, Ended::Gone)]);
+    assert_eq!(
+        ended,
+        [(0, dead, Ended::MemberGone), (1_000, left, Ended::MemberGone), (6_000, goes_on, Ended::MemberGone)]
+    );
 }
 
 #[test]
@@ -404,18 +407,18 @@ impl Net {
             Action::Engine(_) => {}
             Action::Event(event) => self.events[n].push(event),
             Action::Tell(Waiting::Silent) => repeat(&mut self.members[n], self.now),
-            Action::Tell(waiting) => self.told(n, waiting.told().unwrap()),
+            Action::Tell(waiting) => self.told(n, waiting.exchange_event().unwrap()),
         }
     }
 
-    fn told(&mut self, n: usize, told: Told<'_>) {
+    fn told(&mut self, n: usize, told: ExchangeEvent<'_>) {
         match told {
-            Told::Run { run, payload, .. } => {
+            ExchangeEvent::Request { ticket: run, payload, .. } => {
                 self.ran[n].push(payload.to_vec());
                 answer(&mut self.members[n], self.now, run, (status::OK, 0), payload);
             }
-            Told::Answered { payload, .. } => self.answered[n].push(payload.to_vec()),
-            Told::Ended { .. } | Told::Silent => panic!("the time is not over"),
+            ExchangeEvent::Answered { payload, .. } => self.answered[n].push(payload.to_vec()),
+            ExchangeEvent::Failed { .. } | ExchangeEvent::RetryDue => panic!("the time is not over"),
         }
     }
 
@@ -451,13 +454,13 @@ impl Net {
                 self.members[to].hear_plain(now, (sender, &name), &plain);
             }
             Parcel::Message(message, false) => {
-                let heard = FromEngine::Heard { from: sender, name: Arc::from(name), message };
+                let heard = FromEngine::Received { from: sender, name: Arc::from(name), message };
                 self.members[to].handle_engine(now, heard);
             }
             Parcel::Direct(Direct { use_of, number, topic, payload, .. }) => {
                 let heard =
                     self.members[to].handle(now, (sender, &name), (use_of, number), &topic, &payload, false);
-                if let Some(told) = heard.told(&name, number, &topic, &payload) {
+                if let Some(told) = heard.exchange_event(&name, number, &topic, &payload) {
                     self.told(to, told);
                 }
             }

@@ -24,18 +24,18 @@ pub mod status {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
     /// Its time is over.
-    Late,
+    TimedOut,
     /// The run of the member that was asked has died or left, or was replaced.
-    Gone,
+    MemberGone,
     /// The same before the request could be sent, so it has not run.
     Unsent,
 }
 
 /// What the user is told about requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told<'a> {
+pub enum ExchangeEvent<'a> {
     /// Run the responder of this topic, and call [`Messenger::answer_request`](crate::Messenger::answer_request) with the number `run`.
-    Run { run: u64, from: &'a str, topic: &'a str, payload: &'a [u8] },
+    Request { ticket: u64, from: &'a str, topic: &'a str, payload: &'a [u8] },
     /// The request with this number was answered, and is over.
     Answered {
         number: u64,
@@ -47,9 +47,9 @@ pub enum Told<'a> {
     },
     /// Requests have waited long for their answers. When the user has read what has come meanwhile, it calls
     /// [`Messenger::repeat_requests`](crate::Messenger::repeat_requests).
-    Silent,
+    RetryDue,
     /// The request with this number waits in vain. It stays until the caller ends it by [`Messenger::end_request`](crate::Messenger::end_request).
-    Ended { number: u64, why: Ended },
+    Failed { number: u64, why: Ended },
 }
 
 /// What the user is to be told as soon as the host lets the logs do so.
@@ -65,13 +65,13 @@ pub enum Waiting {
 }
 
 impl Waiting {
-    pub fn told(&self) -> Option<Told<'_>> {
+    pub fn exchange_event(&self) -> Option<ExchangeEvent<'_>> {
         match self {
-            Waiting::Ended(number, why) => Some(Told::Ended { number: *number, why: *why }),
-            Waiting::Silent => Some(Told::Silent),
+            Waiting::Ended(number, why) => Some(ExchangeEvent::Failed { number: *number, why: *why }),
+            Waiting::Silent => Some(ExchangeEvent::RetryDue),
             Waiting::Mail { from, mail, heard } => {
                 let mail = RequestMail::decode(mail)?;
-                heard.told(from, mail.number, mail.topic, mail.payload)
+                heard.exchange_event(from, mail.number, mail.topic, mail.payload)
             }
         }
     }
@@ -91,11 +91,19 @@ pub enum Heard {
 }
 
 impl Heard {
-    pub fn told<'a>(self, from: &'a str, number: u64, topic: &'a str, payload: &'a [u8]) -> Option<Told<'a>> {
+    pub fn exchange_event<'a>(
+        self,
+        from: &'a str,
+        number: u64,
+        topic: &'a str,
+        payload: &'a [u8],
+    ) -> Option<ExchangeEvent<'a>> {
         match self {
             Heard::Nothing => None,
-            Heard::Run(run) => Some(Told::Run { run, from, topic, payload }),
-            Heard::Answered { status, load } => Some(Told::Answered { number, status, load, payload }),
+            Heard::Run(run) => Some(ExchangeEvent::Request { ticket: run, from, topic, payload }),
+            Heard::Answered { status, load } => {
+                Some(ExchangeEvent::Answered { number, status, load, payload })
+            }
         }
     }
 }

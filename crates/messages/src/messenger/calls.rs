@@ -15,7 +15,7 @@ use hearsay_proto::wire::AnswerStatus;
 use super::Messenger;
 use crate::chunk::Seal;
 use crate::context;
-use crate::exchange::{ASKED_MAX, Action, Exchange, REQUEST, status};
+use crate::exchange::{Action, Exchange, REQUEST, REQUESTS_MAX, status};
 use crate::host::{MessengerAction, Sink};
 use crate::incoming::Incoming;
 use crate::subscriptions::{QUERIES, TOPICS_MAX, check_topic};
@@ -53,13 +53,13 @@ impl Messenger {
         crate::wrap::wrap(context, topic, payload, self.settings.payload_bytes_max)
     }
 
-    /// The run of the member that waits for the answer to `Told::Run` with this number.
-    pub fn asker_of_request(&self, run: u64) -> Option<MemberId> {
+    /// The run of the member that waits for the answer to `ExchangeEvent::Request` with this number.
+    pub fn request_sender(&self, run: u64) -> Option<MemberId> {
         self.exchange.answers.asker_of(run)
     }
 
     /// The run of the member that waits for the answer to [`Event::QueryReceived`] with this number.
-    pub fn asker_of_query(&self, query: u64) -> Option<MemberId> {
+    pub fn query_sender(&self, query: u64) -> Option<MemberId> {
         self.exchange.queries.asker(query)
     }
 
@@ -149,14 +149,14 @@ impl Messenger {
         Ok(is_awaited)
     }
 
-    /// Asks the run `to` of the member `name`, and returns the number of the request. [`Told::Answered`] or [`Told::Ended`] with this number
+    /// Asks the run `to` of the member `name`, and returns the number of the request. [`ExchangeEvent::Answered`] or [`ExchangeEvent::Failed`] with this number
     /// follows, unless [`Messenger::end_request`] comes first. If `to` is this member, the caller runs the responder itself and then calls
-    /// `end_request`; only `Told::Ended` may follow.
+    /// `end_request`; only `ExchangeEvent::Failed` may follow.
     ///
     /// # Errors
     /// [`CallError`]: invalid topic, too large payload, unknown member, too many bytes wait for it, too many requests under way, or this
     /// member has left.
-    pub fn ask(
+    pub fn request(
         &mut self,
         now: Mono,
         (to, name): (MemberId, Arc<str>),
@@ -164,7 +164,7 @@ impl Messenger {
         payload: &[u8],
         timeout: Duration,
     ) -> Result<u64, CallError> {
-        let too_many = CallError::TooMany { what: "requests under way", max: ASKED_MAX };
+        let too_many = CallError::TooMany { what: "requests under way", max: REQUESTS_MAX };
         let number = self.exchange.asked.number().ok_or(too_many)?;
         let to = (to != self.me).then_some(to);
         let by_mail = to.filter(|to| self.exchange.leaving.is_me() && self.ring.has(*to));
@@ -192,14 +192,14 @@ impl Messenger {
         self.exchange.asked.end(number, &mut self.exchange.mail);
     }
 
-    /// Repeats requests that have no answer. The answer to `Told::Silent`.
+    /// Repeats requests that have no answer. The answer to `ExchangeEvent::RetryDue`.
     pub fn repeat_requests(&mut self, now: Mono) {
         let Exchange { common, mail, asked, .. } = &mut self.exchange;
         asked.repeat(now, common, mail);
         self.follow_exchange(now);
     }
 
-    /// Answers `Told::Run` with its number. `status` is one of [`status`], and `load` says how many other requests the responder has.
+    /// Answers `ExchangeEvent::Request` with its number. `status` is one of [`status`], and `load` says how many other requests the responder has.
     ///
     /// # Errors
     /// [`CallError::Payload`]: the responder still has to answer.
@@ -266,8 +266,8 @@ impl Messenger {
             self.exchange.hear_plain(now, (from, name), payload);
         } else {
             let heard = self.exchange.handle(now, (from, name), (use_of, number), topic, payload, false);
-            if let Some(told) = heard.told(name, number, topic, payload) {
-                sink.told(told);
+            if let Some(told) = heard.exchange_event(name, number, topic, payload) {
+                sink.exchange_event(told);
             }
         }
         self.follow_exchange(now);
@@ -281,8 +281,8 @@ impl Messenger {
         self.exchange.handle_timeout(now);
         self.follow_exchange(now);
         for waiting in std::mem::take(&mut self.to_tell) {
-            if let Some(told) = waiting.told() {
-                sink.told(told);
+            if let Some(told) = waiting.exchange_event() {
+                sink.exchange_event(told);
             }
         }
     }
@@ -319,7 +319,7 @@ impl Messenger {
                 }
                 Action::Engine(wanted) => self.for_engine.push(wanted),
                 Action::Tell(waiting) => self.to_tell.push(waiting),
-                Action::Event(event) => self.actions.push_back(MessengerAction::Tell(event)),
+                Action::Event(event) => self.actions.push_back(MessengerAction::Emit(event)),
             }
         }
     }

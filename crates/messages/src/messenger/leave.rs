@@ -29,7 +29,7 @@ impl Messenger {
         if self.farewell.is_none() {
             let is_saying = !self.ring.is_alone() && self.own.has_any();
             self.farewell = Some(Farewell::new(now, timeout, is_saying, self.own.end()));
-            self.for_engine.push(ToEngine::Saying(is_saying));
+            self.for_engine.push(ToEngine::Draining(is_saying));
             self.urgent = true;
         }
         let is_busy = self.exchange.leave(now, timeout);
@@ -52,7 +52,7 @@ impl Messenger {
         for id in step.tells {
             self.note(id, &DatagramMessage::Held(vec![(self.me, end)]));
         }
-        self.for_engine.extend(step.is_over.then_some(ToEngine::Saying(false)));
+        self.for_engine.extend(step.is_over.then_some(ToEngine::Draining(false)));
         let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_to_say();
         // An asker ends its stream when it hears of the leave. What it has sent until then must be refused, or it counts as perhaps run.
         let asks = |(id, incoming): (&MemberId, &Incoming)| {

@@ -36,25 +36,26 @@ impl Messenger {
         let (topics, has_more) = incoming.reopen(now, self.streams, self.topics.turn, self.topics.hashes());
         self.urgent |= incoming.can_name() || !self.ring.is_direct();
         if has_more {
-            self.actions.push_back(MessengerAction::Answer(from));
+            self.actions.push_back(MessengerAction::WriteReverse(from));
         }
         let (lived_ms, next) = (self.lived_ms(now), self.others.next(from));
         Ok((self.streams, Head::Welcome { lived_ms, next, topics }.encode()))
     }
 
     /// The next frame that goes back on a stream that was accepted.
-    pub fn next_back(&mut self, from: MemberId, stream: u64) -> Option<Vec<u8>> {
-        self.incoming.get_mut(&from)?.next_back(stream)
+    pub fn next_reverse_frame(&mut self, from: MemberId, stream: u64) -> Option<Vec<u8>> {
+        self.incoming.get_mut(&from)?.next_reverse_frame(stream)
     }
 
     /// An accepted stream is gone.
-    pub fn handle_lost(&mut self, now: Mono, from: MemberId, stream: u64) {
+    pub fn handle_incoming_closed(&mut self, now: Mono, from: MemberId, stream: u64) {
         if self.incoming.get_mut(&from).is_some_and(|incoming| incoming.end(stream)) {
             self.read_again(now, from);
             self.miss_rest(now, from);
             let older = self.incoming.remove(&from).map_or(Vec::new(), |incoming| incoming.older);
             // The opener may have given up the newest stream and kept an older one, on which it would not hear of new topics any more.
-            self.actions.extend(older.into_iter().map(|stream| MessengerAction::End { from, stream }));
+            self.actions
+                .extend(older.into_iter().map(|stream| MessengerAction::CloseIncoming { from, stream }));
         }
     }
 
@@ -248,7 +249,7 @@ impl Messenger {
     /// Keeps a chunk that was not for this member, which is now one of its sender's keepers.
     fn keep_skipped(&mut self, chunk: Arc<Chunk>) {
         self.others.keep(chunk, self.settings.log_bytes_max);
-        // It may be the only chunk kept, and [`Messenger::turn`] must drop it in time.
+        // It may be the only chunk kept, and [`Messenger::tick`] must drop it in time.
         self.urgent = true;
     }
 

@@ -145,7 +145,7 @@ impl Messenger {
         let judges = || Head::Interest { scope: Scope::Unknown, words: Vec::new() }.encode();
         for (&from, incoming) in &mut self.incoming {
             if incoming.say_judges(judges) {
-                self.actions.push_back(MessengerAction::Answer(from));
+                self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }
         if relays {
@@ -176,7 +176,7 @@ impl Messenger {
         let changed = self.block.news(now);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.relays) {
             if incoming.say_block(|| self.block.whole(), &changed) {
-                self.actions.push_back(MessengerAction::Answer(from));
+                self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }
     }

@@ -125,7 +125,7 @@ impl Messenger {
     }
 
     /// A datagram message for the logs has come from the address `source`. Damaged ones, and those of strangers, are dropped.
-    pub fn handle_note(&mut self, now: Mono, (from, source): (MemberId, SocketAddr), message: &[u8]) {
+    pub fn handle_datagram(&mut self, now: Mono, (from, source): (MemberId, SocketAddr), message: &[u8]) {
         let note = match DatagramMessage::decode(message) {
             Some(note) if self.ring.has(from) => note,
             Some(DatagramMessage::Held(logs))

@@ -94,7 +94,7 @@ impl Messenger {
             }
         }
         if !self.reached.is_empty() {
-            // A wait of [`Messenger::reached`] can only end once members know that a skipped chunk was not for them.
+            // A wait of [`Messenger::wait_for_delivery`] can only end once members know that a skipped chunk was not for them.
             self.mark();
             self.hurry_skipped();
         }

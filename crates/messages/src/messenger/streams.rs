@@ -84,7 +84,7 @@ impl Messenger {
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
-    pub fn handle_back(
+    pub fn handle_reverse_frame(
         &mut self,
         now: Mono,
         from: MemberId,

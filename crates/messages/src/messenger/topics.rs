@@ -35,7 +35,7 @@ impl Messenger {
         let (turn, repeats) = (self.topics.turn, self.is_direct() && self.settings.interest);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.is_open()) {
             if incoming.tell(topic, wanted, turn, repeats, self.others.get_mut(from)) {
-                self.actions.push_back(MessengerAction::Answer(from));
+                self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }
     }
@@ -44,7 +44,7 @@ impl Messenger {
     pub(super) fn name_topics(&mut self) {
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.can_name()) {
             incoming.name_rest(self.topics.next_turn());
-            self.actions.push_back(MessengerAction::Answer(from));
+            self.actions.push_back(MessengerAction::WriteReverse(from));
         }
     }
 

@@ -22,15 +22,15 @@ pub const VOTERS: usize = 5;
 /// Most questions that wait for answers; when full, the oldest is forgotten.
 const QUESTIONS_MAX: usize = 64;
 /// Answers count for this long after the question.
-const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// After a member has confirmed the current address, a single other member cannot change it for this long.
-const CONFIRMED_FOR: Duration = Duration::from_secs(60);
+const CONFIRMED_TTL: Duration = Duration::from_secs(60);
 /// A round begins this long after the first other member is met or the interfaces change.
-const ROUND_SOON: Duration = Duration::from_secs(2);
+const FIRST_ROUND_DELAY: Duration = Duration::from_secs(2);
 /// Least time between two rounds.
-const ROUND_GAP: Duration = Duration::from_secs(10);
+const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Time between two rounds when nothing changes.
-const ROUND_EVERY: Duration = Duration::from_secs(300);
+const ROUND_INTERVAL: Duration = Duration::from_secs(300);
 /// Most questions of unknown senders that are answered in one second (`J6`).
 const STRANGERS_PER_SECOND: u32 = 1_000;
 
@@ -96,7 +96,7 @@ pub struct AddressChoice {
 /// A question to another member that waits for answers.
 struct Question {
     nonce: u64,
-    asked_at: Mono,
+    queried_at: Mono,
     /// Whether its answer counts as a vote of the current round.
     votes: bool,
     /// The addresses at which the asked member's answers have arrived.
@@ -109,9 +109,9 @@ pub struct OwnAddress {
     questions: Vec<Question>,
     /// When a member last confirmed the current address.
     confirmed_at: Option<Mono>,
-    round_ends: Mono,
+    round_ends_at: Mono,
     next_round: Mono,
-    last_round: Option<Mono>,
+    last_round_at: Option<Mono>,
     /// The current second, and how many questions of unknown senders were answered in it.
     stranger_answers: (u64, u32),
 }
@@ -123,9 +123,9 @@ impl Default for OwnAddress {
             local: None,
             questions: Vec::new(),
             confirmed_at: None,
-            round_ends: Mono::FAR,
+            round_ends_at: Mono::FAR,
             next_round: Mono::FAR,
-            last_round: None,
+            last_round_at: None,
             stranger_answers: (0, 0),
         }
     }
@@ -148,11 +148,11 @@ impl OwnAddress {
     ) -> Option<AddressChoice> {
         let (proposed, why) = (local.proposed, local.why.clone());
         let Some(before) = self.local.replace(local) else {
-            self.next_round = now + ROUND_SOON;
+            self.next_round = now + FIRST_ROUND_DELAY;
             return Some(AddressChoice { address: me, why });
         };
         if self.local.as_ref()?.interfaces != before.interfaces {
-            self.schedule_round(now, ROUND_SOON);
+            self.schedule_round(now, FIRST_ROUND_DELAY);
         }
         let local = self.local.as_ref()?;
         // Without any interface nobody can be reached, and the current address will probably work again later.
@@ -173,13 +173,13 @@ impl OwnAddress {
     }
 
     /// The question to be sent to the member at this address. None if the user gave this member's address. `votes`: it belongs to a round.
-    pub fn ask(&mut self, now: Mono, to: SocketAddr, votes: bool, rng: &mut Rng) -> Option<Message> {
+    pub fn next_query(&mut self, now: Mono, to: SocketAddr, votes: bool, rng: &mut Rng) -> Option<Message> {
         self.local.as_ref()?;
         if self.questions.len() >= QUESTIONS_MAX {
             self.questions.remove(0);
         }
         let nonce = rng.u64();
-        self.questions.push(Question { nonce, asked_at: now, votes, reached: Vec::new() });
+        self.questions.push(Question { nonce, queried_at: now, votes, reached: Vec::new() });
         Some(Message::Reach { asks: true, nonce, to })
     }
 
@@ -195,7 +195,7 @@ impl OwnAddress {
     ) -> Option<AddressChoice> {
         let confirmed = self.is_confirmed(now);
         let question = self.questions.iter_mut().find(|q| q.nonce == nonce)?;
-        if now.since(question.asked_at) > ANSWER_WITHIN || question.reached.len() >= 2 {
+        if now.since(question.queried_at) > ANSWER_TIMEOUT || question.reached.len() >= 2 {
             return None;
         }
         let votes = question.votes;
@@ -208,7 +208,7 @@ impl OwnAddress {
             return None;
         }
         if !alone {
-            self.schedule_round(now, ROUND_SOON);
+            self.schedule_round(now, FIRST_ROUND_DELAY);
             return None;
         }
         if confirmed {
@@ -251,18 +251,18 @@ impl OwnAddress {
     }
 
     fn is_confirmed(&self, now: Mono) -> bool {
-        self.confirmed_at.is_some_and(|at| now.since(at) < CONFIRMED_FOR)
+        self.confirmed_at.is_some_and(|at| now.since(at) < CONFIRMED_TTL)
     }
 
-    /// Makes the next round begin after `delay` at the latest, but not within [`ROUND_GAP`] of the last one.
+    /// Makes the next round begin after `delay` at the latest, but not within [`ROUND_INTERVAL_MIN`] of the last one.
     fn schedule_round(&mut self, now: Mono, delay: Duration) {
-        let earliest = self.last_round.map_or(now, |last| last + ROUND_GAP);
+        let earliest = self.last_round_at.map_or(now, |last| last + ROUND_INTERVAL_MIN);
         self.next_round = self.next_round.min((now + delay).max(earliest));
     }
 
     /// When [`OwnAddress::is_round_due`] or [`OwnAddress::end_round`] has something to do.
     pub fn deadline(&self) -> Mono {
-        self.round_ends.min(self.next_round)
+        self.round_ends_at.min(self.next_round)
     }
 
     /// Returns true once for each round; then [`VOTERS`] members are to be asked with `votes`. Never true for a member that is alone.
@@ -270,23 +270,23 @@ impl OwnAddress {
         if self.next_round > now {
             return false;
         }
-        self.next_round = now + if alone { ROUND_GAP } else { ROUND_EVERY };
+        self.next_round = now + if alone { ROUND_INTERVAL_MIN } else { ROUND_INTERVAL };
         if alone {
             return false;
         }
         self.questions.retain(|q| !q.votes);
-        self.last_round = Some(now);
-        self.round_ends = now + ANSWER_WITHIN;
+        self.last_round_at = Some(now);
+        self.round_ends_at = now + ANSWER_TIMEOUT;
         true
     }
 
     /// Counts the votes when a round is over. Another address is chosen only if more than half of the answers name it, and more than name
     /// the current one.
     pub fn end_round(&mut self, now: Mono, me: SocketAddr) -> Option<AddressChoice> {
-        if self.round_ends > now {
+        if self.round_ends_at > now {
             return None;
         }
-        self.round_ends = Mono::FAR;
+        self.round_ends_at = Mono::FAR;
         let local = self.local.as_ref()?;
         let voted = self.questions.iter().filter(|q| q.votes && !q.reached.is_empty());
         let votes: Vec<&[SocketAddr]> = voted.map(|q| &*q.reached).collect();
@@ -303,7 +303,7 @@ impl OwnAddress {
             self.confirmed_at = Some(now);
         } else {
             // Answers were lost or late, so nothing is decided and another round follows soon.
-            self.schedule_round(now, ROUND_GAP);
+            self.schedule_round(now, ROUND_INTERVAL_MIN);
         }
         choice
     }

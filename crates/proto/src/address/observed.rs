@@ -18,11 +18,11 @@ const PINGS_MAX: u8 = 3;
 /// Time between two PINGs to the same address.
 const PING_INTERVAL: Duration = Duration::from_millis(400);
 /// After this time both addresses are tried again if the recorded one was answering.
-const RECORDED_VALID_FOR: Duration = Duration::from_secs(300);
+const RECORDED_TTL: Duration = Duration::from_secs(300);
 /// After this time both addresses are tried again if only the second one was answering.
-const SEEN_VALID_FOR: Duration = Duration::from_secs(60);
+const SEEN_TTL: Duration = Duration::from_secs(60);
 /// After this time both addresses are tried again if neither was answering.
-const SILENT_VALID_FOR: Duration = Duration::from_secs(10);
+const SILENT_TTL: Duration = Duration::from_secs(10);
 
 /// A member's two addresses, and which of them is used.
 struct ObservedAddress {
@@ -118,8 +118,7 @@ impl ObservedAddresses {
     pub fn handle_ack(&mut self, now: Mono, id: MemberId, seq: u32) -> bool {
         let Some(observed) = self.0.get_mut(&id).filter(|w| w.seqs.contains(&seq)) else { return false };
         if observed.seqs[0] == seq {
-            (observed.uses_seen, observed.steps_left, observed.next_at) =
-                (false, 0, now + RECORDED_VALID_FOR);
+            (observed.uses_seen, observed.steps_left, observed.next_at) = (false, 0, now + RECORDED_TTL);
         } else {
             observed.seen_answers = true;
         }
@@ -152,7 +151,7 @@ impl ObservedAddresses {
                 1 => {
                     observed.uses_seen = observed.seen_answers;
                     (observed.steps_left, observed.next_at) =
-                        (0, now + if observed.seen_answers { SEEN_VALID_FOR } else { SILENT_VALID_FOR });
+                        (0, now + if observed.seen_answers { SEEN_TTL } else { SILENT_TTL });
                     return true;
                 }
                 _ => {}

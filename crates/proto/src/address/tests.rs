@@ -49,7 +49,7 @@ impl Case {
     }
 
     fn nonce(&mut self, votes: bool) -> u64 {
-        match self.own.ask(self.now, address("10.9.0.9:7946"), votes, &mut self.rng) {
+        match self.own.next_query(self.now, address("10.9.0.9:7946"), votes, &mut self.rng) {
             Some(Message::Reach { asks: true, nonce, .. }) => nonce,
             other => panic!("{other:?}"),
         }
@@ -57,7 +57,7 @@ impl Case {
 
     /// Each voter names where it reaches me; none: it does not answer.
     fn round(&mut self, votes: &[&[&str]]) -> Option<SocketAddr> {
-        self.now = self.now + ROUND_EVERY;
+        self.now = self.now + ROUND_INTERVAL;
         assert!(self.own.is_round_due(self.now, false));
         for vote in votes {
             let nonce = self.nonce(true);
@@ -74,7 +74,7 @@ impl Case {
 #[test]
 fn nothing_is_asked_where_the_user_said_the_address() {
     let (mut own, mut rng) = (OwnAddress::default(), Rng::from_seed([7; 32]));
-    assert_eq!(own.ask(at(0), address("10.9.0.9:7946"), false, &mut rng), None);
+    assert_eq!(own.next_query(at(0), address("10.9.0.9:7946"), false, &mut rng), None);
     assert_eq!(own.handle_answer(at(0), 1, address("10.9.0.1:7946"), address("10.0.0.1:1"), true), None);
     assert_eq!(own.deadline(), Mono::FAR);
 }
@@ -91,7 +91,7 @@ fn alone_the_first_answer_replaces_a_guess_and_the_next_does_not() {
     let asked = case.nonce(false);
     assert_eq!(case.own.handle_answer(at(101), asked, other, cluster, true), None, "the present one works");
     let late = case.nonce(false);
-    let after = at(100) + ANSWER_WITHIN + MS;
+    let after = at(100) + ANSWER_TIMEOUT + MS;
     assert_eq!(case.own.handle_answer(after, late, other, cluster, true), None);
 }
 
@@ -140,7 +140,7 @@ fn another_answer_outside_a_round_only_brings_a_round_forward() {
     let quiet = case.own.deadline();
     assert_eq!(case.own.handle_answer(case.now, asked, address("10.9.0.1:7946"), me, false), None);
     assert!(case.own.deadline() < quiet);
-    assert!(case.own.deadline() + 2 * ANSWER_WITHIN >= case.now + ROUND_GAP, "but not at any rate");
+    assert!(case.own.deadline() + 2 * ANSWER_TIMEOUT >= case.now + ROUND_INTERVAL_MIN, "but not at any rate");
 }
 
 #[test]
@@ -185,7 +185,8 @@ fn interfaces_that_the_user_named_are_the_only_ones() {
     let (me, mut rng) = (address("172.20.0.2:7946"), Rng::from_seed([7; 32]));
     let only = Local { only: true, ..local("172.20.0.2:7946", &["172.20.0.2/16"]) };
     own.handle_local(at(0), only, me, true);
-    let Some(Message::Reach { nonce, .. }) = own.ask(at(0), address("10.9.0.9:1"), false, &mut rng) else {
+    let Some(Message::Reach { nonce, .. }) = own.next_query(at(0), address("10.9.0.9:1"), false, &mut rng)
+    else {
         panic!("must ask")
     };
     assert_eq!(own.handle_answer(at(1), nonce, address("10.9.0.1:7946"), me, true), None);

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use hearsay_locks::types::LocksConfig;
 
+use crate::mtu::BASE_BYTES;
 use crate::phi::Model;
 use crate::record::Hashes;
-use crate::sizes::BASE_BYTES;
 use setting::{Above, Within, choices, options};
 
 pub use setting::{ConfigError, Setting};

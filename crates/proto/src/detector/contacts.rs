@@ -14,7 +14,7 @@ use crate::time::{Mono, Now};
 pub(super) const REQUEST_BIT: u32 = 1 << 31;
 
 /// Requests are remembered this long, for late answers.
-const KEPT: Duration = Duration::from_secs(10);
+const REQUEST_TTL: Duration = Duration::from_secs(10);
 
 /// Most requests remembered, enough for 1,024 probes of five rounds with three relays; the oldest makes room.
 const REQUESTS_MAX: usize = 32_768;
@@ -27,17 +27,17 @@ pub(super) const SWEEP: usize = 4;
 /// The same while most relays are silent.
 pub(super) const SWEEP_WHEN_CUT: usize = 16;
 
-const KNOCK_WITHIN: Duration = Duration::from_millis(500);
+const KNOCK_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// After a revival, members that are still dead are contacted within this span. Before it begins, the claims of a whole side have
 /// usually arrived.
-const KNOCK_AFTER: Duration = Duration::from_millis(500);
+const REVIVAL_KNOCK_DELAY: Duration = Duration::from_millis(500);
 
-const SWEEP_WITHIN: Duration = Duration::from_millis(500);
+const SWEEP_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The kind of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ask {
+pub(super) enum RequestKind {
     /// BEAT with `once`.
     Once,
     /// PING of a probe, or of the last questions (`D10`).
@@ -50,7 +50,7 @@ pub(super) enum Ask {
 struct Request {
     to: MemberId,
     at: Mono,
-    ask: Ask,
+    request_kind: RequestKind,
     answered: bool,
 }
 
@@ -67,13 +67,13 @@ impl Requests {
     }
 
     /// Remembers a request and gives it its number.
-    pub(super) fn push(&mut self, now: Mono, to: MemberId, ask: Ask) -> u32 {
-        while self.list.len() >= REQUESTS_MAX || self.list.front().is_some_and(|r| r.at + KEPT < now) {
+    pub(super) fn push(&mut self, now: Mono, to: MemberId, request_kind: RequestKind) -> u32 {
+        while self.list.len() >= REQUESTS_MAX || self.list.front().is_some_and(|r| r.at + REQUEST_TTL < now) {
             self.list.pop_front();
             self.first = self.first.wrapping_add(1) & !REQUEST_BIT;
         }
         let seq = self.first.wrapping_add(self.list.len() as u32) | REQUEST_BIT;
-        self.list.push_back(Request { to, at: now, ask, answered: false });
+        self.list.push_back(Request { to, at: now, request_kind, answered: false });
         seq
     }
 
@@ -83,16 +83,16 @@ impl Requests {
     }
 
     /// The request with this number to the member `from`, and when it was sent. `None` if it was answered before.
-    pub(super) fn answer(&mut self, seq: u32, from: MemberId, to_beat: bool) -> Option<(Ask, Mono)> {
-        let request = self.find(seq, from).filter(|r| (r.ask == Ask::Once) == to_beat)?;
+    pub(super) fn answer(&mut self, seq: u32, from: MemberId, to_beat: bool) -> Option<(RequestKind, Mono)> {
+        let request = self.find(seq, from).filter(|r| (r.request_kind == RequestKind::Once) == to_beat)?;
         request.answered = true;
-        Some((request.ask, request.at))
+        Some((request.request_kind, request.at))
     }
 
     /// The subject of the PING_VIA with this number to the member `from`, and when it was sent. The request stays unanswered.
     pub(super) fn relay(&mut self, seq: u32, from: MemberId) -> Option<(MemberId, Mono)> {
         match self.find(seq, from) {
-            Some(Request { ask: Ask::Via(subject), at, .. }) => Some((*subject, *at)),
+            Some(Request { request_kind: RequestKind::Via(subject), at, .. }) => Some((*subject, *at)),
             _ => None,
         }
     }
@@ -118,7 +118,7 @@ pub(super) struct Contacts {
     scheduled: Vec<Scheduled>,
     awaited: Vec<Awaited>,
     /// When the contact period ends; FAR before `start`.
-    period_ends: Mono,
+    period_ends_at: Mono,
     /// Earliest time of the next contact that is made because nothing is heard (`D15`).
     silence_next: Mono,
     /// When a dead member is contacted because another one came back; FAR if none did.
@@ -132,7 +132,7 @@ impl Contacts {
         Contacts {
             scheduled: Vec::new(),
             awaited: Vec::new(),
-            period_ends: Mono::FAR,
+            period_ends_at: Mono::FAR,
             silence_next: Mono::FAR,
             knock_at: Mono::FAR,
             knock_share: 0.0,
@@ -141,7 +141,7 @@ impl Contacts {
 
     /// Begins the contact period at a random phase.
     pub(super) fn start(&mut self, now: Mono, period: Duration, silence_max: Duration, rng: &mut Rng) {
-        self.period_ends = now + rng.up_to(period);
+        self.period_ends_at = now + rng.up_to(period);
         self.silence_next = now + silence_max;
         // Members that declared the same side dead at once must not all contact it in the same period.
         self.knock_share = rng.unit();
@@ -186,7 +186,7 @@ impl Contacts {
 impl Detector {
     /// Queues a BEAT with `once`; its ACK is due within the probe time (`D2`).
     pub(super) fn send_once(&mut self, now: Mono, id: MemberId, confirm: bool) {
-        let seq = self.requests.push(now, id, Ask::Once);
+        let seq = self.requests.push(now, id, RequestKind::Once);
         let deaf = self.is_deaf(now);
         self.actions.push_back(DetectorAction::Beat { to: id, seq, once: true, deaf });
         let due = now + self.probe_time(id);
@@ -198,14 +198,14 @@ impl Detector {
     pub(super) fn sweep(&mut self, now: Mono, most: usize, rng: &mut Rng) {
         let sweep = if self.config.lacks(DetectorRule::Sweep) { 0 } else { most };
         for _ in self.contacts.sweeps()..sweep {
-            self.contacts.schedule(now + rng.up_to(SWEEP_WITHIN), None);
+            self.contacts.schedule(now + rng.up_to(SWEEP_DELAY_MAX), None);
         }
     }
 
     /// A member held dead came back. Others of its side may live as well, though nobody here has met them yet (`J4`).
     pub fn handle_revival(&mut self, now: Now, rng: &mut Rng) {
         if self.running && self.contacts.knock_at == Mono::FAR {
-            self.contacts.knock_at = now.mono + KNOCK_AFTER + rng.up_to(KNOCK_WITHIN);
+            self.contacts.knock_at = now.mono + REVIVAL_KNOCK_DELAY + rng.up_to(KNOCK_DELAY_MAX);
         }
     }
 
@@ -216,13 +216,14 @@ impl Detector {
 
     /// How long nobody has been heard, once that is too long to be chance: about 6 s with the preset for a LAN.
     pub fn long_silence(&self, now: Now) -> Option<Duration> {
-        (self.running && self.is_deaf(now.mono)).then(|| now.mono - self.heard_at)
+        (self.running && self.is_deaf(now.mono)).then(|| now.mono - self.last_received_at)
     }
 
     /// Whether this member has received nothing for twice the heartbeat period and probe time (`D15`).
     pub(super) fn is_deaf(&self, now: Mono) -> bool {
         let p = self.round_of(None) * self.config.probe_rounds;
-        now - self.heard_at > (self.config.beat_period + p) * 2 && !self.config.lacks(DetectorRule::DeafFlag)
+        now - self.last_received_at > (self.config.beat_period + p) * 2
+            && !self.config.lacks(DetectorRule::DeafFlag)
     }
 
     pub(super) fn start_contacts(&mut self, now: Mono, rng: &mut Rng) {
@@ -235,7 +236,7 @@ impl Detector {
         if !self.running {
             return Mono::FAR;
         }
-        (self.heard_at + self.silence_max()).max(self.contacts.silence_next)
+        (self.last_received_at + self.silence_max()).max(self.contacts.silence_next)
     }
 
     /// A contact period ends up to this much earlier or later, with the heartbeats that are due then: waking a process costs more
@@ -245,7 +246,7 @@ impl Detector {
     }
 
     pub(super) fn contacts_deadline(&self) -> Mono {
-        let period = self.contacts.period_ends + self.contact_slack();
+        let period = self.contacts.period_ends_at + self.contact_slack();
         self.contacts.deadline().min(self.silence_due()).min(period)
     }
 
@@ -263,8 +264,8 @@ impl Detector {
         for id in late {
             self.probe_living(now, id, roster);
         }
-        if now + self.contact_slack() >= self.contacts.period_ends {
-            self.contacts.period_ends = now + rng.jitter(self.config.contact_period, 0.1);
+        if now + self.contact_slack() >= self.contacts.period_ends_at {
+            self.contacts.period_ends_at = now + rng.jitter(self.config.contact_period, 0.1);
             self.actions.push_back(DetectorAction::ContactDue);
         }
         if now >= self.contacts.knock_at {

@@ -37,7 +37,7 @@ fn step(from: u32, to: u32) -> u32 {
 #[derive(Debug)]
 pub(super) struct Arrivals {
     last: Mono,
-    probe_ended: Mono,
+    probe_ended_at: Mono,
     seq: Option<u32>,
     window: ArrivalWindow,
     threshold: Threshold,
@@ -54,7 +54,7 @@ impl Arrivals {
         let threshold = Threshold::new(config.model, config.threshold);
         let mut record = Arrivals {
             last: now,
-            probe_ended: now,
+            probe_ended_at: now,
             seq: None,
             window,
             threshold,
@@ -94,7 +94,7 @@ impl Arrivals {
 
     /// When the member's silence starts a probe (`D4`).
     fn silent_at(&self) -> Mono {
-        self.last.max(self.probe_ended) + self.limit
+        self.last.max(self.probe_ended_at) + self.limit
     }
 
     fn phi(&self, now: Mono, config: &config::Detector) -> f64 {
@@ -217,8 +217,8 @@ impl Edges {
     }
 
     /// A probe or suspicion of this member has ended: its silence counts from now (`D4`).
-    pub(super) fn probe_ended(&mut self, now: Mono, id: MemberId) {
-        self.records_of(id).for_each(|r| r.probe_ended = now);
+    pub(super) fn probe_ended_at(&mut self, now: Mono, id: MemberId) {
+        self.records_of(id).for_each(|r| r.probe_ended_at = now);
     }
 
     /// The smaller phi, if the member has two records: one as a partner, one because it chose this member.

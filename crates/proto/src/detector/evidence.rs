@@ -6,7 +6,7 @@ use super::Detector;
 use crate::member::{Accuser, MemberId};
 
 /// Most verdicts whose evidence is kept until somebody takes it, which happens at once.
-const KEPT_MAX: usize = 1_024;
+const VERDICTS_MAX: usize = 1_024;
 
 /// Evidence for a verdict about a member.
 #[derive(Clone, PartialEq, Debug)]
@@ -39,12 +39,12 @@ pub enum Evidence {
 
 /// Evidence for the latest verdicts; `None` while nobody reads it.
 #[derive(Debug, Default)]
-pub(super) struct Kept(Option<Vec<(MemberId, Evidence)>>);
+pub(super) struct EvidenceLog(Option<Vec<(MemberId, Evidence)>>);
 
 impl Detector {
     /// Whether evidence is gathered.
     pub fn keep_evidence(&mut self, on: bool) {
-        self.evidence = Kept(on.then(Vec::new));
+        self.evidence = EvidenceLog(on.then(Vec::new));
     }
 
     /// Takes the evidence for the latest verdict about a member.
@@ -56,7 +56,7 @@ impl Detector {
 
     pub(super) fn keep(&mut self, id: MemberId, evidence: impl FnOnce() -> Evidence) {
         if let Some(kept) = &mut self.evidence.0
-            && kept.len() < KEPT_MAX
+            && kept.len() < VERDICTS_MAX
         {
             kept.push((id, evidence()));
         }

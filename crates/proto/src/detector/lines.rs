@@ -17,7 +17,7 @@ const LOOKERS: f64 = 8.0;
 const SPARE: usize = 3;
 
 /// Most members whose ports the host must check; it takes the list at once.
-const LOOKS_MAX: usize = 1_024;
+const PORT_CHECKS_MAX: usize = 1_024;
 
 /// Most members whose lines are counted; any further one is treated as if it had none.
 const OPEN_MAX: usize = 1_024;
@@ -38,7 +38,7 @@ pub(super) struct Lines {
     /// Dead members to which this one had an open line when they died. That spoke for them, and this member then closes the line itself.
     doubtful: BTreeSet<MemberId>,
     /// Members whose ports the host must check.
-    looks: Vec<MemberId>,
+    port_checks: Vec<MemberId>,
 }
 
 impl Lines {
@@ -122,15 +122,16 @@ impl Detector {
 
     /// A single witness has accused a member, perhaps because its other lines went to members that ended with it. So some other members
     /// check its ports too.
-    pub fn look_too(&mut self, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    pub fn queue_port_check(&mut self, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let me = roster.my_id();
         if !self.wants_witnesses(id, me) || self.lines.is_open(id) || !has_lines(roster, me) {
             return;
         }
         let all = roster.living() <= self.config.observe_all_up_to;
-        let looks = &mut self.lines.looks;
-        if looks.len() < LOOKS_MAX && (all || rng.chance(LOOKERS / roster.alive().max(1) as f64)) {
-            looks.push(id);
+        let port_checks = &mut self.lines.port_checks;
+        if port_checks.len() < PORT_CHECKS_MAX && (all || rng.chance(LOOKERS / roster.alive().max(1) as f64))
+        {
+            port_checks.push(id);
         }
     }
 
@@ -141,8 +142,8 @@ impl Detector {
     }
 
     /// Takes the members whose ports the host must check now.
-    pub fn take_looks(&mut self) -> Vec<MemberId> {
-        std::mem::take(&mut self.lines.looks)
+    pub fn take_port_checks(&mut self) -> Vec<MemberId> {
+        std::mem::take(&mut self.lines.port_checks)
     }
 
     /// Another member says that witnesses have seen the process of this dead member end. Returns whether that is new, and certain here.

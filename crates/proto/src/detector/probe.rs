@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::contacts::{Ask, SWEEP_WHEN_CUT};
+use super::contacts::{RequestKind, SWEEP_WHEN_CUT};
 use super::{Detector, DetectorAction, Evidence};
 use crate::config::DetectorRule;
 use crate::member::{Claim, Incarnation, MemberId};
@@ -22,10 +22,10 @@ const LONELY_TRIES_MAX: u32 = 3;
 const ISOLATED_TRIES_MAX: u32 = 7;
 
 /// Pause after the first probe that nobody answered; the n-th pause is n times as long, up to eight (`D6`).
-const ISOLATED_PAUSE: Duration = Duration::from_secs(1);
+const ISOLATED_DELAY: Duration = Duration::from_secs(1);
 
 /// How often a member that no relay answers looks for others.
-const SEARCH_EVERY: Duration = Duration::from_millis(500);
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 /// It then asks one of so many members, and no more than [`SEARCH_MAX`].
 const SEARCH_PART: usize = 8;
 const SEARCH_MAX: usize = 256;
@@ -39,7 +39,7 @@ struct Probe {
     incarnation: Incarnation,
     /// The dead claim that is sent with each PING, so that the subject can refute it (`D12`).
     report: Option<Box<Claim>>,
-    first_began: Mono,
+    first_began_at: Mono,
     /// When this attempt began.
     began: Mono,
     /// `Detector::answers` when this attempt began. If it has not grown since, nobody answers this member.
@@ -56,7 +56,7 @@ struct Probe {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedProbe {
     id: MemberId,
     incarnation: Incarnation,
     report: Option<Box<Claim>>,
@@ -66,7 +66,7 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     running: Timed<MemberId, Probe>,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedProbe>,
     /// When this member may look for others again.
     search_from: Mono,
 }
@@ -154,12 +154,12 @@ impl Detector {
             if self.probes.waiting.len() >= PROBES_MAX {
                 self.probes.waiting.pop_front();
             }
-            self.probes.waiting.push_back(Waiting { id, incarnation, report });
+            self.probes.waiting.push_back(QueuedProbe { id, incarnation, report });
             return;
         }
         self.metrics.probes += 1;
         self.edges.probe_began(id);
-        let probe = Probe { incarnation, report, first_began: now, ..Probe::default() };
+        let probe = Probe { incarnation, report, first_began_at: now, ..Probe::default() };
         self.probes.running.insert(id, now, probe);
         self.begin_attempt(now, id);
     }
@@ -170,7 +170,7 @@ impl Detector {
             self.probes.waiting.retain(|w| w.id != id);
             return false;
         }
-        self.edges.probe_ended(now, id);
+        self.edges.probe_ended_at(now, id);
         if let Some(next) = self.probes.waiting.pop_front() {
             self.start_probe(now, next.id, next.incarnation, next.report);
         }
@@ -199,7 +199,7 @@ impl Detector {
         if let Some(claim) = report.or_else(|| self.claim_of(id)) {
             self.send(id, Message::Claims(vec![claim]));
         }
-        let seq = self.requests.push(now, id, Ask::Ping);
+        let seq = self.requests.push(now, id, RequestKind::Ping);
         self.send(id, Message::Ping { seq, origin: None });
     }
 
@@ -226,7 +226,7 @@ impl Detector {
             relay != id && roster.is_alive(relay) && !probe.relays.contains(&relay)
         });
         // No relay has confirmed yet, so few others may be within reach. One of them is asked whatever chance says.
-        let heard = self.heard_from;
+        let heard = self.last_sender;
         if probe.round > 2
             && probe.receipts == 0
             && heard != id
@@ -243,7 +243,7 @@ impl Detector {
         self.probes.running.set_due(id, due);
         self.ping(now, id);
         for relay in relays {
-            let seq = self.requests.push(now, relay, Ask::Via(id));
+            let seq = self.requests.push(now, relay, RequestKind::Via(id));
             self.send(relay, Message::PingVia { seq, target: id });
         }
     }
@@ -263,11 +263,11 @@ impl Detector {
         if unseen && answers == probe.answers {
             // Nobody answers at all: this member may be the isolated one.
             self.metrics.isolated += 1;
-            if now - self.answered_at.max(probe.first_began) >= self.config.alone_after {
+            if now - self.answered_at.max(probe.first_began_at) >= self.config.alone_after {
                 self.declare_alone(now, id);
                 return;
             }
-            let due = now + ISOLATED_PAUSE * (1 + probe.isolated_tries);
+            let due = now + ISOLATED_DELAY * (1 + probe.isolated_tries);
             probe.isolated_tries = (probe.isolated_tries + 1).min(ISOLATED_TRIES_MAX);
             probe.round = 0;
             self.probes.running.set_due(id, due);
@@ -302,11 +302,11 @@ impl Detector {
         if now < self.probes.search_from {
             return;
         }
-        self.probes.search_from = now + SEARCH_EVERY;
+        self.probes.search_from = now + SEARCH_INTERVAL;
         let asked = (roster.living() / SEARCH_PART).clamp(1, SEARCH_MAX);
         let others = roster.pick(rng, asked, |id| roster.is_alive(id) && !self.probes.running.contains(&id));
         for id in others {
-            let seq = self.requests.push(now, id, Ask::Ping);
+            let seq = self.requests.push(now, id, RequestKind::Ping);
             self.send(id, Message::Ping { seq, origin: None });
         }
     }

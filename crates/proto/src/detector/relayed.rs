@@ -8,7 +8,7 @@ use crate::member::MemberId;
 use crate::time::Mono;
 
 /// Time for which a relayed PING is remembered; a later answer is dropped.
-const KEPT: Duration = Duration::from_secs(10);
+const RELAYED_PING_TTL: Duration = Duration::from_secs(10);
 /// Most relayed PINGs remembered. Beyond it the oldest is forgotten, and its answer is not passed on.
 pub(super) const RELAYED_MAX: usize = 4_096;
 
@@ -27,7 +27,9 @@ pub(super) struct Relayed(VecDeque<Ping>);
 impl Relayed {
     /// Remembers that a PING of `origin` is passed on to `target`.
     pub(super) fn push(&mut self, now: Mono, origin: MemberId, seq: u32, target: MemberId) {
-        while self.0.len() >= RELAYED_MAX || self.0.front().is_some_and(|ping| ping.at + KEPT < now) {
+        while self.0.len() >= RELAYED_MAX
+            || self.0.front().is_some_and(|ping| ping.at + RELAYED_PING_TTL < now)
+        {
             self.0.pop_front();
         }
         self.0.push_back(Ping { at: now, origin, seq, target });

@@ -7,7 +7,7 @@ use crate::time::Mono;
 /// Longer samples count as this long, because an ACK that waited for a stalled process says nothing about the network.
 const SAMPLE_MAX: Duration = Duration::from_secs(1);
 /// Half of the span that [`RecentMax`] looks back.
-const BUCKET: Duration = Duration::from_secs(15);
+const BUCKET_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Smoothed round-trip time and its variation (RFC 6298, section 2, alpha 1/8, beta 1/4).
 #[derive(Clone, Copy, Debug)]
@@ -46,8 +46,8 @@ pub(super) struct RecentMax {
 impl RecentMax {
     pub(super) fn add(&mut self, now: Mono, sample: Duration) {
         let age = now - self.since;
-        if age >= BUCKET {
-            self.before = self.now.filter(|_| age < BUCKET * 2);
+        if age >= BUCKET_INTERVAL {
+            self.before = self.now.filter(|_| age < BUCKET_INTERVAL * 2);
             self.now = None;
             self.since = now;
         }

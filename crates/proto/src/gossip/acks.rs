@@ -14,7 +14,7 @@ use crate::time::Now;
 use crate::wire::Message;
 
 /// A generous bound of the time until a silent member is suspected, which usually takes about 1.5 s.
-const SUSPECTED_WITHIN: Duration = Duration::from_secs(10);
+const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(10);
 
 impl Gossip {
     /// Waits until `members` other members hold this version of a key or a newer one. Without a version it is the newest known, even a
@@ -43,7 +43,7 @@ impl Gossip {
     /// The time within which a member whose host has vanished is declared dead, with a margin.
     pub fn detection_time(&self) -> Duration {
         // With a single accuser the suspect has twice the patience to refute.
-        self.config.detector.patience * 2 + SUSPECTED_WITHIN
+        self.config.detector.patience * 2 + SUSPICION_DELAY_MAX
     }
 
     /// Ends a wait of [`Gossip::spread`] without an event.
@@ -53,7 +53,7 @@ impl Gossip {
 
     fn rumor_of(&self, key: &[u8], version: Version) -> RumorId {
         let hasher = self.roster.hasher();
-        hasher.version(hasher.place(key), key, version).rumor()
+        hasher.version(hasher.key_hash(key), key, version).rumor()
     }
 
     /// Tells the waits for confirmations that an entry was written or accepted.
@@ -64,7 +64,7 @@ impl Gossip {
         }
         if self.acks.has_open_questions() {
             let id = self.roster.hasher().entry_rumor(entry);
-            for to in self.acks.take_askers(id) {
+            for to in self.acks.take_requesters(id) {
                 self.handover_confirmed(to, entry);
                 self.post(to, Message::Seen(vec![id]), Class::Entries);
             }
@@ -78,7 +78,7 @@ impl Gossip {
         }
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =
             ids.into_iter().partition(|&id| self.knows(id, false));
-        self.acks.note_question(now.mono, from, missing.into_iter());
+        self.acks.record_query(now.mono, from, missing.into_iter());
         if !seen.is_empty() {
             self.post(from, Message::Seen(seen), Class::Entries);
         }
@@ -93,7 +93,7 @@ impl Gossip {
 
     pub(super) fn run_acks(&mut self, action: AckAction) {
         match action {
-            AckAction::Tell(event) => self.tell(event),
+            AckAction::Emit(event) => self.emit(event),
             AckAction::Send { to, message } => self.post(to, message, Class::Entries),
         }
     }

@@ -30,13 +30,13 @@ impl Gossip {
     fn take_choice(&mut self, now: Now, choice: Option<AddressChoice>) {
         if let Some(AddressChoice { address, why }) = choice {
             self.update_address(now, address);
-            self.tell(Event::AddressChosen { address, why });
+            self.emit(Event::AddressChosen { address, why });
         }
     }
 
     /// Asks the receiver of the next datagram to `to` at which address it reaches this member.
-    pub(super) fn ask_address(&mut self, now: Now, to: SocketAddr) {
-        if let Some(question) = self.own_address.ask(now.mono, to, false, &mut self.rng) {
+    pub(super) fn query_address(&mut self, now: Now, to: SocketAddr) {
+        if let Some(question) = self.own_address.next_query(now.mono, to, false, &mut self.rng) {
             self.post_to(to, question, Class::Detector);
         }
     }
@@ -63,7 +63,7 @@ impl Gossip {
             let choice = self.own_address.handle_newcomer(now.mono, from, claimed, me);
             self.take_choice(now, choice);
             // The answer comes with the newcomer's next HELLO, so that the WELCOME has the right address.
-            self.ask_address(now, claimed);
+            self.query_address(now, claimed);
         }
         for message in messages {
             let &Message::Reach { asks, nonce, to } = message else { continue };
@@ -85,7 +85,7 @@ impl Gossip {
     }
 
     pub(super) fn address_deadline(&self) -> Mono {
-        self.own_address.deadline().min(self.observed_addresses.deadline()).min(self.sizes.deadline())
+        self.own_address.deadline().min(self.observed_addresses.deadline()).min(self.mtu.deadline())
     }
 
     pub(super) fn address_timeout(&mut self, now: Now) {
@@ -94,7 +94,7 @@ impl Gossip {
         if self.own_address.is_round_due(now.mono, self.is_alone()) {
             for id in self.roster.pick_living(&mut self.rng, VOTERS) {
                 let Some(to) = self.address_of(id) else { continue };
-                if let Some(question) = self.own_address.ask(now.mono, to, true, &mut self.rng) {
+                if let Some(question) = self.own_address.next_query(now.mono, to, true, &mut self.rng) {
                     self.post_to(to, question, Class::Detector);
                 }
             }

@@ -8,22 +8,22 @@ use crate::tables::take_out;
 use crate::time::{Mono, Second};
 use crate::wire::Roots;
 
-/// When the roots of this many BEATs wait for an ACK, those older than [`KEPT_FOR`] are forgotten.
-const KEPT: usize = 256;
-const KEPT_FOR: Duration = Duration::from_secs(10);
+/// When the roots of this many BEATs wait for an ACK, those older than [`ROOTS_TTL`] are forgotten.
+const ROOTS_PRUNE_AT: usize = 256;
+const ROOTS_TTL: Duration = Duration::from_secs(10);
 /// Most BEATs whose roots are remembered at all.
-const KEPT_MAX: usize = 4 * KEPT;
+const ROOTS_MAX: usize = 4 * ROOTS_PRUNE_AT;
 
 /// Time, settled second and Merkle roots of each BEAT without an ACK, by receiver and sequence number.
 #[derive(Default)]
 pub(super) struct Beats(BTreeMap<(MemberId, u32), (Mono, Second, Roots)>);
 
 impl Beats {
-    pub(super) fn note(&mut self, now: Mono, (to, seq): (MemberId, u32), settled: Second, roots: Roots) {
-        if self.0.len() >= KEPT {
-            self.0.retain(|_, (at, ..)| *at + KEPT_FOR > now);
+    pub(super) fn record(&mut self, now: Mono, (to, seq): (MemberId, u32), settled: Second, roots: Roots) {
+        if self.0.len() >= ROOTS_PRUNE_AT {
+            self.0.retain(|_, (at, ..)| *at + ROOTS_TTL > now);
         }
-        if self.0.len() < KEPT_MAX {
+        if self.0.len() < ROOTS_MAX {
             self.0.insert((to, seq), (now, settled, roots));
         }
     }
@@ -43,6 +43,6 @@ impl Beats {
     }
 
     pub(super) fn size(&self) -> (&'static str, usize, usize) {
-        ("heartbeats", self.0.len(), KEPT_MAX)
+        ("heartbeats", self.0.len(), ROOTS_MAX)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
-use super::told::Notice;
+use super::notice_limiter::Notice;
 use crate::budget::Class;
 use crate::join::JoinAction;
 use crate::member::{Generation, Member, MemberId};
@@ -29,24 +29,24 @@ pub(super) const DRIFTS_MAX: usize = 64;
 const DRIFT_STEP_MS: u64 = 50;
 
 /// A member that gets heartbeats from another one and sends it none tells it its clock this often.
-pub(super) const TELL_CLOCK_EVERY: Duration = Duration::from_secs(10);
+pub(super) const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Clocks that differ without a majority are reported after this time, because at a start not all clocks have been heard yet.
-const UNCLEAR_FOR: Duration = Duration::from_secs(10);
+const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
 
 /// A member whose clock was not heard for this many periods no longer counts.
 const PERIODS_MAX: u32 = 3;
 
 /// A process that is this late for a deadline has stood still.
-const STOOD_STILL: Duration = Duration::from_secs(1);
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// It has read the datagrams that waited for it after this time.
-const STALE_FOR: Duration = Duration::from_secs(2);
+const CATCH_UP_DELAY: Duration = Duration::from_secs(2);
 
 /// The clock of another member.
 struct Drift {
     /// When it was last heard.
-    heard_at: Mono,
+    received_at: Mono,
     /// How far this member's clock is ahead of it.
     off_ms: i64,
 }
@@ -67,7 +67,7 @@ enum ClockState {
 const FAR_CLOCKS_MAX: usize = 16;
 
 /// How long a process in `far_clocks` is remembered.
-const FAR_CLOCKS_FOR: Duration = Duration::from_secs(60);
+const FAR_CLOCKS_TTL: Duration = Duration::from_secs(60);
 
 /// A clock that differs from the others.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -96,12 +96,12 @@ pub(super) struct Clock {
     off_ms: i64,
     state: ClockState,
     /// Whether the user was told that this member's clock is wrong.
-    told: bool,
+    is_reported: bool,
 }
 
 impl Default for Clock {
     fn default() -> Clock {
-        let far_clocks = Recent::new(FAR_CLOCKS_MAX, FAR_CLOCKS_FOR);
+        let far_clocks = Recent::new(FAR_CLOCKS_MAX, FAR_CLOCKS_TTL);
         Clock {
             drifts: BTreeMap::new(),
             stale_until: Mono(0),
@@ -109,7 +109,7 @@ impl Default for Clock {
             far_clocks,
             off_ms: 0,
             state: ClockState::default(),
-            told: false,
+            is_reported: false,
         }
     }
 }
@@ -185,19 +185,19 @@ impl Clock {
     }
 
     /// Notes how far this member's clock is ahead of that of `from`. Forgets clocks that were not heard for `keep`.
-    fn note(&mut self, now: Mono, from: MemberId, off_ms: i64, keep: Duration) {
+    fn record(&mut self, now: Mono, from: MemberId, off_ms: i64, keep: Duration) {
         let known = self.drifts.len();
-        self.drifts.retain(|id, drift| *id == from || drift.heard_at + keep > now);
+        self.drifts.retain(|id, drift| *id == from || drift.received_at + keep > now);
         let some_left = self.drifts.len() < known;
         if let Some(drift) = self.drifts.get_mut(&from) {
-            drift.heard_at = now;
+            drift.received_at = now;
             if !some_left && drift.off_ms.abs_diff(off_ms) < DRIFT_STEP_MS {
                 return;
             }
             drift.off_ms = off_ms;
         } else {
-            make_room(&mut self.drifts, &from, DRIFTS_MAX, |drift| drift.heard_at);
-            self.drifts.insert(from, Drift { heard_at: now, off_ms });
+            make_room(&mut self.drifts, &from, DRIFTS_MAX, |drift| drift.received_at);
+            self.drifts.insert(from, Drift { received_at: now, off_ms });
         }
         self.compare(now);
     }
@@ -220,7 +220,7 @@ impl Clock {
         let far = |off_ms: &i64| off_ms.unsigned_abs() > WRONG_MS;
         match self.state {
             ClockState::Wrong => Some(self.off_ms).filter(far).map(ClockOff::Mine).into_iter().collect(),
-            ClockState::Unclear(since) if since + UNCLEAR_FOR > now => Vec::new(),
+            ClockState::Unclear(since) if since + NO_MAJORITY_DELAY > now => Vec::new(),
             ClockState::Unclear(_) => {
                 let off = self.drifts.iter().filter(|(_, drift)| far(&drift.off_ms));
                 off.map(|(id, drift)| ClockOff::Unclear(*id, drift.off_ms)).collect()
@@ -271,44 +271,47 @@ impl Gossip {
 
     /// The time that heartbeats tell others. Stamps that this member issued while its clock was ahead are left out once others refuse them:
     /// they would compare no entries as of such a time.
-    pub(crate) fn told_clock(&self, now: Now) -> Stamp {
+    pub(crate) fn advertised_clock(&self, now: Now) -> Stamp {
         let clock = self.store.clock.read(now.wall);
         if clock.is_ahead(now.wall) { Stamp::at(now.wall) } else { clock }
     }
 
     /// Tells another member this member's clock now and then, together with an ACK. Of two members that watch each other only one sends
     /// heartbeats, which have its clock.
-    pub(crate) fn tell_clock(&mut self, now: Now, to: MemberId) {
-        if self.told.is_due(now.mono, Notice::Clock, to) {
+    pub(crate) fn send_clock(&mut self, now: Now, to: MemberId) {
+        if self.notice_limiter.is_due(now.mono, Notice::Clock, to) {
             self.post(to, Message::Noted { wall_ms: now.wall.0 }, Class::Detector);
         }
     }
 
     /// Finds out whether this process has stood still, as one does that was stopped or whose machine was paused. To be called before the next
     /// deadline is set.
-    pub(crate) fn note_lateness(&mut self, now: Mono) {
-        if self.waits_until < now && now.since(self.waits_until) >= STOOD_STILL {
-            self.clock.stale_until = now + STALE_FOR;
+    pub(crate) fn record_lateness(&mut self, now: Mono) {
+        if self.waits_until < now && now.since(self.waits_until) >= PAUSE_THRESHOLD {
+            self.clock.stale_until = now + CATCH_UP_DELAY;
         }
     }
 
     /// Notes the clock of another member. If this member's clock turns out to be wrong, the user is told once.
-    pub(crate) fn note_clock(&mut self, now: Now, from: MemberId, wall_ms: u64) {
-        self.note_lateness(now.mono);
+    pub(crate) fn record_clock(&mut self, now: Now, from: MemberId, wall_ms: u64) {
+        self.record_lateness(now.mono);
         if now.mono < self.clock.stale_until {
             return;
         }
         let off_ms = (now.wall.0 as i64).saturating_sub(wall_ms as i64);
-        let keep = TELL_CLOCK_EVERY.max(self.config.detector.beat_period) * PERIODS_MAX;
+        let keep = CLOCK_SEND_INTERVAL.max(self.config.detector.beat_period) * PERIODS_MAX;
         self.clock.follow_jump(now);
-        self.clock.note(now.mono, from, off_ms, keep);
+        self.clock.record(now.mono, from, off_ms, keep);
         let off_ms = self.clock.off_ms();
         self.store.set_clock_off(off_ms);
-        if self.clock.state == ClockState::Wrong && off_ms.unsigned_abs() > WRONG_MS && !self.clock.told {
-            self.clock.told = true;
-            self.tell(Event::ClockOff { off_ms });
+        if self.clock.state == ClockState::Wrong
+            && off_ms.unsigned_abs() > WRONG_MS
+            && !self.clock.is_reported
+        {
+            self.clock.is_reported = true;
+            self.emit(Event::ClockOff { off_ms });
         } else if off_ms.unsigned_abs() < AGREE_MS {
-            self.clock.told = false;
+            self.clock.is_reported = false;
         }
     }
 }
@@ -323,13 +326,13 @@ mod tests {
     fn clock(offs: &[i64]) -> Clock {
         let mut clock = Clock::default();
         for (id, &off_ms) in offs.iter().enumerate() {
-            clock.note(Mono(1), MemberId(id as u64 + 1), off_ms, KEEP);
+            clock.record(Mono(1), MemberId(id as u64 + 1), off_ms, KEEP);
         }
         clock
     }
 
     fn wrong_clocks(offs: &[i64]) -> Vec<ClockOff> {
-        clock(offs).wrong_clocks(Mono(1) + UNCLEAR_FOR)
+        clock(offs).wrong_clocks(Mono(1) + NO_MAJORITY_DELAY)
     }
 
     #[test]
@@ -358,7 +361,7 @@ mod tests {
     #[test]
     fn a_clock_that_is_not_heard_any_more_does_not_count() {
         let mut clock = clock(&[60_000, 60_000, 0]);
-        clock.note(Mono(2) + KEEP, MemberId(3), 0, KEEP);
+        clock.record(Mono(2) + KEEP, MemberId(3), 0, KEEP);
         assert_eq!((clock.len(), clock.wrong_clocks(Mono(2) + KEEP)), (1, vec![]));
     }
 

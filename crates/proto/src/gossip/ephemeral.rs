@@ -12,12 +12,12 @@ use crate::output::{CallError, Written};
 use crate::time::{Mono, Now};
 
 /// If the store was full, a value is written again after this time.
-const REFUSED_FOR: Duration = Duration::from_secs(2);
+const STORE_FULL_DELAY: Duration = Duration::from_secs(2);
 
 /// Least time between two such batches.
-const RENEW_EVERY: Duration = Duration::from_millis(250);
+const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Most entries that are prolonged or written again at once. With [`RENEW_EVERY`] a hundred thousand take six minutes.
+/// Most entries that are prolonged or written again at once. With [`RENEW_INTERVAL`] a hundred thousand take six minutes.
 const RENEWED_MAX: usize = 64;
 
 /// Which ephemeral values this member still has to write again.
@@ -63,12 +63,12 @@ impl Gossip {
 
     /// Tells watchers of an entry that has come. If it is ephemeral and its writer is not living, it has no value, and the key's old
     /// value has ended.
-    pub(crate) fn tell_arrived(&mut self, entry: &Arc<Entry>, had: bool) {
+    pub(crate) fn emit_arrived(&mut self, entry: &Arc<Entry>, had: bool) {
         if entry.is_ephemeral() && !self.roster.is_living(entry.version.writer) {
             let ended = Entry { value: Arc::default(), tombstone: true, ..(**entry).clone() };
-            self.tell_change(&Arc::new(ended), had);
+            self.emit_change(&Arc::new(ended), had);
         } else {
-            self.tell_change(entry, had);
+            self.emit_change(entry, had);
         }
     }
 
@@ -77,12 +77,12 @@ impl Gossip {
         let changes = Some(self.roster.changes());
         if self.ephemerals.roster_changes != changes {
             self.ephemerals.roster_changes = changes;
-            self.tell_writers();
+            self.update_live_writers();
         }
     }
 
     /// Tells the store which writers of ephemeral values are living.
-    pub(crate) fn tell_writers(&mut self) {
+    pub(crate) fn update_live_writers(&mut self) {
         let roster = &self.roster;
         self.store.update_writers(&|id| roster.is_living(id));
     }
@@ -109,7 +109,7 @@ impl Gossip {
 
     /// Prolongs this member's ephemeral values, and writes those again that an earlier id has written.
     pub(crate) fn renew_ephemerals(&mut self, now: Now) {
-        self.ephemerals.next_batch = now.mono + RENEW_EVERY;
+        self.ephemerals.next_batch = now.mono + RENEW_INTERVAL;
         for entry in self.store.renew(now, RENEWED_MAX) {
             self.confirm_changed(&entry);
             self.spread_own(now, entry);
@@ -131,7 +131,7 @@ impl Gossip {
                 || self.set_ephemeral(now, &key, entry.value.clone()).is_err()
             {
                 if self.ephemerals.refused.is_empty() {
-                    self.ephemerals.refused_until = now.mono + REFUSED_FOR;
+                    self.ephemerals.refused_until = now.mono + STORE_FULL_DELAY;
                 }
                 self.ephemerals.refused.insert(key, entry);
             }

@@ -19,11 +19,11 @@ use crate::wire::Message;
 const MATCHES_MAX: usize = 8;
 
 /// Time between two looks at an heir that lacks entries.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// An offer is repeated after so many times the time that an answer may take.
 const OFFER_WAITS: u32 = 4;
 /// Another heir is tried if this one is silent for so much longer than an offer waits.
-const SILENCE: Duration = Duration::from_millis(250);
+const HEIR_TIMEOUT: Duration = Duration::from_millis(250);
 /// If so many heirs leave too, the others hear of this leave at once. Otherwise members that all leave would each have to ask all.
 const REFUSALS_MAX: usize = 3;
 /// One entry is on offer for so many bytes a second, so that repeated offers take a small share of any bandwidth.
@@ -40,7 +40,7 @@ pub(super) struct Handover {
     /// Members that have all entries that are here and were written before a second, the latest news last.
     matches: Vec<(MemberId, Second)>,
     /// When an entry last came that was old enough to be compared.
-    old_came: Mono,
+    old_received_at: Mono,
     /// Members that count as living here, each with the newest stamp of its entries that this one has confirmed as an heir. The news of
     /// their end may come too late.
     inherited: BTreeMap<MemberId, Stamp>,
@@ -50,8 +50,8 @@ pub(super) struct Handover {
 
 impl Handover {
     /// A heartbeat has shown that `peer` has the same entries, as of the second `settled`, as this member had at `compared`.
-    pub(super) fn note_match(&mut self, peer: MemberId, settled: Second, compared: Mono) {
-        if self.old_came >= compared {
+    pub(super) fn record_match(&mut self, peer: MemberId, settled: Second, compared: Mono) {
+        if self.old_received_at >= compared {
             return;
         }
         self.matches.retain(|(id, _)| *id != peer);
@@ -62,13 +62,13 @@ impl Handover {
     }
 
     /// Earlier comparisons say nothing of an entry that has come now, however old its stamp is.
-    fn note_entry(&mut self, now: Now, entry: &Entry) {
+    fn record_entry(&mut self, now: Now, entry: &Entry) {
         // Defaults are always handed over, and an ephemeral value with an old stamp was only prolonged.
         if !entry.version.stamp.is_default() && !entry.is_ephemeral() {
             let second = entry.version.stamp.second();
             self.matches.iter_mut().for_each(|(_, before)| *before = second.min(*before));
             if second.plus(1) < now.wall.second() {
-                self.old_came = now.mono;
+                self.old_received_at = now.mono;
             }
         }
     }
@@ -92,34 +92,34 @@ struct Run {
     silent: BTreeSet<MemberId>,
     /// Writers that are gone since the heir was chosen, and whose entries it is still to be asked for.
     gone: BTreeSet<MemberId>,
-    look_at: Mono,
+    check_at: Mono,
     /// Until then the others do not hear of the leave while the heir lacks entries. None once that time is over.
     holds_until: Option<Mono>,
     until: Mono,
 }
 
-/// The heir, and the entries that it has not confirmed. These pass from `unasked` by `asked` to `offered`.
+/// The heir, and the entries that it has not confirmed. These pass from `unasked` by `queried` to `offered`.
 struct Heir {
     id: MemberId,
     /// When it answered last, or had nothing to answer.
-    heard: Mono,
+    answered_at: Mono,
     owed: BTreeSet<RumorId>,
     unasked: VecDeque<RumorId>,
     /// Each with the time at which it counts as missing there.
-    asked: VecDeque<(Mono, RumorId)>,
+    queried: VecDeque<(Mono, RumorId)>,
     /// Each is due when it is to be offered again.
     offered: Timed<RumorId, ()>,
 }
 
 impl Heir {
     fn new(now: Mono, id: MemberId) -> Heir {
-        let (owed, unasked, asked, offered) = Default::default();
-        Heir { id, heard: now, owed, unasked, asked, offered }
+        let (owed, unasked, queried, offered) = Default::default();
+        Heir { id, answered_at: now, owed, unasked, queried, offered }
     }
 
     fn owe(&mut self, now: Mono, id: RumorId) {
         if self.owed.is_empty() {
-            self.heard = now;
+            self.answered_at = now;
         }
         if self.owed.insert(id) {
             self.unasked.push_back(id);
@@ -135,7 +135,7 @@ impl Heir {
     /// Up to `count` entries for which the heir is asked for the first time. It has `wait` to answer.
     fn take_unasked(&mut self, now: Mono, wait: Duration, count: usize) -> Vec<RumorId> {
         let ids: Vec<RumorId> = self.unasked.drain(..count.min(self.unasked.len())).collect();
-        self.asked.extend(ids.iter().map(|id| (now + wait, *id)));
+        self.queried.extend(ids.iter().map(|id| (now + wait, *id)));
         ids
     }
 
@@ -145,8 +145,8 @@ impl Heir {
         while ids.len() < count {
             let has_room = self.offered.len() < window;
             let next = self.offered.next_due(now).or_else(|| {
-                self.asked.front().filter(|(due, _)| has_room && *due <= now)?;
-                self.asked.pop_front().map(|(_, id)| id)
+                self.queried.front().filter(|(due, _)| has_room && *due <= now)?;
+                self.queried.pop_front().map(|(_, id)| id)
             });
             let Some(id) = next else { break };
             if self.owed.contains(&id) {
@@ -170,16 +170,16 @@ impl Gossip {
             leaving: BTreeSet::new(),
             silent: BTreeSet::new(),
             gone: BTreeSet::new(),
-            look_at: Mono::FAR,
+            check_at: Mono::FAR,
             holds_until: Some(now.mono + timeout / 2),
             until: now.mono + timeout,
         }));
-        self.look_after_heir(now);
+        self.tick_heir(now);
     }
 
     /// Whether the heir may lack entries.
     pub(crate) fn hands_over(&self) -> bool {
-        self.handover.run.as_ref().is_some_and(|run| run.look_at != Mono::FAR)
+        self.handover.run.as_ref().is_some_and(|run| run.check_at != Mono::FAR)
     }
 
     /// Whether the others must not hear of the leave yet. An heir of the last release fetches no large record from a member that has left,
@@ -209,17 +209,17 @@ impl Gossip {
         };
         self.transfer.reserve_for(None);
         if writes > 0 {
-            self.tell(Event::WritesUnconfirmed { writes: writes as u64 });
+            self.emit(Event::WritesUnconfirmed { writes: writes as u64 });
         }
     }
 
     pub(crate) fn handover_deadline(&self) -> Mono {
-        let due = |run: &Run| run.look_at.min(run.until);
+        let due = |run: &Run| run.check_at.min(run.until);
         self.handover.run.as_deref().map_or(Mono::FAR, due)
     }
 
     pub(crate) fn handover_timeout(&mut self, now: Now) {
-        self.look_after_heir(now);
+        self.tick_heir(now);
         if self.handover.run.as_ref().is_some_and(|run| run.until <= now.mono) {
             self.end_handover();
         }
@@ -228,14 +228,14 @@ impl Gossip {
 
     /// Notes an entry that was written or accepted here.
     pub(crate) fn handover_changed(&mut self, now: Now, entry: &Entry, id: RumorId) {
-        self.handover.note_entry(now, entry);
+        self.handover.record_entry(now, entry);
         if self.handover.run.is_some()
             && self.is_bequeathed(entry.version)
             && let Some(run) = &mut self.handover.run
             && let Some(heir) = &mut run.heir
         {
             heir.owe(now.mono, id);
-            run.look_at = run.look_at.min(now.mono + LOOK_EVERY);
+            run.check_at = run.check_at.min(now.mono + CHECK_INTERVAL);
         }
     }
 
@@ -244,7 +244,7 @@ impl Gossip {
         self.handover.inherited.remove(&id);
         if let Some(run) = &mut self.handover.run {
             run.gone.insert(id);
-            run.look_at = Mono(0);
+            run.check_at = Mono(0);
         }
     }
 
@@ -252,10 +252,10 @@ impl Gossip {
     pub(crate) fn handover_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         let Some(run) = &mut self.handover.run else { return };
         let Some(heir) = run.heir.as_mut().filter(|heir| heir.id == from) else { return };
-        heir.heard = now.mono;
+        heir.answered_at = now.mono;
         ids.iter().for_each(|id| heir.settle(*id));
-        if heir.owed.is_empty() && run.look_at != Mono::FAR {
-            run.look_at = now.mono;
+        if heir.owed.is_empty() && run.check_at != Mono::FAR {
+            run.check_at = now.mono;
         }
     }
 
@@ -291,7 +291,7 @@ impl Gossip {
     pub(crate) fn handover_refused(&mut self, from: MemberId, id: RumorId) {
         if let Some(run) = self.handover.run.as_mut().filter(|run| run.mark == id) {
             run.leaving.insert(from);
-            run.look_at = Mono(0);
+            run.check_at = Mono(0);
         }
     }
 
@@ -301,7 +301,7 @@ impl Gossip {
         writer == self.roster.my_id() || !self.roster.is_living(writer) || is_inherited
     }
 
-    fn look_after_heir(&mut self, now: Now) {
+    fn tick_heir(&mut self, now: Now) {
         let Some(mut run) = self.handover.run.take() else { return };
         let wait = answer_wait(self.detector.rtt_max_recent());
         // At the end a new heir could confirm nothing any more.
@@ -309,11 +309,11 @@ impl Gossip {
             self.review_heir(now.mono, &mut run, wait);
         }
         if let Some(heir) = &mut run.heir {
-            self.ask_heir(now, run.mark, heir, wait);
+            self.query_heir(now, run.mark, heir, wait);
         }
         let lacking = run.heir.as_ref().filter(|heir| !heir.owed.is_empty()).map(|heir| heir.id);
         self.transfer.reserve_for(lacking);
-        run.look_at = if lacking.is_some() { now.mono + LOOK_EVERY } else { Mono::FAR };
+        run.check_at = if lacking.is_some() { now.mono + CHECK_INTERVAL } else { Mono::FAR };
         run.holds_until = run.holds_until.filter(|until| *until > now.mono);
         self.handover.run = Some(run);
     }
@@ -323,8 +323,9 @@ impl Gossip {
         let gone = std::mem::take(&mut run.gone);
         let stays = |heir: &Heir| self.roster.is_living(heir.id) && !run.leaving.contains(&heir.id);
         run.heir = run.heir.take().filter(stays);
-        let is_silent =
-            |heir: &Heir| !heir.owed.is_empty() && heir.heard + wait * OFFER_WAITS + SILENCE <= now;
+        let is_silent = |heir: &Heir| {
+            !heir.owed.is_empty() && heir.answered_at + wait * OFFER_WAITS + HEIR_TIMEOUT <= now
+        };
         let mut is_new = false;
         if run.heir.as_ref().is_none_or(is_silent) {
             run.silent.extend(run.heir.as_ref().map(|heir| heir.id));
@@ -333,7 +334,7 @@ impl Gossip {
                 self.choose_heir(run)
             });
             match &mut run.heir {
-                Some(heir) if Some(heir.id) == chosen => heir.heard = now,
+                Some(heir) if Some(heir.id) == chosen => heir.answered_at = now,
                 heir => (*heir, is_new) = (chosen.map(|id| Heir::new(now, id)), true),
             }
         }
@@ -355,7 +356,7 @@ impl Gossip {
 
     /// Sends the questions and offers that are due, as far as the budget allows. They count as news of members, because the entries
     /// themselves use up the other classes.
-    fn ask_heir(&mut self, now: Now, mark: RumorId, heir: &mut Heir, wait: Duration) {
+    fn query_heir(&mut self, now: Now, mark: RumorId, heir: &mut Heir, wait: Duration) {
         let room = self.config.base_room();
         let count = room.saturating_sub(EXTRA_BYTES) / ID_BYTES;
         let window = (self.config.bytes_per_second_max / BYTES_PER_OFFER).clamp(OFFERS.0, OFFERS.1) as usize;

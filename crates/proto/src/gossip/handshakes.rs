@@ -16,9 +16,9 @@ use crate::time::{Mono, Now};
 use crate::wire::{self, Framing, HEADER_BOUND, Header, Message};
 
 /// An answer to a challenge is valid for this long after the challenge was first sent.
-const VALID_FOR: Duration = Duration::from_secs(5);
+const CHALLENGE_TTL: Duration = Duration::from_secs(5);
 /// An unanswered challenge is sent again after this.
-const REPEAT_AFTER: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The process to which a stream is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,13 +61,17 @@ impl Handshakes {
     /// Whether the member has answered recently, and the sequence number of a PING to send now.
     fn check(&mut self, now: Mono, id: MemberId, rng: &mut Rng) -> (bool, Option<u32>) {
         self.challenges.retain(|_, challenge| now < challenge.expires_at);
-        let new =
-            || Challenge { seq: rng.u32(), expires_at: now + VALID_FOR, repeat_at: now, is_answered: false };
+        let new = || Challenge {
+            seq: rng.u32(),
+            expires_at: now + CHALLENGE_TTL,
+            repeat_at: now,
+            is_answered: false,
+        };
         let challenge = self.challenges.entry(id).or_insert_with(new);
         if challenge.is_answered || now < challenge.repeat_at {
             return (challenge.is_answered, None);
         }
-        challenge.repeat_at = now + REPEAT_AFTER;
+        challenge.repeat_at = now + RETRY_DELAY;
         (false, Some(challenge.seq))
     }
 
@@ -155,11 +159,11 @@ mod tests {
         let (false, Some(seq)) = handshakes.check(start, member, &mut rng) else { panic!("no challenge") };
         assert!(!handshakes.handle_ack(member, seq ^ 1) && !handshakes.handle_ack(MemberId(8), seq));
         assert_eq!(handshakes.check(start, member, &mut rng), (false, None));
-        assert_eq!(handshakes.check(start + REPEAT_AFTER, member, &mut rng), (false, Some(seq)));
+        assert_eq!(handshakes.check(start + RETRY_DELAY, member, &mut rng), (false, Some(seq)));
         assert!(handshakes.handle_ack(member, seq));
-        assert_eq!(handshakes.check(start + REPEAT_AFTER, member, &mut rng), (true, None));
+        assert_eq!(handshakes.check(start + RETRY_DELAY, member, &mut rng), (true, None));
         assert!(
-            matches!(handshakes.check(start + VALID_FOR, member, &mut rng), (false, Some(next)) if next != seq)
+            matches!(handshakes.check(start + CHALLENGE_TTL, member, &mut rng), (false, Some(next)) if next != seq)
         );
         assert!(!handshakes.handle_ack(member, seq), "a recorded answer");
     }

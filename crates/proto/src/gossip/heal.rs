@@ -17,17 +17,17 @@ const HEAL_MAX: Duration = Duration::from_secs(30);
 
 /// Equal roots end a heal only after this time if they are those of a member that has not itself come back, because two members of one side
 /// can be equal while they lack the same entries.
-const HEAL_QUIET_OTHERS: Duration = Duration::from_secs(5);
+const OTHERS_QUIET_DELAY: Duration = Duration::from_secs(5);
 
 /// For this long after a dead member came back, anti-entropy sessions start at the first difference (`S2`).
-const QUICK_AFTER_REVIVAL: Duration = Duration::from_secs(60);
+const REVIVAL_FAST_SYNC_TTL: Duration = Duration::from_secs(60);
 /// The same for this long after this member has joined, because then many members lack the same entries.
-const QUICK_AFTER_JOIN: Duration = Duration::from_secs(10);
+const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
 /// Most members that are remembered because they came back.
 const REVIVED_MAX: usize = 1_024;
 
 /// Equal roots end the heal only if no member has come back for this long.
-const HEAL_QUIET: Duration = Duration::from_secs(1);
+const QUIET_DELAY: Duration = Duration::from_secs(1);
 
 /// Members that came back, and the current heal, if there is one.
 pub(super) struct Heal {
@@ -50,7 +50,7 @@ struct Missed {
 struct CurrentHeal {
     since: Mono,
     /// When the latest member came back.
-    last_back: Mono,
+    last_return_at: Mono,
     members: BTreeSet<Arc<str>>,
     /// The counters of anti-entropy when the heal began.
     before: SyncMetrics,
@@ -58,37 +58,37 @@ struct CurrentHeal {
 
 impl Heal {
     pub(super) fn new() -> Heal {
-        let revived = Recent::new(REVIVED_MAX, QUICK_AFTER_REVIVAL);
+        let revived = Recent::new(REVIVED_MAX, REVIVAL_FAST_SYNC_TTL);
         Heal { current: None, revived, back_at: None, joined_at: None, missed: None }
     }
 
     /// A member came back, or old entries may be exchanged with it again.
-    pub(super) fn note_back(&mut self, now: Mono, id: MemberId) {
+    pub(super) fn record_back(&mut self, now: Mono, id: MemberId) {
         self.back_at = Some(now);
         self.revived.insert(now, id, ());
     }
 
     /// This member has refuted that it is dead.
-    pub(super) fn note_refuted(&mut self, now: Mono) {
+    pub(super) fn record_refuted(&mut self, now: Mono) {
         self.back_at = Some(now);
     }
 
     /// Others who could hold locks did not see this member until now, the second `clock`.
-    pub(super) fn note_missed(&mut self, now: Mono, clock: Second) {
+    pub(super) fn record_missed(&mut self, now: Mono, clock: Second) {
         self.missed = Some(Missed { since: now, until: clock.plus(1) });
     }
 
     /// This member may have been out of sight of `id`, which held it dead or did not know it, but did not count as dead here.
-    pub(super) fn note_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
+    pub(super) fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
         if !self.revived.contains(now, &id) {
             self.revived.insert(now, id, ());
-            self.note_missed(now, clock);
+            self.record_missed(now, clock);
         }
     }
 
     /// This member's entries equal those of `peer` as of the second `settled`.
-    pub(super) fn note_match(&mut self, now: Mono, peer: MemberId, settled: Second) {
-        let quiet = |missed: &Missed| missed.since + HEAL_QUIET_OTHERS <= now;
+    pub(super) fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second) {
+        let quiet = |missed: &Missed| missed.since + OTHERS_QUIET_DELAY <= now;
         let is_from_others = self.revived.contains(now, &peer);
         self.missed.take_if(|missed| settled >= missed.until && (is_from_others || quiet(missed)));
     }
@@ -98,7 +98,7 @@ impl Heal {
         self.missed.as_ref().is_some_and(|missed| missed.since + HEAL_MAX > now)
     }
 
-    pub(super) fn note_joined(&mut self, now: Mono) {
+    pub(super) fn record_joined(&mut self, now: Mono) {
         self.joined_at = Some(now);
     }
 
@@ -114,18 +114,18 @@ impl Heal {
     /// Whether sessions may start at the first difference, without a second comparison (`S2`).
     pub(super) fn may_skip_confirmation(&self, now: Mono) -> bool {
         let within = |at: Option<Mono>, time: Duration| at.is_some_and(|at| at + time > now);
-        within(self.back_at, QUICK_AFTER_REVIVAL) || within(self.joined_at, QUICK_AFTER_JOIN)
+        within(self.back_at, REVIVAL_FAST_SYNC_TTL) || within(self.joined_at, JOIN_FAST_SYNC_TTL)
     }
 
     /// Notes that a dead member came back, which begins a heal if there is none.
     pub(super) fn begin(&mut self, now: Mono, name: Arc<str>, before: SyncMetrics) {
         let running = self.current.get_or_insert_with(|| CurrentHeal {
             since: now,
-            last_back: now,
+            last_return_at: now,
             members: BTreeSet::new(),
             before,
         });
-        running.last_back = now;
+        running.last_return_at = now;
         running.members.insert(name);
     }
 
@@ -137,9 +137,10 @@ impl Heal {
 
 impl Gossip {
     /// Notes that both Merkle roots equal those of `peer`.
-    pub(crate) fn note_equal(&mut self, now: Now, peer: MemberId) {
-        let quiet = if self.heal.revived.contains(now.mono, &peer) { HEAL_QUIET } else { HEAL_QUIET_OTHERS };
-        if self.heal.current.as_ref().is_some_and(|r| r.last_back + quiet <= now.mono) {
+    pub(crate) fn record_equal(&mut self, now: Now, peer: MemberId) {
+        let quiet =
+            if self.heal.revived.contains(now.mono, &peer) { QUIET_DELAY } else { OTHERS_QUIET_DELAY };
+        if self.heal.current.as_ref().is_some_and(|r| r.last_return_at + quiet <= now.mono) {
             self.end_heal(now);
         }
     }
@@ -149,7 +150,7 @@ impl Gossip {
         let Some(running) = self.heal.current.take() else { return };
         let after = self.sync_metrics();
         let before = running.before;
-        self.tell(Event::PartitionHealed(Healed {
+        self.emit(Event::PartitionHealed(Healed {
             members: running.members.iter().cloned().collect(),
             keys_received: after.records_received - before.records_received,
             keys_sent: after.records_sent - before.records_sent,

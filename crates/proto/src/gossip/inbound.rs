@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::Gossip;
+use super::notice_limiter::Notice;
 use super::records::{Source, Trees, find_record, for_sending};
-use super::told::Notice;
 use crate::budget::Class;
 use crate::detector::AckMatch;
 use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
@@ -22,7 +22,7 @@ use crate::wire::{
 };
 
 /// A member contacts a newcomer this long after it has let it in.
-const CONTACT_NEWCOMER_AFTER: Duration = Duration::from_secs(1);
+const NEWCOMER_CONTACT_DELAY: Duration = Duration::from_secs(1);
 /// The sender of a message.
 #[derive(Clone, Copy)]
 struct Sender<'a> {
@@ -59,8 +59,8 @@ impl Gossip {
             self.join.handle_own(now, from, &self.roster, &mut self.rng);
             return;
         }
-        self.join.handle_heard(now, sender);
-        self.locks_heard(now, from, sender, &decoded.messages);
+        self.join.handle_sender_alive(now, sender);
+        self.locks_handle_sender(now, from, sender, &decoded.messages);
         let introduces = |m: &Message| {
             matches!(m, Message::Hello { .. } | Message::Challenge { .. } | Message::Welcome { .. })
                 || matches!(
@@ -75,14 +75,14 @@ impl Gossip {
             return;
         }
         if let Some(recorded) = self.roster.profile(sender).map(|p| p.address) {
-            self.detector.handle_heard(now, sender);
-            self.tell_accusation(now, sender);
+            self.detector.handle_sender_alive(now, sender);
+            self.send_accusation(now, sender);
             self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);
             // Perhaps its new record was lost; then no answer reaches it, and no anti-entropy session can repair that. A CHALLENGE to the source
             // makes it send its record by HELLO.
             if recorded != from
                 && !self.observed_addresses.is_known(sender)
-                && self.told.is_due(now.mono, Notice::Moved, sender)
+                && self.notice_limiter.is_due(now.mono, Notice::Moved, sender)
             {
                 self.send_challenge(now, from, sender);
             }
@@ -150,7 +150,7 @@ impl Gossip {
             self.transfer.refuse(now, stream, &self.roster);
             return;
         }
-        self.join.handle_heard(now, sender);
+        self.join.handle_sender_alive(now, sender);
         if let [Message::Inquiry { name, address }] = decoded.messages.as_slice() {
             self.handle_inquiry(now, stream, name.clone(), *address);
             self.transfer.refuse(now, stream, &self.roster);
@@ -200,7 +200,7 @@ impl Gossip {
     fn handle_stranger(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         if let Some(successor) = self.roster.successor(sender) {
             self.traffic.dropped_stale_generation += 1;
-            if self.told.is_due(now.mono, Notice::Successor, sender) {
+            if self.notice_limiter.is_due(now.mono, Notice::Successor, sender) {
                 self.post_to(from, Message::member(HOP_COLD, for_sending(successor)), Class::Members);
             }
             return;
@@ -283,9 +283,11 @@ impl Gossip {
             Message::Busy { .. } => {}
             Message::Poll(ids) => self.handle_poll(now, from.id, ids),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
-            Message::Reserve { place, stamp, held } => self.handle_reserve(now, from.id, place, stamp, held),
-            Message::Reserved { place, highest, held } => {
-                self.handle_reserved(now, from.id, place, highest, held);
+            Message::Reserve { key_hash, stamp, held } => {
+                self.handle_reserve(now, from.id, key_hash, stamp, held)
+            }
+            Message::Reserved { key_hash, highest, held } => {
+                self.handle_reserved(now, from.id, key_hash, highest, held);
             }
             Message::Direct { .. }
             | Message::DirectTo { .. }
@@ -303,7 +305,7 @@ impl Gossip {
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
             // Both come on streams only, where `transfer` puts pieces together and `handle_frame` answers inquiries.
             Message::Part { .. } | Message::Inquiry { .. } => {}
-            Message::Noted { wall_ms } => self.note_clock(now, from.id, wall_ms),
+            Message::Noted { wall_ms } => self.record_clock(now, from.id, wall_ms),
             Message::Reach { .. } | Message::Padding { .. } => {}
             Message::Relay { number, groups } => {
                 self.relay.handle_relay(now.mono, from.id, number, groups, self.join.is_joining());
@@ -364,26 +366,26 @@ impl Gossip {
         });
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
         if entries != Compared::Not {
-            self.join.note_comparable();
+            self.join.record_comparable();
         }
         // A full store could not take missing entries. If it lacks none, its member must learn that.
         if entries == Compared::Differ && self.store.is_full() {
             entries = Compared::Not;
         }
-        self.note_ready(from, sender.is_ready);
+        self.record_ready(from, sender.is_ready);
         if entries == Compared::Equal {
-            self.handover.note_match(from, settled, now.mono);
-            self.note_match(now, from, settled, Matched::Beat);
+            self.handover.record_match(from, settled, now.mono);
+            self.record_match(now, from, settled, Matched::Beat);
         }
         if (members, entries) == (Compared::Equal, Compared::Equal) {
-            self.note_equal(now, from);
+            self.record_equal(now, from);
         }
         self.sync.handle_beat(now, from, members, entries);
         let flags = AckFlags { to_beat: true, watched, members, entries };
         self.post(from, Message::Ack { seq: beat.seq, flags, origin: None }, Class::Detector);
         if !beat.once {
-            self.note_clock(now, from, beat.clock.wall().0);
-            self.tell_clock(now, from);
+            self.record_clock(now, from, beat.clock.wall().0);
+            self.send_clock(now, from);
         }
     }
 
@@ -399,26 +401,26 @@ impl Gossip {
         if self.handshakes.handle_ack(from, seq) {
             return;
         }
-        if self.observed_addresses.handle_ack(now.mono, from, seq) || self.sizes.handle_ack(now.mono, seq) {
+        if self.observed_addresses.handle_ack(now.mono, from, seq) || self.mtu.handle_ack(now.mono, seq) {
             return;
         }
         let matched = self.detector.handle_ack(now, from, seq, flags, origin, &self.roster);
         let AckMatch::Beat { at, .. } = matched else { return };
         let Some((settled, roots)) = self.beats.take(from, seq) else { return };
         if (flags.members, flags.entries) == (Compared::Equal, Compared::Equal) {
-            self.note_equal(now, from);
+            self.record_equal(now, from);
         }
         if flags.members == Compared::Equal {
             self.index.handle_equal();
         }
         if flags.entries != Compared::Not {
-            self.join.note_comparable();
+            self.join.record_comparable();
         }
-        self.note_ready(from, sender.is_ready);
+        self.record_ready(from, sender.is_ready);
         let entries = match flags.entries {
             Compared::Equal => {
-                self.handover.note_match(from, settled, at);
-                self.note_match(now, from, settled, Matched::Ack);
+                self.handover.record_match(from, settled, at);
+                self.record_match(now, from, settled, Matched::Ack);
                 Compared::Equal
             }
             // A full store could not take the missing entries.
@@ -444,12 +446,12 @@ impl Gossip {
 
     /// Sends a BEAT with this member's clock and roots, and remembers the roots until its ACK.
     pub(super) fn beat(&mut self, now: Now, to: MemberId, seq: u32, once: bool, deaf: bool) {
-        let clock = self.told_clock(now);
+        let clock = self.advertised_clock(now);
         let settle_secs = self.settle_secs(now, clock);
         let roots = self.roots(now, clock);
         if let Some(roots) = roots {
             let settled = clock.second().minus(u32::from(settle_secs));
-            self.beats.note(now.mono, (to, seq), settled, roots);
+            self.beats.record(now.mono, (to, seq), settled, roots);
         }
         self.post(to, Message::Beat(Beat { seq, clock, settle_secs, once, deaf, roots }), Class::Detector);
         self.locks_beside_beat(now, to);
@@ -472,7 +474,7 @@ impl Gossip {
                 // A member that was alone is found by a cluster that ran without it, as the only seed is after a restart.
                 let has_cluster = from.is_ready && from.cluster.is_some_and(|told| !told.ids.is_empty());
                 if has_cluster && self.roster.living() == 1 {
-                    self.heal.note_unseen_by(now.mono, self.told_clock(now).second(), member.id());
+                    self.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), member.id());
                 }
                 self.admit(now, member, spread);
             }
@@ -502,7 +504,7 @@ impl Gossip {
             self.spread_member(now, known, id, false);
         }
         // A newcomer that crashes before it has sent heartbeats is watched by nobody, so the member that let it in contacts it once.
-        self.detector.contact_at(now.mono + CONTACT_NEWCOMER_AFTER, member.id());
+        self.detector.contact_at(now.mono + NEWCOMER_CONTACT_DELAY, member.id());
         if let Some(welcome) = welcome {
             self.send_join_message(now, member.address(), member.address(), welcome);
             self.locks_beside_welcome(member.id());
@@ -517,8 +519,8 @@ impl Gossip {
         peers: &[(MemberId, SocketAddr)],
     ) {
         let Some(cluster) = from.cluster else { return };
-        if self.join.is_asked(now, from.address) && self.is_clock_far(now, member, from.wall_ms) {
-            self.join.note_unjoinable(now.mono);
+        if self.join.has_pending_hello(now, from.address) && self.is_clock_far(now, member, from.wall_ms) {
+            self.join.record_unjoinable(now.mono);
             return;
         }
         let verdict = self.join.handle_welcome(now, from.address, member, peers, cluster, &self.roster);
@@ -529,7 +531,7 @@ impl Gossip {
             }
             WelcomeVerdict::Contact => {
                 self.merge_member(now, member, Source::Rumor(0));
-                self.heal.note_back(now.mono, member.id());
+                self.heal.record_back(now.mono, member.id());
                 self.detector.contact(now, member.id());
             }
             WelcomeVerdict::Readmitted => {
@@ -580,7 +582,7 @@ impl Gossip {
     }
 
     fn handle_want(&mut self, now: Now, from: MemberId, repair: bool, ids: &[RumorId]) {
-        self.note_wants(from, ids);
+        self.record_wants(from, ids);
         self.roster.index_rumors();
         if repair {
             self.sync.handle_want(now, from, ids);
@@ -603,14 +605,14 @@ impl Gossip {
 
     fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
         let from = sender.id;
-        self.note_ready(from, sender.is_ready);
+        self.record_ready(from, sender.is_ready);
         // The last page makes this member ready before its records are merged.
         for record in &page.records {
             match record {
                 Record::Entry(entry) if entry.version.stamp.is_ahead(now.wall) => {
                     self.join.handle_refused_ahead(entry.version.stamp);
                 }
-                Record::Entry(entry) => self.join.note_entry(entry.version.stamp),
+                Record::Entry(entry) => self.join.record_entry(entry.version.stamp),
                 _ => {}
             }
         }

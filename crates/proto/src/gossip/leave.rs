@@ -10,7 +10,7 @@ use crate::record::Record;
 use crate::time::{Mono, Now};
 
 /// If the end of the spreading is noticed later than this, the host stood still, and some more rounds are needed.
-const LATE: Duration = Duration::from_millis(50);
+const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// How far a leave has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,12 +56,12 @@ impl Gossip {
         self.leave = Leave::Preparing { until: now.mono + timeout, has_locks: true };
         self.begin_handover(now, timeout);
         if !self.locks_leave(now) {
-            self.tell_leave(now);
+            self.announce_leave(now);
         }
     }
 
     /// The locks of this member are released, so the others may hear of its leave.
-    pub(crate) fn tell_leave(&mut self, now: Now) {
+    pub(crate) fn announce_leave(&mut self, now: Now) {
         if let Leave::Preparing { has_locks, .. } = &mut self.leave {
             *has_locks = false;
             self.go_on_leaving(now);
@@ -71,7 +71,7 @@ impl Gossip {
     /// Tells all members that this one leaves, if nothing has to happen before.
     pub(crate) fn go_on_leaving(&mut self, now: Now) {
         let Leave::Preparing { until, has_locks: false } = self.leave else { return };
-        if self.for_messages.are_saying || self.handover_holds() {
+        if self.for_messages.is_draining || self.handover_holds() {
             return;
         }
         self.roster.update_me(now.mono, |me| {
@@ -101,7 +101,7 @@ impl Gossip {
         while self.pack(now) {}
         self.end_handover();
         self.leave = Leave::Done;
-        self.tell(Event::LeaveEnded);
+        self.emit(Event::LeaveEnded);
     }
 
     /// Whether answers, messages or the hand-over keep the leave from ending.
@@ -115,8 +115,8 @@ impl Gossip {
     }
 
     /// Whether the others have heard of the leave and the last writes. Then only those further down the relay tree may still lack them for a moment.
-    fn has_told(&self) -> bool {
-        self.relay.is_done() && !self.rumors.tells_entries()
+    fn has_announced(&self) -> bool {
+        self.relay.is_done() && !self.rumors.is_spreading_entries()
     }
 
     /// How long a rumor is told until all members know it.
@@ -150,7 +150,7 @@ impl Gossip {
     pub(crate) fn leave_deadline(&self) -> Mono {
         let (spread, until) = match self.leave {
             Leave::Running { told, spread, until } => {
-                (spread.map(|spread| if self.has_told() { told } else { spread }), until)
+                (spread.map(|spread| if self.has_announced() { told } else { spread }), until)
             }
             Leave::Preparing { until, has_locks: false } => return until,
             _ => return Mono::FAR,
@@ -161,15 +161,15 @@ impl Gossip {
 
     pub(crate) fn leave_timeout(&mut self, now: Now) {
         if matches!(self.leave, Leave::Preparing { until, has_locks: false } if until <= now.mono) {
-            self.for_messages.are_saying = false;
+            self.for_messages.is_draining = false;
             self.go_on_leaving(now);
         }
         if let Leave::Running { told, spread: Some(spread), until } = self.leave {
-            if told <= now.mono && self.has_told() {
+            if told <= now.mono && self.has_announced() {
                 self.leave = Leave::Running { told, spread: None, until };
             } else if spread <= now.mono {
                 // If the host stood still meanwhile, the leave and the last writes were told less often than necessary.
-                let late = now.mono.since(spread) > LATE && until > now.mono;
+                let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
                 let again = Leave::Running { told, spread: None, until };
                 self.leave = if late { self.running_leave(now, until) } else { again };
             }

@@ -56,11 +56,11 @@ impl Gossip {
     /// A line to this member was opened or has ended.
     pub fn handle_line(&mut self, now: Now, id: MemberId, is_open: bool) {
         self.detector.handle_line(now, id, is_open);
-        self.tell_locks_of_line(id);
+        self.update_locks_line(id);
     }
 
     /// Tells the locks whether this member still lacks the line by which it would witness the exit of another one (`L12`).
-    pub(crate) fn tell_locks_of_line(&mut self, id: MemberId) {
+    pub(crate) fn update_locks_line(&mut self, id: MemberId) {
         let can_witness = self.roster.profile(self.roster.my_id()).is_some_and(|p| p.has_lines())
             && self.roster.profile(id).is_some_and(|p| p.has_lines() && !p.is_forwarded());
         let is_unwatched = can_witness && self.roster.is_living(id) && !self.detector.has_line(id);
@@ -75,8 +75,8 @@ impl Gossip {
     }
 
     /// Members whose ports the host is to check, because another member has found them closed.
-    pub fn take_looks(&mut self) -> Vec<MemberId> {
-        self.detector.take_looks()
+    pub fn take_port_checks(&mut self) -> Vec<MemberId> {
+        self.detector.take_port_checks()
     }
 
     /// The host has found that the process of a member has ended. This member becomes a witness of that.
@@ -86,7 +86,7 @@ impl Gossip {
         }
         self.locks_witnessed(now, id, None);
         if self.roster.is_living(id) {
-            self.note_process_ended(id);
+            self.log_process_exit(id);
             self.accuse_as(now, id, Accuser::witness(self.roster.my_id()));
         }
     }

@@ -19,7 +19,7 @@ pub(super) struct ForMessages {
     /// Whether this member leaves and answers others, or waits for acknowledgements.
     pub(super) are_busy: bool,
     /// Whether this member leaves, and others may lack what it has broadcast.
-    pub(super) are_saying: bool,
+    pub(super) is_draining: bool,
 }
 
 impl Gossip {
@@ -53,7 +53,7 @@ impl Gossip {
     ///
     /// # Errors
     /// [`CallError::UnknownMember`], [`CallError::Gone`]; [`CallError::Left`]: this member has left.
-    pub fn member_to_ask(&self, name: &str) -> Result<Member, CallError> {
+    pub fn request_target(&self, name: &str) -> Result<Member, CallError> {
         self.check_open()?;
         let member = self.member(name).ok_or(CallError::UnknownMember)?;
         match member.liveness {
@@ -69,7 +69,7 @@ impl Gossip {
     ///
     /// # Errors
     /// [`CallError::Tags`]; [`CallError::Left`]: this member has left.
-    pub fn members_to_ask(&self, tags: &Tags) -> Result<BTreeMap<MemberId, Arc<str>>, CallError> {
+    pub fn query_targets(&self, tags: &Tags) -> Result<BTreeMap<MemberId, Arc<str>>, CallError> {
         self.check_open()?;
         check_tags(tags)?;
         let is_asked = |member: &Member| member.liveness.is_living() && has_tags(&member.profile.tags, tags);
@@ -87,8 +87,8 @@ impl Gossip {
         match wanted {
             _ if self.has_stopped() => {}
             ToEngine::Busy(are_busy) => self.for_messages.are_busy = are_busy,
-            ToEngine::Saying(are_saying) => {
-                self.for_messages.are_saying = are_saying;
+            ToEngine::Draining(is_draining) => {
+                self.for_messages.is_draining = is_draining;
                 self.go_on_leaving(now);
             }
             ToEngine::Send { to, message: message @ Message::Leaving(_) } => {
@@ -111,7 +111,7 @@ impl Gossip {
     /// A message has come that the messenger handles.
     pub(crate) fn pass_on(&mut self, from: MemberId, message: Message) {
         if let Some(name) = self.name_of(from) {
-            self.for_messages.waiting.push(FromEngine::Heard { from, name, message });
+            self.for_messages.waiting.push(FromEngine::Received { from, name, message });
         }
     }
 

@@ -25,24 +25,24 @@ mod ephemeral;
 mod handover;
 mod handshakes;
 mod heal;
+mod health;
 mod inbound;
 mod leave;
 mod lines;
 mod locks;
+mod logging;
 mod messages;
-mod notes;
+mod mtu;
+mod notice_limiter;
 mod outbound;
 mod persistence;
 mod ready;
 mod records;
 mod replaced;
-mod signs;
-mod sizes;
+mod seed_check;
 mod staleness;
 #[cfg(test)]
 mod tests;
-mod told;
-mod unseen;
 mod updates;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -64,6 +64,7 @@ use crate::member::{
     RESERVES_STAMPS, SERVES_MANY, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
+use crate::mtu::MtuDiscovery;
 use crate::output::{CallError, Event, Output, StreamId};
 use crate::persistence::Persistence;
 use crate::record::RecordHasher;
@@ -71,7 +72,6 @@ use crate::relay::Relay;
 use crate::rng::Rng;
 use crate::roster::{GENERATION_AHEAD_MAX, Roster};
 use crate::rumors::Rumors;
-use crate::sizes::Sizes;
 use crate::staleness::Staleness;
 use crate::store::Store;
 use crate::sync::Sync;
@@ -84,12 +84,12 @@ use beats::Beats;
 pub use clock::ClockOff;
 pub use handshakes::{SaltedVerdict, StreamReceiver};
 use heal::Heal;
+pub use health::HealthSignals;
 use leave::Leave;
 pub use lines::LineEnd;
+use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
-pub use signs::Signs;
-use told::Told;
-pub use unseen::SeedLook;
+pub use seed_check::SeedCheck;
 pub use updates::{UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
 
 /// Name, address and tags of a new member.
@@ -150,7 +150,7 @@ pub struct Gossip {
     join: Join,
     own_address: OwnAddress,
     observed_addresses: ObservedAddresses,
-    sizes: Sizes,
+    mtu: MtuDiscovery,
     transfer: Transfer,
     acks: ReplicationAcks,
     updates: updates::Updates,
@@ -167,16 +167,16 @@ pub struct Gossip {
     waits_until: Mono,
     traffic: Traffic,
     messages: MessageCounts,
-    notes: notes::Notes,
+    logging: logging::Logging,
     /// What the engine itself counts for the metrics of these components.
     detector_counts: DetectorMetrics,
     rumor_counts: RumorMetrics,
     /// How many changes of users' keys there were.
     changes: u64,
-    told: Told,
+    notice_limiter: NoticeLimiter,
     beats: Beats,
     clock: clock::Clock,
-    reports: signs::Reports,
+    reports: health::Reports,
     heal: Heal,
     leave: Leave,
     handover: handover::Handover,
@@ -230,7 +230,7 @@ impl Gossip {
             join: Join::new(&config, now, &mut rng),
             own_address: OwnAddress::default(),
             observed_addresses: ObservedAddresses::default(),
-            sizes: Sizes::new(limits.datagram_bytes_max, config.bytes_per_second_max),
+            mtu: MtuDiscovery::new(limits.datagram_bytes_max, config.bytes_per_second_max),
             transfer: Transfer::new(&config, now),
             acks: ReplicationAcks::new(now),
             updates: updates::Updates::default(),
@@ -244,14 +244,14 @@ impl Gossip {
             waits_until: now.mono,
             traffic: Traffic::default(),
             messages: MessageCounts::default(),
-            notes: notes::Notes::default(),
+            logging: logging::Logging::default(),
             detector_counts: DetectorMetrics::default(),
             rumor_counts: RumorMetrics::default(),
             changes: 0,
-            told: Told::new(),
+            notice_limiter: NoticeLimiter::new(),
             beats: Beats::default(),
             clock: clock::Clock::default(),
-            reports: signs::Reports::default(),
+            reports: health::Reports::default(),
             heal: Heal::new(),
             leave: Leave::No,
             handover: handover::Handover::default(),
@@ -301,14 +301,14 @@ impl Gossip {
         for member in self.roster.handle_timeout(now.mono) {
             self.retire(now, member.id());
             self.locks_forget(member.id());
-            self.tell(Event::MemberForgotten(member));
+            self.emit(Event::MemberForgotten(member));
         }
     }
 
     /// The next thing that the host has to do. The bytes for `Transmit` and `Send` are put into `buf`, which is cleared first.
     pub fn poll_output(&mut self, now: Now, buf: &mut Vec<u8>) -> Output {
         buf.clear();
-        self.note_lateness(now.mono);
+        self.record_lateness(now.mono);
         // A component whose deadline stays in the past must not keep the host busy: after a few passes it waits for a millisecond.
         let mut passes = 0;
         loop {
@@ -345,7 +345,7 @@ impl Gossip {
     }
 
     /// Queues an event for the user.
-    fn tell(&mut self, event: Event) {
+    fn emit(&mut self, event: Event) {
         match &event {
             Event::MemberJoined(_) => self.detector_counts.joins += 1,
             Event::MemberLeft(_) => self.detector_counts.leaves += 1,
@@ -407,8 +407,12 @@ impl Gossip {
             ("outbox", self.outbox.len, outbound::OUTBOX_MAX),
             ("waits for confirmation", self.acks.len(), crate::acks::WAITERS_MAX),
         ];
-        let heard =
-            self.staleness.tables().into_iter().chain(self.reports.tables()).chain(self.told.tables());
+        let heard = self
+            .staleness
+            .tables()
+            .into_iter()
+            .chain(self.reports.tables())
+            .chain(self.notice_limiter.tables());
         let strangers =
             ("members never synchronised", self.staleness.strangers(), self.config.limits.members_max);
         match tables.into_iter().chain(heard).chain([strangers]).find(|(_, len, max)| len > max) {

@@ -33,15 +33,15 @@ impl Gossip {
                 Write::Member(row) => match self.persistence.restore_cluster(row) {
                     Some(id) => self.join.restore_cluster(id),
                     None if self.persistence.restore(row) => {
-                        let name = self.roster.hasher().place(row.name.as_bytes());
+                        let name = self.roster.hasher().key_hash(row.name.as_bytes());
                         self.join.remember(row.address, row.id, name, &mut self.rng);
                     }
                     None => {}
                 },
                 Write::History(table) => self.staleness.restore(table, &self.roster),
-                Write::Entry { place, entry } => {
+                Write::Entry { key_hash, entry } => {
                     self.staleness.handle_accepted(entry.version.stamp);
-                    self.reports.entries_refused += u64::from(!self.store.restore(now, *place, entry));
+                    self.reports.entries_refused += u64::from(!self.store.restore(now, *key_hash, entry));
                 }
                 Write::NoMember(_) | Write::NoEntry { .. } => {}
             }
@@ -98,7 +98,7 @@ impl Gossip {
     /// Makes a batch if one is due. Returns whether there was one.
     pub(super) fn pack_batch(&mut self, now: Now) -> bool {
         let (noted, taken) = self.store.unsaved_counts();
-        self.persistence.note_changes(now.mono, noted, taken, &self.roster, self.join.cluster_ids());
+        self.persistence.record_changes(now.mono, noted, taken, &self.roster, self.join.cluster_ids());
         self.persistence.await_votes(self.locking.locks.unsaved_votes().0);
         let due = self.persistence.deadline(taken) <= now.mono;
         if due {

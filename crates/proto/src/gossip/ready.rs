@@ -24,8 +24,8 @@ impl Gossip {
     }
 
     /// Notes whether a member is ready that has compared its entries, or gives them.
-    pub(super) fn note_ready(&mut self, id: MemberId, is_ready: bool) {
+    pub(super) fn record_ready(&mut self, id: MemberId, is_ready: bool) {
         let is_believed = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
-        self.join.note_other(id, is_believed);
+        self.join.record_other(id, is_believed);
     }
 }

@@ -94,7 +94,7 @@ impl Gossip {
                     self.rumors.handle_known_record(from, id);
                 }
                 if source == Source::Quiet {
-                    self.tell_successor(from, member);
+                    self.send_successor(from, member);
                 }
                 is_new
             }
@@ -104,7 +104,7 @@ impl Gossip {
 
     /// If an anti-entropy session brought the record of an old run whose newer run has died or left, tells the sender of the newer one
     /// (`S6`). Sessions compare living members only, so nothing else would tell it.
-    fn tell_successor(&mut self, to: MemberId, old: &Member) {
+    fn send_successor(&mut self, to: MemberId, old: &Member) {
         let newer = self.roster.by_name(old.name()).filter(|known| {
             let is_newer = (known.profile.generation, known.id()) > (old.profile.generation, old.id());
             is_newer && !known.liveness.is_living()
@@ -115,7 +115,7 @@ impl Gossip {
     }
 
     /// Tells components that a record has arrived, so that they stop asking for it. Returns whether anti-entropy had asked for it (`S5`).
-    fn note_arrived(&mut self, now: Now, id: RumorId, is_new: bool) -> Arrived {
+    fn record_arrived(&mut self, now: Now, id: RumorId, is_new: bool) -> Arrived {
         self.rumors.handle_arrived(now, id);
         self.transfer.handle_arrived(now, id, &self.roster);
         self.rumor_counts.records_new += u64::from(is_new);
@@ -151,7 +151,7 @@ impl Gossip {
                     self.locks_member(now, id);
                     self.detector.handle_member(now, id, &self.roster, &mut self.rng);
                     if let Some(member) = self.roster.get(id) {
-                        self.tell(Event::MemberUpdated(member));
+                        self.emit(Event::MemberUpdated(member));
                     }
                 }
                 (true, *profile)
@@ -166,7 +166,7 @@ impl Gossip {
                 (false, false)
             }
         };
-        self.note_arrived(now, rumor, is_new);
+        self.record_arrived(now, rumor, is_new);
         if is_new {
             // The replaced record need not be spread any more.
             self.rumors.drop_member(record.name(), rumor);
@@ -224,7 +224,7 @@ impl Gossip {
             && !self.staleness.accepts_old(now, from, page, &self.roster)
             && !self.prolongs_held(now, entry)
         {
-            self.note_arrived(now, rumor, false);
+            self.record_arrived(now, rumor, false);
             self.traffic.dropped_records_refused += 1;
             return false;
         }
@@ -233,7 +233,7 @@ impl Gossip {
         }
         let merged = self.store.merge_hashed(now, entry, &hash);
         let is_new = matches!(merged, MergedEntry::Accepted { .. });
-        let arrived = self.note_arrived(now, rumor, is_new);
+        let arrived = self.record_arrived(now, rumor, is_new);
         if let Source::Relay(span) = source
             && !matches!(merged, MergedEntry::Stale { .. })
         {
@@ -250,9 +250,9 @@ impl Gossip {
                 let back = self.dropped.remove(&entry.key);
                 let renewed = before.is_some_and(|b| b.live && b.renewed);
                 if !renewed && (back != Some(entry.version) || entry.tombstone) {
-                    self.tell_arrived(&entry, back.is_some() || before.is_some_and(|b| b.live));
+                    self.emit_arrived(&entry, back.is_some() || before.is_some_and(|b| b.live));
                 }
-                self.join.note_entry(entry.version.stamp);
+                self.join.record_entry(entry.version.stamp);
                 self.confirm_changed(&entry);
                 self.handover_changed(now, &entry, rumor);
                 let hop = match source {
@@ -274,14 +274,14 @@ impl Gossip {
             MergedEntry::Known => {}
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
-                self.note_refused(now, from, entry, why);
+                self.log_refusal(now, from, entry, why);
             }
         }
         is_new
     }
 
     /// Tells watchers of a change of a user's key. `had`: they knew a value before.
-    pub(super) fn tell_change(&mut self, entry: &Arc<Entry>, had: bool) {
+    pub(super) fn emit_change(&mut self, entry: &Arc<Entry>, had: bool) {
         let kind = match (entry.tombstone, entry.ttl_ms.is_some()) {
             (false, _) => ChangeKind::Set,
             (true, true) => ChangeKind::Expire,
@@ -291,12 +291,12 @@ impl Gossip {
             return;
         }
         let origin = self.roster.profile(entry.version.writer).map(|p| p.name.clone());
-        self.tell_numbered(kind, entry.clone(), origin);
+        self.emit_numbered(kind, entry.clone(), origin);
     }
 
-    pub(super) fn tell_numbered(&mut self, kind: ChangeKind, entry: Arc<Entry>, origin: Option<Arc<str>>) {
+    pub(super) fn emit_numbered(&mut self, kind: ChangeKind, entry: Arc<Entry>, origin: Option<Arc<str>>) {
         self.changes += 1;
-        self.tell(Event::StateChanged(Change { number: self.changes, kind, entry, origin }));
+        self.emit(Event::StateChanged(Change { number: self.changes, kind, entry, origin }));
     }
 
     /// Number of the latest [`Change`], whether or not the user was told of it.
@@ -308,14 +308,14 @@ impl Gossip {
     pub(super) fn expire(&mut self, now: Now) {
         let ended = self.store.handle_timeout(now);
         if self.store.take_revived_ephemerals() {
-            self.tell_writers();
+            self.update_live_writers();
         }
         for entry in ended.into_iter().chain(self.store.take_announcements()) {
             // A newer value has come since, and watchers know it.
             if entry.tombstone == self.store.has_value(now, &entry.key) {
                 continue;
             }
-            self.tell_change(&entry, true);
+            self.emit_change(&entry, true);
         }
     }
 

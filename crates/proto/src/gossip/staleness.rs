@@ -13,9 +13,9 @@ use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 
 impl Gossip {
     /// Notes that this member's entries equalled those of `peer` as of the second `settled`.
-    pub(super) fn note_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
+    pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
         self.staleness.handle_match(now, peer, settled, &self.roster);
-        self.heal.note_match(now.mono, peer, settled);
+        self.heal.record_match(now.mono, peer, settled);
         // If this member's clock is far behind, it refuses newer entries, so a match for such a second does not show that it has all.
         if settled <= now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32) {
             self.join.handle_match(now, peer, settled, how);
@@ -26,15 +26,15 @@ impl Gossip {
     pub(super) fn may_exchange_old(&mut self, now: Now, peer: MemberId) -> bool {
         let near = self.staleness.may_exchange_old(now, peer, &self.roster);
         if !near {
-            self.ask_history(now, peer);
+            self.request_history(now, peer);
         }
         near
     }
 
     /// Sends HISTORY to `peer`, or to the member whose state this one is taking over.
-    pub(super) fn ask_history(&mut self, now: Now, peer: MemberId) {
+    pub(super) fn request_history(&mut self, now: Now, peer: MemberId) {
         let peer = self.staleness.history_partner(peer);
-        if let Some(message) = self.staleness.ask(now, peer, &self.roster) {
+        if let Some(message) = self.staleness.next_request(now, peer, &self.roster) {
             self.transfer.send(now, peer, message, &self.roster);
         }
     }
@@ -61,7 +61,7 @@ impl Gossip {
         }
         match verdict {
             Reconciliation::Agree if asked && !self.join.is_joining() => {
-                self.heal.note_back(now.mono, from);
+                self.heal.record_back(now.mono, from);
                 self.detector.confirm(now, from);
             }
             Reconciliation::Later | Reconciliation::Agree | Reconciliation::Win => {}
@@ -83,7 +83,7 @@ impl Gossip {
         self.beats.clear();
         let living: Vec<MemberId> = self.roster.living_ids().collect();
         living.into_iter().for_each(|id| self.sync.handle_gone(now, id));
-        self.tell(Event::Rejoined { dropped });
+        self.emit(Event::Rejoined { dropped });
         let Some(member) = self.roster.get(winner) else { return };
         let known = self.roster.me().profile.generation.0.saturating_add(1);
         let generation = Generation(known.max(now.wall.0).min(Generation::MAX.0));
@@ -97,7 +97,7 @@ impl Gossip {
         for (key, version) in std::mem::take(&mut self.dropped) {
             let entry = Entry { key, value: Arc::default(), version, tombstone: true, ttl_ms: None };
             let origin = self.roster.profile(version.writer).map(|p| p.name.clone());
-            self.tell_numbered(ChangeKind::Delete, Arc::new(entry), origin);
+            self.emit_numbered(ChangeKind::Delete, Arc::new(entry), origin);
         }
     }
 }

@@ -19,22 +19,22 @@ use crate::wire::{CLUSTER_IDS_MAX, Cluster, Message};
 const OTHER_CLUSTERS_MAX: usize = 256;
 
 /// How long such an address is remembered. Meanwhile nobody is looked for there.
-const OTHER_CLUSTERS_FOR: Duration = Duration::from_secs(3_600);
+const OTHER_CLUSTERS_TTL: Duration = Duration::from_secs(3_600);
 
 /// The time between two such tellings.
-const TELL_GAP: Duration = Duration::from_secs(1);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many times a member tells others of a new identity.
-const TELL_TIMES: u32 = 3;
+const ANNOUNCEMENTS: u32 = 3;
 
 /// A member that has looked for others for less than this may belong to a cluster that has only begun, and finds the rest of it.
 const BEGINNING: Duration = Duration::from_secs(60);
 
 /// If that member has told none, every other one draws an identity after this time and a random part of it.
-const DRAW_ID_LATER: Duration = Duration::from_secs(60);
+const DRAW_ID_FALLBACK_DELAY: Duration = Duration::from_secs(60);
 
 /// If nobody knows an identity of the cluster, the member with the smallest id draws one this long after it has joined.
-const DRAW_ID_AFTER: Duration = Duration::from_secs(5);
+const DRAW_ID_DELAY: Duration = Duration::from_secs(5);
 
 /// What a member knows of its cluster's identity.
 pub(super) struct Identity {
@@ -45,8 +45,8 @@ pub(super) struct Identity {
     /// Whether it does so even if its id is not the smallest.
     draws_anyway: bool,
     /// When to tell others of a new identity, and how often.
-    tell_at: Mono,
-    tellings_left: u32,
+    announce_at: Mono,
+    announcements_left: u32,
     /// Addresses at which a member of another cluster answered.
     other_clusters: Recent<SocketAddr>,
 }
@@ -57,14 +57,14 @@ impl Identity {
             ids: Vec::new(),
             draw_at: Mono::FAR,
             draws_anyway: false,
-            tell_at: Mono::FAR,
-            tellings_left: 0,
-            other_clusters: Recent::new(OTHER_CLUSTERS_MAX, OTHER_CLUSTERS_FOR),
+            announce_at: Mono::FAR,
+            announcements_left: 0,
+            other_clusters: Recent::new(OTHER_CLUSTERS_MAX, OTHER_CLUSTERS_TTL),
         }
     }
 
     pub(super) fn deadline(&self) -> Mono {
-        self.draw_at.min(self.tell_at)
+        self.draw_at.min(self.announce_at)
     }
 
     /// Adds identities and returns whether any is new. If there are too many, the smallest ones stay, which are the same on all members.
@@ -124,7 +124,7 @@ impl Join {
         theirs: &Cluster,
         roster: &Roster,
     ) -> bool {
-        let mine = roster.hasher().place(roster.me().name().as_bytes());
+        let mine = roster.hasher().key_hash(roster.me().name().as_bytes());
         // Neither cluster has drawn an identity yet, but each side has met a member at the other's address.
         let both_new = theirs.ids.is_empty() && self.identity.ids.is_empty() && theirs.name != 0;
         let fits = theirs.named
@@ -135,14 +135,14 @@ impl Join {
         if fits {
             self.take_ids(now, &theirs.ids, Some(at));
         } else {
-            self.note_other_cluster(now, at);
+            self.record_other_cluster(now, at);
         }
         fits
     }
 
     /// Hash of the name of the member that is known at this address, from this run or an earlier one.
     fn name_at(&self, at: SocketAddr, roster: &Roster) -> Option<u64> {
-        let name = roster.name_at(at).map(|name| roster.hasher().place(name.as_bytes()));
+        let name = roster.name_at(at).map(|name| roster.hasher().key_hash(name.as_bytes()));
         name.or_else(|| self.seeds.name_at(at))
     }
 
@@ -158,7 +158,7 @@ impl Join {
         let Some(p) = self.pending.get(&at) else { return true };
         let named = self.seeds.is_named(p.target);
         let known = self.knows_answerer(at, p, roster);
-        let by = roster.hasher().place(by.name().as_bytes());
+        let by = roster.hasher().key_hash(by.name().as_bytes());
         let there = self.name_at(at, roster);
         let both_new = theirs.ids.is_empty() && self.identity.ids.is_empty() && there.is_some();
         let fits =
@@ -166,7 +166,7 @@ impl Join {
         if fits {
             self.take_ids(now, &theirs.ids, Some(at));
         } else {
-            self.note_other_cluster(now, at);
+            self.record_other_cluster(now, at);
         }
         fits
     }
@@ -184,8 +184,8 @@ impl Join {
         let had_none = self.identity.ids.is_empty();
         let joins = had_none && self.phase != Phase::Joined;
         if self.identity.add(ids) && !joins {
-            self.identity.tell_at = now;
-            self.identity.tellings_left = TELL_TIMES;
+            self.identity.announce_at = now;
+            self.identity.announcements_left = ANNOUNCEMENTS;
             if !had_none && self.readiness.since + BEGINNING <= now {
                 self.actions.push_back(JoinAction::Merged { from });
             }
@@ -194,14 +194,14 @@ impl Join {
 
     /// CLUSTER with a refusal, the answer to a HELLO: the member at this address belongs to another cluster.
     pub fn handle_refused(&mut self, now: Now, from: SocketAddr) {
-        if self.is_asked(now, from) {
+        if self.has_pending_hello(now, from) {
             take_out(&mut self.pending, &from);
-            self.note_other_cluster(now.mono, from);
+            self.record_other_cluster(now.mono, from);
         }
     }
 
     /// Remembers that a member of another cluster is at this address. Users are told when it is new.
-    fn note_other_cluster(&mut self, now: Mono, at: SocketAddr) {
+    fn record_other_cluster(&mut self, now: Mono, at: SocketAddr) {
         if self.identity.other_clusters.insert_new(now, at) {
             self.actions.push_back(JoinAction::OtherCluster { at });
         }
@@ -230,7 +230,7 @@ impl Join {
     /// Called when this member has joined. If it has learnt no identity, it will draw one later.
     pub fn await_cluster_id(&mut self, now: Mono) {
         if self.identity.ids.is_empty() {
-            self.identity.draw_at = now + DRAW_ID_AFTER;
+            self.identity.draw_at = now + DRAW_ID_DELAY;
             self.identity.draws_anyway = false;
         }
     }
@@ -246,13 +246,14 @@ impl Join {
                 self.take_ids(now, &[rng.u64().max(1)], None);
             } else {
                 self.identity.draws_anyway = true;
-                self.identity.draw_at = now + DRAW_ID_LATER + rng.up_to(DRAW_ID_LATER);
+                self.identity.draw_at = now + DRAW_ID_FALLBACK_DELAY + rng.up_to(DRAW_ID_FALLBACK_DELAY);
             }
         }
-        if self.identity.tell_at <= now {
-            self.identity.tellings_left = self.identity.tellings_left.saturating_sub(1);
-            self.identity.tell_at = if self.identity.tellings_left > 0 { now + TELL_GAP } else { Mono::FAR };
-            self.actions.push_back(JoinAction::TellCluster);
+        if self.identity.announce_at <= now {
+            self.identity.announcements_left = self.identity.announcements_left.saturating_sub(1);
+            self.identity.announce_at =
+                if self.identity.announcements_left > 0 { now + ANNOUNCE_INTERVAL } else { Mono::FAR };
+            self.actions.push_back(JoinAction::AnnounceCluster);
         }
     }
 }

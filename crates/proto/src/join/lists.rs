@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::pull::{Pull, PullSource, TRIES_MAX};
-use super::ready::PULL_AGAIN;
+use super::ready::PULL_RETRY_INTERVAL;
 use super::{CONTACTS, HelloReason, Join, JoinAction, PEERS_MAX, Phase, PullProgress};
 use crate::member::{Member, MemberId};
 use crate::record::Tree;
@@ -51,12 +51,12 @@ impl Join {
         self.welcomed_by = Some(welcomed);
         let source = self.peers.first().map_or(welcomed, |peer| PullSource::new(*peer, false));
         self.pull = Some(Pull::new(Tree::Members, source));
-        self.ask_to_spread(now, source, roster);
+        self.request_spread(now, source, roster);
         self.send_pull(now, roster);
     }
 
     /// Asks the source to tell all others of this member, if no member does so yet.
-    fn ask_to_spread(&mut self, now: Mono, source: PullSource, roster: &Roster) {
+    fn request_spread(&mut self, now: Mono, source: PullSource, roster: &Roster) {
         if source.admitted && self.pull.as_ref().is_some_and(|p| !p.is_spread) {
             self.send_hello(now, source.address, HelloReason::Source, true, roster);
         }
@@ -88,7 +88,7 @@ impl Join {
         let Some(pull) = self.pull.as_mut() else { return };
         let (tree, source, cursor) = (pull.tree, pull.source, pull.cursor);
         let streaming = source.admitted && pull.wants_stream();
-        pull.note_asked(now, streaming);
+        pull.record_pull_sent(now, streaming);
         if !source.admitted {
             self.send_hello(now, source.address, HelloReason::Source, true, roster);
             return;
@@ -157,7 +157,7 @@ impl Join {
         match peer.or_else(|| self.welcomed_by.filter(|s| fit(s.id))) {
             Some(next) => {
                 pull.change_source(next);
-                self.ask_again(now, roster);
+                self.resend_pull(now, roster);
             }
             None => {
                 let source = (pull.tree == Tree::Entries && pull.is_empty()).then_some(pull.source.id);
@@ -214,8 +214,8 @@ impl Join {
             return self.actions.push_back(JoinAction::PulledAgain);
         }
         self.phase = Phase::Joined;
-        (self.readiness.joined_at, self.readiness.pull_at) = (now, now + PULL_AGAIN);
-        self.readiness.pull_ready_at = if self.holds_entries { now + PULL_AGAIN } else { now };
+        (self.readiness.joined_at, self.readiness.pull_at) = (now, now + PULL_RETRY_INTERVAL);
+        self.readiness.pull_ready_at = if self.holds_entries { now + PULL_RETRY_INTERVAL } else { now };
         self.actions.push_back(JoinAction::Joined);
         self.end_join_call(true);
     }
@@ -266,13 +266,13 @@ impl Join {
             let same = PullSource { stream_failed: false, ..pull.source };
             let next = next.unwrap_or(same);
             pull.change_source(next);
-            self.ask_to_spread(now, next, roster);
+            self.request_spread(now, next, roster);
         }
-        self.ask_again(now, roster);
+        self.resend_pull(now, roster);
     }
 
     /// Sends a PULL again, or HELLO if the source is no longer living, because a new process at its address must let this member in first.
-    fn ask_again(&mut self, now: Mono, roster: &Roster) {
+    fn resend_pull(&mut self, now: Mono, roster: &Roster) {
         if let Some(pull) = self.pull.as_mut() {
             pull.source.admitted &= roster.is_living(pull.source.id);
         }

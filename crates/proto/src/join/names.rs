@@ -16,7 +16,7 @@ pub const HOP_REFUSED: u8 = 254;
 pub(super) const QUESTIONS: u32 = 4;
 
 /// Least time between two unasked-for records with this member's name that make it ask their owner.
-const UNASKED_GAP: Duration = Duration::from_secs(10);
+const OWNER_QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Most newcomers that wait until the owner of their name has been asked. Further ones have to send HELLO again.
 const ADMISSIONS_MAX: usize = 64;
@@ -49,12 +49,12 @@ pub(super) struct NameProbes {
     rival: Option<Rival>,
     admissions: Vec<Admission>,
     /// When this member last looked for a newer owner of its name because of a record that it had not asked for.
-    last_unasked: Option<Mono>,
+    owner_queried_at: Option<Mono>,
 }
 
 impl NameProbes {
     pub(super) fn new(question_gap: Duration) -> NameProbes {
-        NameProbes { question_gap, rival: None, admissions: Vec::new(), last_unasked: None }
+        NameProbes { question_gap, rival: None, admissions: Vec::new(), owner_queried_at: None }
     }
 
     pub(super) fn deadline(&self) -> Mono {
@@ -82,10 +82,10 @@ impl Join {
         let probe = Probe { id: owner.id(), questions_left: QUESTIONS, next_at: now };
         let newcomer = newcomer.clone();
         self.names.admissions.push(Admission { newcomer, owner, seq: rng.u32(), probe });
-        self.ask_owners(now);
+        self.query_owners(now);
     }
 
-    fn ask_owners(&mut self, now: Mono) {
+    fn query_owners(&mut self, now: Mono) {
         let gap = self.names.question_gap;
         let mut silent = Vec::new();
         self.names.admissions.retain_mut(|a| {
@@ -106,7 +106,7 @@ impl Join {
         self.actions.extend(silent);
     }
 
-    fn ask_rival(&mut self, now: Now, roster: &Roster) {
+    fn query_rival(&mut self, now: Now, roster: &Roster) {
         let gap = self.names.question_gap;
         let Some(rival) = self.names.rival.as_mut().filter(|o| o.probe.next_at <= now.mono) else { return };
         if rival.probe.questions_left == 0 {
@@ -123,8 +123,8 @@ impl Join {
     }
 
     pub(super) fn handle_names_timeout(&mut self, now: Now, roster: &Roster) {
-        self.ask_owners(now.mono);
-        self.ask_rival(now, roster);
+        self.query_owners(now.mono);
+        self.query_rival(now, roster);
     }
 
     /// Joins again under a generation that is higher than `beaten`.
@@ -153,7 +153,7 @@ impl Join {
     }
 
     /// Notes that the member `from` is running, because an authentic datagram came from it. This ends the questions to it (`J2`).
-    pub fn handle_heard(&mut self, now: Now, from: MemberId) {
+    pub fn handle_sender_alive(&mut self, now: Now, from: MemberId) {
         let _ = now;
         if self.names.rival.as_ref().is_some_and(|o| o.probe.id == from)
             && let Some(rival) = self.names.rival.take()
@@ -177,7 +177,7 @@ impl Join {
     /// member only if nobody has let it in yet; otherwise the older run is told of this one. A newer run is asked whether it is running.
     pub fn handle_refusal(&mut self, now: Now, from: SocketAddr, record: &Member, roster: &Roster) {
         let me = roster.me();
-        let asked = self.is_asked(now, from);
+        let asked = self.has_pending_hello(now, from);
         let mine = record.name() == me.name() && record.id() != me.id();
         let older = (record.profile.generation, record.id()) < (me.profile.generation, me.id());
         // An earlier run at this member's own address has ended. Such a refusal was meant for the generation that this member had before.
@@ -203,9 +203,9 @@ impl Join {
     /// Whether an unasked-for record may make this member ask its owner now. This is limited, because anybody could otherwise make it
     /// send to other addresses (`J6`).
     fn may_follow_unasked(&mut self, now: Mono) -> bool {
-        let is_due = self.names.last_unasked.is_none_or(|at| now.since(at) >= UNASKED_GAP);
+        let is_due = self.names.owner_queried_at.is_none_or(|at| now.since(at) >= OWNER_QUERY_INTERVAL);
         if is_due {
-            self.names.last_unasked = Some(now);
+            self.names.owner_queried_at = Some(now);
         }
         is_due
     }
@@ -226,6 +226,6 @@ impl Join {
         }
         let probe = Probe { id: record.id(), questions_left: QUESTIONS, next_at: now.mono };
         self.names.rival = Some(Rival { record: record.clone(), probe });
-        self.ask_rival(now, roster);
+        self.query_rival(now, roster);
     }
 }

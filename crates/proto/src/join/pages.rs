@@ -8,9 +8,9 @@ use crate::roster::Roster;
 use crate::time::Mono;
 use crate::wire::{Page, claim_bytes, record_bytes};
 
-/// With more members than this, the sorted list is rebuilt at most every [`REBUILD_GAP`]. Newcomers learn of later changes by rumors.
+/// With more members than this, the sorted list is rebuilt at most every [`REBUILD_INTERVAL`]. Newcomers learn of later changes by rumors.
 const REBUILD_ALWAYS_UP_TO: usize = 512;
-const REBUILD_GAP: Duration = Duration::from_millis(100);
+const REBUILD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Bytes of a PAGE message without its records: kind, length, tree, from, next, last, two counts.
 const PAGE_OVERHEAD_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 2 * 3;
@@ -27,7 +27,7 @@ impl MemberOrder {
     fn refresh(&mut self, now: Mono, roster: &Roster) {
         let fresh = self.roster_changes.is_some()
             && self.order.len() > REBUILD_ALWAYS_UP_TO
-            && now.since(self.built_at) < REBUILD_GAP;
+            && now.since(self.built_at) < REBUILD_INTERVAL;
         if self.roster_changes == Some(roster.changes()) || fresh {
             return;
         }
@@ -38,7 +38,7 @@ impl MemberOrder {
         self.order.extend(
             roster
                 .living_ids()
-                .filter_map(|id| Some((hasher.place(roster.profile(id)?.name.as_bytes()), id))),
+                .filter_map(|id| Some((hasher.key_hash(roster.profile(id)?.name.as_bytes()), id))),
         );
         self.order.sort_unstable();
     }
@@ -62,14 +62,14 @@ impl MemberOrder {
             claims: Vec::new(),
         };
         let mut bytes = PAGE_OVERHEAD_BYTES;
-        let start = self.order.partition_point(|&(place, _)| place < from);
-        for &(place, id) in self.order.iter().skip(start) {
+        let start = self.order.partition_point(|&(key_hash, _)| key_hash < from);
+        for &(key_hash, id) in self.order.iter().skip(start) {
             let Some(member) = roster.get(id).filter(|m| m.liveness.is_living()) else { continue };
             let claim = claim_of(id);
             let record = Record::Member(member);
             let more = record_bytes(&record) + claim.as_ref().map_or(0, claim_bytes);
             if bytes + more > bytes_max && !page.records.is_empty() {
-                page.next = place.max(from.saturating_add(1));
+                page.next = key_hash.max(from.saturating_add(1));
                 page.last = false;
                 break;
             }

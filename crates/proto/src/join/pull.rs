@@ -16,13 +16,13 @@ const DATAGRAM_LIVING_MAX: f64 = 200.0;
 /// The wait before a PULL is repeated grows by this with each try.
 const RETRY_STEP: Duration = Duration::from_millis(200);
 /// The first wait for a source to answer a HELLO. It doubles three times.
-const LET_IN_STEP: Duration = Duration::from_millis(100);
+const ADMISSION_TIMEOUT: Duration = Duration::from_millis(100);
 /// Most tries with one source.
 pub(super) const TRIES_MAX: u32 = 4;
 /// Most pages that are noted although an earlier one is missing.
 const LATER_PAGES_MAX: usize = 64;
 /// A stream that brings no page for this long counts as broken.
-const STREAM_STALL: Duration = Duration::from_secs(10);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The member from which a list is pulled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -111,7 +111,7 @@ impl Pull {
     }
 
     /// Notes that a PULL is sent now.
-    pub(super) fn note_asked(&mut self, now: Mono, streaming: bool) {
+    pub(super) fn record_pull_sent(&mut self, now: Mono, streaming: bool) {
         self.streaming = streaming;
         self.pages = 0;
         self.restart_wait(now);
@@ -121,11 +121,11 @@ impl Pull {
     pub(super) fn restart_wait(&mut self, now: Mono) {
         self.retry_at = now
             + if self.streaming {
-                STREAM_STALL
+                STREAM_TIMEOUT
             } else if self.source.admitted {
                 RETRY_STEP * (1 + self.tries)
             } else {
-                LET_IN_STEP * (1 << self.tries_total.min(3))
+                ADMISSION_TIMEOUT * (1 << self.tries_total.min(3))
             };
     }
 

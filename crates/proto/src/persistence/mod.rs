@@ -1,6 +1,6 @@
 //! Decides what is saved on disk, and when. The host writes one batch at a time; changes are gathered meanwhile.
 //!
-//! A write waits at most [`GATHER_FOR`] for others to share its batch, and not at all while a caller waits for it to be saved. If the
+//! A write waits at most [`BATCH_DELAY`] for others to share its batch, and not at all while a caller waits for it to be saved. If the
 //! disk is slower than the writes, each key waits once and is saved with its newest value.
 
 pub mod rows;
@@ -18,16 +18,16 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now, Second, Stamp};
 
 /// How long writes are gathered when nobody waits for them to be saved.
-pub const GATHER_FOR: Duration = Duration::from_millis(100);
+pub const BATCH_DELAY: Duration = Duration::from_millis(100);
 /// Most entries in a batch.
 pub const ROWS_MAX: usize = 4_096;
 /// Most bytes of entries in a batch, approximately. A single entry may be longer.
 pub const BYTES_MAX: usize = 1 << 20;
 /// Changes of members are saved after this time.
-const SAVE_MEMBERS_AFTER: Duration = Duration::from_secs(2);
+const SAVE_MEMBERS_DELAY: Duration = Duration::from_secs(2);
 /// The times at which other members were last synchronised are saved this often, and more often if tombstones live for less than a few
 /// hours. After a restart a member learns from them how long it was away (`S7`).
-const HISTORY_EVERY: Duration = Duration::from_secs(600);
+const HISTORY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Name of the row that holds an identity of the cluster.
 fn cluster_row(id: u64) -> Arc<str> {
@@ -77,7 +77,7 @@ impl Persistence {
         Persistence {
             forget_after: config.forget_dead_after,
             members_max: config.limits.members_max,
-            history_every: HISTORY_EVERY.min(config.tombstone_lifetime / 16),
+            history_every: HISTORY_INTERVAL.min(config.tombstone_lifetime / 16),
             history_at: now.mono,
             ..Persistence::default()
         }
@@ -141,9 +141,9 @@ impl Persistence {
         self.members_since = None;
     }
 
-    /// Notes that a caller waits until the first `noted` changes of entries are on disk.
-    pub fn await_saved(&mut self, noted: u64) {
-        self.awaited = self.awaited.max(noted);
+    /// Notes that a caller waits until the first `changes_made` changes of entries are on disk.
+    pub fn await_saved(&mut self, changes_made: u64) {
+        self.awaited = self.awaited.max(changes_made);
     }
 
     /// Notes whether a vote waits to be saved.
@@ -156,12 +156,19 @@ impl Persistence {
         self.saved
     }
 
-    /// Notes whether anything waits to be saved. Of `noted` changes of entries, `taken` are in a batch already.
-    pub fn note_changes(&mut self, now: Mono, noted: u64, taken: u64, roster: &Roster, clusters: &[u64]) {
+    /// Notes whether anything waits to be saved. Of `changes_made` changes of entries, `taken` are in a batch already.
+    pub fn record_changes(
+        &mut self,
+        now: Mono,
+        changes_made: u64,
+        taken: u64,
+        roster: &Roster,
+        clusters: &[u64],
+    ) {
         if !self.on {
             return;
         }
-        if noted > taken {
+        if changes_made > taken {
             self.waiting_since.get_or_insert(now);
         }
         if self.roster_changes != Some(roster.changes()) || self.clusters != clusters {
@@ -169,7 +176,7 @@ impl Persistence {
         }
     }
 
-    /// When the next batch is due, as of the last [`Persistence::note_changes`].
+    /// When the next batch is due, as of the last [`Persistence::record_changes`].
     pub fn deadline(&self, taken: u64) -> Mono {
         if !self.on || self.under_way.is_some() {
             return Mono::FAR;
@@ -177,8 +184,8 @@ impl Persistence {
         if self.awaited > taken || self.urgent {
             return Mono(0);
         }
-        let entries = self.waiting_since.map_or(Mono::FAR, |since| since + GATHER_FOR);
-        let members = self.members_since.map_or(Mono::FAR, |since| since + SAVE_MEMBERS_AFTER);
+        let entries = self.waiting_since.map_or(Mono::FAR, |since| since + BATCH_DELAY);
+        let members = self.members_since.map_or(Mono::FAR, |since| since + SAVE_MEMBERS_DELAY);
         entries.min(members).min(self.history_at + self.history_every)
     }
 
@@ -246,12 +253,12 @@ impl Persistence {
         });
     }
 
-    /// Completes a batch, which the host then writes. `noted` changes of entries were made so far, and the first `taken` of them are in
+    /// Completes a batch, which the host then writes. `changes_made` changes of entries were made so far, and the first `taken` of them are in
     /// this batch or earlier ones.
-    pub fn finish_batch(&mut self, writes: Vec<Write>, noted: u64, taken: u64) -> Batch {
+    pub fn finish_batch(&mut self, writes: Vec<Write>, changes_made: u64, taken: u64) -> Batch {
         self.seq += 1;
         self.under_way = Some((self.seq, taken));
-        if noted == taken {
+        if changes_made == taken {
             self.waiting_since = None;
         }
         Batch { seq: self.seq, writes }

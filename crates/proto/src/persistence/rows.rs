@@ -54,10 +54,10 @@ pub enum Write {
     Member(Acquaintance),
     /// Removes the row of the member with this name.
     NoMember(Arc<str>),
-    /// The newest version of a key, by the place of the key ([`crate::record::RecordHasher::place`]).
-    Entry { place: u64, entry: Arc<Entry> },
+    /// The newest version of a key, by the place of the key ([`crate::record::RecordHasher::key_hash`]).
+    Entry { key_hash: u64, entry: Arc<Entry> },
     /// Removes the row of the key with this place.
-    NoEntry { place: u64 },
+    NoEntry { key_hash: u64 },
 }
 
 /// Rows to be written together: after a crash all of them are on disk or none.

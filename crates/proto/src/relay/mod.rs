@@ -39,7 +39,7 @@ use crate::roster::{Roster, place_of};
 use crate::time::Mono;
 use crate::wire::{HEADER_BYTES, HEADER_RELAYS, Message, RelayGroup, Span, record_message_bytes};
 
-use neighbours::{IdToTell, Neighbours};
+use neighbours::{Neighbours, PendingId};
 use pace::Pace;
 use records::{Purpose, RecordCopy, RelayRecord, WaitingEntries};
 use underway::UnderWay;
@@ -50,19 +50,19 @@ const SPAN_BYTES: usize = 8;
 /// Bytes of a RELAY with one group and its span.
 const RELAY_BYTES_MAX: usize = RELAY_BYTES + GROUP_BYTES + SPAN_BYTES;
 /// Age at which an id leaves in a datagram of its own.
-const TELL_AT_AGE: Duration = Duration::from_secs(1);
+const ID_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Only a record that waited for longer than this is looked up again before it leaves, in case a newer version has replaced it.
 const RECHECK_FROM_AGE: Duration = Duration::from_millis(10);
 /// Hop count of a RECORD sent along the tree. It makes members of older versions announce the record's id and not push it (`T13`).
 pub const HOP_RELAYED: u8 = 199;
 
 /// How long this member remembers the span with which a record came (`T8`). Its sender gives up earlier.
-const SPANS_KEPT_FOR: Duration = Duration::from_secs(4);
+const SPAN_TTL: Duration = Duration::from_secs(4);
 /// Most records whose span is remembered. When full, the oldest is forgotten; if its acknowledgement was lost, the members of that span
 /// get the record a second time.
 const SPANS_MAX: usize = 16_384;
 /// Most ids of records that the next member of the ring is still to be told. When full, the oldest is left to anti-entropy.
-const IDS_TO_TELL_MAX: usize = 16_384;
+const PENDING_IDS_MAX: usize = 16_384;
 /// Most records that wait to be passed on; that happens as soon as all messages of a datagram are handled.
 const TO_PASS_ON_MAX: usize = 16_384;
 /// Least time between two batches of records of newcomers. Records that leave together share datagrams on their whole way.
@@ -124,7 +124,7 @@ pub struct Relay {
     spans: BTreeMap<RumorId, Span>,
     spans_by_age: VecDeque<(Mono, RumorId)>,
     /// Ids of new records that the next member of the ring is still to be told, oldest first (`T11`).
-    ids_to_tell: VecDeque<IdToTell>,
+    pending_ids: VecDeque<PendingId>,
     spreader: Option<Spreader>,
     /// What RELAY said of those RECORDs of the current datagram that are still to be handled.
     arriving: VecDeque<RelayGroup>,
@@ -240,7 +240,7 @@ impl Relay {
         self.arriving = groups.into();
         let ack_delay = self.pace.ack_delay(now);
         if let Some(neighbour) = self.neighbours.get_or_add(now, from) {
-            neighbour.heard_from();
+            neighbour.record_received();
             neighbour.acknowledge(number, self.refusing);
             self.neighbours.schedule(from, now + ack_delay);
         }
@@ -281,7 +281,7 @@ impl Relay {
         }
         self.spans_by_age.push_back((now, id));
         while let Some(&(at, old)) = self.spans_by_age.front()
-            && (at + SPANS_KEPT_FOR < now || self.spans_by_age.len() > SPANS_MAX)
+            && (at + SPAN_TTL < now || self.spans_by_age.len() > SPANS_MAX)
         {
             self.spans_by_age.pop_front();
             self.spans.remove(&old);
@@ -291,17 +291,17 @@ impl Relay {
 
     /// Notes an id that the next member of the ring is to be told (`T11`).
     fn queue_id(&mut self, now: Mono, tree: Tree, id: RumorId) {
-        if self.ids_to_tell.len() >= IDS_TO_TELL_MAX {
-            self.ids_to_tell.pop_front();
+        if self.pending_ids.len() >= PENDING_IDS_MAX {
+            self.pending_ids.pop_front();
         }
-        self.ids_to_tell.push_back((now, tree, id));
+        self.pending_ids.push_back((now, tree, id));
     }
 
     /// RELAYED: `from` received the datagrams with these numbers. `refused`: it does not pass their records on, so this member does it
     /// (`T12`).
     pub fn handle_relayed(&mut self, now: Mono, from: MemberId, refused: bool, numbers: &[u16]) {
         if let Some(neighbour) = self.neighbours.get_mut(from) {
-            neighbour.heard_from();
+            neighbour.record_received();
         }
         for &number in numbers {
             let Some(sent) = self.under_way.take_answered(from, number) else {
@@ -310,12 +310,12 @@ impl Relay {
                 if let (Some(took), Some(neighbour)) =
                     (self.under_way.take_late_round_trip(now, from, number), self.neighbours.get_mut(from))
                 {
-                    neighbour.note_late_round_trip(took);
+                    neighbour.record_late_round_trip(took);
                 }
                 continue;
             };
             if let Some(neighbour) = self.neighbours.get_mut(from) {
-                neighbour.note_round_trip(now.since(sent.sent_at));
+                neighbour.record_round_trip(now.since(sent.sent_at));
                 if neighbour.has_ids() {
                     self.neighbours.schedule(from, now);
                 }
@@ -334,7 +334,7 @@ impl Relay {
         }
         let begins = !self.to_pass_on.is_empty() || self.own_entries.is_ready();
         let own_records = if begins { own_records_from } else { Mono::FAR };
-        let told = self.ids_to_tell.front().map_or(Mono::FAR, |(at, ..)| *at + TELL_AT_AGE);
+        let told = self.pending_ids.front().map_or(Mono::FAR, |(at, ..)| *at + ID_DELAY_MAX);
         let newcomers =
             if self.newcomers.is_empty() { Mono::FAR } else { self.newcomers_at.max(own_records_from) };
         self.neighbours.deadline().min(self.under_way.deadline()).min(told).min(own_records).min(newcomers)
@@ -353,7 +353,7 @@ impl Relay {
             if view.own_records_from <= now {
                 self.choose_receivers(now, view, rng);
             }
-            self.tell_ids(now, view);
+            self.send_ids(now, view);
             let to = self.neighbours.next_due(now)?;
             if let Some(datagram) = self.fill_datagram(now, to, view, budget) {
                 return Some(datagram);
@@ -491,7 +491,7 @@ impl Relay {
             ("relay copies", self.neighbours.copies, neighbours::COPIES_MAX),
             ("relay datagrams under way", self.under_way.len(), underway::UNDER_WAY_MAX),
             ("relay spans", self.spans_by_age.len().max(self.spans.len()), SPANS_MAX),
-            ("relay ids", self.ids_to_tell.len(), IDS_TO_TELL_MAX),
+            ("relay ids", self.pending_ids.len(), PENDING_IDS_MAX),
             ("relay records taken", self.to_pass_on.len(), TO_PASS_ON_MAX),
             ("newcomers to be told", self.newcomers.len(), TO_PASS_ON_MAX),
             ("members of older versions", self.older_members.len(), self.members_max),

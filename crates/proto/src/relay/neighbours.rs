@@ -22,7 +22,7 @@ pub(super) const IDS_MAX: usize = 4_096;
 /// Datagrams in a row without an answer after which a neighbour counts as silent (`T10`).
 pub(super) const SILENT_AFTER: u8 = 4;
 /// How long a neighbour counts as silent.
-const SILENT_FOR: Duration = Duration::from_secs(2);
+const SILENT_TTL: Duration = Duration::from_secs(2);
 /// Longest time-out, however late an overloaded neighbour answers. Two of these pass before a record is too old to be repeated.
 const TIME_OUT_MAX: Duration = Duration::from_millis(900);
 /// When the smoothed round trip is more than four times the last one plus this, an overload has ended. In microseconds.
@@ -31,7 +31,7 @@ const RECOVERY_MARGIN: u32 = 10_000;
 const SILENT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The id of a new record that a neighbour is to be told, and since when the record is known here.
-pub(super) type IdToTell = (Mono, Tree, RumorId);
+pub(super) type PendingId = (Mono, Tree, RumorId);
 
 /// What waits to be sent to one neighbour.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ pub(super) struct Queues {
     pub copies: [VecDeque<RecordCopy>; 2],
     /// Numbers of its datagrams that wait to be acknowledged: those whose spans this member took on, then those whose spans it refused.
     pub acks: [Vec<u16>; 2],
-    pub ids: VecDeque<IdToTell>,
+    pub ids: VecDeque<PendingId>,
 }
 
 /// One neighbour. Its queues are allocated only while something waits, since a member of a large cluster remembers many neighbours.
@@ -49,8 +49,8 @@ pub(super) struct Neighbour {
     /// None while nothing waits to be sent.
     queues: Option<Box<Queues>>,
     /// When the last datagram with records or ids left.
-    pub last_sent: Option<Mono>,
-    last_used: Mono,
+    pub last_sent_at: Option<Mono>,
+    last_used_at: Mono,
     /// Smoothed round trip and its mean deviation, in microseconds.
     round_trip: Option<(u32, u32)>,
     /// Datagrams in a row without an answer.
@@ -65,14 +65,14 @@ impl Neighbour {
     }
 
     /// Notes that a RELAY or RELAYED came from this neighbour, so it is not silent.
-    pub fn heard_from(&mut self) {
+    pub fn record_received(&mut self) {
         self.unanswered = 0;
         self.silent_until = Mono(0);
     }
 
     /// Takes the round trip of an acknowledgement into the smoothed one.
-    pub fn note_round_trip(&mut self, sample: Duration) {
-        self.heard_from();
+    pub fn record_round_trip(&mut self, sample: Duration) {
+        self.record_received();
         let sample = u32::try_from(sample.as_micros()).unwrap_or(u32::MAX / 8);
         self.round_trip = Some(match self.round_trip {
             None => (sample, sample / 2),
@@ -87,19 +87,19 @@ impl Neighbour {
 
     /// Takes the round trip of an acknowledgement that came after the datagram was given up. If it is longer than the smoothed one, it
     /// replaces that, so that this neighbour is given more time from now on.
-    pub fn note_late_round_trip(&mut self, sample: Duration) {
+    pub fn record_late_round_trip(&mut self, sample: Duration) {
         if self.round_trip.is_some_and(|(mean, _)| u128::from(mean) < sample.as_micros()) {
             self.round_trip = None;
         }
-        self.note_round_trip(sample);
+        self.record_round_trip(sample);
     }
 
     /// Notes that an acknowledgement did not come in time. Returns whether the neighbour counts as silent now.
-    pub fn note_timeout(&mut self, now: Mono) -> bool {
+    pub fn record_timeout(&mut self, now: Mono) -> bool {
         self.unanswered = self.unanswered.saturating_add(1);
         let silent = self.unanswered >= SILENT_AFTER;
         if silent {
-            self.silent_until = now + SILENT_FOR;
+            self.silent_until = now + SILENT_TTL;
         }
         silent
     }
@@ -171,13 +171,13 @@ impl Neighbours {
         if !self.all.contains(&id) {
             if self.all.len() >= NEIGHBOURS_MAX {
                 let idle = self.all.iter().filter(|(_, neighbour)| neighbour.is_idle());
-                let oldest = idle.min_by_key(|(_, neighbour)| neighbour.last_used).map(|(id, _)| *id)?;
+                let oldest = idle.min_by_key(|(_, neighbour)| neighbour.last_used_at).map(|(id, _)| *id)?;
                 self.all.remove(&oldest);
             }
             self.all.insert(id, Mono::FAR, Neighbour::default());
         }
         let neighbour = self.all.get_mut(&id)?;
-        neighbour.last_used = now;
+        neighbour.last_used_at = now;
         Some(neighbour)
     }
 
@@ -205,7 +205,7 @@ impl Neighbours {
             queue.push_back(RecordCopy { tries: u8::from(silent), ..copy });
         }
         let interval = if silent { SILENT_INTERVAL } else { interval };
-        let at = neighbour.last_sent.map_or(now, |last| now.max(last + interval));
+        let at = neighbour.last_sent_at.map_or(now, |last| now.max(last + interval));
         self.copies += 1;
         self.schedule(id, at);
         true
@@ -231,7 +231,7 @@ impl Neighbours {
     }
 
     /// Notes that this many copies were taken out of a neighbour's queue.
-    pub fn note_taken(&mut self, copies: usize) {
+    pub fn record_taken(&mut self, copies: usize) {
         self.copies -= copies;
     }
 

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::neighbours::{IDS_MAX, IdToTell};
+use super::neighbours::{IDS_MAX, PendingId};
 use super::records::RecordCopy;
 use super::underway::SentDatagram;
 use super::{
-    Datagram, GROUP_BYTES, HOP_RELAYED, RECHECK_FROM_AGE, RELAY_BYTES, Relay, RelayContext, SPAN_BYTES,
-    TELL_AT_AGE,
+    Datagram, GROUP_BYTES, HOP_RELAYED, ID_DELAY_MAX, RECHECK_FROM_AGE, RELAY_BYTES, Relay, RelayContext,
+    SPAN_BYTES,
 };
 use crate::budget::{Budget, Class};
 use crate::member::MemberId;
@@ -34,11 +34,11 @@ const RESERVED_BY_IDS: usize = 3;
 /// Other members' records that waited for longer than this are left to ids and anti-entropy.
 const DROP_FROM_AGE: Duration = Duration::from_secs(2);
 /// Least age at which an id may leave with any datagram to the next member of the ring.
-const TELL_FROM_AGE: Duration = Duration::from_millis(100);
+const ID_DELAY_MIN: Duration = Duration::from_millis(100);
 /// How many of the next members on the ring are tried to find one that answers. The silent ones before it are told ids, too.
 const NEXT_TRIED_MAX: usize = 8;
 /// Ids that were not acknowledged are told again after this time.
-pub(super) const IDS_REPEATED_AFTER: Duration = Duration::from_millis(500);
+pub(super) const IDS_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Most ids in a datagram to a silent member. When it answers, it is told the rest.
 const IDS_TO_SILENT: usize = 16;
 
@@ -94,8 +94,8 @@ impl Relay {
     }
 
     /// `T11`: queues the ids of new records for the next member on the ring, if the oldest must leave now.
-    pub(super) fn tell_ids(&mut self, now: Mono, view: &RelayContext<'_>) {
-        if self.ids_to_tell.front().is_some_and(|&(at, ..)| at + TELL_AT_AGE <= now) {
+    pub(super) fn send_ids(&mut self, now: Mono, view: &RelayContext<'_>) {
+        if self.pending_ids.front().is_some_and(|&(at, ..)| at + ID_DELAY_MAX <= now) {
             let (next, passed) = self.next_on_ring(now, view);
             self.hand_over_ids(now, view, next, &passed);
         }
@@ -103,15 +103,15 @@ impl Relay {
 
     /// Whether the oldest id may leave to this member now. A member that answers late is behind with records, too, and would ask for
     /// those that are on their way. So ids wait for as long as its answers take, unless too many wait.
-    pub(super) fn may_tell_oldest_id(&self, now: Mono, view: &RelayContext<'_>, to: MemberId) -> bool {
+    pub(super) fn may_send_oldest_id(&self, now: Mono, view: &RelayContext<'_>, to: MemberId) -> bool {
         let Some(age) =
-            self.ids_to_tell.front().map(|&(at, ..)| now.since(at)).filter(|age| *age >= TELL_FROM_AGE)
+            self.pending_ids.front().map(|&(at, ..)| now.since(at)).filter(|age| *age >= ID_DELAY_MIN)
         else {
             return false;
         };
         let answer_timeout =
             || self.neighbours.get(to).map_or(Duration::ZERO, |n| n.answer_timeout(view.round_trip));
-        age >= TELL_AT_AGE || self.ids_to_tell.len() > IDS_MAX / 2 || age >= answer_timeout()
+        age >= ID_DELAY_MAX || self.pending_ids.len() > IDS_MAX / 2 || age >= answer_timeout()
     }
 
     fn hand_over_ids(
@@ -122,17 +122,17 @@ impl Relay {
         passed: &[MemberId],
     ) {
         let mut ids = Vec::new();
-        while next.is_none_or(|next| self.may_tell_oldest_id(now, view, next))
+        while next.is_none_or(|next| self.may_send_oldest_id(now, view, next))
             && let Some(&(at, tree, id)) =
-                self.ids_to_tell.front().filter(|(at, ..)| *at + TELL_FROM_AGE <= now)
+                self.pending_ids.front().filter(|(at, ..)| *at + ID_DELAY_MIN <= now)
         {
-            self.ids_to_tell.pop_front();
+            self.pending_ids.pop_front();
             if !(view.is_replaced)(tree, id, at) {
                 ids.push((at, tree, id));
             }
         }
-        if self.ids_to_tell.is_empty() {
-            self.ids_to_tell = VecDeque::new();
+        if self.pending_ids.is_empty() {
+            self.pending_ids = VecDeque::new();
         }
         if ids.is_empty() {
             return;
@@ -157,7 +157,7 @@ impl Relay {
         if !view.roster.is_living(to) {
             let copies = self.neighbours.forget_records(to);
             self.give_back(to, copies);
-        } else if self.may_tell_oldest_id(now, view, to) {
+        } else if self.may_send_oldest_id(now, view, to) {
             let (next, passed) = self.next_on_ring(now, view);
             if next == Some(to) {
                 self.hand_over_ids(now, view, next, &passed);
@@ -223,7 +223,7 @@ impl Relay {
                 let ids: Vec<RumorId> = ids.iter().map(|&(_, _, id)| id).collect();
                 messages.push(Message::IHave { repair: false, large: false, ids });
             }
-            self.note_sent(now, to, number, copies, ids, view.round_trip);
+            self.record_sent(now, to, number, copies, ids, view.round_trip);
         }
         self.schedule_next(now, to, retry);
         (!messages.is_empty()).then_some(Datagram { to, messages })
@@ -274,11 +274,11 @@ impl Relay {
             }
         }
         let taken = waited - queue.len();
-        self.neighbours.note_taken(taken);
+        self.neighbours.record_taken(taken);
         chosen
     }
 
-    fn choose_ids(&mut self, now: Mono, to: MemberId, room: usize) -> Vec<IdToTell> {
+    fn choose_ids(&mut self, now: Mono, to: MemberId, room: usize) -> Vec<PendingId> {
         let Some(neighbour) = self.neighbours.get_mut(to) else { return Vec::new() };
         let most = if neighbour.is_silent(now) { IDS_TO_SILENT } else { usize::MAX };
         let waiting = &mut neighbour.queues().ids;
@@ -287,13 +287,13 @@ impl Relay {
     }
 
     /// Notes a datagram that leaves, to repeat it if no acknowledgement comes. Members of older versions never acknowledge one.
-    fn note_sent(
+    fn record_sent(
         &mut self,
         now: Mono,
         to: MemberId,
         number: u16,
         copies: Vec<RecordCopy>,
-        ids: Vec<IdToTell>,
+        ids: Vec<PendingId>,
         round_trip: Duration,
     ) {
         // Copies of one record for several neighbours share `relayed`.
@@ -304,7 +304,7 @@ impl Relay {
         self.metrics.ids_sent += ids.len() as u64;
         self.metrics.records_repeated += copies.iter().filter(|copy| copy.tries > 0).count() as u64;
         let Some(neighbour) = self.neighbours.get_mut(to) else { return };
-        neighbour.last_sent = Some(now);
+        neighbour.last_sent_at = Some(now);
         if self.older_members.contains(&to) {
             return self.give_back(to, copies);
         }
@@ -323,7 +323,7 @@ impl Relay {
         let at = match retry {
             // At least a millisecond later, or what cannot leave now would be tried in an endless loop.
             Some(at) => at.max(now + Duration::from_millis(1)),
-            None if only_ids && neighbour.is_silent(now) => now + IDS_REPEATED_AFTER,
+            None if only_ids && neighbour.is_silent(now) => now + IDS_RETRY_DELAY,
             None => now,
         };
         self.neighbours.schedule(to, at);

@@ -73,7 +73,7 @@ impl Pace {
 
     /// Whether another member may be asked to deliver a record to one that does not answer; uses up one such request. The number is limited
     /// because while many members do not answer, helpers do not reach them either.
-    pub fn may_ask_for_help(&mut self) -> bool {
+    pub fn may_delegate(&mut self) -> bool {
         let ok = self.help_credit >= 1.0;
         if ok {
             self.help_credit -= 1.0;

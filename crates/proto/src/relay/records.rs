@@ -58,7 +58,7 @@ impl Purpose {
     pub fn span(self) -> Option<Span> {
         match self {
             Purpose::Keep | Purpose::Help => None,
-            Purpose::Reach(place) => Some(Span { first: place, last: place }),
+            Purpose::Reach(position) => Some(Span { first: position, last: position }),
             Purpose::Bring(span) => Some(span),
         }
     }

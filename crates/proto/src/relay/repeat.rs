@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::outgoing::IDS_REPEATED_AFTER;
+use super::outgoing::IDS_RETRY_DELAY;
 use super::records::{Purpose, RecordCopy};
 use super::{Relay, RelayContext, tree};
 use crate::member::MemberId;
@@ -18,7 +18,7 @@ const TRIES_MAX: u8 = 5;
 /// Most attempts of a helper to send a record to one member.
 const TRIES_HELPER: u8 = 3;
 /// How long ids are told again to a member that does not acknowledge them.
-const IDS_REPEATED_FOR: Duration = Duration::from_secs(10);
+const IDS_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Relay {
     /// Handles all records whose receivers refused to pass them on, and all datagrams whose time-out has passed.
@@ -30,12 +30,12 @@ impl Relay {
             let living = view.roster.is_living(sent.to);
             let mut silent = false;
             if let Some(neighbour) = self.neighbours.get_mut(sent.to) {
-                silent = neighbour.note_timeout(now);
+                silent = neighbour.record_timeout(now);
                 let fresh =
-                    sent.ids.into_iter().filter(|(since, ..)| living && *since + IDS_REPEATED_FOR > now);
+                    sent.ids.into_iter().filter(|(since, ..)| living && *since + IDS_RETRY_TIMEOUT > now);
                 fresh.rev().for_each(|id| neighbour.queues().ids.push_front(id));
                 if neighbour.has_ids() {
-                    self.neighbours.schedule(sent.to, now + IDS_REPEATED_AFTER);
+                    self.neighbours.schedule(sent.to, now + IDS_RETRY_DELAY);
                 }
             }
             for copy in sent.copies {
@@ -64,7 +64,7 @@ impl Relay {
             // `to` is a helper and does not answer either, so another one is asked.
             Purpose::Reach(_) => {
                 if copy.tries < TRIES_MAX {
-                    self.ask_for_help(now, view, to, &copy, rng);
+                    self.delegate(now, view, to, &copy, rng);
                 }
                 return;
             }
@@ -80,7 +80,7 @@ impl Relay {
         if copy.tries == TRIES_BEFORE_HELP && copy.purpose == Purpose::Keep {
             let help = RecordCopy::new(&copy.relayed, Purpose::Reach(place_of(to)));
             for _ in 0..if silent { 2 } else { 1 } {
-                self.ask_for_help(now, view, to, &help, rng);
+                self.delegate(now, view, to, &help, rng);
             }
         }
         let most = match copy.purpose {
@@ -94,7 +94,7 @@ impl Relay {
     }
 
     /// Asks a random member that answers, other than `except`, to deliver a record.
-    fn ask_for_help(
+    fn delegate(
         &mut self,
         now: Mono,
         view: &RelayContext<'_>,
@@ -102,7 +102,7 @@ impl Relay {
         copy: &RecordCopy,
         rng: &mut Rng,
     ) {
-        if !self.pace.may_ask_for_help() {
+        if !self.pace.may_delegate() {
             return;
         }
         let fit = |id: MemberId| {

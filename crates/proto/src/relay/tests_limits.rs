@@ -53,7 +53,7 @@ impl Site {
         let roster = &self.roster;
         let view =
             RelayContext { me, roster, is_replaced: &|_, _, _| false, round_trip, own_records_from: Mono(0) };
-        self.relay.may_tell_oldest_id(Mono(ms * 1_000_000), &view, to)
+        self.relay.may_send_oldest_id(Mono(ms * 1_000_000), &view, to)
     }
 
     fn poll_with(&mut self, now: Mono, own_records_from: Mono) -> Option<Datagram> {
@@ -171,13 +171,13 @@ fn newcomers_that_come_soon_after_another_are_told_together() {
 fn spans_ids_and_records_to_pass_on_are_limited() {
     let mut site = Site::new(&Config::lan());
     let span = Some(Span { first: 1, last: 9 });
-    let count = SPANS_MAX.max(IDS_TO_TELL_MAX).max(TO_PASS_ON_MAX) as u32 + 10;
+    let count = SPANS_MAX.max(PENDING_IDS_MAX).max(TO_PASS_ON_MAX) as u32 + 10;
     for tag in 0..count {
         site.relay.handle_record(Mono(0), entry("key", 1, WRITER), id(tag), span, true);
     }
     site.relay.audit().unwrap();
     assert!(!site.relay.spans.contains_key(&id(0)) && site.relay.spans.contains_key(&id(count - 1)));
-    assert_eq!(site.relay.ids_to_tell.front().map(|told| told.2), Some(id(count - IDS_TO_TELL_MAX as u32)));
+    assert_eq!(site.relay.pending_ids.front().map(|told| told.2), Some(id(count - PENDING_IDS_MAX as u32)));
     assert_eq!(site.relay.metrics.hot_dropped, u64::from(count) - TO_PASS_ON_MAX as u64);
 }
 
@@ -206,9 +206,13 @@ fn a_neighbour_is_owed_a_limited_number_of_ids_and_acknowledgements() {
 fn t11_ids_wait_for_a_member_that_answers_late_unless_too_many_wait() {
     let mut site = Site::new(&Config::lan());
     let (quick, late) = (site.members[1], site.members[2]);
-    site.relay.neighbours.get_or_add(Mono(0), quick).unwrap().note_round_trip(Duration::from_millis(1));
+    site.relay.neighbours.get_or_add(Mono(0), quick).unwrap().record_round_trip(Duration::from_millis(1));
     // Its time-out is 603 ms.
-    site.relay.neighbours.get_or_add(Mono(0), late).unwrap().note_late_round_trip(Duration::from_millis(200));
+    site.relay
+        .neighbours
+        .get_or_add(Mono(0), late)
+        .unwrap()
+        .record_late_round_trip(Duration::from_millis(200));
     site.relay.queue_id(Mono(0), Tree::Entries, id(0));
     assert_eq!([90, 110].map(|ms| site.tells(quick, ms)), [false, true]);
     assert_eq!([110, 590, 610].map(|ms| site.tells(late, ms)), [false, false, true]);
@@ -234,18 +238,18 @@ fn members_of_older_versions_are_counted_no_further_than_members_at_all() {
 fn a_neighbour_that_answers_late_is_given_more_time_until_it_is_quick_again() {
     let mut neighbour = neighbours::Neighbour::default();
     let longest = Duration::from_millis(1);
-    (0..50).for_each(|_| neighbour.note_round_trip(Duration::from_millis(1)));
+    (0..50).for_each(|_| neighbour.record_round_trip(Duration::from_millis(1)));
     assert!(neighbour.answer_timeout(longest) < Duration::from_millis(6));
-    neighbour.note_late_round_trip(Duration::from_millis(200));
+    neighbour.record_late_round_trip(Duration::from_millis(200));
     assert_eq!(neighbour.answer_timeout(longest), Duration::from_millis(603));
-    neighbour.note_late_round_trip(Duration::from_millis(150));
+    neighbour.record_late_round_trip(Duration::from_millis(150));
     assert!(
         neighbour.answer_timeout(longest) > Duration::from_millis(500),
         "a shorter one does not start over"
     );
-    neighbour.note_late_round_trip(Duration::from_secs(3));
+    neighbour.record_late_round_trip(Duration::from_secs(3));
     assert_eq!(neighbour.answer_timeout(longest), Duration::from_millis(903));
-    (0..10).for_each(|_| neighbour.note_round_trip(Duration::from_millis(1)));
+    (0..10).for_each(|_| neighbour.record_round_trip(Duration::from_millis(1)));
     assert!(
         neighbour.answer_timeout(longest) < Duration::from_millis(100),
         "{:?}",

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::neighbours::IdToTell;
+use super::neighbours::PendingId;
 use super::records::RecordCopy;
 use crate::member::MemberId;
 use crate::tables::Timed;
@@ -19,7 +19,7 @@ const PROLONG_UNTIL: Duration = Duration::from_secs(1);
 /// Most datagrams that are remembered after they were given up, because a late answer still tells how long the round trip is now.
 const GIVEN_UP_MAX: usize = 256;
 /// An answer that comes later than this is ignored, as another datagram may have its number by then.
-const GIVEN_UP_FOR: Duration = Duration::from_secs(4);
+const LATE_ACK_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A datagram that waits for its acknowledgement.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(super) struct SentDatagram {
     pub to: MemberId,
     pub sent_at: Mono,
     pub copies: Vec<RecordCopy>,
-    pub ids: Vec<IdToTell>,
+    pub ids: Vec<PendingId>,
 }
 
 /// All datagrams that wait for their acknowledgement, by number.
@@ -91,7 +91,7 @@ impl UnderWay {
     pub fn take_late_round_trip(&mut self, now: Mono, from: MemberId, number: u16) -> Option<Duration> {
         let place = self.given_up.iter().position(|(given_up, to, _)| (*given_up, *to) == (number, from))?;
         let (.., at) = self.given_up.remove(place)?;
-        Some(now.since(at)).filter(|took| *took <= GIVEN_UP_FOR)
+        Some(now.since(at)).filter(|took| *took <= LATE_ACK_TIMEOUT)
     }
 
     pub fn deadline(&self) -> Mono {

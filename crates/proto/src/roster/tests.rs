@@ -29,8 +29,8 @@ fn roster() -> Roster {
 fn tree(roster: &Roster) -> MerkleTree {
     let mut tree = MerkleTree::new();
     for &(_, slot) in &roster.living {
-        let place = roster.hasher.place(roster.slots[slot as usize].profile.name.as_bytes());
-        tree.add(RecordHasher::bucket(place), roster.element(slot));
+        let key_hash = roster.hasher.key_hash(roster.slots[slot as usize].profile.name.as_bytes());
+        tree.add(RecordHasher::bucket(key_hash), roster.element(slot));
     }
     tree
 }

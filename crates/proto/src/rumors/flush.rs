@@ -18,7 +18,7 @@ const STRIPE_FROM_DATAGRAMS: usize = 4;
 pub(super) struct Lane {
     pub class: Class,
     due: Mono,
-    last_flush: Option<Mono>,
+    last_flush_at: Option<Mono>,
     /// Whether a flush has begun and not ended.
     active: bool,
     /// The members to which the current flush goes.
@@ -41,7 +41,7 @@ impl Lane {
         Lane {
             class,
             due: Mono::FAR,
-            last_flush: None,
+            last_flush_at: None,
             active: false,
             peers: Vec::new(),
             striped: false,
@@ -56,7 +56,7 @@ impl Lane {
     /// Schedules a flush unless one is due or has begun: after a random part of `flush_jitter`, but not within `flush_gap` of the last one.
     pub fn schedule(&mut self, now: Mono, gossip: &Gossip, rng: &mut Rng) {
         if self.due == Mono::FAR && !self.active {
-            let after_gap = self.last_flush.map_or(Mono(0), |last| last + gossip.flush_gap);
+            let after_gap = self.last_flush_at.map_or(Mono(0), |last| last + gossip.flush_gap);
             self.due = after_gap.max(now + rng.up_to(gossip.flush_jitter));
         }
     }
@@ -97,7 +97,7 @@ impl Rumors {
         let state = &mut self.lanes[lane];
         if !waiting {
             if state.active {
-                state.last_flush = Some(now);
+                state.last_flush_at = Some(now);
                 state.active = false;
             }
             state.due = Mono::FAR;
@@ -155,7 +155,7 @@ impl Rumors {
             && budget.available(now, Class::Entries) >= (self.room + self.overhead) * peers.len();
         if entries_may_ride && self.hot.is_waiting(1) {
             self.fill_by_age(&mut content, 1);
-            self.lanes[1].last_flush = Some(now);
+            self.lanes[1].last_flush_at = Some(now);
         }
         WaitingParcel { to: peers, content, class }
     }

@@ -274,7 +274,7 @@ impl HotList {
     }
 
     /// Whether the rumor about this subject tells the record with this id.
-    pub fn tells(&self, subject: Subject<'_>, id: RumorId) -> bool {
+    pub fn carries(&self, subject: Subject<'_>, id: RumorId) -> bool {
         self.about(subject).is_some_and(|number| self.by_id.get(&id) == Some(&number))
     }
 

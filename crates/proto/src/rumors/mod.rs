@@ -20,7 +20,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::budget::{BACKLOG_AGE, Budget, Class, DATAGRAM_OVERHEAD};
+use crate::budget::{BACKLOG_DELAY_MAX, Budget, Class, DATAGRAM_OVERHEAD};
 use crate::config::{Config, Gossip, Interest, Mode};
 use crate::entry::{Entry, Key};
 use crate::member::{Claim, Member, MemberId};
@@ -37,7 +37,7 @@ use hot::{HotList, Item, Rumor, Subject};
 use wants::Wants;
 
 /// Hop count of a record sent for a WANT when it is no longer hot (`R4`).
-pub const HOP_ASKED: u8 = 200;
+pub const HOP_REQUESTED: u8 = 200;
 
 /// Flushes and ticks of entries leave the budget for this many datagrams to the answers to WANTs, because those carry records that
 /// are surely missing. Without this reserve 100 members at 400 updates/s, 100 kB/s and 5 % loss complete 92 % of the updates, with it all.
@@ -80,7 +80,7 @@ pub struct Rumors {
     pub metrics: RumorMetrics,
 }
 
-/// A period without a gap of [`BACKLOG_AGE`] between two lacks of bandwidth or of room in the hot list.
+/// A period without a gap of [`BACKLOG_DELAY_MAX`] between two lacks of bandwidth or of room in the hot list.
 #[derive(Clone, Copy)]
 struct Shortage {
     since: Mono,
@@ -187,7 +187,7 @@ impl Rumors {
 
     fn insert(&mut self, now: Now, hot: Rumor, lane: usize, rng: &mut Rng) {
         let dropped = self.hot.insert(hot);
-        self.note_shortage(now.mono, dropped);
+        self.record_shortage(now.mono, dropped);
         self.metrics.hot_dropped += dropped;
         self.lanes[lane].schedule(now.mono, &self.gossip, rng);
         let interval = self.gossip.interval;
@@ -198,11 +198,11 @@ impl Rumors {
     }
 
     /// Notes that `count` rumors were dropped or not sent, for lack of bandwidth or of room in the hot list.
-    fn note_shortage(&mut self, now: Mono, count: u64) {
+    fn record_shortage(&mut self, now: Mono, count: u64) {
         if count > 0 {
             let since = self
                 .shortage
-                .filter(|shortage| now.since(shortage.latest) <= BACKLOG_AGE)
+                .filter(|shortage| now.since(shortage.latest) <= BACKLOG_DELAY_MAX)
                 .map_or(now, |s| s.since);
             self.shortage = Some(Shortage { since, latest: now });
         }
@@ -229,7 +229,7 @@ impl Rumors {
     /// Forgets the rumor about the member record of this name unless its id is `id`; [`Rumors::drop_entry`] has the reason.
     pub fn drop_member(&mut self, name: &Arc<str>, id: RumorId) {
         let subject = Subject::Member(name);
-        if !self.hot.tells(subject, id) {
+        if !self.hot.carries(subject, id) {
             self.hot.remove_about(subject);
         }
     }
@@ -265,7 +265,7 @@ impl Rumors {
     /// `from` announced ids of records that this member already had. If `from` wants feedback, SEEN tells it.
     pub fn handle_known_ids(&mut self, from: MemberId, known: &[RumorId]) {
         if self.sender_wants_feedback {
-            self.wants.tell_known(from, known);
+            self.wants.queue_seen(from, known);
         }
     }
 
@@ -298,7 +298,7 @@ impl Rumors {
                 hot.count_want(tick);
                 hot.as_record().map(|record| (hot.hop, record))
             });
-            let Some((hop, record)) = hot.or_else(|| find(id).map(|record| (HOP_ASKED, record))) else {
+            let Some((hop, record)) = hot.or_else(|| find(id).map(|record| (HOP_REQUESTED, record))) else {
                 continue;
             };
             let lane = record.tree() as usize;
@@ -327,7 +327,7 @@ impl Rumors {
             self.metrics.records_sent += records;
             self.replies.push_back(Parcel { to: vec![to], messages: content.into_messages(), class });
         } else {
-            self.note_shortage(now.mono, records);
+            self.record_shortage(now.mono, records);
             self.metrics.wants_unanswered += records;
         }
     }
@@ -366,7 +366,7 @@ impl Rumors {
         if let Some(reply) = self.replies.pop_front() {
             return Some(reply);
         }
-        if let Some(parcel) = self.poll_asks(now.mono, budget) {
+        if let Some(parcel) = self.poll_wants(now.mono, budget) {
             return Some(parcel);
         }
         if now.mono >= self.tick_due {
@@ -384,7 +384,7 @@ impl Rumors {
         None
     }
 
-    fn poll_asks(&mut self, now: Mono, budget: &mut Budget) -> Option<Parcel> {
+    fn poll_wants(&mut self, now: Mono, budget: &mut Budget) -> Option<Parcel> {
         if self.wants.outbox_is_empty() {
             return None;
         }
@@ -455,14 +455,14 @@ impl Rumors {
         }
     }
 
-    /// Whether this member cannot keep up: an entry written here waits for its first flush for longer than [`BACKLOG_AGE`], or for as long
+    /// Whether this member cannot keep up: an entry written here waits for its first flush for longer than [`BACKLOG_DELAY_MAX`], or for as long
     /// WANTs have gone unanswered or rumors had to leave the hot list early, so that others lack what was written here.
     pub fn backlogged(&self, now: Now) -> bool {
         let lasting_shortage = self.shortage.is_some_and(|shortage| {
-            shortage.latest.since(shortage.since) > BACKLOG_AGE
-                && now.mono.since(shortage.latest) <= BACKLOG_AGE
+            shortage.latest.since(shortage.since) > BACKLOG_DELAY_MAX
+                && now.mono.since(shortage.latest) <= BACKLOG_DELAY_MAX
         });
-        lasting_shortage || self.backlog_age(now) > BACKLOG_AGE
+        lasting_shortage || self.backlog_age(now) > BACKLOG_DELAY_MAX
     }
 
     /// How long the oldest entry written here has waited for its first flush; zero if none waits.
@@ -471,7 +471,7 @@ impl Rumors {
     }
 
     /// Whether this member still tells others of entries. Those that travel along the relay tree do not count.
-    pub fn tells_entries(&self) -> bool {
+    pub fn is_spreading_entries(&self) -> bool {
         self.hot.has_entries()
     }
 

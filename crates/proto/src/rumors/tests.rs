@@ -290,7 +290,7 @@ fn a_want_is_answered_from_the_hot_list_or_the_store_and_keeps_a_rumor_alive() {
         .iter()
         .filter_map(|m| if let Message::Record { hop, .. } = m { Some(*hop) } else { None })
         .collect();
-    assert_eq!(hops, [2, HOP_ASKED]);
+    assert_eq!(hops, [2, HOP_REQUESTED]);
     // Each tick uses up a round, and a WANT between two ticks gives one back, so the rumor stays hot while somebody asks.
     for ms in (250..2_250).step_by(100) {
         b.run(at(ms * 1000));

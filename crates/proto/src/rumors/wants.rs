@@ -32,7 +32,7 @@ struct Outgoing {
 }
 
 /// One datagram with a WANT, a SEEN or both.
-pub(super) struct AskDatagram {
+pub(super) struct WantDatagram {
     pub to: MemberId,
     pub messages: Vec<Message>,
     pub bytes: usize,
@@ -71,11 +71,11 @@ impl Wants {
             want.target = from;
         } else if self.pending.len() < self.pending_max {
             self.pending.insert(id, now + self.repeat_after, Want { target: from, repeats: 0 });
-            self.ask(from, id);
+            self.request(from, id);
         }
     }
 
-    fn ask(&mut self, target: MemberId, id: RumorId) {
+    fn request(&mut self, target: MemberId, id: RumorId) {
         let outgoing = self.outbox.entry(target).or_default();
         // The first WANT may still wait for bandwidth when it is to be repeated.
         if !outgoing.wants.contains(&id) {
@@ -84,7 +84,7 @@ impl Wants {
     }
 
     /// Queues a SEEN that tells `to` which ids were known here; dropped when too many wait.
-    pub fn tell_known(&mut self, to: MemberId, known: &[RumorId]) {
+    pub fn queue_seen(&mut self, to: MemberId, known: &[RumorId]) {
         if !known.is_empty() && self.seen_waiting + known.len() <= SEEN_MAX {
             self.seen_waiting += known.len();
             self.outbox.entry(to).or_default().seen.extend_from_slice(known);
@@ -108,7 +108,7 @@ impl Wants {
                 continue;
             }
             self.pending.insert(id, now + self.repeat_after, Want { target, repeats: repeats + 1 });
-            self.ask(target, id);
+            self.request(target, id);
         }
         given_up
     }
@@ -118,7 +118,7 @@ impl Wants {
     }
 
     /// The next datagram for one member, of up to `room` bytes. Leaves out records that have arrived meanwhile.
-    pub fn poll(&mut self, room: usize) -> Option<AskDatagram> {
+    pub fn poll(&mut self, room: usize) -> Option<WantDatagram> {
         loop {
             let (&to, outgoing) = self.outbox.iter_mut().next()?;
             let pending = &self.pending;
@@ -138,7 +138,7 @@ impl Wants {
                 messages.push(Message::Seen(seen));
             }
             if !messages.is_empty() {
-                return Some(AskDatagram { to, messages, bytes: wants_bytes + seen_bytes, wanted: asked });
+                return Some(WantDatagram { to, messages, bytes: wants_bytes + seen_bytes, wanted: asked });
             }
         }
     }

@@ -173,8 +173,8 @@ fn entries_move_with_whom_was_heard_lately_and_with_strangers_only_after_heard()
     r.merge(at(20), &member(3));
     a.handle_new(MemberId(3));
     assert!(!a.may_exchange_old(at(20), MemberId(3), &r));
-    assert!(a.ask(at(20), MemberId(3), &r).is_some());
-    assert!(a.ask(at(21), MemberId(3), &r).is_none(), "one at a time");
+    assert!(a.next_request(at(20), MemberId(3), &r).is_some());
+    assert!(a.next_request(at(21), MemberId(3), &r).is_none(), "one at a time");
     let (verdict, answer) = a.handle_history(at(22), MemberId(3), told(1, 15, &[(3, 22)]), &r);
     assert_eq!((verdict, answer), (Reconciliation::Agree, None));
     assert!(a.may_exchange_old(at(22), MemberId(3), &r));
@@ -190,12 +190,12 @@ fn entries_move_with_whom_was_heard_lately_and_with_strangers_only_after_heard()
 fn heard_is_answered_and_an_answer_never() {
     let (mut a, mut b) = (staleness(), staleness());
     let (ra, rb) = (roster(1, &[2]), roster(2, &[1]));
-    let asked = a.ask(at(5), MemberId(2), &ra);
+    let pending_requests = a.next_request(at(5), MemberId(2), &ra);
     let take = |m: Option<Message>, from: u64| match m {
         Some(Message::History { living, table }) => HistorySummary::from_wire(MemberId(from), living, &table),
         other => panic!("no HISTORY: {other:?}"),
     };
-    let (_, answer) = b.handle_history(at(5), MemberId(1), take(asked, 1), &rb);
+    let (_, answer) = b.handle_history(at(5), MemberId(1), take(pending_requests, 1), &rb);
     let answer = take(answer, 2);
     assert_eq!(a.handle_history(at(5), MemberId(2), answer.clone(), &ra).1, None);
     assert_eq!(b.handle_history(at(6), MemberId(1), answer.clone(), &rb).1, None, "nor one that comes late");
@@ -288,7 +288,7 @@ fn who_has_lost_a_conflict_waits_for_the_history_of_a_winner_that_gives_no_entri
 #[test]
 fn a_question_just_after_an_answer_is_answered_once() {
     let (mut a, r) = (staleness(), roster(1, &[2]));
-    assert!(a.ask(at(1), MemberId(2), &r).is_some());
+    assert!(a.next_request(at(1), MemberId(2), &r).is_some());
     let answers =
         [(); 2].map(|()| a.handle_history(at(1), MemberId(2), told(2, 0, &[(1, 1), (2, 1)]), &r).1.is_some());
     assert_eq!(answers, [false, true]);
@@ -300,7 +300,7 @@ fn a_source_without_a_table_holds_nobody_up() {
     let pulled = || {
         let mut a = Staleness::new(&Config::lan(), at(LATE));
         a.handle_pull(at(LATE), MemberId(2), false, &r);
-        assert!(a.ask(at(LATE), MemberId(2), &r).is_some());
+        assert!(a.next_request(at(LATE), MemberId(2), &r).is_some());
         a.handle_gone(at(LATE), MemberId(9), &r);
         a.handle_joined();
         assert_eq!(a.history_partner(MemberId(3)), MemberId(2));
@@ -310,9 +310,9 @@ fn a_source_without_a_table_holds_nobody_up() {
     gone.handle_gone(at(LATE + 1), MemberId(2), &r);
     assert_eq!(gone.history_partner(MemberId(3)), MemberId(3));
     let mut silent = pulled();
-    assert!(silent.ask(at(LATE + 9), MemberId(2), &r).is_none());
+    assert!(silent.next_request(at(LATE + 9), MemberId(2), &r).is_none());
     assert_eq!(silent.history_partner(MemberId(3)), MemberId(2));
-    assert!(silent.ask(at(LATE + 10), MemberId(2), &r).is_some());
+    assert!(silent.next_request(at(LATE + 10), MemberId(2), &r).is_some());
     assert_eq!(silent.history_partner(MemberId(3)), MemberId(3));
 }
 
@@ -348,7 +348,10 @@ fn switched_off_everybody_is_near() {
     let mut a = Staleness::new(&config, at(0));
     let r = roster(1, &[2]);
     a.handle_new(MemberId(2));
-    assert!(a.may_exchange_old(at(1_000_000), MemberId(2), &r) && a.ask(at(1), MemberId(2), &r).is_none());
+    assert!(
+        a.may_exchange_old(at(1_000_000), MemberId(2), &r)
+            && a.next_request(at(1), MemberId(2), &r).is_none()
+    );
 }
 
 #[test]

@@ -20,28 +20,30 @@ impl Store {
         let mut from = None;
         for row in self.pages.range(0, u64::MAX) {
             let meta = EntryMeta::of_row(&row);
-            let state = self.state_of(&self.hasher.version(row.place, row.key, row.version), meta);
-            if from.is_some_and(|before| before >= row.place) || self.hasher.place(row.key) != row.place {
-                return Err(format!("the entry at {:016x} is out of place", row.place));
+            let state = self.state_of(&self.hasher.version(row.key_hash, row.key, row.version), meta);
+            if from.is_some_and(|before| before >= row.key_hash)
+                || self.hasher.key_hash(row.key) != row.key_hash
+            {
+                return Err(format!("the entry at {:016x} is out of place", row.key_hash));
             }
             if state.tag != row.tag {
-                return Err(format!("the entry at {:016x} has a wrong tag", row.place));
+                return Err(format!("the entry at {:016x} has a wrong tag", row.key_hash));
             }
-            from = Some(row.place);
+            from = Some(row.key_hash);
             quotas.count(row.key, row.tombstone, row.bytes(), true);
             rows += 1;
             bytes += row.bytes();
             tombstones += usize::from(row.tombstone);
-            listed += usize::from(self.is_listed(meta, row.place));
+            listed += usize::from(self.is_listed(meta, row.key_hash));
             ephemeral += usize::from(meta.is_ephemeral());
-            hidden += usize::from(self.is_listed(meta, row.place) && self.is_hidden(&row));
+            hidden += usize::from(self.is_listed(meta, row.key_hash) && self.is_hidden(&row));
             if let Some(end) = self.end_ms(meta) {
                 ending += 1;
-                if !self.ends.contains(&(end, row.place)) {
-                    return Err(format!("the entry at {:016x} would not end", row.place));
+                if !self.ends.contains(&(end, row.key_hash)) {
+                    return Err(format!("the entry at {:016x} would not end", row.key_hash));
                 }
             }
-            elements.push((RecordHasher::bucket(row.place), state.sum()));
+            elements.push((RecordHasher::bucket(row.key_hash), state.sum()));
         }
         let counted = (rows, bytes, tombstones, listed, ending);
         let kept = (self.pages.rows, self.bytes, self.tombstones, self.keys.len, self.ends.len());

@@ -9,14 +9,14 @@ const SHRINK_FROM: usize = 1_024;
 
 #[derive(Clone, Copy)]
 struct Link {
-    place: u64,
+    key_hash: u64,
     second: u32,
     index: u32,
 }
 
 /// Only the bucket is hashed, because a rumor id names no more of a place.
-fn hash(place: u64) -> u64 {
-    let spread = u64::from(RecordHasher::bucket(place)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+fn hash(key_hash: u64) -> u64 {
+    let spread = u64::from(RecordHasher::bucket(key_hash)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     spread ^ spread >> 32
 }
 
@@ -39,7 +39,7 @@ impl<T: Copy> ChangeLog<T> {
     }
 
     fn item(&self, link: &Link) -> (u64, u32, &T) {
-        (link.place, link.second, &self.changes[link.index as usize])
+        (link.key_hash, link.second, &self.changes[link.index as usize])
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (u64, u32, &T)> {
@@ -47,36 +47,40 @@ impl<T: Copy> ChangeLog<T> {
     }
 
     /// The changes of all places in the bucket of this place.
-    pub fn near(&self, place: u64) -> impl Iterator<Item = (u64, u32, &T)> {
-        let links = self.links.iter_hash(hash(place)).filter(move |link| (link.place ^ place) >> 48 == 0);
+    pub fn near(&self, key_hash: u64) -> impl Iterator<Item = (u64, u32, &T)> {
+        let links =
+            self.links.iter_hash(hash(key_hash)).filter(move |link| (link.key_hash ^ key_hash) >> 48 == 0);
         links.map(|link| self.item(link))
     }
 
-    fn index_of(&self, place: u64, second: u32) -> Option<usize> {
-        let link = self.links.find(hash(place), |link| (link.place, link.second) == (place, second))?;
+    fn index_of(&self, key_hash: u64, second: u32) -> Option<usize> {
+        let link =
+            self.links.find(hash(key_hash), |link| (link.key_hash, link.second) == (key_hash, second))?;
         Some(link.index as usize)
     }
 
-    pub fn get(&self, place: u64, second: u32) -> Option<&T> {
-        self.changes.get(self.index_of(place, second)?)
+    pub fn get(&self, key_hash: u64, second: u32) -> Option<&T> {
+        self.changes.get(self.index_of(key_hash, second)?)
     }
 
-    pub fn get_mut(&mut self, place: u64, second: u32) -> Option<&mut T> {
-        self.index_of(place, second).and_then(|index| self.changes.get_mut(index))
+    pub fn get_mut(&mut self, key_hash: u64, second: u32) -> Option<&mut T> {
+        self.index_of(key_hash, second).and_then(|index| self.changes.get_mut(index))
     }
 
     /// Adds a change. The table must have none of this place and second.
-    pub fn insert(&mut self, place: u64, second: u32, change: T) {
+    pub fn insert(&mut self, key_hash: u64, second: u32, change: T) {
         let index = self.free.pop().unwrap_or(self.changes.len() as u32);
         match self.changes.get_mut(index as usize) {
             Some(free) => *free = change,
             None => self.changes.push(change),
         }
-        self.links.insert_unique(hash(place), Link { place, second, index }, |link| hash(link.place));
+        self.links
+            .insert_unique(hash(key_hash), Link { key_hash, second, index }, |link| hash(link.key_hash));
     }
 
-    pub fn remove(&mut self, place: u64, second: u32) -> Option<T> {
-        let found = self.links.find_entry(hash(place), |link| (link.place, link.second) == (place, second));
+    pub fn remove(&mut self, key_hash: u64, second: u32) -> Option<T> {
+        let found =
+            self.links.find_entry(hash(key_hash), |link| (link.key_hash, link.second) == (key_hash, second));
         let (link, _) = found.ok()?.remove();
         self.free.push(link.index);
         self.changes.get(link.index as usize).copied()
@@ -86,7 +90,7 @@ impl<T: Copy> ChangeLog<T> {
     pub fn shrink(&mut self) {
         if self.links.is_empty() || self.changes.len() > SHRINK_FROM.max(8 * self.len()) {
             let mut smaller = ChangeLog::default();
-            self.iter().for_each(|(place, second, change)| smaller.insert(place, second, *change));
+            self.iter().for_each(|(key_hash, second, change)| smaller.insert(key_hash, second, *change));
             *self = smaller;
         }
     }

@@ -153,8 +153,8 @@ fn a_member_that_is_ahead_ends_no_value_of_another_one() {
 fn an_early_end_on_the_disk_is_not_restored() {
     let (mut s, entry) = (store(), value(b"k", HALF_HOUR_MS));
     s.track_unsaved();
-    let place = s.hasher.place(b"k");
-    s.restore(at(1_000, 0), place, &tombstone_of(&entry));
+    let key_hash = s.hasher.key_hash(b"k");
+    s.restore(at(1_000, 0), key_hash, &tombstone_of(&entry));
     assert_eq!(s.rows(), 0);
     let mut writes = Vec::new();
     s.take_unsaved(&mut writes, 10, 1_000);

@@ -14,16 +14,16 @@ use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, millis};
 
 /// For this long after a start, and after a jump of the wall clock, it is not known whether the clock is right. By then other members have
 /// told their time.
-const DOUBT: Duration = Duration::from_secs(30);
+const CLOCK_SETTLE_DELAY: Duration = Duration::from_secs(30);
 
 /// For at least this long a value is kept aside.
-const KEPT_FOR: Duration = Duration::from_secs(60);
+const RETAINED_TTL: Duration = Duration::from_secs(60);
 
 /// How often a member that keeps values aside looks whether its clock was set right. A member that is alone has nothing else to do.
-const LOOKS_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Bytes that a value kept aside takes besides its key and value.
-const KEPT_BYTES: usize = 200;
+const RETAINED_OVERHEAD_BYTES: usize = 200;
 
 struct Ended {
     at: Mono,
@@ -34,7 +34,7 @@ struct Ended {
 
 impl Ended {
     fn bytes(&self) -> usize {
-        KEPT_BYTES + self.entry.key.len() + self.entry.value.len()
+        RETAINED_OVERHEAD_BYTES + self.entry.key.len() + self.entry.value.len()
     }
 }
 
@@ -42,7 +42,7 @@ impl Ended {
 #[derive(Default)]
 pub(super) struct EarlyEnds {
     /// By place. Of a key that is written again and again only the last value can come back.
-    kept: BTreeMap<u64, Ended>,
+    retained: BTreeMap<u64, Ended>,
     /// The end of each lifetime, and the place.
     ends: BTreeSet<(u64, u64)>,
     pub bytes: usize,
@@ -59,46 +59,46 @@ impl EarlyEnds {
     }
 
     /// Notes a call at `now`, after the last one at `last`.
-    pub fn note_time(&mut self, last: Now, now: Now) {
+    pub fn record_time(&mut self, last: Now, now: Now) {
         let expected = last.wall.0.saturating_add(millis(now.mono.since(last.mono)));
         if now.wall.0 > expected.saturating_add(millis(CLOCK_AHEAD_MAX)) {
-            self.doubt_until = now.mono + DOUBT;
+            self.doubt_until = now.mono + CLOCK_SETTLE_DELAY;
         }
     }
 
-    fn keep(&mut self, place: u64, ended: Ended) {
-        self.take(place);
+    fn keep(&mut self, key_hash: u64, ended: Ended) {
+        self.take(key_hash);
         self.bytes += ended.bytes();
-        self.ends.insert((ended.end, place));
-        self.kept.insert(place, ended);
+        self.ends.insert((ended.end, key_hash));
+        self.retained.insert(key_hash, ended);
     }
 
-    fn take(&mut self, place: u64) -> Option<Ended> {
-        let ended = self.kept.remove(&place)?;
+    fn take(&mut self, key_hash: u64) -> Option<Ended> {
+        let ended = self.retained.remove(&key_hash)?;
         self.bytes -= ended.bytes();
-        self.ends.remove(&(ended.end, place));
+        self.ends.remove(&(ended.end, key_hash));
         Some(ended)
     }
 
     fn first(&self) -> Option<(u64, &Ended)> {
-        let (_, place) = self.ends.first()?;
-        self.kept.get(place).map(|ended| (*place, ended))
+        let (_, key_hash) = self.ends.first()?;
+        self.retained.get(key_hash).map(|ended| (*key_hash, ended))
     }
 
     /// Forgets up to `most` values whose lifetime is certainly over.
     fn forget_ended(&mut self, now: Now, most: usize) {
         for _ in 0..most {
             let is_over = |ended: &Ended| {
-                ended.end.saturating_add(self.ahead_ms) <= now.wall.0 && ended.at + KEPT_FOR <= now.mono
+                ended.end.saturating_add(self.ahead_ms) <= now.wall.0 && ended.at + RETAINED_TTL <= now.mono
             };
-            let Some((place, _)) = self.first().filter(|(_, first)| is_over(first)) else { return };
-            self.take(place);
+            let Some((key_hash, _)) = self.first().filter(|(_, first)| is_over(first)) else { return };
+            self.take(key_hash);
         }
     }
 
     /// When to look again whether a value comes back or may be forgotten. `last`: the time of the last call.
     pub fn deadline(&self, last: Now) -> Mono {
-        if self.kept.is_empty() { Mono::FAR } else { last.mono + LOOKS_EVERY }
+        if self.retained.is_empty() { Mono::FAR } else { last.mono + CHECK_INTERVAL }
     }
 
     /// Whether a value that was ended has some of its lifetime left by the clock as it is now.
@@ -127,13 +127,13 @@ impl Store {
 
     /// Keeps a value aside whose lifetime is over by the clock here, unless it is certain that it is. `is_long_over`: it came from another
     /// member or from the disk, and was over for so long that the clocks differ.
-    pub(super) fn keep_ended(&mut self, place: u64, entry: &Arc<Entry>, is_long_over: bool) {
+    pub(super) fn keep_ended(&mut self, key_hash: u64, entry: &Arc<Entry>, is_long_over: bool) {
         let at = self.last_now.mono;
         let Some(end) = self.end_ms(EntryMeta::of(entry)) else { return };
         let ended = Ended { at, end, entry: entry.clone() };
         let fits = self.bytes + self.early.bytes + ended.bytes() <= self.limits.store_bytes_max;
         if fits && (is_long_over || self.early.is_in_doubt(at)) {
-            self.early.keep(place, ended);
+            self.early.keep(key_hash, ended);
         }
     }
 
@@ -144,12 +144,12 @@ impl Store {
             if !self.early.has_early(now) {
                 return;
             }
-            let Some(&(_, place)) = self.early.ends.last() else { return };
-            let Some(Ended { entry, .. }) = self.early.take(place) else { return };
-            if !self.take_back_end(now, place, entry.version) {
+            let Some(&(_, key_hash)) = self.early.ends.last() else { return };
+            let Some(Ended { entry, .. }) = self.early.take(key_hash) else { return };
+            if !self.take_back_end(now, key_hash, entry.version) {
                 continue;
             }
-            self.accept(&self.hasher.version(place, &entry.key, entry.version), &entry);
+            self.accept(&self.hasher.version(key_hash, &entry.key, entry.version), &entry);
             if entry.is_ephemeral() {
                 self.early.has_revived_ephemerals = true;
             } else {
@@ -160,22 +160,22 @@ impl Store {
 
     /// If the entry at this place is this version, whose lifetime was ended but is not over by the clock as it is now, removes its tombstone
     /// from the present and the past, as if it had never been here. Returns whether it did.
-    pub(super) fn take_back_end(&mut self, now: Now, place: u64, version: Version) -> bool {
-        let Some(row) = self.pages.get(place) else { return false };
+    pub(super) fn take_back_end(&mut self, now: Now, key_hash: u64, version: Version) -> bool {
+        let Some(row) = self.pages.get(key_hash) else { return false };
         let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.began_ms(meta) > now.wall.0;
         if !is_early || meta.version != version || self.lacks_early_ends {
             return false;
         }
-        let state = self.state_of(&self.hasher.version(place, row.key, version), meta);
+        let state = self.state_of(&self.hasher.version(key_hash, row.key, version), meta);
         if let Some(end) = self.end_ms(meta) {
-            self.ends.remove(&(end, place));
+            self.ends.remove(&(end, key_hash));
         }
         self.quotas.count(row.key, true, bytes, false);
-        self.pages.remove(place);
-        self.tree.remove(RecordHasher::bucket(place), state.sum());
+        self.pages.remove(key_hash);
+        self.tree.remove(RecordHasher::bucket(key_hash), state.sum());
         self.count(meta, bytes, false);
-        self.timeline.forget(place);
+        self.timeline.forget(key_hash);
         true
     }
 }

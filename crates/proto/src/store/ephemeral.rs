@@ -21,20 +21,24 @@ use crate::time::{Mono, Now, Stamp};
 struct Writer {
     living: bool,
     /// The values that watchers know of. Their keys are in the sorted list of keys.
-    told: BTreeSet<u64>,
+    visible: BTreeSet<u64>,
     /// The values of which watchers were not told, or were told that they ended.
-    untold: BTreeSet<u64>,
+    invisible: BTreeSet<u64>,
 }
 
 impl Writer {
     fn len(&self) -> usize {
-        self.told.len() + self.untold.len()
+        self.visible.len() + self.invisible.len()
     }
 
     /// The values that have appeared or ended because the writer came or went, and of which watchers must still be told; then the set in
     /// which they belong once watchers know.
     fn unannounced(&mut self) -> (&mut BTreeSet<u64>, &mut BTreeSet<u64>) {
-        if self.living { (&mut self.untold, &mut self.told) } else { (&mut self.told, &mut self.untold) }
+        if self.living {
+            (&mut self.invisible, &mut self.visible)
+        } else {
+            (&mut self.visible, &mut self.invisible)
+        }
     }
 }
 
@@ -59,13 +63,13 @@ impl Ephemerals {
     }
 
     /// Whether readers see this entry: its writer is living, and watchers were told of it.
-    pub fn shows(&self, writer: MemberId, place: u64) -> bool {
-        self.writers.get(&writer).is_some_and(|w| w.living && w.told.contains(&place))
+    pub fn shows(&self, writer: MemberId, key_hash: u64) -> bool {
+        self.writers.get(&writer).is_some_and(|w| w.living && w.visible.contains(&key_hash))
     }
 
     /// Whether watchers believe that this entry has a value.
-    pub fn is_told(&self, writer: MemberId, place: u64) -> bool {
-        self.writers.get(&writer).is_some_and(|w| w.told.contains(&place))
+    pub fn is_visible(&self, writer: MemberId, key_hash: u64) -> bool {
+        self.writers.get(&writer).is_some_and(|w| w.visible.contains(&key_hash))
     }
 
     /// Whether watchers must be told that entries have appeared or ended.
@@ -74,26 +78,26 @@ impl Ephemerals {
     }
 
     /// Adds an entry. Returns whether its writer is living; then the caller tells watchers of it at once.
-    fn insert(&mut self, writer: MemberId, place: u64, end: u64) -> bool {
+    fn insert(&mut self, writer: MemberId, key_hash: u64, end: u64) -> bool {
         let living = self.expected.is_some_and(|expected| expected == (writer, true));
         let of = self.writers.entry(writer).or_insert(Writer { living, ..Writer::default() });
         if of.living {
-            of.told.insert(place);
+            of.visible.insert(key_hash);
         } else {
-            of.untold.insert(place);
+            of.invisible.insert(key_hash);
         }
         if writer == self.me {
-            self.own.insert((end, place));
+            self.own.insert((end, key_hash));
         }
         of.living
     }
 
-    fn remove(&mut self, writer: MemberId, place: u64, end: u64) {
+    fn remove(&mut self, writer: MemberId, key_hash: u64, end: u64) {
         let Some(of) = self.writers.get_mut(&writer) else { return };
-        let was_told = of.told.remove(&place);
+        let was_told = of.visible.remove(&key_hash);
         self.hidden -= usize::from(was_told && !of.living);
-        of.untold.remove(&place);
-        self.own.remove(&(end, place));
+        of.invisible.remove(&key_hash);
+        self.own.remove(&(end, key_hash));
         if of.len() == 0 {
             self.writers.remove(&writer);
             self.to_announce.remove(&writer);
@@ -104,9 +108,9 @@ impl Ephemerals {
         let Some(of) = self.writers.get_mut(&writer).filter(|of| of.living != living) else { return };
         of.living = living;
         if living {
-            self.hidden -= of.told.len();
+            self.hidden -= of.visible.len();
         } else {
-            self.hidden += of.told.len();
+            self.hidden += of.visible.len();
         }
         if of.unannounced().0.is_empty() {
             self.to_announce.remove(&writer);
@@ -128,11 +132,11 @@ impl Ephemerals {
             let living = of.living;
             let (from, to) = of.unannounced();
             while turned.len() < most
-                && let Some(place) = from.pop_first()
+                && let Some(key_hash) = from.pop_first()
             {
-                to.insert(place);
+                to.insert(key_hash);
                 self.hidden -= usize::from(!living);
-                turned.push((place, living));
+                turned.push((key_hash, living));
             }
             if from.is_empty() {
                 self.to_announce.remove(&id);
@@ -143,15 +147,15 @@ impl Ephemerals {
 
     /// Forgets all entries, but not which writers are living. Returns for each writer the places of the values that watchers know of.
     pub fn clear(&mut self) -> BTreeMap<MemberId, BTreeSet<u64>> {
-        let told = self.writers.iter_mut().map(|(&id, of)| {
-            of.untold.clear();
-            (id, std::mem::take(&mut of.told))
+        let visible = self.writers.iter_mut().map(|(&id, of)| {
+            of.invisible.clear();
+            (id, std::mem::take(&mut of.visible))
         });
-        let told = told.collect();
+        let visible = visible.collect();
         self.hidden = 0;
         self.own.clear();
         self.to_announce.clear();
-        told
+        visible
     }
 }
 
@@ -196,49 +200,54 @@ impl Store {
     /// ended with their writer. At most about a thousand at a time.
     pub fn take_announcements(&mut self) -> Vec<Arc<Entry>> {
         let turned = self.ephemerals.take_announcements(ENDED_PER_CALL_MAX);
-        let mut told = Vec::with_capacity(turned.len());
-        for (place, shows) in turned {
-            let Some(entry) = self.pages.get(place).map(|row| row.entry()) else { continue };
+        let mut visible = Vec::with_capacity(turned.len());
+        for (key_hash, shows) in turned {
+            let Some(entry) = self.pages.get(key_hash).map(|row| row.entry()) else { continue };
             if shows {
-                self.keys.insert(&entry.key, place, &self.pages);
-                told.push(entry);
+                self.keys.insert(&entry.key, key_hash, &self.pages);
+                visible.push(entry);
             } else {
-                self.keys.remove(&entry.key, place);
-                told.push(tombstone_of(&entry));
+                self.keys.remove(&entry.key, key_hash);
+                visible.push(tombstone_of(&entry));
             }
         }
-        told
+        visible
     }
 
     /// Whether this entry's key is in the sorted list of keys.
-    pub(super) fn is_listed(&self, meta: EntryMeta, place: u64) -> bool {
-        let is_hidden = meta.is_ephemeral() && !self.ephemerals.is_told(meta.version.writer, place);
+    pub(super) fn is_listed(&self, meta: EntryMeta, key_hash: u64) -> bool {
+        let is_hidden = meta.is_ephemeral() && !self.ephemerals.is_visible(meta.version.writer, key_hash);
         !meta.tombstone && !is_hidden
     }
 
     /// Updates the table of ephemeral entries when an entry replaces another one. Returns whether the new entry's key belongs in the
     /// sorted list of keys.
-    pub(super) fn track_ephemeral(&mut self, place: u64, held: Option<EntryMeta>, meta: EntryMeta) -> bool {
+    pub(super) fn track_ephemeral(
+        &mut self,
+        key_hash: u64,
+        held: Option<EntryMeta>,
+        meta: EntryMeta,
+    ) -> bool {
         if let Some(held) = held.filter(|held| held.is_ephemeral())
             && let Some(end) = self.end_ms(held)
         {
-            self.ephemerals.remove(held.version.writer, place, end);
+            self.ephemerals.remove(held.version.writer, key_hash, end);
         }
         match self.end_ms(meta).filter(|_| meta.is_ephemeral()) {
-            Some(end) => self.ephemerals.insert(meta.version.writer, place, end),
+            Some(end) => self.ephemerals.insert(meta.version.writer, key_hash, end),
             None => !meta.tombstone,
         }
     }
 
     /// Whether this row is hidden because its writer is away.
     pub(super) fn is_hidden(&self, row: &Row<'_>) -> bool {
-        EntryMeta::of_row(row).is_ephemeral() && !self.ephemerals.shows(row.version.writer, row.place)
+        EntryMeta::of_row(row).is_ephemeral() && !self.ephemerals.shows(row.version.writer, row.key_hash)
     }
 
     /// Whether watchers believe that this row has a value. After its lifetime they still do until they are told that it has ended.
-    pub(super) fn is_told(&self, row: &Row<'_>) -> bool {
+    pub(super) fn is_visible(&self, row: &Row<'_>) -> bool {
         if EntryMeta::of_row(row).is_ephemeral() {
-            return self.ephemerals.is_told(row.version.writer, row.place);
+            return self.ephemerals.is_visible(row.version.writer, row.key_hash);
         }
         !row.tombstone
     }
@@ -250,7 +259,7 @@ impl Store {
 
     /// Whether watchers believe that this key has a value.
     pub fn is_known_to_watchers(&self, key: &[u8]) -> bool {
-        self.row_of(key).is_some_and(|row| self.is_told(&row))
+        self.row_of(key).is_some_and(|row| self.is_visible(&row))
     }
 
     /// When [`Store::renew`] is due: an ephemeral entry of this member has then used up half of its lifetime.
@@ -265,18 +274,18 @@ impl Store {
     pub fn renew(&mut self, now: Now, most: usize) -> Vec<Arc<Entry>> {
         self.advance_to(now);
         let due = now.wall.0.saturating_add(self.tombstone_lifetime_ms / 2);
-        let places = self.ephemerals.own.iter().take_while(|(end, _)| *end <= due).take(most);
-        let places: Vec<u64> = places.map(|(_, place)| *place).collect();
-        let mut renewed = Vec::with_capacity(places.len());
-        for place in places {
-            let Some(entry) = self.pages.get(place).map(|row| row.entry()) else { continue };
+        let key_hashes = self.ephemerals.own.iter().take_while(|(end, _)| *end <= due).take(most);
+        let key_hashes: Vec<u64> = key_hashes.map(|(_, key_hash)| *key_hash).collect();
+        let mut renewed = Vec::with_capacity(key_hashes.len());
+        for key_hash in key_hashes {
+            let Some(entry) = self.pages.get(key_hash).map(|row| row.entry()) else { continue };
             let Version { stamp, writer } = entry.version;
             let version = Version { stamp: Stamp(stamp.0.saturating_add(1)), writer };
             let age = now.wall.0.saturating_sub(version.stamp.wall().0);
             let ttl_ms = Some(ephemeral_ttl_ms(age.saturating_add(self.tombstone_lifetime_ms)));
             let entry = Arc::new(Entry { version, ttl_ms, ..(*entry).clone() });
             self.expect_writer(writer, true);
-            self.accept(&self.hasher.version(place, &entry.key, version), &entry);
+            self.accept(&self.hasher.version(key_hash, &entry.key, version), &entry);
             renewed.push(entry);
         }
         renewed
@@ -285,7 +294,7 @@ impl Store {
     /// All ephemeral entries of this writer.
     pub fn ephemerals_of(&self, writer: MemberId) -> Vec<Arc<Entry>> {
         let of = self.ephemerals.writers.get(&writer);
-        let places = of.into_iter().flat_map(|of| of.told.iter().chain(&of.untold));
-        places.filter_map(|place| self.pages.get(*place)).map(|row| row.entry()).collect()
+        let key_hashes = of.into_iter().flat_map(|of| of.visible.iter().chain(&of.invisible));
+        key_hashes.filter_map(|key_hash| self.pages.get(*key_hash)).map(|row| row.entry()).collect()
     }
 }

@@ -29,11 +29,11 @@ struct Chunk {
     common: Box<[u8]>,
     /// For each key the four bytes after the common prefix, filled up with zeros.
     heads: Vec<u32>,
-    places: Vec<u64>,
+    key_hashes: Vec<u64>,
 }
 
-fn key_of(pages: &Pages, place: u64) -> &[u8] {
-    pages.get(place).map_or(&[], |row| row.key)
+fn key_of(pages: &Pages, key_hash: u64) -> &[u8] {
+    pages.get(key_hash).map_or(&[], |row| row.key)
 }
 
 fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
@@ -49,7 +49,7 @@ impl Chunk {
     /// The range of the keys that have the same head as `key`. It is empty at the place where `key` belongs if there are none.
     fn with_head_of(&self, key: &[u8]) -> (usize, usize) {
         if !key.starts_with(&self.common) {
-            let at = if *key < *self.common { 0 } else { self.places.len() };
+            let at = if *key < *self.common { 0 } else { self.key_hashes.len() };
             return (at, at);
         }
         let head = head(key, self.common.len());
@@ -59,18 +59,18 @@ impl Chunk {
     /// How many of its keys are less than `key`.
     fn count_below(&self, key: &[u8], pages: &Pages) -> usize {
         let (from, to) = self.with_head_of(key);
-        let same_head = self.places.get(from..to).unwrap_or_default();
+        let same_head = self.key_hashes.get(from..to).unwrap_or_default();
         // Quick for keys that count up, which belong at the end.
         if same_head.last().is_some_and(|&last| key_of(pages, last) < key) {
             return to;
         }
-        from + same_head.partition_point(|&place| key_of(pages, place) < key)
+        from + same_head.partition_point(|&key_hash| key_of(pages, key_hash) < key)
     }
 
     /// Inserts a key at the index `at`.
-    fn insert(&mut self, at: usize, key: &[u8], place: u64) {
-        let shared = if self.places.is_empty() { key.len() } else { shared_bytes(&self.common, key) };
-        if self.places.is_empty() {
+    fn insert(&mut self, at: usize, key: &[u8], key_hash: u64) {
+        let shared = if self.key_hashes.is_empty() { key.len() } else { shared_bytes(&self.common, key) };
+        if self.key_hashes.is_empty() {
             self.common = key.into();
         } else if shared < self.common.len() {
             // The common prefix becomes shorter, and the bytes that it loses become the first ones of each head.
@@ -80,12 +80,12 @@ impl Chunk {
             self.heads.iter_mut().for_each(|h| *h = first | kept(*h));
             self.common = self.common.get(..shared).unwrap_or_default().into();
         }
-        if self.places.len() == self.places.capacity() {
-            self.places.reserve_exact(CHUNK_GROWTH);
+        if self.key_hashes.len() == self.key_hashes.capacity() {
+            self.key_hashes.reserve_exact(CHUNK_GROWTH);
             self.heads.reserve_exact(CHUNK_GROWTH);
         }
         self.heads.insert(at, head(key, self.common.len()));
-        self.places.insert(at, place);
+        self.key_hashes.insert(at, key_hash);
     }
 
     /// Splits off the upper half.
@@ -94,10 +94,10 @@ impl Chunk {
         let mut upper = Chunk {
             common: self.common.clone(),
             heads: self.heads.split_off(middle),
-            places: self.places.split_off(middle),
+            key_hashes: self.key_hashes.split_off(middle),
         };
         self.heads.shrink_to(middle + CHUNK_GROWTH);
-        self.places.shrink_to(middle + CHUNK_GROWTH);
+        self.key_hashes.shrink_to(middle + CHUNK_GROWTH);
         self.lengthen_prefix(pages);
         upper.lengthen_prefix(pages);
         upper
@@ -105,12 +105,12 @@ impl Chunk {
 
     /// Lengthens the common prefix if its keys have more in common by now, and takes new heads.
     fn lengthen_prefix(&mut self, pages: &Pages) {
-        let (Some(&first), Some(&last)) = (self.places.first(), self.places.last()) else { return };
+        let (Some(&first), Some(&last)) = (self.key_hashes.first(), self.key_hashes.last()) else { return };
         let first = key_of(pages, first);
         let shared = shared_bytes(first, key_of(pages, last));
         if shared > self.common.len() {
             self.common = first.get(..shared).unwrap_or_default().into();
-            let heads = self.places.iter().map(|&place| head(key_of(pages, place), shared));
+            let heads = self.key_hashes.iter().map(|&key_hash| head(key_of(pages, key_hash), shared));
             self.heads = heads.collect();
         }
     }
@@ -118,7 +118,7 @@ impl Chunk {
 
 impl Keys {
     /// Adds a key. The pages must hold it at this place.
-    pub fn insert(&mut self, key: &[u8], place: u64, pages: &Pages) {
+    pub fn insert(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
         if self.chunks.is_empty() {
             self.chunks.insert(Box::default(), Chunk::default());
         }
@@ -129,37 +129,37 @@ impl Keys {
             return;
         };
         let at = chunk.count_below(key, pages);
-        if chunk.places.get(at) == Some(&place) {
+        if chunk.key_hashes.get(at) == Some(&key_hash) {
             return;
         }
         self.len += 1;
         self.namespaced += usize::from(key.starts_with(NAMESPACED));
-        if last && at == chunk.places.len() && at >= CHUNK_MAX {
+        if last && at == chunk.key_hashes.len() && at >= CHUNK_MAX {
             let mut next = Chunk::default();
-            next.insert(0, key, place);
+            next.insert(0, key, key_hash);
             self.chunks.insert(key.into(), next);
             return;
         }
-        chunk.insert(at, key, place);
-        if chunk.places.len() > CHUNK_MAX {
+        chunk.insert(at, key, key_hash);
+        if chunk.key_hashes.len() > CHUNK_MAX {
             let upper = chunk.split(pages);
-            if let Some(&first) = upper.places.first() {
+            if let Some(&first) = upper.key_hashes.first() {
                 self.chunks.insert(key_of(pages, first).into(), upper);
             }
         }
     }
 
     /// Removes a key. The pages must hold it at this place.
-    pub fn remove(&mut self, key: &[u8], place: u64) {
+    pub fn remove(&mut self, key: &[u8], key_hash: u64) {
         let found = self.chunks.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
         let Some((first, chunk)) = found else { return };
         let (from, to) = chunk.with_head_of(key);
-        let Some(at) = chunk.places[from..to].iter().position(|&p| p == place) else { return };
-        chunk.places.remove(from + at);
+        let Some(at) = chunk.key_hashes[from..to].iter().position(|&p| p == key_hash) else { return };
+        chunk.key_hashes.remove(from + at);
         chunk.heads.remove(from + at);
         self.len -= 1;
         self.namespaced -= usize::from(key.starts_with(NAMESPACED));
-        if chunk.places.is_empty() && !first.is_empty() {
+        if chunk.key_hashes.is_empty() && !first.is_empty() {
             let first = first.clone();
             self.chunks.remove(&first);
         }
@@ -179,9 +179,9 @@ impl Keys {
             .range::<[u8], _>((Bound::Included(start), Bound::Unbounded))
             .flat_map(move |(first, chunk)| {
                 let at = if **first > *from { 0 } else { chunk.count_below(from, pages) };
-                chunk.places.get(at..).unwrap_or_default()
+                chunk.key_hashes.get(at..).unwrap_or_default()
             })
-            .filter_map(move |&place| pages.get(place))
+            .filter_map(move |&key_hash| pages.get(key_hash))
             .skip_while(move |row| after == Some(row.key))
             .take_while(move |row| row.key.starts_with(prefix))
     }

@@ -90,11 +90,11 @@ impl Store {
 
     /// Stores an entry that wins over the one held, and updates tree, list of keys, counts and change log.
     pub(super) fn accept(&mut self, hash: &EntryHash, entry: &Arc<Entry>) {
-        let (place, meta) = (hash.place, EntryMeta::of(entry));
+        let (key_hash, meta) = (hash.key_hash, EntryMeta::of(entry));
         let mut states = self.phases(hash, meta, false);
         let (Some(&(began, _)), Some(&(_, state))) = (states.first(), states.last()) else { return };
-        let bucket = RecordHasher::bucket(place);
-        let held = self.pages.get(place).map(|row| (EntryMeta::of_row(&row), row.bytes(), row.tag));
+        let bucket = RecordHasher::bucket(key_hash);
+        let held = self.pages.get(key_hash).map(|row| (EntryMeta::of_row(&row), row.bytes(), row.tag));
         let mut current = None;
         let mut listed = false;
         if let Some((held, bytes, tag)) = held {
@@ -104,7 +104,7 @@ impl Store {
             let of_held = EntryHash { tag, ..*hash };
             let old = self.state_of(&of_held, held);
             current = Some(old);
-            listed = self.is_listed(held, place);
+            listed = self.is_listed(held, key_hash);
             let over = self.end_ms(held).is_some_and(|end| second_of(end) <= began);
             if over && held.version < meta.version {
                 // The old entry had ended before the new one was written, but `end_before` had not come to it yet.
@@ -116,24 +116,24 @@ impl Store {
         } else {
             self.tree.add(bucket, state.sum());
         }
-        let lists = self.track_ephemeral(place, held.map(|(held, ..)| held), meta);
+        let lists = self.track_ephemeral(key_hash, held.map(|(held, ..)| held), meta);
         if listed && !lists {
-            self.keys.remove(&entry.key, place);
+            self.keys.remove(&entry.key, key_hash);
         }
-        self.pages.put(place, state.tag, entry);
+        self.pages.put(key_hash, state.tag, entry);
         if !listed && lists {
-            self.keys.insert(&entry.key, place, &self.pages);
+            self.keys.insert(&entry.key, key_hash, &self.pages);
         }
         let bytes = entry.key.len() + entry.value.len();
         self.count(meta, bytes, true);
         self.quotas.count(&entry.key, meta.tombstone, bytes, true);
         if let Some(end) = held.and_then(|(held, ..)| self.end_ms(held)) {
-            self.ends.remove(&(end, place));
+            self.ends.remove(&(end, key_hash));
         }
         if let Some(end) = self.end_ms(meta) {
-            self.ends.insert((end, place));
+            self.ends.insert((end, key_hash));
         }
-        self.timeline.insert(place, current, &states);
+        self.timeline.insert(key_hash, current, &states);
     }
 
     /// Updates the counts when an entry is added or removed.
@@ -154,28 +154,29 @@ impl Store {
     /// milliseconds), the earliest first, and at most `most`. Returns whether some may be left.
     pub(super) fn end_before(&mut self, limit_ms: u64, most: usize) -> bool {
         for _ in 0..most {
-            let Some(&(end, place)) = self.ends.first().filter(|(end, _)| *end < limit_ms) else {
+            let Some(&(end, key_hash)) = self.ends.first().filter(|(end, _)| *end < limit_ms) else {
                 return false;
             };
-            self.ends.remove(&(end, place));
-            let Some(row) = self.pages.get(place) else { continue };
+            self.ends.remove(&(end, key_hash));
+            let Some(row) = self.pages.get(key_hash) else { continue };
             let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
-            let hash = self.hasher.version(place, row.key, meta.version);
+            let hash = self.hasher.version(key_hash, row.key, meta.version);
             if meta.tombstone {
                 let state = self.state_of(&hash, meta);
                 self.quotas.count(row.key, true, bytes, false);
-                self.pages.remove(place);
-                self.tree.remove(RecordHasher::bucket(place), state.sum());
+                self.pages.remove(key_hash);
+                self.tree.remove(RecordHasher::bucket(key_hash), state.sum());
                 self.count(meta, bytes, false);
                 let gone = KeyState::new(meta.version, Phase::Gone, state.tag, 0);
-                self.timeline.insert(place, Some(state), &[(second_of(end), gone)]);
+                self.timeline.insert(key_hash, Some(state), &[(second_of(end), gone)]);
             } else {
                 let entry = row.entry();
                 let tombstone = tombstone_of(&entry);
-                self.keep_ended(place, &entry, false);
-                let is_told = !meta.is_ephemeral() || self.ephemerals.is_told(meta.version.writer, place);
+                self.keep_ended(key_hash, &entry, false);
+                let is_visible =
+                    !meta.is_ephemeral() || self.ephemerals.is_visible(meta.version.writer, key_hash);
                 self.accept(&hash, &tombstone);
-                if is_told {
+                if is_visible {
                     self.expired.push(tombstone);
                 }
             }

@@ -53,7 +53,7 @@ pub enum RefusedEntry {
     /// The store is full.
     Full,
     /// The store holds another key with the same hash (place). With a million keys this happens in one of 37 million clusters.
-    Place,
+    KeyHash,
 }
 
 impl Store {
@@ -83,7 +83,7 @@ impl Store {
         }
         // Each member ends lifetimes by its own clock, so that one that is ahead ends none of the values that others hold.
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && began > now.wall.0;
-        if is_early && self.pages.get(hash.place).is_some_and(|row| row.version == meta.version) {
+        if is_early && self.pages.get(hash.key_hash).is_some_and(|row| row.version == meta.version) {
             return MergedEntry::Known;
         }
         if !self.clock.observe(now.wall, entry.version.stamp) {
@@ -100,7 +100,7 @@ impl Store {
         hash: &EntryHash,
         meta: EntryMeta,
     ) -> MergedEntry {
-        let place = hash.place;
+        let key_hash = hash.key_hash;
         let end = self.end_ms(meta).filter(|_| !meta.tombstone);
         if end.is_some_and(|end| end <= now.wall.0) {
             let ended = tombstone_of(entry);
@@ -109,11 +109,11 @@ impl Store {
             if matches!(merged, MergedEntry::Accepted { .. } | MergedEntry::Known) {
                 let is_long_over =
                     end.is_some_and(|end| end.saturating_add(millis(CLOCK_AHEAD_MAX)) <= now.wall.0);
-                self.keep_ended(place, entry, is_long_over);
+                self.keep_ended(key_hash, entry, is_long_over);
             }
             return merged;
         }
-        if end.is_some() && self.take_back_end(now, place, meta.version) {
+        if end.is_some() && self.take_back_end(now, key_hash, meta.version) {
             return self.store_winner(hash, entry.clone(), None);
         }
         self.merge_current(now, entry, hash)
@@ -121,30 +121,30 @@ impl Store {
 
     /// Merges an entry that is a tombstone if its lifetime is over.
     fn merge_current(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
-        let (entry, place, meta) = (entry.clone(), hash.place, EntryMeta::of(entry));
+        let (entry, key_hash, meta) = (entry.clone(), hash.key_hash, EntryMeta::of(entry));
         if self.end_ms(meta).is_some_and(|end| end <= now.wall.0) {
             // Other members may have had this entry while it lasted. If the key is unknown here, the entry is added to its past, so that
             // roots of earlier seconds agree.
-            if self.pages.get(place).is_none() {
+            if self.pages.get(key_hash).is_none() {
                 let states = self.phases(hash, meta, true);
-                let last = self.timeline.last_state(place);
-                self.timeline.insert(place, last, &states);
+                let last = self.timeline.last_state(key_hash);
+                self.timeline.insert(key_hash, last, &states);
             }
             return MergedEntry::Refused(RefusedEntry::Old);
         }
         let order = (meta.version, meta.phase());
-        let Some(row) = self.pages.get(place) else {
-            if self.timeline.last_state(place).is_some_and(|f| f.order() >= order) {
+        let Some(row) = self.pages.get(key_hash) else {
+            if self.timeline.last_state(key_hash).is_some_and(|f| f.order() >= order) {
                 return MergedEntry::Refused(RefusedEntry::Old);
             }
             return self.store_winner(hash, entry, None);
         };
         if row.key != &*entry.key {
-            return MergedEntry::Refused(RefusedEntry::Place);
+            return MergedEntry::Refused(RefusedEntry::KeyHash);
         }
         let held = EntryMeta::of_row(&row);
         if order > (held.version, held.phase()) {
-            let (live, renewed) = (self.is_told(&row), is_renewal(&row, &entry));
+            let (live, renewed) = (self.is_visible(&row), is_renewal(&row, &entry));
             let before = Replaced { version: held.version, live, renewed };
             return self.store_winner(hash, entry, Some(before));
         }
@@ -152,16 +152,16 @@ impl Store {
             return MergedEntry::Known;
         }
         let newer = row.rumor();
-        if self.timeline.has_changes_of(place) {
+        if self.timeline.has_changes_of(key_hash) {
             let current = self.state_of(&EntryHash { tag: newer.tag, ..*hash }, held);
             let states = self.phases(hash, meta, true);
-            self.timeline.insert(place, Some(current), &states);
+            self.timeline.insert(key_hash, Some(current), &states);
         }
         MergedEntry::Stale { newer }
     }
 
     fn store_winner(&mut self, hash: &EntryHash, entry: Arc<Entry>, before: Option<Replaced>) -> MergedEntry {
-        if !self.has_room(self.pages.get(hash.place), entry.key.len() + entry.value.len()) {
+        if !self.has_room(self.pages.get(hash.key_hash), entry.key.len() + entry.value.len()) {
             self.refused = true;
             return MergedEntry::Refused(RefusedEntry::Full);
         }

@@ -68,10 +68,14 @@ fn check_view(replica: &mut Replica, now: Now, settled: Second) {
     let mut tree = MerkleTree::new();
     let mut tags: Vec<ListTag> = Vec::new();
     for entry in &entries {
-        let place = hasher.place(&entry.key);
-        let bucket = RecordHasher::bucket(place);
+        let key_hash = hasher.key_hash(&entry.key);
+        let bucket = RecordHasher::bucket(key_hash);
         tree.add(bucket, element(&hasher, entry));
-        tags.push(ListTag { bucket, tag: RecordHasher::tag(place), version: hasher.entry_rumor(entry).tag });
+        tags.push(ListTag {
+            bucket,
+            tag: RecordHasher::tag(key_hash),
+            version: hasher.entry_rumor(entry).tag,
+        });
     }
     tags.sort_unstable();
     let Some(view) = replica.store.view(now, settled) else {

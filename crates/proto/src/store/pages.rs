@@ -35,7 +35,7 @@ const VALUE_SHIFT: u32 = 13;
 /// An entry, borrowed from its page.
 #[derive(Clone, Copy)]
 pub(super) struct Row<'a> {
-    pub place: u64,
+    pub key_hash: u64,
     /// Tag of the version, which is a part of its rumor id.
     pub tag: u32,
     pub version: Version,
@@ -49,7 +49,7 @@ pub(super) struct Row<'a> {
 
 impl<'a> Row<'a> {
     pub fn rumor(&self) -> RumorId {
-        RumorId { bucket: RecordHasher::bucket(self.place), tag: self.tag }
+        RumorId { bucket: RecordHasher::bucket(self.key_hash), tag: self.tag }
     }
 
     pub fn bytes(&self) -> usize {
@@ -97,8 +97,8 @@ impl Page {
         let len: usize = rows.iter().map(|(_, row)| row.len()).sum();
         let (mut slots, mut bytes) =
             (Slots::new(range, rows.len()), Vec::with_capacity(len + len / SPARE_SHARE));
-        for (place, row) in rows {
-            slots.add(*place, bytes.len() as u32);
+        for (key_hash, row) in rows {
+            slots.add(*key_hash, bytes.len() as u32);
             bytes.extend_from_slice(row);
         }
         Page { slots, bytes, outdated: 0 }
@@ -116,14 +116,14 @@ impl Page {
     }
 
     fn rows_from(&self, first: u64) -> impl Iterator<Item = (u64, &[u8])> {
-        self.slots.from(first).filter_map(|(place, offset)| Some((place, self.row_at(offset)?)))
+        self.slots.from(first).filter_map(|(key_hash, offset)| Some((key_hash, self.row_at(offset)?)))
     }
 
     /// Stores the row that consists of these parts. Returns whether the place is new.
-    fn put(&mut self, place: u64, parts: [&[u8]; 4]) -> bool {
+    fn put(&mut self, key_hash: u64, parts: [&[u8]; 4]) -> bool {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let old =
-            self.slots.get(place).and_then(|offset| Some((offset as usize, self.row_at(offset)?.len())));
+            self.slots.get(key_hash).and_then(|offset| Some((offset as usize, self.row_at(offset)?.len())));
         match old {
             Some((mut at, old_len)) if len <= old_len => {
                 for part in parts {
@@ -136,7 +136,7 @@ impl Page {
                 if self.bytes.capacity() - self.bytes.len() < len {
                     self.bytes.reserve_exact(len + self.bytes.len() / SPARE_SHARE);
                 }
-                self.slots.insert(place, self.bytes.len() as u32);
+                self.slots.insert(key_hash, self.bytes.len() as u32);
                 parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
                 self.outdated += old.map_or(0, |(_, old_len)| old_len);
             }
@@ -160,31 +160,31 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    fn parse<'a>(&'a self, place: u64, bytes: &'a [u8]) -> Option<Row<'a>> {
+    fn parse<'a>(&'a self, key_hash: u64, bytes: &'a [u8]) -> Option<Row<'a>> {
         let number_at = |at| bytes_at(bytes, at).map(u64::from_le_bytes);
         let meta = meta_of(bytes)?;
         let (ttl_ms, at) =
             if meta & TTL != 0 { (number_at(HEAD_BYTES), HEAD_BYTES + 8) } else { (None, HEAD_BYTES) };
         let (key, value) = bytes.get(at..)?.split_at_checked((meta & KEY_MASK) as usize)?;
         Some(Row {
-            place,
+            key_hash,
             tag: u32::from_le_bytes(bytes_at(bytes, 0)?),
             version: Version { stamp: Stamp(number_at(4)?), writer: MemberId(number_at(12)?) },
             tombstone: meta & TOMBSTONE != 0,
             ttl_ms,
             key,
             value,
-            large_value: if meta & LARGE != 0 { self.large_values.get(&place) } else { None },
+            large_value: if meta & LARGE != 0 { self.large_values.get(&key_hash) } else { None },
         })
     }
 
-    fn index_of(&self, place: u64) -> usize {
-        self.firsts.partition_point(|first| *first <= place).saturating_sub(1)
+    fn index_of(&self, key_hash: u64) -> usize {
+        self.firsts.partition_point(|first| *first <= key_hash).saturating_sub(1)
     }
 
-    pub fn get(&self, place: u64) -> Option<Row<'_>> {
-        let page = self.pages.get(self.index_of(place))?;
-        self.parse(place, page.row_at(page.slots.get(place)?)?)
+    pub fn get(&self, key_hash: u64) -> Option<Row<'_>> {
+        let page = self.pages.get(self.index_of(key_hash))?;
+        self.parse(key_hash, page.row_at(page.slots.get(key_hash)?)?)
     }
 
     /// The first row whose version has this rumor id.
@@ -199,32 +199,33 @@ impl Pages {
         let tagged = self.offsets(first, first | u64::MAX >> 16).filter(move |(page, _, offset)| {
             bytes_at(&page.bytes, *offset as usize) == Some(id.tag.to_le_bytes())
         });
-        tagged.filter_map(|(page, place, offset)| self.parse(place, page.row_at(offset)?))
+        tagged.filter_map(|(page, key_hash, offset)| self.parse(key_hash, page.row_at(offset)?))
     }
 
     /// Rows from the first place to the last, inclusive, in order of place.
     pub fn range(&self, first: u64, last: u64) -> impl Iterator<Item = Row<'_>> {
-        self.offsets(first, last).filter_map(|(page, place, offset)| self.parse(place, page.row_at(offset)?))
+        self.offsets(first, last)
+            .filter_map(|(page, key_hash, offset)| self.parse(key_hash, page.row_at(offset)?))
     }
 
     fn offsets(&self, first: u64, last: u64) -> impl Iterator<Item = (&Page, u64, u32)> {
         let pages = self.pages.get(self.index_of(first)..).unwrap_or_default();
-        let all = pages
-            .iter()
-            .flat_map(move |page| page.slots.from(first).map(move |(place, offset)| (page, place, offset)));
-        all.take_while(move |(_, place, _)| *place <= last)
+        let all = pages.iter().flat_map(move |page| {
+            page.slots.from(first).map(move |(key_hash, offset)| (page, key_hash, offset))
+        });
+        all.take_while(move |(_, key_hash, _)| *key_hash <= last)
     }
 
     /// Stores an entry at its place, and replaces the one that is there.
-    pub fn put(&mut self, place: u64, tag: u32, entry: &Entry) {
+    pub fn put(&mut self, key_hash: u64, tag: u32, entry: &Entry) {
         if let Some(unsaved) = &mut self.unsaved {
-            unsaved.note(place, false);
+            unsaved.record(key_hash, false);
         }
         let large = entry.value.len() >= LARGE_BYTES;
         if large {
-            self.large_values.insert(place, entry.value.clone());
+            self.large_values.insert(key_hash, entry.value.clone());
         } else {
-            self.large_values.remove(&place);
+            self.large_values.remove(&key_hash);
         }
         let value: &[u8] = if large { &[] } else { &entry.value };
         let flag = |on: bool, bit: u32| if on { bit } else { 0 };
@@ -242,22 +243,22 @@ impl Pages {
         if self.pages.is_empty() {
             (self.pages, self.firsts) = (vec![Page::of(0..=u64::MAX, &[])], vec![0]);
         }
-        let index = self.index_of(place);
+        let index = self.index_of(key_hash);
         let is_new =
-            self.pages[index].put(place, [&head, ttl.as_ref().map_or(&[], |ttl| ttl), &entry.key, value]);
+            self.pages[index].put(key_hash, [&head, ttl.as_ref().map_or(&[], |ttl| ttl), &entry.key, value]);
         self.rows += usize::from(is_new);
         self.tidy(index);
     }
 
     /// Removes the entry at this place.
-    pub fn remove(&mut self, place: u64) {
+    pub fn remove(&mut self, key_hash: u64) {
         if let Some(unsaved) = &mut self.unsaved {
-            unsaved.note(place, true);
+            unsaved.record(key_hash, true);
         }
-        self.large_values.remove(&place);
-        let index = self.index_of(place);
+        self.large_values.remove(&key_hash);
+        let index = self.index_of(key_hash);
         let Some(page) = self.pages.get_mut(index) else { return };
-        let Some(offset) = page.slots.remove(place) else { return };
+        let Some(offset) = page.slots.remove(key_hash) else { return };
         page.outdated += page.row_at(offset).map_or(0, <[u8]>::len);
         self.rows -= 1;
         self.tidy(index);

@@ -21,7 +21,7 @@ impl Store {
     /// Merges an entry that was read from the disk. Its stamp was checked before it was saved, so it is not compared with the wall clock.
     /// If its lifetime has ended meanwhile, it becomes a tombstone or is dropped. Returns false if limits were lowered and it does not fit:
     /// then it stays on the disk only.
-    pub fn restore(&mut self, now: Now, place: u64, entry: &Arc<Entry>) -> bool {
+    pub fn restore(&mut self, now: Now, key_hash: u64, entry: &Arc<Entry>) -> bool {
         self.advance_to(now);
         self.clock.adopt(entry.version.stamp);
         let unsaved = self.pages.unsaved.take();
@@ -30,10 +30,10 @@ impl Store {
         // A clock that was ahead has ended its lifetime, and a release that knew no better has saved that.
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.began_ms(meta) > now.wall.0;
         // Early releases also saved entries of the protocol.
-        let merged = if hash.place == place && !is_early && !entry.is_reserved() {
+        let merged = if hash.key_hash == key_hash && !is_early && !entry.is_reserved() {
             self.merge_checked(now, entry, &hash, meta)
         } else {
-            MergedEntry::Refused(RefusedEntry::Place)
+            MergedEntry::Refused(RefusedEntry::KeyHash)
         };
         self.pages.unsaved = unsaved;
         let fits = !matches!(merged, MergedEntry::Refused(RefusedEntry::Full));
@@ -42,7 +42,7 @@ impl Store {
             _ => !fits,
         };
         if let Some(unsaved) = self.pages.unsaved.as_mut().filter(|_| !as_saved) {
-            unsaved.note(place, false);
+            unsaved.record(key_hash, false);
         }
         fits
     }
@@ -66,13 +66,13 @@ impl Store {
             if bytes >= bytes_max {
                 return;
             }
-            let Some(place) = self.pages.unsaved.as_mut().and_then(Unsaved::take) else { return };
+            let Some(key_hash) = self.pages.unsaved.as_mut().and_then(Unsaved::take) else { return };
             bytes += ROW_BYTES;
-            writes.push(match self.pages.get(place) {
-                None => Write::NoEntry { place },
+            writes.push(match self.pages.get(key_hash) {
+                None => Write::NoEntry { key_hash },
                 Some(row) => {
                     bytes += row.bytes();
-                    Write::Entry { place, entry: row.entry() }
+                    Write::Entry { key_hash, entry: row.entry() }
                 }
             });
         }

@@ -29,13 +29,13 @@ impl Store {
     }
 
     /// The version of the key with this place, even if it is a tombstone.
-    pub fn version_at(&self, place: u64) -> Option<Version> {
-        self.pages.get(place).map(|row| row.version)
+    pub fn version_at(&self, key_hash: u64) -> Option<Version> {
+        self.pages.get(key_hash).map(|row| row.version)
     }
 
     /// The entry of the key with this place, even if it is a tombstone.
-    pub fn entry_at(&self, place: u64) -> Option<Arc<Entry>> {
-        self.pages.get(place).map(|row| row.entry())
+    pub fn entry_at(&self, key_hash: u64) -> Option<Arc<Entry>> {
+        self.pages.get(key_hash).map(|row| row.entry())
     }
 
     /// The live entry of a key.
@@ -91,8 +91,8 @@ impl Store {
         }
         match self.timeline.find(id) {
             None => Known::No,
-            Some(place) => {
-                self.pages.get(place).map_or(Known::Yes, |row| Known::Replaced { newer: row.rumor() })
+            Some(key_hash) => {
+                self.pages.get(key_hash).map_or(Known::Yes, |row| Known::Replaced { newer: row.rumor() })
             }
         }
     }
@@ -127,7 +127,7 @@ impl Store {
     }
 
     fn successor(&self, id: RumorId) -> Option<Row<'_>> {
-        self.timeline.find(id).and_then(|place| self.pages.get(place))
+        self.timeline.find(id).and_then(|key_hash| self.pages.get(key_hash))
     }
 
     /// Whether the store has an entry with this version that does not fit a datagram, or has replaced the version lately.
@@ -151,7 +151,7 @@ impl Store {
                 break;
             }
             room = room.saturating_sub(bytes);
-            page.next = row.place.saturating_add(1);
+            page.next = row.key_hash.saturating_add(1);
             page.records.push(Record::Entry(row.entry()));
         }
         page

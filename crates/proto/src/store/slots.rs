@@ -15,11 +15,11 @@ const PROBES_MAX: usize = 16;
 #[derive(Clone, Copy)]
 #[repr(C, packed(4))]
 struct Slot {
-    place: u64,
+    key_hash: u64,
     offset: u32,
 }
 
-const EMPTY: Slot = Slot { place: u64::MAX, offset: u32::MAX };
+const EMPTY: Slot = Slot { key_hash: u64::MAX, offset: u32::MAX };
 
 impl Slot {
     fn is_used(&self) -> bool {
@@ -55,56 +55,56 @@ impl Slots {
         self.range.clone()
     }
 
-    fn home(&self, place: u64) -> usize {
-        ((u128::from(place.saturating_sub(*self.range.start())) * self.scale) >> 64) as usize
+    fn home(&self, key_hash: u64) -> usize {
+        ((u128::from(key_hash.saturating_sub(*self.range.start())) * self.scale) >> 64) as usize
     }
 
     /// The slot that has this place, or at which it belongs.
-    fn seek(&self, place: u64) -> usize {
-        let home = self.home(place);
+    fn seek(&self, key_hash: u64) -> usize {
+        let home = self.home(key_hash);
         let tail = self.slots.get(home..).unwrap_or_default();
-        let is_before = |slot: &Slot| place > { slot.place };
+        let is_before = |slot: &Slot| key_hash > { slot.key_hash };
         // A joining member gets its entries in order of place, so they crowd into a few homes of its last page.
         let near = tail.iter().take(PROBES_MAX).take_while(|slot| is_before(slot)).count();
         home + if near < PROBES_MAX { near } else { tail.partition_point(is_before) }
     }
 
-    fn find(&self, place: u64) -> Option<(usize, u32)> {
-        let at = self.seek(place);
+    fn find(&self, key_hash: u64) -> Option<(usize, u32)> {
+        let at = self.seek(key_hash);
         self.slots
             .get(at)
-            .filter(|slot| slot.is_used() && { slot.place } == place)
+            .filter(|slot| slot.is_used() && { slot.key_hash } == key_hash)
             .map(|slot| (at, slot.offset))
     }
 
-    pub fn get(&self, place: u64) -> Option<u32> {
-        self.find(place).map(|(_, offset)| offset)
+    pub fn get(&self, key_hash: u64) -> Option<u32> {
+        self.find(key_hash).map(|(_, offset)| offset)
     }
 
     /// Places and offsets from `first` on, in order.
     pub fn from(&self, first: u64) -> impl Iterator<Item = (u64, u32)> {
         let slots = self.slots.get(self.seek(first)..).unwrap_or_default();
-        slots.iter().filter(|slot| slot.is_used()).map(|slot| (slot.place, slot.offset))
+        slots.iter().filter(|slot| slot.is_used()).map(|slot| (slot.key_hash, slot.offset))
     }
 
     /// Sets the offset of a place of this table's range.
-    pub fn insert(&mut self, place: u64, offset: u32) {
-        if let Some((at, _)) = self.find(place) {
+    pub fn insert(&mut self, key_hash: u64, offset: u32) {
+        if let Some((at, _)) = self.find(key_hash) {
             self.slots[at].offset = offset;
             return;
         }
         if self.len * LOAD_MAX.1 >= self.homes * LOAD_MAX.0 {
             let mut larger = Slots::new(self.range(), self.len + 1);
-            self.from(0).for_each(|(place, offset)| larger.add(place, offset));
+            self.from(0).for_each(|(key_hash, offset)| larger.add(key_hash, offset));
             *self = larger;
         }
-        self.add(place, offset);
+        self.add(key_hash, offset);
     }
 
     /// Adds a place that the table lacks, and moves the larger ones behind it up to the next empty slot.
-    pub fn add(&mut self, place: u64, offset: u32) {
+    pub fn add(&mut self, key_hash: u64, offset: u32) {
         self.len += 1;
-        let (at, mut moving) = (self.seek(place), Slot { place, offset });
+        let (at, mut moving) = (self.seek(key_hash), Slot { key_hash, offset });
         for slot in self.slots.iter_mut().skip(at) {
             moving = std::mem::replace(slot, moving);
             if !moving.is_used() {
@@ -118,10 +118,10 @@ impl Slots {
     }
 
     /// Removes a place and returns its offset.
-    pub fn remove(&mut self, place: u64) -> Option<u32> {
-        let (mut gap, offset) = self.find(place)?;
+    pub fn remove(&mut self, key_hash: u64) -> Option<u32> {
+        let (mut gap, offset) = self.find(key_hash)?;
         while let Some(&next) =
-            self.slots.get(gap + 1).filter(|next| next.is_used() && self.home(next.place) <= gap)
+            self.slots.get(gap + 1).filter(|next| next.is_used() && self.home(next.key_hash) <= gap)
         {
             self.slots[gap] = next;
             gap += 1;
@@ -144,17 +144,17 @@ mod tests {
         for (seed, mask) in (0..).zip([u64::MAX, 0xff, 0xf000_0000_0000_00ff, 0x0fff << 52]) {
             let mut rng = Rng::from_number(seed);
             let (mut slots, mut model) = (Slots::new(0..=u64::MAX, 0), BTreeMap::new());
-            let places: Vec<u64> =
+            let key_hashes: Vec<u64> =
                 (0..300).flat_map(|_| [rng.u64() & mask, !(rng.u64() & mask)]).chain([0, u64::MAX]).collect();
             for step in 0..4_000 {
-                let place = places[rng.u64() as usize % places.len()];
+                let key_hash = key_hashes[rng.u64() as usize % key_hashes.len()];
                 if rng.u64().is_multiple_of(3) {
-                    assert_eq!(slots.remove(place), model.remove(&place));
+                    assert_eq!(slots.remove(key_hash), model.remove(&key_hash));
                 } else {
-                    slots.insert(place, step);
-                    model.insert(place, step);
+                    slots.insert(key_hash, step);
+                    model.insert(key_hash, step);
                 }
-                let other = places[rng.u64() as usize % places.len()];
+                let other = key_hashes[rng.u64() as usize % key_hashes.len()];
                 assert_eq!((slots.get(other), slots.len()), (model.get(&other).copied(), model.len()));
                 assert!(slots.from(other).take(9).eq(model.range(other..).take(9).map(|(p, o)| (*p, *o))));
             }

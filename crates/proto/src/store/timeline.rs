@@ -112,10 +112,11 @@ impl Timeline {
         (self.horizon, self.last_lost) = (self.horizon.min(newest), self.last_lost.min(newest));
         self.horizon = self.horizon.max(now.minus(self.log_secs).0);
         self.undo.take_if(|(settled, _)| settled.0 < self.horizon);
-        while let Some(places) = self.by_second.first_entry().filter(|entry| *entry.key() <= self.horizon) {
-            let (second, places) = places.remove_entry();
-            for place in places {
-                self.unlog(place, second);
+        while let Some(key_hashes) = self.by_second.first_entry().filter(|entry| *entry.key() <= self.horizon)
+        {
+            let (second, key_hashes) = key_hashes.remove_entry();
+            for key_hash in key_hashes {
+                self.unlog(key_hash, second);
             }
             self.log.shrink();
         }
@@ -126,17 +127,20 @@ impl Timeline {
     }
 
     /// The logged changes of a key, each with its second, in no order.
-    fn changes_of(&self, place: u64) -> impl Iterator<Item = (u32, &Change)> {
-        self.log.near(place).filter(move |(p, ..)| *p == place).map(|(_, second, change)| (second, change))
+    fn changes_of(&self, key_hash: u64) -> impl Iterator<Item = (u32, &Change)> {
+        self.log
+            .near(key_hash)
+            .filter(move |(p, ..)| *p == key_hash)
+            .map(|(_, second, change)| (second, change))
     }
 
-    fn last_change(&self, place: u64) -> Option<(u32, &Change)> {
-        self.changes_of(place).max_by_key(|(second, _)| *second)
+    fn last_change(&self, key_hash: u64) -> Option<(u32, &Change)> {
+        self.changes_of(key_hash).max_by_key(|(second, _)| *second)
     }
 
     /// Whether the log has a change of this key. If not, the key's current state is older than the log, and older versions do not matter.
-    pub fn has_changes_of(&self, place: u64) -> bool {
-        self.changes_of(place).next().is_some()
+    pub fn has_changes_of(&self, key_hash: u64) -> bool {
+        self.changes_of(key_hash).next().is_some()
     }
 
     /// Whether the log may have changes of keys that the store no longer holds. The removal itself may not have fitted into the log.
@@ -145,46 +149,46 @@ impl Timeline {
     }
 
     /// The last state of a key that the store no longer holds, if the log has it.
-    pub fn last_state(&self, place: u64) -> Option<KeyState> {
-        if self.may_have_gone_keys() { self.last_change(place).map(|(_, c)| c.after) } else { None }
+    pub fn last_state(&self, key_hash: u64) -> Option<KeyState> {
+        if self.may_have_gone_keys() { self.last_change(key_hash).map(|(_, c)| c.after) } else { None }
     }
 
-    fn unlog(&mut self, place: u64, second: u32) {
-        let change = self.log.remove(place, second);
+    fn unlog(&mut self, key_hash: u64, second: u32) {
+        let change = self.log.remove(key_hash, second);
         self.logged_removals -= usize::from(change.is_some_and(|change| !change.after.is_counted()));
     }
 
     /// Forgets all states that a key had, so that it counts in no second. The store must not hold it any more.
-    pub fn forget(&mut self, place: u64) {
-        self.take_changes(place);
+    pub fn forget(&mut self, key_hash: u64) {
+        self.take_changes(key_hash);
     }
 
     /// Takes the changes of a key out of the log and the sums.
-    fn take_changes(&mut self, place: u64) -> Vec<(u32, Change)> {
+    fn take_changes(&mut self, key_hash: u64) -> Vec<(u32, Change)> {
         let mut changes: Vec<(u32, Change)> =
-            self.changes_of(place).map(|(second, c)| (second, *c)).collect();
+            self.changes_of(key_hash).map(|(second, c)| (second, *c)).collect();
         changes.sort_unstable_by_key(|(second, _)| *second);
         for (second, change) in &changes {
-            self.unlog(place, *second);
+            self.unlog(key_hash, *second);
             self.add_to_sum(*second, sum_of(change.before.as_ref()), change.after.sum());
         }
         changes
     }
 
     /// Inserts states into a key's past, each from its second on. `current` is the state that the key had until now.
-    pub fn insert(&mut self, place: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
+    pub fn insert(&mut self, key_hash: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
         let may_have_changes = current.is_some() || self.may_have_gone_keys();
         if let [(second, state)] = *states {
             let last =
-                if may_have_changes { self.last_change(place).map(|(s, c)| (s, c.after)) } else { None };
+                if may_have_changes { self.last_change(key_hash).map(|(s, c)| (s, c.after)) } else { None };
             let is_newest = current.is_none_or(|held| held.order() < state.order());
             let follows =
                 |(s, after): (u32, KeyState)| s <= second && s > self.horizon && Some(after) == current;
             if is_newest && last.is_none_or(follows) {
-                return self.append(place, second, current, state);
+                return self.append(key_hash, second, current, state);
             }
         }
-        let old = if may_have_changes { self.take_changes(place) } else { Vec::new() };
+        let old = if may_have_changes { self.take_changes(key_hash) } else { Vec::new() };
         let whole = old.last().is_none_or(|(_, c)| {
             Some(c.after) == current || (!c.after.is_counted() && current.is_none_or(|f| !f.is_counted()))
         });
@@ -215,26 +219,28 @@ impl Timeline {
         for (second, after, replaced_tag) in events {
             self.add_to_sum(second, after.sum(), sum_of(before.as_ref()));
             let is_listed = old.iter().any(|(s, _)| *s == second);
-            self.log_change(place, second, Change { before, after, replaced_tag }, is_listed);
+            self.log_change(key_hash, second, Change { before, after, replaced_tag }, is_listed);
             before = Some(after);
         }
     }
 
     /// The usual case of [`Timeline::insert`], without allocations: one state that follows all others of its key.
-    fn append(&mut self, place: u64, second: u32, before: Option<KeyState>, after: KeyState) {
+    fn append(&mut self, key_hash: u64, second: u32, before: Option<KeyState>, after: KeyState) {
         self.add_to_sum(second, after.sum(), sum_of(before.as_ref()));
-        match before.and_then(|_| self.log.get_mut(place, second)) {
+        match before.and_then(|_| self.log.get_mut(key_hash, second)) {
             Some(change) => {
                 self.logged_removals += usize::from(!after.is_counted());
                 self.logged_removals -= usize::from(!change.after.is_counted());
                 (change.replaced_tag, change.after) = (change.after.tag, after);
             }
-            None => self.log_change(place, second, Change { before, after, replaced_tag: after.tag }, false),
+            None => {
+                self.log_change(key_hash, second, Change { before, after, replaced_tag: after.tag }, false)
+            }
         }
     }
 
     /// `is_listed`: `by_second` has the place already.
-    fn log_change(&mut self, place: u64, second: u32, change: Change, is_listed: bool) {
+    fn log_change(&mut self, key_hash: u64, second: u32, change: Change, is_listed: bool) {
         if second <= self.horizon {
             return;
         }
@@ -243,9 +249,9 @@ impl Timeline {
             return;
         }
         self.logged_removals += usize::from(!change.after.is_counted());
-        self.log.insert(place, second, change);
+        self.log.insert(key_hash, second, change);
         if !is_listed {
-            self.by_second.entry(second).or_default().push(place);
+            self.by_second.entry(second).or_default().push(key_hash);
         }
     }
 
@@ -268,14 +274,15 @@ impl Timeline {
     /// The changes after the second `settled`, by place and then by second.
     fn changes_after(&self, settled: Second) -> Vec<(u64, &Change)> {
         let later = || self.by_second.range(settled.0.saturating_add(1)..);
-        if later().map(|(_, places)| places.len()).sum::<usize>() > self.log.len() / SCAN_SHARE {
+        if later().map(|(_, key_hashes)| key_hashes.len()).sum::<usize>() > self.log.len() / SCAN_SHARE {
             // Looking up each change would take several times as long as reading the whole log.
             let mut all: Vec<_> = self.log.iter().filter(|(_, second, _)| *second > settled.0).collect();
-            all.sort_unstable_by_key(|(place, second, _)| (*place, *second));
-            return all.into_iter().map(|(place, _, change)| (place, change)).collect();
+            all.sort_unstable_by_key(|(key_hash, second, _)| (*key_hash, *second));
+            return all.into_iter().map(|(key_hash, _, change)| (key_hash, change)).collect();
         }
-        let mut keys: Vec<(u64, u32)> =
-            later().flat_map(|(&second, places)| places.iter().map(move |&place| (place, second))).collect();
+        let mut keys: Vec<(u64, u32)> = later()
+            .flat_map(|(&second, key_hashes)| key_hashes.iter().map(move |&key_hash| (key_hash, second)))
+            .collect();
         keys.sort_unstable();
         keys.dedup();
         keys.into_iter().filter_map(|key| Some((key.0, self.log.get(key.0, key.1)?))).collect()
@@ -288,15 +295,19 @@ impl Timeline {
         }
         let after = self.changes_after(settled);
         let counted = |f: &KeyState| f.is_counted().then(|| f.sum());
-        let sums = after.iter().map(|(place, change)| {
-            (RecordHasher::bucket(*place), change.before.as_ref().and_then(counted), counted(&change.after))
+        let sums = after.iter().map(|(key_hash, change)| {
+            (
+                RecordHasher::bucket(*key_hash),
+                change.before.as_ref().and_then(counted),
+                counted(&change.after),
+            )
         });
         let delta = Delta::new(sums);
         let mut earlier: Vec<(u64, Option<KeyState>)> = after
             .into_iter()
-            .map(|(place, change)| (place, change.before.filter(KeyState::is_counted)))
+            .map(|(key_hash, change)| (key_hash, change.before.filter(KeyState::is_counted)))
             .collect();
-        earlier.dedup_by_key(|(place, _)| *place);
+        earlier.dedup_by_key(|(key_hash, _)| *key_hash);
         let undo = Arc::new(Undo { delta, earlier });
         self.undo = Some((settled, undo.clone()));
         undo
@@ -307,6 +318,10 @@ impl Timeline {
         let knows = |c: &Change| {
             c.after.tag == id.tag || c.replaced_tag == id.tag || c.before.is_some_and(|f| f.tag == id.tag)
         };
-        self.log.near(u64::from(id.bucket) << 48).filter(|(.., c)| knows(c)).map(|(place, ..)| place).min()
+        self.log
+            .near(u64::from(id.bucket) << 48)
+            .filter(|(.., c)| knows(c))
+            .map(|(key_hash, ..)| key_hash)
+            .min()
     }
 }

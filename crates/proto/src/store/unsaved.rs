@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 pub(super) struct Unsaved {
     queue: VecDeque<u64>,
     waiting: BTreeSet<u64>,
-    noted: u64,
+    changes_made: u64,
     taken: u64,
     /// When this many places wait, further removals are not noted. A restart then finds entries that have ended, and drops them.
     removals_max: usize,
@@ -19,27 +19,27 @@ impl Unsaved {
     }
 
     /// Notes that the entry at this place changed or, with `removed`, is gone.
-    pub fn note(&mut self, place: u64, removed: bool) {
-        if removed && self.waiting.len() >= self.removals_max && !self.waiting.contains(&place) {
+    pub fn record(&mut self, key_hash: u64, removed: bool) {
+        if removed && self.waiting.len() >= self.removals_max && !self.waiting.contains(&key_hash) {
             return;
         }
-        if self.waiting.insert(place) {
-            self.queue.push_back(place);
-            self.noted += 1;
+        if self.waiting.insert(key_hash) {
+            self.queue.push_back(key_hash);
+            self.changes_made += 1;
         }
     }
 
     /// Takes the place that has waited longest.
     pub fn take(&mut self) -> Option<u64> {
-        let place = self.queue.pop_front()?;
-        self.waiting.remove(&place);
+        let key_hash = self.queue.pop_front()?;
+        self.waiting.remove(&key_hash);
         self.taken += 1;
-        Some(place)
+        Some(key_hash)
     }
 
     /// How many places were noted so far, and how many were taken. A place noted now has been taken when the second count reaches the
     /// current first one.
     pub fn counts(&self) -> (u64, u64) {
-        (self.noted, self.taken)
+        (self.changes_made, self.taken)
     }
 }

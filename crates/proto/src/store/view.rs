@@ -27,9 +27,9 @@ fn span(first: u16, last: u16) -> (u64, u64) {
 impl View<'_> {
     /// The keys changed since whose places are from `first` to `last`, both included.
     fn changed(&self, first: u64, last: u64) -> &[(u64, Option<KeyState>)] {
-        let from = self.undo.earlier.partition_point(|(place, _)| *place < first);
+        let from = self.undo.earlier.partition_point(|(key_hash, _)| *key_hash < first);
         let rest = self.undo.earlier.get(from..).unwrap_or_default();
-        let until = rest.partition_point(|(place, _)| *place <= last);
+        let until = rest.partition_point(|(key_hash, _)| *key_hash <= last);
         rest.get(..until).unwrap_or_default()
     }
 
@@ -53,13 +53,13 @@ impl Replica for View<'_> {
         let mut tags: Vec<ListTag> = self
             .pages
             .range(first, last)
-            .filter(|row| self.changed(row.place, row.place).is_empty())
-            .map(|row| ListTag::new(row.place, row.tag))
+            .filter(|row| self.changed(row.key_hash, row.key_hash).is_empty())
+            .map(|row| ListTag::new(row.key_hash, row.tag))
             .collect();
         tags.extend(
             self.changed(first, last)
                 .iter()
-                .filter_map(|(place, state)| state.as_ref().map(|f| ListTag::new(*place, f.tag))),
+                .filter_map(|(key_hash, state)| state.as_ref().map(|f| ListTag::new(*key_hash, f.tag))),
         );
         tags.sort_unstable();
         tags
@@ -75,7 +75,7 @@ impl Replica for View<'_> {
         let same = self.rows(tag.bucket, tag.tag).find(|row| row.tag == tag.version);
         // The version that has replaced it is offered instead, because the other member may have missed both.
         let has_replaced = |row: &Row<'_>| {
-            let earlier = self.changed(row.place, row.place).first().and_then(|(_, state)| *state);
+            let earlier = self.changed(row.key_hash, row.key_hash).first().and_then(|(_, state)| *state);
             earlier.is_some_and(|state| state.tag == tag.version)
         };
         let Some(row) = same.or_else(|| self.rows(tag.bucket, tag.tag).find(has_replaced)) else { return };

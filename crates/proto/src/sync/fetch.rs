@@ -12,9 +12,9 @@ use crate::time::Mono;
 
 /// Repeats of a WANT before it goes to the back of the queue.
 const TRIES: u32 = 3;
-/// How often a record goes to the back of the queue before it is forgotten, if nothing at all arrives for [`IDLE`].
+/// How often a record goes to the back of the queue before it is forgotten, if nothing at all arrives for [`IDLE_TIMEOUT`].
 const TRIPS: u8 = 2;
-const IDLE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Half of the requests answered within this time: the next time, twice as many are made.
 pub(super) const QUICK: Duration = Duration::from_millis(50);
@@ -23,13 +23,13 @@ const WINDOW_GROWTH_MAX: usize = 8;
 
 struct Pending {
     peer: MemberId,
-    asked_at: Mono,
+    requested_at: Mono,
     tries: u32,
     trips: u8,
 }
 
 /// The records to ask for with WANT, by the member to ask.
-pub(super) type Asks = BTreeMap<MemberId, Vec<RumorId>>;
+pub(super) type WantsByMember = BTreeMap<MemberId, Vec<RumorId>>;
 
 /// What a peer has sent of the records that it was asked for.
 #[derive(Clone, Copy)]
@@ -55,7 +55,7 @@ pub(super) struct FetchQueue {
     /// Records that were asked for, each due when its request is to be repeated.
     pending: Timed<RumorId, Pending>,
     open: BTreeMap<MemberId, usize>,
-    last_arrived: Mono,
+    last_arrived_at: Mono,
     pub dropped: u64,
 }
 
@@ -118,22 +118,22 @@ impl FetchQueue {
 
     /// Returns the records that may be asked of this peer in the message that is being written. The rest is queued.
     pub fn admit(&mut self, now: Mono, wait: Duration, peer: MemberId, ids: &[RumorId]) -> Vec<RumorId> {
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         for &id in ids {
             if self.queue.is_empty() && self.pending.len() < self.pending_max && !self.retarget(peer, id) {
                 self.count(peer, true);
-                self.pending.insert(id, now + wait, Pending { peer, asked_at: now, tries: 0, trips: 0 });
-                asked.push(id);
+                self.pending.insert(id, now + wait, Pending { peer, requested_at: now, tries: 0, trips: 0 });
+                requested.push(id);
             } else {
                 self.add(peer, &[id]);
             }
         }
-        asked
+        requested
     }
 
     /// Takes records from the queue, but only once half of the requests are answered, so that each WANT carries many ids.
-    pub fn pump(&mut self, now: Mono, wait: Duration) -> Asks {
-        let mut asks = Asks::new();
+    pub fn pump(&mut self, now: Mono, wait: Duration) -> WantsByMember {
+        let mut asks = WantsByMember::new();
         if self.pending.len() > self.pending_max / 2 {
             return asks;
         }
@@ -146,7 +146,7 @@ impl FetchQueue {
         while self.pending.len() < self.pending_max {
             let Some((id, trips)) = self.queue.pop_front() else { break };
             let Some(peer) = take_out(&mut self.queued, &id) else { continue };
-            self.pending.insert(id, now + wait, Pending { peer, asked_at: now, tries: 0, trips });
+            self.pending.insert(id, now + wait, Pending { peer, requested_at: now, tries: 0, trips });
             asks.entry(peer).or_default().push(id);
         }
         asks
@@ -156,22 +156,22 @@ impl FetchQueue {
     pub fn arrived(&mut self, now: Mono, id: RumorId) -> Option<MemberId> {
         let peer = match self.pending.remove(&id) {
             Some(pending) => {
-                let new = Answers { last: now, up_to: pending.asked_at };
+                let new = Answers { last: now, up_to: pending.requested_at };
                 let answers = self.answers.entry(pending.peer).or_insert(new);
-                (answers.last, answers.up_to) = (now, answers.up_to.max(pending.asked_at));
+                (answers.last, answers.up_to) = (now, answers.up_to.max(pending.requested_at));
                 pending.peer
             }
             None => take_out(&mut self.queued, &id)?,
         };
-        self.last_arrived = now;
+        self.last_arrived_at = now;
         self.count(peer, false);
         Some(peer)
     }
 
     /// This peer does not have the record. True if it was the one to ask, and no other peer has announced it since.
     pub fn refused(&mut self, now: Mono, peer: MemberId, id: RumorId) -> bool {
-        let asked = self.pending.get(&id).map(|p| p.peer).or(self.queued.get(&id).copied());
-        asked == Some(peer) && self.arrived(now, id).is_some()
+        let requested = self.pending.get(&id).map(|p| p.peer).or(self.queued.get(&id).copied());
+        requested == Some(peer) && self.arrived(now, id).is_some()
     }
 
     pub fn deadline(&self) -> Mono {
@@ -179,11 +179,12 @@ impl FetchQueue {
     }
 
     /// Returns the records to ask for again.
-    pub fn handle_timeout(&mut self, now: Mono, wait: Duration) -> Asks {
-        let mut asks = Asks::new();
+    pub fn handle_timeout(&mut self, now: Mono, wait: Duration) -> WantsByMember {
+        let mut asks = WantsByMember::new();
         while let Some((id, _, mut pending)) = self.pending.take_due(now) {
             let answers = self.answers.get(&pending.peer).copied();
-            if let Some(answers) = answers.filter(|a| a.up_to <= pending.asked_at && now < a.last + wait) {
+            if let Some(answers) = answers.filter(|a| a.up_to <= pending.requested_at && now < a.last + wait)
+            {
                 // The peer is still sending what was asked for before.
                 self.pending.insert(id, answers.last + wait, pending);
                 continue;
@@ -191,10 +192,10 @@ impl FetchQueue {
             self.pending_max = self.pending_min;
             if pending.tries < TRIES {
                 pending.tries += 1;
-                pending.asked_at = now;
+                pending.requested_at = now;
                 asks.entry(pending.peer).or_default().push(id);
                 self.pending.insert(id, now + wait * (1 << pending.tries), pending);
-            } else if pending.trips < TRIPS || now.since(self.last_arrived) < IDLE {
+            } else if pending.trips < TRIPS || now.since(self.last_arrived_at) < IDLE_TIMEOUT {
                 self.queue.push_back((id, pending.trips.saturating_add(1)));
                 self.queued.insert(id, pending.peer);
             } else {

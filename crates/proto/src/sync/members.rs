@@ -11,7 +11,7 @@ use crate::wire::ListTag;
 #[derive(Clone, Copy, Debug)]
 struct Living {
     element: u128,
-    place: u64,
+    key_hash: u64,
     /// Hash of the version, as a LIST has it.
     version: u32,
     id: MemberId,
@@ -19,7 +19,7 @@ struct Living {
 
 impl Living {
     fn tag(&self) -> ListTag {
-        ListTag::new(self.place, self.version)
+        ListTag::new(self.key_hash, self.version)
     }
 
     fn rumor(&self, roster: &Roster) -> Option<RumorId> {
@@ -62,16 +62,17 @@ impl MemberIndex {
         self.living.extend(roster.living_ids().filter_map(|id| {
             let (profile, (incarnation, _)) = (roster.profile(id)?, roster.live(id)?);
             let element = hasher.member_element(id, hasher.profile_hash(profile), incarnation.0);
-            let (place, version) = (hasher.place(profile.name.as_bytes()), hasher.member_version(element));
-            Some(Living { element, place, version, id })
+            let (key_hash, version) =
+                (hasher.key_hash(profile.name.as_bytes()), hasher.member_version(element));
+            Some(Living { element, key_hash, version, id })
         }));
         self.living.sort_unstable_by_key(Living::tag);
     }
 
     /// The living members in these buckets.
     fn range(&self, first: u16, last: u16) -> &[Living] {
-        let from = self.living.partition_point(|living| RecordHasher::bucket(living.place) < first);
-        let to = self.living.partition_point(|living| RecordHasher::bucket(living.place) <= last);
+        let from = self.living.partition_point(|living| RecordHasher::bucket(living.key_hash) < first);
+        let to = self.living.partition_point(|living| RecordHasher::bucket(living.key_hash) <= last);
         self.living.get(from..to).unwrap_or_default()
     }
 

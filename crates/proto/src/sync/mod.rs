@@ -18,7 +18,7 @@ pub use unequal::Unequal;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use self::fetch::{Asks, FetchQueue};
+use self::fetch::{FetchQueue, WantsByMember};
 use self::outgoing::Outgoing;
 use self::reannounce::Reannouncements;
 pub use self::schedule::Comparison;
@@ -116,7 +116,7 @@ pub struct Arrived {
 /// Most requests answered per peer and second.
 const SERVED_MAX: u32 = 2_048;
 /// A peer that asked within this time has a session with this member.
-const ASKED_LATELY: Duration = Duration::from_millis(200);
+const PEER_SESSION_TTL: Duration = Duration::from_millis(200);
 /// Most entries learnt in a session that are spread to others (`S5`).
 const LEARNT_MAX: usize = 4_096;
 
@@ -139,7 +139,7 @@ pub struct Sync {
     served: BTreeMap<MemberId, u32>,
     served_second: u64,
     /// Who asked last about each tree, and when.
-    asked_by: [Option<(MemberId, Mono)>; 2],
+    last_requester: [Option<(MemberId, Mono)>; 2],
     actions: VecDeque<SyncAction>,
     metrics: SyncMetrics,
 }
@@ -159,7 +159,7 @@ impl Sync {
             seq: rng.u32(),
             served: BTreeMap::new(),
             served_second: 0,
-            asked_by: [None; 2],
+            last_requester: [None; 2],
             actions: VecDeque::new(),
             metrics: SyncMetrics::default(),
         }
@@ -188,12 +188,12 @@ impl Sync {
         self.metrics.requests_dropped += u64::from(!self.outgoing.push(to, messages));
     }
 
-    fn ask(&mut self, asks: Asks) {
+    fn request(&mut self, asks: WantsByMember) {
         self.send_ids(asks, |ids| Message::Want { repair: true, large: false, ids });
     }
 
     /// Sends each peer its ids, in as many messages as they need.
-    fn send_ids(&mut self, lists: Asks, message: fn(Vec<RumorId>) -> Message) {
+    fn send_ids(&mut self, lists: WantsByMember, message: fn(Vec<RumorId>) -> Message) {
         let most = (self.room.saturating_sub(4) / 6).max(1);
         for (peer, ids) in lists {
             for ids in ids.chunks(most) {
@@ -204,7 +204,7 @@ impl Sync {
 
     /// Whether one more request of this peer may be answered in this second.
     fn admits(&mut self, now: Now, from: MemberId, tree: Tree) -> bool {
-        self.asked_by[tree as usize] = Some((from, now.mono));
+        self.last_requester[tree as usize] = Some((from, now.mono));
         let second = now.mono.0 / 1_000_000_000;
         if second != self.served_second {
             self.served.clear();
@@ -282,7 +282,7 @@ impl Sync {
             let requests = session.pump(now.mono, self.wait, &*view);
             self.send_requests(requests);
         }
-        self.look_at_end(now);
+        self.check_finished(now);
     }
 
     /// Queues requests of the session, and the records that a full one gives the peer although it has not asked for them.
@@ -291,7 +291,7 @@ impl Sync {
         let (peer, unasked) = (session.plan.peer, std::mem::take(&mut session.unasked));
         requests.into_iter().for_each(|request| self.send(peer, vec![request]));
         for id in unasked {
-            self.metrics.requests_dropped += u64::from(!self.outgoing.ask(peer, id));
+            self.metrics.requests_dropped += u64::from(!self.outgoing.request(peer, id));
         }
     }
 
@@ -321,7 +321,7 @@ impl Sync {
             session.whole = false;
         }
         self.pump_needs(now);
-        self.look_at_end(now);
+        self.check_finished(now);
     }
 
     /// Handles an IHAVE (repair): asks for unknown records, and announces newer versions that this member has. Records
@@ -334,7 +334,7 @@ impl Sync {
         ids: &[RumorId],
         known: &mut dyn FnMut(RumorId) -> Known,
     ) {
-        self.hear(now, from);
+        self.handle_reply(now, from);
         let mut unknown = Vec::new();
         let full = self.is_full_with(from);
         for &id in ids {
@@ -353,7 +353,7 @@ impl Sync {
         self.fetches.add(from, &unknown);
         self.pump_needs(now);
         if large {
-            self.look_at_end(now);
+            self.check_finished(now);
         }
     }
 
@@ -362,27 +362,27 @@ impl Sync {
         self.session.as_ref().is_some_and(|s| s.plan.full && s.plan.peer == peer)
     }
 
-    fn hear(&mut self, now: Now, from: MemberId) {
+    fn handle_reply(&mut self, now: Now, from: MemberId) {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
-            session.heard = now.mono;
+            session.received_at = now.mono;
         }
     }
 
     fn pump_needs(&mut self, now: Now) {
         let asks = self.fetches.pump(now.mono, self.wait);
-        self.ask(asks);
+        self.request(asks);
     }
 
     /// A RECORD with this id arrived, whoever asked for it. `news`: it changed the member list or the store.
     pub fn handle_arrived(&mut self, now: Now, id: RumorId, news: bool) -> Arrived {
         let Some(peer) = self.fetches.arrived(now.mono, id) else { return Arrived::default() };
         self.metrics.records_received += 1;
-        self.hear(now, peer);
+        self.handle_reply(now, peer);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == peer) {
             session.moved += u64::from(news);
         }
         self.pump_needs(now);
-        self.look_at_end(now);
+        self.check_finished(now);
         if self.session.is_none() && self.fetches.is_empty() {
             self.learnt = 0;
         }
@@ -392,13 +392,13 @@ impl Sync {
 
     /// A requested record was older than this member's version, `newer`, which is now announced to `from`.
     pub fn handle_stale(&mut self, now: Now, from: MemberId, newer: RumorId) {
-        self.hear(now, from);
+        self.handle_reply(now, from);
         self.reannounced.add(now.mono, self.wait, from, newer);
     }
 
     /// A claim from the peer of a session changed something or was answered (`S6`): the session was useful.
     pub fn handle_claim(&mut self, now: Now, from: MemberId) {
-        self.hear(now, from);
+        self.handle_reply(now, from);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
             session.moved += 1;
         }
@@ -410,12 +410,12 @@ impl Sync {
             session.moved += 1;
         }
         self.schedule.release(tree);
-        self.schedule.differences.note_progress(tree);
+        self.schedule.differences.record_progress(tree);
     }
 
     /// A member fetches a large record that a session has found, so its repair goes on.
     pub fn handle_fetched(&mut self) {
-        self.schedule.differences.note_progress(Tree::Entries);
+        self.schedule.differences.record_progress(Tree::Entries);
     }
 
     /// Large records that a session had found do not come, because the members that had them are gone. So others are compared with at once.
@@ -455,10 +455,10 @@ impl Sync {
         }
         self.reannounced.handle_timeout(now.mono, self.wait);
         let asks = self.fetches.handle_timeout(now.mono, self.wait);
-        self.ask(asks);
+        self.request(asks);
         self.pump_needs(now);
         self.repeat(now, replicas);
-        self.look_at_end(now);
+        self.check_finished(now);
         self.start(now, replicas, rng);
     }
 
@@ -482,11 +482,12 @@ impl Sync {
     fn start(&mut self, now: Now, replicas: &mut dyn Replicas, rng: &mut Rng) {
         while self.session.is_none() {
             let Some(plan) = self.schedule.take_due(now.mono) else { return };
-            let asked = self.asked_by[plan.tree as usize];
-            if let Some((_, at)) = asked.filter(|(by, at)| *by == plan.peer && now.mono < *at + ASKED_LATELY)
+            let requested = self.last_requester[plan.tree as usize];
+            if let Some((_, at)) =
+                requested.filter(|(by, at)| *by == plan.peer && now.mono < *at + PEER_SESSION_TTL)
             {
                 // A session of the peer moves records in both directions.
-                self.schedule.postpone(plan, at + ASKED_LATELY);
+                self.schedule.postpone(plan, at + PEER_SESSION_TTL);
                 continue;
             }
             if replicas.root(now, plan.tree, plan.settled) != Some(plan.root) {
@@ -495,7 +496,7 @@ impl Sync {
             let Some(view) = replicas.view(now, plan.tree, plan.settled) else { continue };
             let mut session = Session::new(now.mono, plan, rng.u32(), self.seq, self.room, &*view);
             let requests = session.pump(now.mono, self.wait, &*view);
-            self.schedule.last_start = Some(now.mono);
+            self.schedule.last_start_at = Some(now.mono);
             self.metrics.sessions += 1;
             self.learnt = 0;
             self.session = Some(session);
@@ -507,7 +508,7 @@ impl Sync {
         session.ends(self.wait, self.fetches.open(session.plan.peer))
     }
 
-    fn look_at_end(&mut self, now: Now) {
+    fn check_finished(&mut self, now: Now) {
         if let Some(session) = self.session.as_ref().filter(|s| self.ends(s) <= now.mono) {
             self.end(now, session.whole);
         }

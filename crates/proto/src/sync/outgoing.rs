@@ -13,7 +13,7 @@ use crate::wire::{HEADER_BYTES, HOP_COLD, Message, message_bytes};
 /// Requests and answers wait up to this part of a second's bytes. Further ones are dropped, and the requester repeats them.
 const QUEUE_SHARE: u64 = 8;
 /// Most records that wait to be sent, of all peers together. A peer asks again for further ones.
-const ASKED_MAX: usize = 16_384;
+const REQUESTED_MAX: usize = 16_384;
 /// A session sends no new requests while at least this many requests and answers wait.
 const CROWDED: usize = 4;
 
@@ -32,9 +32,9 @@ pub(super) struct Outgoing {
     queue_bytes_max: usize,
     parcels: VecDeque<Parcel>,
     parcels_bytes: usize,
-    /// Records that peers have asked for, in that order. A record that is not in `asked` any more is skipped.
+    /// Records that peers have asked for, in that order. A record that is not in `requested` any more is skipped.
     order: VecDeque<(MemberId, RumorId)>,
-    asked: BTreeSet<(MemberId, RumorId)>,
+    requested: BTreeSet<(MemberId, RumorId)>,
     /// When the next datagram may leave.
     wake_at: Mono,
 }
@@ -71,11 +71,11 @@ impl Outgoing {
     }
 
     /// Queues a record that this peer has asked for, unless it is queued already. False if too many wait.
-    pub fn ask(&mut self, to: MemberId, id: RumorId) -> bool {
-        if self.order.len() >= ASKED_MAX {
-            return self.asked.contains(&(to, id));
+    pub fn request(&mut self, to: MemberId, id: RumorId) -> bool {
+        if self.order.len() >= REQUESTED_MAX {
+            return self.requested.contains(&(to, id));
         }
-        if self.asked.insert((to, id)) {
+        if self.requested.insert((to, id)) {
             self.order.push_back((to, id));
         }
         true
@@ -91,7 +91,7 @@ impl Outgoing {
         self.parcels.retain(|parcel| parcel.to != peer);
         self.parcels_bytes = self.parcels.iter().map(|parcel| parcel.bytes).sum();
         self.order.retain(|(to, _)| *to != peer);
-        self.asked.retain(|(to, _)| *to != peer);
+        self.requested.retain(|(to, _)| *to != peer);
     }
 
     /// When the next datagram may leave; [`Mono::FAR`] if none waits.
@@ -123,10 +123,10 @@ impl Outgoing {
 impl Sync {
     /// Handles a WANT (repair): the records follow as soon as the bandwidth for repair allows it.
     pub fn handle_want(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
-        self.hear(now, from);
-        self.reannounced.asked(from, ids);
+        self.handle_reply(now, from);
+        self.reannounced.record_requested(from, ids);
         for &id in ids {
-            self.metrics.requests_dropped += u64::from(!self.outgoing.ask(from, id));
+            self.metrics.requests_dropped += u64::from(!self.outgoing.request(from, id));
         }
     }
 
@@ -172,7 +172,7 @@ impl Sync {
             }
             bytes += more;
             self.outgoing.order.pop_front();
-            self.outgoing.asked.remove(&(to, id));
+            self.outgoing.requested.remove(&(to, id));
             for other in answers {
                 // Another record with the same id. The peer may have asked for either.
                 let fits = other.iter().map(message_bytes).sum::<usize>() <= self.room;
@@ -198,7 +198,7 @@ impl Sync {
             session.moved += moved;
             session.served += served;
         }
-        self.look_at_end(now);
+        self.check_finished(now);
         Some((to, messages))
     }
 }

@@ -44,7 +44,7 @@ impl Reannouncements {
     }
 
     /// The peer has asked for these versions, so they are no longer announced.
-    pub fn asked(&mut self, peer: MemberId, ids: &[RumorId]) {
+    pub fn record_requested(&mut self, peer: MemberId, ids: &[RumorId]) {
         let Some(announced) = self.announced.get_mut(&peer) else { return };
         for id in ids {
             announced.ids.remove(id);

@@ -149,7 +149,7 @@ fn compare(head: &Head, view: &dyn Replica, mine: &[ListTag], theirs: &[ListTag]
     };
     // Of an entry that both have in different versions, one version is announced or asked for. If it is the older one, the side that has
     // the newer one says so, which costs a record more. If they are two entries that share a tag, the next session moves the other one.
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for tag in &mine {
         let also_theirs = head.tree == Tree::Entries && has(&theirs, all_theirs, tag.tag);
         view.offers(tag, &mut |offer| {
@@ -157,14 +157,15 @@ fn compare(head: &Head, view: &dyn Replica, mine: &[ListTag], theirs: &[ListTag]
             if also_theirs
                 && offer.written.zip(head.synced).is_some_and(|(written, synced)| written <= synced)
             {
-                asked.push(tag.tag);
+                requested.push(tag.tag);
             } else {
                 found.offers.push(offer);
             }
         });
     }
     for tag in &theirs {
-        let is_offered = head.tree == Tree::Entries && !asked.contains(&tag.tag) && has(&mine, all, tag.tag);
+        let is_offered =
+            head.tree == Tree::Entries && !requested.contains(&tag.tag) && has(&mine, all, tag.tag);
         if !is_offered && !view.came_since(tag.bucket, tag.tag) {
             found.wants.push(RumorId { bucket: tag.bucket, tag: tag.version });
         }

@@ -18,10 +18,10 @@ const CONFIRMS_MAX: usize = 64;
 const CONFIRM_AGE_MAX: Duration = Duration::from_secs(60);
 const HOLD_MIN: Duration = Duration::from_secs(10);
 const HOLD_MAX: Duration = Duration::from_secs(60);
-const QUICK_GAP: Duration = Duration::from_millis(50);
+const QUICK_INTERVAL: Duration = Duration::from_millis(50);
 const QUICK_JITTER: Duration = Duration::from_millis(20);
 /// Time after a useful session until that peer gets another BEAT.
-const ECHO: Duration = Duration::from_secs(1);
+const ECHO_DELAY: Duration = Duration::from_secs(1);
 const ECHOES_MAX: usize = 64;
 
 /// The outcome of a comparison, at the sender of the BEAT.
@@ -76,7 +76,7 @@ pub(super) struct Schedule {
     plans: [Option<Plan>; 2],
     holds: [Hold; 2],
     echoes: Vec<(Mono, MemberId)>,
-    pub last_start: Option<Mono>,
+    pub last_start_at: Option<Mono>,
     /// Members that were unequal when they were last compared.
     pub differences: Differences,
 }
@@ -89,7 +89,7 @@ impl Schedule {
             plans: [None; 2],
             holds: [Hold::default(); 2],
             echoes: Vec::new(),
-            last_start: None,
+            last_start_at: None,
             differences: Differences::default(),
         }
     }
@@ -102,14 +102,14 @@ impl Schedule {
             match result {
                 Compared::Not => continue,
                 Compared::Equal => {
-                    if self.differences.note_equal(c.peer, tree) {
+                    if self.differences.record_equal(c.peer, tree) {
                         self.release(tree);
                     }
                     self.confirms.remove(&key);
                     self.plans[tree as usize].take_if(|plan| plan.peer == c.peer);
                     continue;
                 }
-                Compared::Differ | Compared::Far => self.differences.note_unequal(now, c.peer, tree),
+                Compared::Differ | Compared::Far => self.differences.record_unequal(now, c.peer, tree),
             }
             let far = result == Compared::Far;
             let quick = far || c.quick;
@@ -130,8 +130,8 @@ impl Schedule {
     /// The roots in a BEAT of this peer were compared. Returns whether this member is to send it a BEAT as well (`S8`).
     pub fn handle_beat(&mut self, now: Mono, peer: MemberId, tree: Tree, result: Compared) -> bool {
         match result {
-            Compared::Differ | Compared::Far => return self.differences.note_heard(now, peer, tree),
-            Compared::Equal if self.differences.note_equal(peer, tree) => self.release(tree),
+            Compared::Differ | Compared::Far => return self.differences.record_heartbeat(now, peer, tree),
+            Compared::Equal if self.differences.record_equal(peer, tree) => self.release(tree),
             _ => {}
         }
         false
@@ -161,8 +161,8 @@ impl Schedule {
     }
 
     fn gap_over(&self, quick: bool) -> Mono {
-        let gap = if quick { QUICK_GAP } else { self.options.session_gap };
-        self.last_start.map_or(Mono(0), |at| at + gap)
+        let gap = if quick { QUICK_INTERVAL } else { self.options.session_gap };
+        self.last_start_at.map_or(Mono(0), |at| at + gap)
     }
 
     /// The plan whose time has come, members first; only while no session runs.
@@ -191,7 +191,7 @@ impl Schedule {
     pub fn ended(&mut self, now: Mono, plan: &Plan, moved: u64, whole: bool) {
         let Plan { tree, peer, quick, full, .. } = *plan;
         if whole || full {
-            self.differences.note_session(peer, tree, moved, full);
+            self.differences.record_session(peer, tree, moved, full);
         }
         let hold = &mut self.holds[tree as usize];
         // A full session always moves something. Whether that was of use, the next comparison tells.
@@ -201,10 +201,10 @@ impl Schedule {
         } else if moved > 0 {
             *hold = Hold::default();
         } else if !whole {
-            self.last_start = Some(now);
+            self.last_start_at = Some(now);
         }
         if (full || moved > 0) && self.echoes.len() < ECHOES_MAX {
-            self.echoes.push((now + ECHO, peer));
+            self.echoes.push((now + ECHO_DELAY, peer));
         }
     }
 

@@ -15,7 +15,7 @@ use crate::wire::{DiffItem, ListRange, Message, WalkItem, message_bytes};
 const WINDOW: usize = 32;
 /// Most requests sent at once, and the time between two after that, so that a peer answers them all.
 const BURST: u32 = 16;
-const SPACING: Duration = Duration::from_micros(500);
+const BURST_INTERVAL: Duration = Duration::from_micros(500);
 /// Most repetitions of a request, each after twice the time.
 const TRIES: u32 = 3;
 /// How often a request begins anew after all its repetitions, if the peer answered others meanwhile.
@@ -27,19 +27,19 @@ const RANGE_HEAD: usize = 6;
 /// Most buckets of which a full session exchanges all records.
 const FULL_BUCKETS_MAX: usize = 64;
 /// Time after which a session ends that waits for records and gets none.
-const QUIET: Duration = Duration::from_secs(2);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
 /// A session that only waits for the peer's WANTs ends after this many times W, the wait for an answer. The peer repeats a WANT after
 /// 1, 2 and 4 W; by then other members have answered it.
 const UNASKED_WAITS: u32 = 8;
 
-enum Asked {
+enum RequestKind {
     Walk(Vec<(u8, u16)>),
     /// What is left of each range, in the order of the LIST.
     List(Vec<Vec<(u16, u16)>>),
 }
 
 struct Request {
-    asked: Asked,
+    requested: RequestKind,
     since: Mono,
     deadline: Mono,
     tries: u32,
@@ -66,13 +66,13 @@ pub(super) struct Session {
     lists: VecDeque<(u16, u16)>,
     requests: BTreeMap<u32, Request>,
     /// When another burst may be sent.
-    paced: Mono,
+    next_burst_at: Mono,
     /// Number of records for which the peer has said that it will ask.
     pub promised: u64,
     /// Number of records for which the peer has asked since.
     pub served: u64,
     /// When the peer last sent something that belongs to the session.
-    pub heard: Mono,
+    pub received_at: Mono,
 }
 
 impl Session {
@@ -95,12 +95,12 @@ impl Session {
             walks: VecDeque::new(),
             lists: VecDeque::new(),
             requests: BTreeMap::new(),
-            paced: now,
+            next_burst_at: now,
             promised: 0,
             served: 0,
-            heard: now,
+            received_at: now,
         };
-        session.look_into(0, 0);
+        session.expand_node(0, 0);
         session
     }
 
@@ -114,11 +114,11 @@ impl Session {
         if !self.is_found() {
             Mono::FAR
         } else if open > 0 {
-            self.heard + QUIET
+            self.received_at + QUIET_TIMEOUT
         } else if self.served < self.promised {
-            self.heard + QUIET.min(wait * UNASKED_WAITS)
+            self.received_at + QUIET_TIMEOUT.min(wait * UNASKED_WAITS)
         } else {
-            self.heard
+            self.received_at
         }
     }
 
@@ -126,8 +126,11 @@ impl Session {
     pub fn pump(&mut self, now: Mono, wait: Duration, view: &dyn Replica) -> Vec<Message> {
         let mut messages = Vec::new();
         while self.requests.len() < WINDOW && self.next_request() <= now {
-            let Some((message, asked)) = self.next(view) else { break };
-            self.note_sent(now, Request { asked, since: now, deadline: now + wait, tries: 0, rounds: 0 });
+            let Some((message, requested)) = self.next(view) else { break };
+            self.record_sent(
+                now,
+                Request { requested, since: now, deadline: now + wait, tries: 0, rounds: 0 },
+            );
             messages.push(message);
         }
         messages
@@ -135,17 +138,17 @@ impl Session {
 
     /// When the next new request may leave.
     fn next_request(&self) -> Mono {
-        Mono(self.paced.0.saturating_sub((SPACING * (BURST - 1)).as_nanos() as u64))
+        Mono(self.next_burst_at.0.saturating_sub((BURST_INTERVAL * (BURST - 1)).as_nanos() as u64))
     }
 
     /// Notes a request that leaves under the next number.
-    fn note_sent(&mut self, now: Mono, request: Request) {
+    fn record_sent(&mut self, now: Mono, request: Request) {
         self.requests.insert(self.seq, request);
         self.seq = self.seq.wrapping_add(1);
-        self.paced = self.paced.max(now) + SPACING;
+        self.next_burst_at = self.next_burst_at.max(now) + BURST_INTERVAL;
     }
 
-    fn next(&mut self, view: &dyn Replica) -> Option<(Message, Asked)> {
+    fn next(&mut self, view: &dyn Replica) -> Option<(Message, RequestKind)> {
         let mut items = Vec::new();
         let mut positions = Vec::new();
         while WALK_HEAD + (items.len() + 1) * WALK_ITEM <= self.room {
@@ -156,11 +159,11 @@ impl Session {
             }
         }
         if !items.is_empty() {
-            return Some((self.walk(items), Asked::Walk(positions)));
+            return Some((self.walk(items), RequestKind::Walk(positions)));
         }
         let ranges = self.ranges(view);
         let left: Vec<Vec<(u16, u16)>> = ranges.iter().map(|r| vec![(r.first, r.last)]).collect();
-        (!ranges.is_empty()).then(|| (self.list(ranges), Asked::List(left)))
+        (!ranges.is_empty()).then(|| (self.list(ranges), RequestKind::List(left)))
     }
 
     fn walk(&self, items: Vec<WalkItem>) -> Message {
@@ -245,12 +248,12 @@ impl Session {
         view: &dyn Replica,
     ) -> bool {
         let Some(mut request) = self.requests.remove(&seq) else { return false };
-        self.heard = now;
+        self.received_at = now;
         request.deadline = now + wait;
         request.since = now;
         request.tries = 0;
-        let done = match &mut request.asked {
-            Asked::Walk(positions) => {
+        let done = match &mut request.requested {
+            RequestKind::Walk(positions) => {
                 for item in items {
                     let before = positions.len();
                     positions.retain(|p| *p != (item.level, item.index));
@@ -260,7 +263,7 @@ impl Session {
                 }
                 positions.is_empty()
             }
-            Asked::List(left) => {
+            RequestKind::List(left) => {
                 let (mut k, mut first) = (usize::MAX, None);
                 let mut settle = |k: usize, from: u16, to: u16| {
                     if let Some(parts) = left.get_mut(k) {
@@ -296,18 +299,18 @@ impl Session {
             let (child, theirs) = (item.index << 4 | i, digests.next());
             let mine = if level < self.list_level { view.digests(self.salt, level, child) } else { None };
             let Some((theirs, mine)) = theirs.zip(mine) else {
-                self.look_into(level, child);
+                self.expand_node(level, child);
                 continue;
             };
             let bits = differing(&mine, theirs);
             for j in (0..16u16).filter(|j| bits >> j & 1 == 1) {
-                self.look_into(level + 1, child << 4 | j);
+                self.expand_node(level + 1, child << 4 | j);
             }
         }
     }
 
     /// Lists the buckets of a node that differs if it lies deep enough, or else goes on to its children.
-    fn look_into(&mut self, level: u8, index: u16) {
+    fn expand_node(&mut self, level: u8, index: u16) {
         if level >= self.list_level {
             self.lists.push_back(bucket_range(level, index).into_inner());
         } else {
@@ -324,7 +327,7 @@ impl Session {
         for old in due {
             let Some(mut request) = self.requests.remove(&old) else { continue };
             if request.tries >= TRIES {
-                if self.heard <= request.since {
+                if self.received_at <= request.since {
                     return None;
                 }
                 request.tries = 0;
@@ -338,15 +341,15 @@ impl Session {
                 request.tries += 1;
             }
             request.deadline = now + wait * (1 << request.tries);
-            let message = match &mut request.asked {
-                Asked::Walk(positions) => {
+            let message = match &mut request.requested {
+                RequestKind::Walk(positions) => {
                     let items = positions.iter().filter_map(|&(level, index)| {
                         let children = view.digests(self.salt, level, index)?;
                         Some(WalkItem { level, index, children })
                     });
                     self.walk(items.collect())
                 }
-                Asked::List(left) => {
+                RequestKind::List(left) => {
                     let parts: Vec<(u16, u16)> = left.iter().flatten().copied().collect();
                     *left = parts.iter().map(|part| vec![*part]).collect();
                     let ranges = parts.iter().map(|&(first, last)| {
@@ -358,13 +361,13 @@ impl Session {
             };
             if message_bytes(&message) > self.room {
                 // The ranges were cut in pieces, or hold more records by now, so they go into new requests.
-                if let Asked::List(left) = request.asked {
+                if let RequestKind::List(left) = request.requested {
                     self.lists.extend(left.into_iter().flatten());
                 }
                 continue;
             }
             messages.push(message);
-            self.note_sent(now, request);
+            self.record_sent(now, request);
         }
         Some(messages)
     }

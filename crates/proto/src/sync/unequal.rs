@@ -11,17 +11,17 @@ use crate::time::Mono;
 
 const PEERS_MAX: usize = 64;
 /// A difference of which nothing was heard for this long is forgotten: the two members compare no longer.
-const FORGET_AFTER: Duration = Duration::from_secs(60);
+const DIFFERENCE_TTL: Duration = Duration::from_secs(60);
 /// A session may be full once the difference is this old. Most differences under load are gone by then.
-const FULL_AFTER: Duration = Duration::from_secs(5);
+const FULL_SESSION_DELAY: Duration = Duration::from_secs(5);
 /// After this many sessions that found something, and left the two members unequal all the same, the next one is full.
 const SESSIONS_MAX: u32 = 5;
 /// A member that only answers the heartbeats of another one compares by itself once their difference is this old, and again after each
-/// [`COMPARE_EVERY`]. It may be the one that lacks something, so its users must be told as well.
-const COMPARE_AFTER: Duration = Duration::from_secs(20);
-const COMPARE_EVERY: Duration = Duration::from_secs(2);
+/// [`COMPARE_INTERVAL`]. It may be the one that lacks something, so its users must be told as well.
+const COMPARE_DELAY: Duration = Duration::from_secs(20);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 /// Users are told of a difference that is this old.
-const TELL_AFTER: Duration = Duration::from_secs(60);
+const REPORT_DELAY: Duration = Duration::from_secs(60);
 
 /// A difference that repairs have not removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,25 +54,25 @@ pub(super) struct Differences {
 
 impl Differences {
     /// A comparison with this peer found a difference.
-    pub fn note_unequal(&mut self, now: Mono, peer: MemberId, tree: Tree) {
+    pub fn record_unequal(&mut self, now: Mono, peer: MemberId, tree: Tree) {
         let known = self.see(now, (peer, tree));
-        known.compare_at = known.compare_at.max(now + COMPARE_EVERY);
+        known.compare_at = known.compare_at.max(now + COMPARE_INTERVAL);
     }
 
     /// A heartbeat of this peer has shown a difference. Returns whether this member is to send one as well.
-    pub fn note_heard(&mut self, now: Mono, peer: MemberId, tree: Tree) -> bool {
+    pub fn record_heartbeat(&mut self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         let known = self.see(now, (peer, tree));
         let is_due = known.compare_at <= now;
         if is_due {
-            known.compare_at = now + COMPARE_EVERY;
+            known.compare_at = now + COMPARE_INTERVAL;
         }
         is_due
     }
 
     fn see(&mut self, now: Mono, key: (MemberId, Tree)) -> &mut Difference {
-        self.all.retain(|_, known| known.seen_at + FORGET_AFTER > now);
+        self.all.retain(|_, known| known.seen_at + DIFFERENCE_TTL > now);
         make_room(&mut self.all, &key, PEERS_MAX, |known| known.seen_at);
-        let compare_at = now + COMPARE_AFTER;
+        let compare_at = now + COMPARE_DELAY;
         let new =
             Difference { since: now, seen_at: now, compare_at, sessions: 0, useless: 0, full_sessions: 0 };
         let known = self.all.entry(key).or_insert(new);
@@ -81,12 +81,12 @@ impl Differences {
     }
 
     /// A comparison with this peer found none. Returns whether there was one that only a full session has removed.
-    pub fn note_equal(&mut self, peer: MemberId, tree: Tree) -> bool {
+    pub fn record_equal(&mut self, peer: MemberId, tree: Tree) -> bool {
         take_out(&mut self.all, &(peer, tree)).is_some_and(|known| known.full_sessions > 0)
     }
 
     /// A session with this peer has ended and has found all differences that it could find.
-    pub fn note_session(&mut self, peer: MemberId, tree: Tree, moved: u64, full: bool) {
+    pub fn record_session(&mut self, peer: MemberId, tree: Tree, moved: u64, full: bool) {
         let Some(known) = self.all.get_mut(&(peer, tree)) else { return };
         if full {
             (known.sessions, known.useless) = (0, 0);
@@ -98,7 +98,7 @@ impl Differences {
     }
 
     /// A session's findings are still arriving, over a stream, so that repairs go on.
-    pub fn note_progress(&mut self, tree: Tree) {
+    pub fn record_progress(&mut self, tree: Tree) {
         for (_, known) in self.all.iter_mut().filter(|((_, of), _)| *of == tree) {
             *known = Difference { since: known.seen_at, sessions: 0, useless: 0, full_sessions: 0, ..*known };
         }
@@ -107,7 +107,7 @@ impl Differences {
     /// Whether the next session with this peer is to be full.
     pub fn needs_full(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         self.all.get(&(peer, tree)).is_some_and(|known| {
-            known.since + FULL_AFTER <= now && (known.useless > 0 || known.sessions >= SESSIONS_MAX)
+            known.since + FULL_SESSION_DELAY <= now && (known.useless > 0 || known.sessions >= SESSIONS_MAX)
         })
     }
 
@@ -120,8 +120,8 @@ impl Differences {
     /// The differences that users are to be told of, the oldest first.
     pub fn lasting(&self, now: Mono) -> Vec<Unequal> {
         let old = self.all.iter().filter(|(_, known)| {
-            let is_seen = known.seen_at + FORGET_AFTER > now;
-            is_seen && known.full_sessions > 0 && known.since + TELL_AFTER <= now
+            let is_seen = known.seen_at + DIFFERENCE_TTL > now;
+            is_seen && known.full_sessions > 0 && known.since + REPORT_DELAY <= now
         });
         let mut old: Vec<Unequal> = old
             .map(|(&(peer, tree), known)| Unequal { peer, tree, lasting: now.since(known.since) })

@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::bucket::Bucket;
-use crate::budget::BACKLOG_AGE;
+use crate::budget::BACKLOG_DELAY_MAX;
 use crate::config::Config;
 use crate::member::MemberId;
 use crate::metrics::TransferMetrics;
@@ -79,15 +79,15 @@ const ACCEPTED_MAX: usize = 256;
 /// Most large records that this member fetches at once, and most that it serves at once (`R6`).
 const RECORDS_MAX: usize = 4;
 /// Large records that wait for bandwidth look again every 50 ms at the latest. So after this time without a lack of it they all have left.
-const SHORT_GAP: Duration = Duration::from_millis(200);
+const SHORTAGE_TTL: Duration = Duration::from_millis(200);
 /// Most PULLs that this member serves at once.
 const PULLS_SERVED_MAX: usize = 16;
 /// Most messages that wait on one stream.
 const QUEUE_MAX: usize = 32;
 /// A member closes a stream that it opened after this idle time.
-const IDLE: Duration = Duration::from_secs(10);
-/// The other side waits longer than [`IDLE`], so that not both close the stream at once.
-const IDLE_ACCEPTED: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The other side waits longer than [`IDLE_TIMEOUT`], so that not both close the stream at once.
+const ACCEPTED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A stream that is not connected after this time is given up.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stream counts as broken if no frame comes for this long although one is expected.
@@ -119,7 +119,7 @@ pub struct Transfer {
     wake_at: Mono,
     pull_rate: Bucket,
     large_rate: LargeRate,
-    /// Since when large records have waited for bandwidth without a gap of [`SHORT_GAP`], and when one last did.
+    /// Since when large records have waited for bandwidth without a gap of [`SHORTAGE_TTL`], and when one last did.
     short: Option<(Mono, Mono)>,
     /// Counts the frames that large records and messages have used, to give streams their turns.
     turns: u64,
@@ -161,10 +161,10 @@ impl Transfer {
         }
     }
 
-    /// Whether large records have waited for bandwidth for longer than [`BACKLOG_AGE`], so that another one would have to wait, too.
+    /// Whether large records have waited for bandwidth for longer than [`BACKLOG_DELAY_MAX`], so that another one would have to wait, too.
     pub fn is_backlogged(&self, now: Mono) -> bool {
-        let lasts = |(since, latest): (Mono, Mono)| latest.since(since) > BACKLOG_AGE;
-        self.short.is_some_and(|short| lasts(short) && now.since(short.1) <= SHORT_GAP)
+        let lasts = |(since, latest): (Mono, Mono)| latest.since(since) > BACKLOG_DELAY_MAX;
+        self.short.is_some_and(|short| lasts(short) && now.since(short.1) <= SHORTAGE_TTL)
     }
 
     /// Serves large records to this member alone from now on, or with None to all again. The others get them from that member (`J5`).
@@ -331,9 +331,9 @@ impl Transfer {
         } else if !s.is_idle() {
             return Mono::FAR;
         } else if s.opened_here {
-            IDLE
+            IDLE_TIMEOUT
         } else {
-            IDLE_ACCEPTED
+            ACCEPTED_IDLE_TIMEOUT
         };
         s.active_at + wait
     }

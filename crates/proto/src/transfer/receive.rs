@@ -82,7 +82,7 @@ impl Transfer {
                 self.ready.insert(stream);
             }
             Message::Record { hop, record } => {
-                if let Some(id) = s.take_asked(roster.hasher().rumor(&record), &record) {
+                if let Some(id) = s.take_request(roster.hasher().rumor(&record), &record) {
                     self.metrics.records_received += 1;
                     let repair = self.wants.remove(&id).is_some_and(|want| want.repair);
                     if repair {

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::stream::{Forwarding, QueuedItem, Sending, Stream};
-use super::wants::{RETRY, RETRY_BUSY};
-use super::{QUEUE_MAX, SHORT_GAP, StreamSource, Transfer, TransferAction};
+use super::wants::{BUSY_RETRY_DELAY, RETRY_DELAY};
+use super::{QUEUE_MAX, SHORTAGE_TTL, StreamSource, Transfer, TransferAction};
 use crate::bucket::Bucket;
 use crate::budget::{Budget, Class};
 use crate::output::StreamId;
@@ -77,7 +77,7 @@ impl LargeRate {
 
     /// The bytes that leave before a receiver asks another member for the record.
     fn bytes_until_retry(&self) -> usize {
-        (self.bytes_per_second * RETRY.as_secs_f64()) as usize
+        (self.bytes_per_second * RETRY_DELAY.as_secs_f64()) as usize
     }
 
     /// Charges a piece to the budget if enough of it is free, or else to the share that large records always have. If neither is possible,
@@ -257,7 +257,7 @@ impl Transfer {
     /// Whether much of this record is still to be sent to another member, which is taking its pieces.
     fn is_long_under_way(&self, now: Mono, id: RumorId) -> bool {
         let short = self.large_rate.bytes_until_retry();
-        let taking = self.streams.values().filter(|s| now < s.active_at + RETRY_BUSY);
+        let taking = self.streams.values().filter(|s| now < s.active_at + BUSY_RETRY_DELAY);
         let mut sent = taking.filter_map(|s| s.sending.as_ref());
         sent.any(|s| s.record == Some(id) && (s.relay.is_some() || s.left() > short))
     }
@@ -307,7 +307,7 @@ impl Transfer {
         let bytes =
             if whole { message_bytes(&sending.message) } else { left.min(self.large_rate.part_bytes) };
         if let Err(wait) = self.large_rate.try_pay(now.mono, budget, sending.class, bytes) {
-            let lasting = self.short.filter(|(_, latest)| now.mono.since(*latest) <= SHORT_GAP);
+            let lasting = self.short.filter(|(_, latest)| now.mono.since(*latest) <= SHORTAGE_TTL);
             self.short = Some((lasting.map_or(now.mono, |(since, _)| since), now.mono));
             s.sending = Some(sending);
             return NextStep::Wait(wait);

@@ -86,7 +86,7 @@ pub(super) struct Stream {
 
 impl Stream {
     /// Removes the request that this record answers. It may have been one for an older version, because members send the newest they have.
-    pub(super) fn take_asked(&mut self, id: RumorId, record: &Record) -> Option<RumorId> {
+    pub(super) fn take_request(&mut self, id: RumorId, record: &Record) -> Option<RumorId> {
         let came = match record {
             Record::Entry(entry) => Some((id, entry.key.clone())),
             Record::Member(_) => None,

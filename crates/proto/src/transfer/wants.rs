@@ -14,10 +14,10 @@ use crate::time::{Mono, Now};
 use crate::wire::Message;
 
 /// Pause before another announcer is asked.
-pub(super) const RETRY: Duration = Duration::from_millis(250);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Pause before the only announcer is asked again after it answered BUSY.
-pub(super) const RETRY_BUSY: Duration = Duration::from_secs(1);
+pub(super) const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) const STRIKES_BROKEN: u32 = 100;
 
@@ -38,13 +38,13 @@ pub(super) struct Want {
     announcers: Vec<MemberId>,
     /// An announcer that had left already, and so is still there to hand the record over (`J5`).
     leaver: Option<MemberId>,
-    asked_last: Option<MemberId>,
+    last_source: Option<MemberId>,
     /// Whether an anti-entropy session announced it (`S5`) and not a rumor.
     pub(super) repair: bool,
     /// The stream on which it was asked for, until that fails.
     stream: Option<StreamId>,
     /// When to ask next, if it is not asked for at the moment.
-    ask_at: Mono,
+    request_at: Mono,
     strikes: u32,
     /// Whether another record of its bucket has arrived since. That is most likely a newer version, and then perhaps nobody has this one.
     replaced: bool,
@@ -52,7 +52,7 @@ pub(super) struct Want {
 
 impl Want {
     fn new(now: Mono, from: MemberId, repair: bool) -> Want {
-        Want { announcers: vec![from], repair, ask_at: now, ..Want::default() }
+        Want { announcers: vec![from], repair, request_at: now, ..Want::default() }
     }
 }
 
@@ -83,7 +83,7 @@ impl Transfer {
         }
         // A member that was busy before may be handing the record over to this one now (`J5`).
         if is_new || repair {
-            want.ask_at = want.ask_at.min(at + RETRY);
+            want.request_at = want.request_at.min(at + RETRY_DELAY);
         }
         want.announcers.retain(|&a| a != from);
         if want.announcers.len() >= ANNOUNCERS_MAX {
@@ -120,7 +120,7 @@ impl Transfer {
     pub(super) fn next_want(&self) -> Mono {
         let under_way = self.wants.values().filter(|w| w.stream.is_some()).count();
         let waiting = self.wants.values().filter(|w| w.stream.is_none() && under_way < RECORDS_MAX);
-        waiting.map(|w| w.ask_at).min().unwrap_or(Mono::FAR)
+        waiting.map(|w| w.request_at).min().unwrap_or(Mono::FAR)
     }
 
     /// Asks for records that are due, as long as fewer than [`RECORDS_MAX`] are being fetched.
@@ -135,14 +135,14 @@ impl Transfer {
                 orphans += 1;
             }
         }
-        orphans += self.ask_for_due(now, roster);
+        orphans += self.request_due(now, roster);
         if orphans > 0 {
             self.actions.push_back(TransferAction::SourcesGone);
         }
     }
 
     /// Asks for records that are due. Gives those up whose announcers are all gone, and returns their number.
-    fn ask_for_due(&mut self, now: Mono, roster: &Roster) -> usize {
+    fn request_due(&mut self, now: Mono, roster: &Roster) -> usize {
         let mut under_way = self.wants.values().filter(|w| w.stream.is_some()).count();
         if under_way >= RECORDS_MAX {
             return 0;
@@ -150,8 +150,8 @@ impl Transfer {
         let mut due: Vec<(Mono, RumorId)> = self
             .wants
             .iter()
-            .filter(|(_, w)| w.stream.is_none() && w.ask_at <= now)
-            .map(|(id, w)| (w.ask_at, *id))
+            .filter(|(_, w)| w.stream.is_none() && w.request_at <= now)
+            .map(|(id, w)| (w.request_at, *id))
             .collect();
         due.sort_unstable();
         let mut orphans = 0;
@@ -174,12 +174,12 @@ impl Transfer {
     /// Asks a member for a record. Returns whether the record is being fetched now.
     fn start_want(&mut self, now: Mono, id: RumorId, roster: &Roster) -> bool {
         let Some(want) = self.wants.get_mut(&id) else { return false };
-        let other = want.announcers.iter().rev().find(|a| want.asked_last != Some(**a));
+        let other = want.announcers.iter().rev().find(|a| want.last_source != Some(**a));
         let Some(&from) = other.or(want.announcers.last()) else { return false };
         let address = roster.profile(from).map(|p| p.address);
         let stream = address.and_then(|a| self.stream_to(now, a));
         let Some(want) = self.wants.get_mut(&id) else { return false };
-        want.asked_last = Some(from);
+        want.last_source = Some(from);
         let Some(stream) = stream else {
             self.strike(now, id, STRIKES_BROKEN);
             return false;
@@ -199,12 +199,15 @@ impl Transfer {
         let Some(want) = self.wants.get_mut(&id) else { return };
         let busy_alone = strikes < STRIKES_BROKEN && want.announcers.len() < 2;
         want.stream = None;
-        if strikes >= STRIKES_BROKEN && want.leaver == want.asked_last {
+        if strikes >= STRIKES_BROKEN && want.leaver == want.last_source {
             want.leaver = None;
         }
-        let (pause, cost) =
-            if busy_alone { (RETRY_BUSY, STRIKES_REPLACED) } else { (RETRY, STRIKES_REPLACED / 4) };
-        want.ask_at = now + pause;
+        let (pause, cost) = if busy_alone {
+            (BUSY_RETRY_DELAY, STRIKES_REPLACED)
+        } else {
+            (RETRY_DELAY, STRIKES_REPLACED / 4)
+        };
+        want.request_at = now + pause;
         want.strikes += if want.replaced { strikes.max(cost) } else { strikes };
         if want.strikes >= STRIKES_MAX {
             self.give_up(id);

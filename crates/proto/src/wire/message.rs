@@ -172,8 +172,8 @@ pub struct ListTag {
 
 impl ListTag {
     /// Describes the record at this place (hash of its key or name) with this hash of its version.
-    pub fn new(place: u64, version: u32) -> ListTag {
-        ListTag { bucket: RecordHasher::bucket(place), tag: RecordHasher::tag(place), version }
+    pub fn new(key_hash: u64, version: u32) -> ListTag {
+        ListTag { bucket: RecordHasher::bucket(key_hash), tag: RecordHasher::tag(key_hash), version }
     }
 }
 
@@ -454,7 +454,7 @@ messages! {
         /// Reserves the stamp of an atomic update (`U6`); answered by RESERVED, and by the entry if the receiver has a newer one. 19 or 35 B.
         51 "reserve" Reserve {
             /// Hash of the key.
-            place: u64,
+            key_hash: u64,
             stamp: Stamp,
             /// The sender's version of the key; absent if it has none.
             held: Option<Version> as Last<16>,
@@ -462,7 +462,7 @@ messages! {
         /// Answers RESERVE. 27 or 43 B.
         52 "reserved" Reserved {
             /// Hash of the key.
-            place: u64,
+            key_hash: u64,
             /// The highest reservation of the key. The request was granted if this is the requested one.
             highest: Version,
             /// The sender's version of the key; absent if it has none.

@@ -148,7 +148,7 @@ impl Driver {
 
     fn open_datagram(&mut self, from: SocketAddr, datagram: &mut [u8]) {
         match self.shared.sealer.open(datagram) {
-            Ok(plain) if Messages::is_note(plain) => self.messages.handle_note(from, plain),
+            Ok(plain) if Messages::is_for_messenger(plain) => self.messages.handle_datagram(from, plain),
             Ok(plain) => {
                 let start = self.buffers.arrived_bytes.len();
                 self.buffers.arrived_bytes.extend_from_slice(plain);

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use hearsay_proto::border::FromEngine;
 use hearsay_proto::gossip::Gossip;
-use hearsay_proto::note::{Fact, Note, NoteLevel};
+use hearsay_proto::log_record::{Fact, LogLevel, LogRecord};
 use hearsay_proto::output::{Event, Output, StreamId};
 use hearsay_proto::time::{Mono, Now};
 use tokio::net::TcpListener;
@@ -35,7 +35,7 @@ use crate::backoff::Backoff;
 use crate::lines::{self, Lines};
 use crate::listener::Listener;
 use crate::lock::{lock, panic_text};
-use crate::messages::{Messages, look_after};
+use crate::messages::{Messages, run_messenger};
 use crate::shared::{Phase, Shared};
 use crate::socket::Udp;
 use crate::storage::Writer;
@@ -49,17 +49,17 @@ const DATAGRAMS_PER_TURN: usize = 256;
 /// Datagrams taken before the timers after a stall: all that waits in the socket is read before anybody is suspected of silence (`D4`).
 const DATAGRAMS_AFTER_STALL: usize = 16_384;
 /// The process has stalled if a timer is this late.
-const STALL: Duration = Duration::from_millis(100);
-/// Records a second from which a member is busy: it then reads its socket every [`POLL_EVERY`] instead of waking for each datagram.
+const STALL_THRESHOLD: Duration = Duration::from_millis(100);
+/// Records a second from which a member is busy: it then reads its socket every [`POLL_INTERVAL`] instead of waking for each datagram.
 const BUSY_FROM: f64 = 250.0;
 /// Records a second below which a member is not busy any more.
 const BUSY_UNTIL: f64 = 150.0;
 /// Time between two reads of the socket of a busy member.
-const POLL_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long [`Shared::second`] waits for something else to wake the driver. By default, heartbeats do so more often.
 const SECOND_SLACK: Duration = Duration::from_millis(1_100);
 /// Datagrams that the kernel did not take are tried again after this.
-const SEND_AGAIN: Duration = Duration::from_millis(1);
+const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
 
 /// Why the driver woke. Datagrams and deadlines are not noted, because the driver checks them each time.
 #[derive(Default)]
@@ -120,7 +120,7 @@ struct Buffers {
     /// What the state machine asks for, and where the bytes of each lie in `gathered`.
     outputs: Vec<(Output, Range<usize>)>,
     /// What the state machine has for the logs of messages.
-    for_logs: Vec<FromEngine>,
+    for_messenger: Vec<FromEngine>,
     output: Vec<u8>,
     sealed: Vec<u8>,
 }
@@ -170,7 +170,7 @@ impl Driver {
         let mut tasks = JoinSet::new();
         tasks.spawn(look_up_seeds(Arc::clone(&shared), seed_lookup));
         tasks.spawn(crate::health::watch(stream_host.clone(), Arc::clone(&listener)));
-        tasks.spawn(look_after(Arc::clone(&messages), Arc::clone(&listener)));
+        tasks.spawn(run_messenger(Arc::clone(&messages), Arc::clone(&listener)));
         Driver {
             shared,
             messages,
@@ -241,7 +241,7 @@ impl Driver {
                 // Under the lock, as in `Handle::begin_leave`: the state machine hears all in order.
                 messages.take_for_engine().into_iter().for_each(|wanted| gossip.handle_messages(now, wanted));
             });
-            for (to, plain) in self.messages.take_notes() {
+            for (to, plain) in self.messages.take_datagrams() {
                 self.transmit(to, &plain);
             }
         }
@@ -254,7 +254,7 @@ impl Driver {
         }
         if let Some(late) = self.late_by() {
             if self.poll_at.is_none() || !is_empty {
-                let most = if late > STALL { DATAGRAMS_AFTER_STALL } else { DATAGRAMS_PER_TURN };
+                let most = if late > STALL_THRESHOLD { DATAGRAMS_AFTER_STALL } else { DATAGRAMS_PER_TURN };
                 is_empty = self.receive(most, Udp::receive_direct);
             }
             self.turn(Gossip::handle_timeout);
@@ -263,7 +263,7 @@ impl Driver {
         }
         let now = Instant::now();
         if now >= self.second {
-            self.second = now + crate::health::JUDGE_EVERY;
+            self.second = now + crate::health::JUDGE_INTERVAL;
             while self.tasks.try_join_next().is_some() {}
             if let Some(dropped) = self.udp.dropped() {
                 self.shared.counters.dropped_kernel.store(dropped, Ordering::Relaxed);
@@ -283,7 +283,7 @@ impl Driver {
         }
         let due = self.delayed.peek().map(|Reverse(delayed)| delayed.due);
         let pause = self.backoff.until(Instant::now());
-        let send_again_at = (!self.send_queue.is_empty()).then(|| Instant::now() + SEND_AGAIN);
+        let send_again_at = (!self.send_queue.is_empty()).then(|| Instant::now() + SEND_RETRY_DELAY);
         let second = Some(self.second + SECOND_SLACK);
         let timers = [self.shared.instant(self.deadline), due, pause, send_again_at, second, self.lines.due]
             .into_iter()
@@ -309,7 +309,7 @@ impl Driver {
         .await
     }
 
-    /// A wake-up costs as much as handling several records. So a busy member sleeps for [`POLL_EVERY`] whatever arrives, is written or is
+    /// A wake-up costs as much as handling several records. So a busy member sleeps for [`POLL_INTERVAL`] whatever arrives, is written or is
     /// due, and then does all of it at once.
     fn pace(&mut self, now: Instant, is_empty: bool) {
         let was_busy = self.poll_at.is_some();
@@ -320,7 +320,7 @@ impl Driver {
             // Writes did not wake the driver while it was polling.
             self.turn(|_, _| ());
         } else if was_busy || is_busy {
-            self.poll_at = Some(if is_empty { now + POLL_EVERY } else { now });
+            self.poll_at = Some(if is_empty { now + POLL_INTERVAL } else { now });
             if !was_busy {
                 self.udp.unwatch();
                 self.shared.is_polling.store(true, Ordering::SeqCst);
@@ -337,28 +337,28 @@ impl Driver {
     fn turn(&mut self, input: impl FnOnce(&mut Gossip, Now)) {
         let mut input = Some(input);
         loop {
-            let Buffers { output, gathered, outputs, for_logs, .. } = &mut self.buffers;
+            let Buffers { output, gathered, outputs, for_messenger, .. } = &mut self.buffers;
             let records_per_second = &mut self.records_per_second;
             let turned = self.shared.with(|gossip, now| {
                 if let Some(input) = input.take() {
                     input(gossip, now);
                 }
                 let wait = gather(gossip, now, output, gathered, outputs);
-                for_logs.extend(gossip.take_for_messages());
+                for_messenger.extend(gossip.take_for_messages());
                 *records_per_second = gossip.records_per_second(now);
-                (wait, gossip.take_looks(), gossip.take_seed_looks(now), gossip.take_new_partners())
+                (wait, gossip.take_port_checks(), gossip.take_seed_checks(now), gossip.take_new_partners())
             });
             self.carry_out();
-            self.messages.handle_engine(self.buffers.for_logs.drain(..));
+            self.messages.handle_engine(self.buffers.for_messenger.drain(..));
             let Ok((wait, members_to_look_at, seeds_to_look_at, has_new_partners)) = turned else { return };
             if has_new_partners {
                 self.lines.hasten();
             }
             for id in members_to_look_at {
-                self.tasks.spawn(lines::look_too(Arc::clone(&self.shared), id));
+                self.tasks.spawn(lines::confirm_exit(Arc::clone(&self.shared), id));
             }
             for look in seeds_to_look_at {
-                self.tasks.spawn(lines::look_at_seed(Arc::clone(&self.shared), look));
+                self.tasks.spawn(lines::check_seed(Arc::clone(&self.shared), look));
             }
             if let Some(wait) = wait {
                 self.deadline = wait;
@@ -390,7 +390,7 @@ impl Driver {
             if let Some(changes) = unsaved.filter(|changes| *changes > 0) {
                 let facts = vec![("changes", Fact::Number(changes as f64))];
                 let text = "stopped before all writes were saved";
-                self.listener.event(Event::Noted(Note { level: NoteLevel::Warn, text, facts }));
+                self.listener.event(Event::Logged(LogRecord { level: LogLevel::Warn, text, facts }));
             }
         }
         // Dropped last: the next run with this configuration waits for the port, and then needs the folder of the store.

@@ -34,7 +34,7 @@ impl Driver {
                         writer.write(batch);
                     }
                 }
-                Output::Event(event) => self.tell(event),
+                Output::Event(event) => self.emit(event),
                 Output::Wait(_) => {}
             }
         }
@@ -43,7 +43,7 @@ impl Driver {
         self.buffers.gathered.clear();
     }
 
-    fn tell(&mut self, event: Event) {
+    fn emit(&mut self, event: Event) {
         self.messages.notice(&event);
         let (is_conflict, has_left) =
             (matches!(event, Event::NameConflict { .. }), matches!(event, Event::LeaveEnded));

@@ -15,19 +15,22 @@ impl Handle {
     ///
     /// # Errors
     /// [`Error::Stopped`]; [`Error::Failed`] if it panicked, now or before.
-    pub fn logs<R>(&self, call: impl FnOnce(&mut Messenger, Mono) -> R) -> Result<R, Error> {
-        self.messages.with_logs(call)
+    pub fn with_messenger<R>(&self, call: impl FnOnce(&mut Messenger, Mono) -> R) -> Result<R, Error> {
+        self.messages.with_messenger(call)
     }
 
-    /// Like [`Handle::logs`], but what the call queues leaves with the next [`Handle::flush_messages`].
+    /// Like [`Handle::with_messenger`], but what the call queues leaves with the next [`Handle::flush_messages`].
     ///
     /// # Errors
-    /// As [`Handle::logs`].
-    pub fn logs_later<R>(&self, call: impl FnOnce(&mut Messenger, Mono) -> R) -> Result<R, Error> {
-        self.messages.with_logs_later(call)
+    /// As [`Handle::with_messenger`].
+    pub fn with_messenger_deferred<R>(
+        &self,
+        call: impl FnOnce(&mut Messenger, Mono) -> R,
+    ) -> Result<R, Error> {
+        self.messages.with_messenger_deferred(call)
     }
 
-    /// Finds the member of this name, and calls the logs with it, as [`Handle::logs_later`] does.
+    /// Finds the member of this name, and calls the logs with it, as [`Handle::with_messenger_deferred`] does.
     ///
     /// # Errors
     /// [`Error::Call`]: unknown member, and what the call refuses; [`Error::Stopped`].
@@ -37,12 +40,12 @@ impl Handle {
         call: impl Fn(&mut Messenger, Mono, &Member) -> Result<R, CallError>,
     ) -> Result<R, Error> {
         // The logs learn a moment later that a member is gone, and would still take the message.
-        let member = self.shared.with(|gossip, _| gossip.member_to_ask(name))??;
-        let mut called = self.logs_later(|logs, now| call(logs, now, &member))?;
+        let member = self.shared.with(|gossip, _| gossip.request_target(name))??;
+        let mut called = self.with_messenger_deferred(|messenger, now| call(messenger, now, &member))?;
         if called == Err(CallError::UnknownMember) {
             // The member has joined just now, or this is the first message, before which the logs know no members.
             self.messages.refresh_view();
-            called = self.logs_later(|logs, now| call(logs, now, &member))?;
+            called = self.with_messenger_deferred(|messenger, now| call(messenger, now, &member))?;
         }
         Ok(called?)
     }
@@ -64,7 +67,7 @@ impl Handle {
         let seal = &self.messages.seal;
         // A message that fills a chunk leaves with this call, and must reach members that came a moment ago.
         self.messages.renew_view();
-        Ok(self.logs(|logs, now| logs.publish_traced(now, topic, message, seal))??)
+        Ok(self.with_messenger(|messenger, now| messenger.publish_traced(now, topic, message, seal))??)
     }
 
     /// Sends what was published since the last call, as one chunk.
@@ -73,7 +76,7 @@ impl Handle {
     /// [`Error::Stopped`].
     pub fn flush_messages(&self) -> Result<(), Error> {
         self.messages.renew_view();
-        self.logs(|logs, now| logs.flush(now, &self.messages.seal))
+        self.with_messenger(|messenger, now| messenger.flush(now, &self.messages.seal))
     }
 
     /// Waits until all members that live now hold the message that this member has published under this number. `Event::Confirmed` with the
@@ -83,7 +86,7 @@ impl Handle {
     /// [`Error::Call`]: too many waits; [`Error::Stopped`].
     pub fn published(&self, number: u64, timeout: Duration) -> Result<u64, Error> {
         self.messages.refresh_view();
-        let wait = self.logs(|logs, now| logs.reached(now, number, timeout))?;
+        let wait = self.with_messenger(|messenger, now| messenger.wait_for_delivery(now, number, timeout))?;
         let max = hearsay_messages::WAITS_MAX;
         Ok(wait.ok_or(CallError::TooMany { what: "waits for confirmation", max })?)
     }
@@ -100,11 +103,13 @@ impl Handle {
         filter: &Tags,
         timeout: Duration,
     ) -> Result<u32, Error> {
-        let members = self.shared.with(|gossip, _| gossip.members_to_ask(filter))??;
+        let members = self.shared.with(|gossip, _| gossip.query_targets(filter))??;
         // The logs then hear of each of these members that is gone later.
         self.messages.refresh_view();
         let seal = &self.messages.seal;
-        Ok(self.logs(|logs, now| logs.query_traced(now, members, topic, message, filter, timeout, seal))??)
+        Ok(self.with_messenger(|messenger, now| {
+            messenger.query_traced(now, members, topic, message, filter, timeout, seal)
+        })??)
     }
 
     /// Refuses requests and queries of others from now on, because this member leaves within `timeout`. [`Handle::leave`] does so too, but may
@@ -115,7 +120,7 @@ impl Handle {
     pub fn begin_leave(&self, timeout: Duration) -> Result<bool, Error> {
         // Under the lock of the state machine, so that it does not hear that all is finished before it hears that something is under way.
         self.update(|gossip, now| {
-            let is_busy = self.logs_later(|logs, now| logs.leave(now, timeout))?;
+            let is_busy = self.with_messenger_deferred(|messenger, now| messenger.leave(now, timeout))?;
             self.messages
                 .take_for_engine()
                 .into_iter()

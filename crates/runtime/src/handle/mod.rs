@@ -84,7 +84,7 @@ impl Handle {
         let MessagingMetrics { polls_sent, seen_received, .. } = protocol.messaging;
         protocol.messaging =
             MessagingMetrics { polls_sent, seen_received, ..self.messages.exchange_metrics() };
-        Metrics { protocol, host, logs: self.messages.metrics() }
+        Metrics { protocol, host, messenger: self.messages.metrics() }
     }
 
     /// What is wrong with this member and around it.
@@ -133,7 +133,7 @@ impl Handle {
         let begun = self.update(|gossip, now| gossip.leave(now, timeout));
         // An answer to others may need the logs.
         if !matches!(is_busy, Ok(true)) {
-            let _ = self.messages.with_logs(|logs, _| logs.close());
+            let _ = self.messages.with_messenger(|messenger, _| messenger.close());
         }
         if begun.is_ok() {
             let shared = Arc::clone(&self.shared);

@@ -88,16 +88,16 @@ impl Writer {
         }
         let mut frames = Vec::new();
         {
-            let mut logs = lock(&messages.logs);
+            let mut messenger = lock(&messages.messenger);
             let now = messages.shared.mono();
             while pieces < READY_MAX && bytes < READY_BYTES && frames.len() < FRAMES_MAX {
-                let Some(frame) = logs.next_frame(now, out.to, out.stream) else { break };
+                let Some(frame) = messenger.next_frame(now, out.to, out.stream) else { break };
                 bytes += frame.len();
                 pieces += usize::from(frame.chunk.is_some());
                 frames.push(frame);
             }
-            if logs.is_urgent() {
-                messages.turn.notify_one();
+            if messenger.is_urgent() {
+                messages.tick_wanted.notify_one();
             }
         }
         let header = messages.header(out.me);
@@ -231,10 +231,10 @@ impl Outgoing {
                         Ok(0) => return Ok(()),
                         Ok(length) => {
                             let read = bytes.get(..length).unwrap_or_default();
-                            let taken = messages.with_logs(|logs, now| {
+                            let taken = messages.with_messenger(|messenger, now| {
                                 messages.split(&mut frames, read, |piece| match piece {
                                     Received::Frame(frame) => {
-                                        logs.handle_back(now, self.to, self.stream, frame).map(|()| None)
+                                        messenger.handle_reverse_frame(now, self.to, self.stream, frame).map(|()| None)
                                     }
                                     Received::Chunk { .. } => Err(Malformed),
                                 })
@@ -261,7 +261,7 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     };
     let Some(Connected { socket, sealer, keys, frames, answer }) = opened.await else {
         messages.shared.counters.streams_failed.one();
-        let _ = messages.with_logs(|logs, now| logs.handle_closed(now, peer.id, stream));
+        let _ = messages.with_messenger(|messenger, now| messenger.handle_closed(now, peer.id, stream));
         return;
     };
     let _open = Open::new(&messages.shared);
@@ -278,8 +278,8 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
         kick,
         closing,
     });
-    let opened = messages.with_logs(|logs, now| {
-        logs.handle_opened(now, peer.id, stream, &answer)?;
+    let opened = messages.with_messenger(|messenger, now| {
+        messenger.handle_opened(now, peer.id, stream, &answer)?;
         // This stream is entered only now, because a newer one may have been opened meanwhile, which it must not replace.
         lock(&messages.outgoing).insert(peer.id, Arc::clone(&out));
         Ok::<(), Malformed>(())
@@ -296,7 +296,7 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
             outgoing.remove(&peer.id);
         }
     }
-    let _ = messages.with_logs(|logs, now| logs.handle_closed(now, peer.id, stream));
+    let _ = messages.with_messenger(|messenger, now| messenger.handle_closed(now, peer.id, stream));
 }
 
 /// A stream whose receiver has answered.
@@ -314,7 +314,7 @@ async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
     let shared = &*messages.shared;
     let mut socket = socket::connect(to.address).await.ok()?;
     tune_stream(&socket);
-    let me = lock(&messages.logs).id();
+    let me = lock(&messages.messenger).id();
     let receiver = shared.with(|gossip, _| gossip.stream_receiver(to.id)).ok()?;
     let Opened { mut sealer, inbound, mut unsent } =
         handshake::open(shared, &mut socket, Purpose::Messages, me, receiver).await.ok()?;

@@ -32,7 +32,7 @@ fn batch(dice: &mut Dice, turn: u64) -> Vec<Write> {
     let rows = (0..1 + dice.below(3) as u64).map(|i| {
         let (place, bytes) = (first + i, [3, 30, 60_000][dice.below(3)]);
         if dice.below(4) == 0 {
-            Write::NoEntry { place }
+            Write::NoEntry { key_hash: place }
         } else {
             let mut value = vec![i as u8; bytes];
             value.extend_from_slice(&turn.to_le_bytes());
@@ -49,8 +49,8 @@ type Held = BTreeMap<Option<u64>, Write>;
 fn apply(held: &mut Held, rows: &[Write]) {
     for row in rows {
         match row {
-            Write::Entry { place, .. } => drop(held.insert(Some(*place), row.clone())),
-            Write::NoEntry { place } => drop(held.remove(&Some(*place))),
+            Write::Entry { key_hash, .. } => drop(held.insert(Some(*key_hash), row.clone())),
+            Write::NoEntry { key_hash } => drop(held.remove(&Some(*key_hash))),
             row => drop(held.insert(None, row.clone())),
         }
     }

@@ -15,8 +15,8 @@ use crate::error::Error;
 /// Most processes that can share one storage path, each with its own folder.
 const SHARED_MAX: u32 = 1_024;
 /// How long to wait for a folder in use: a process that was killed a moment ago may have freed its port, but not its folder yet.
-const PATIENCE: Duration = Duration::from_secs(1);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The folders of one storage path by number; 1 is the path itself.
 pub(super) trait Folders {
@@ -100,14 +100,14 @@ pub(super) fn open_in(
 
 /// The first folder that nobody uses, locked.
 fn lock_own(folders: &dyn Folders, is_shared: bool) -> Result<(u32, Box<dyn Files>), Error> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + LOCK_TIMEOUT;
     let mut number = 1;
     loop {
         match folders.lock(number) {
             Ok(files) => return Ok((number, files)),
             Err(failure) if failure.0 != IN_USE => return Err(failure.at(&folders.path(number))),
             Err(_) if is_shared && number < SHARED_MAX => number += 1,
-            Err(_) if !is_shared && Instant::now() < end => std::thread::sleep(LOOK_AGAIN),
+            Err(_) if !is_shared && Instant::now() < end => std::thread::sleep(LOCK_RETRY_INTERVAL),
             Err(failure) => return Err(failure.at(&folders.path(number))),
         }
     }

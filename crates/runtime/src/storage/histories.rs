@@ -61,9 +61,9 @@ impl Files for Locked {
 
 /// The numbered folders of one storage path, in memory in place of the file system.
 #[derive(Default)]
-struct Places(Mutex<BTreeMap<u32, Place>>);
+struct LiveAddresses(Mutex<BTreeMap<u32, Place>>);
 
-impl Places {
+impl LiveAddresses {
     fn disks(&self) -> Vec<Disk> {
         self.0.lock().unwrap().values().map(|place| place.disk.clone()).collect()
     }
@@ -72,7 +72,7 @@ impl Places {
     }
 }
 
-impl Folders for Places {
+impl Folders for LiveAddresses {
     fn path(&self, number: u32) -> PathBuf {
         PathBuf::from(number.to_string())
     }
@@ -111,8 +111,8 @@ impl Run {
         let mut writes = vec![own(self.id, at)];
         let entry = |place: &u64| self.state.get(place).map(Arc::clone);
         writes.extend(self.unsaved.iter().map(|place| match entry(place) {
-            Some(entry) => Write::Entry { place: *place, entry },
-            None => Write::NoEntry { place: *place },
+            Some(entry) => Write::Entry { key_hash: *place, entry },
+            None => Write::NoEntry { key_hash: *place },
         }));
         self.store.write(&writes)?;
         self.unsaved.clear();
@@ -143,7 +143,7 @@ fn entry(place: u64, at: u64, writer: u64, bytes: usize) -> Arc<Entry> {
 
 fn state_of(store: &mut DiskStore) -> State {
     let held = rows(store).into_iter().filter_map(|row| match row {
-        Write::Entry { place, entry } => Some((place, entry)),
+        Write::Entry { key_hash: place, entry } => Some((place, entry)),
         _ => None,
     });
     held.collect()
@@ -159,7 +159,7 @@ struct Count {
 }
 
 struct World {
-    places: Places,
+    places: LiveAddresses,
     runs: Vec<Run>,
     flushed: BTreeMap<u64, Version>,
     at: u64,
@@ -172,7 +172,7 @@ impl World {
     fn play(seed: u64, count: Count) -> Count {
         let dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
         let mut world = World {
-            places: Places::default(),
+            places: LiveAddresses::default(),
             runs: Vec::new(),
             flushed: BTreeMap::new(),
             at: 100 * 24 * HOUR,
@@ -301,7 +301,14 @@ fn what_any_run_has_flushed_is_there_at_the_next_start() {
 }
 
 /// Fills a folder with what a process leaves there that ended at the time `at`.
-fn leave(places: &Places, number: u32, id: u64, at: u64, synced: &[(u64, u64)], entries: &[Arc<Entry>]) {
+fn leave(
+    places: &LiveAddresses,
+    number: u32,
+    id: u64,
+    at: u64,
+    synced: &[(u64, u64)],
+    entries: &[Arc<Entry>],
+) {
     let disk = places.disk(number);
     let mut store = DiskStore::open(PathBuf::from("disk"), "test", Box::new(disk)).unwrap();
     let second = |at: u64| Second((at / 1_000) as u32);
@@ -309,7 +316,7 @@ fn leave(places: &Places, number: u32, id: u64, at: u64, synced: &[(u64, u64)], 
     let mut writes = vec![own(id, at), Write::History(synced)];
     writes.extend(entries.iter().map(|entry| {
         let place = entry.key[3..].iter().fold(0, |place, digit| place * 10 + u64::from(digit - b'0'));
-        Write::Entry { place, entry: Arc::clone(entry) }
+        Write::Entry { key_hash: place, entry: Arc::clone(entry) }
     }));
     store.write(&writes).unwrap();
 }
@@ -321,7 +328,7 @@ fn a_folder_left_for_long_brings_no_deleted_value_back_and_keeps_what_only_it_ha
     let (deleted, unknown) = (entry(1, old - HOUR, 1, 10), entry(2, old + 1_000, 1, 10));
     let shared = entry(3, old - HOUR, 1, 10);
     for left in [1, 2] {
-        let places = Places::default();
+        let places = LiveAddresses::default();
         // Both processes were synchronised up to `old`. Then the one in folder `left` wrote once more, and ended.
         let all = [Arc::clone(&deleted), Arc::clone(&unknown), Arc::clone(&shared)];
         leave(&places, left, 1, old + 2_000, &[], &all);
@@ -335,7 +342,7 @@ fn a_folder_left_for_long_brings_no_deleted_value_back_and_keeps_what_only_it_ha
 
 #[test]
 fn a_subfolder_of_another_cluster_is_left_alone_and_a_damaged_one_is_refused() {
-    let places = Places::default();
+    let places = LiveAddresses::default();
     let other = DiskStore::open(PathBuf::from("2"), "other", Box::new(places.disk(2))).unwrap();
     drop(other);
     drop(open_in(&places, "test", false, DAY).unwrap());

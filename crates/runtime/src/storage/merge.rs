@@ -30,7 +30,7 @@ struct Held {
 }
 
 impl Held {
-    fn note(&mut self, row: &Write) {
+    fn index_row(&mut self, row: &Write) {
         match row {
             Write::Own(own) => {
                 self.raise(own.id, own.seen.second());
@@ -38,7 +38,7 @@ impl Held {
             }
             Write::History(table) => table.iter().for_each(|(id, second)| self.raise(*id, *second)),
             Write::Member(member) => drop(self.members.insert(Arc::clone(&member.name), member.clone())),
-            Write::Entry { place, entry } => drop(self.entries.insert(*place, entry.version)),
+            Write::Entry { key_hash, entry } => drop(self.entries.insert(*key_hash, entry.version)),
             Write::NoMember(_) | Write::NoEntry { .. } => {}
         }
     }
@@ -72,27 +72,27 @@ impl DiskStore {
     ) -> Result<(), Error> {
         let (mut mine, mut theirs) = (Held::default(), Held::default());
         let at = self.path.to_path_buf();
-        other.single()?.iter().for_each(|row| theirs.note(row));
+        other.single()?.iter().for_each(|row| theirs.index_row(row));
         // A store that no run has used yet is empty.
         let Some(their_own) = theirs.own.clone() else { return Ok(()) };
-        self.read(|rows| rows.iter().for_each(|row| mine.note(row)))?;
+        self.read(|rows| rows.iter().for_each(|row| mine.index_row(row)))?;
         let synced = mine.synced_with(&theirs);
         let was_known = |version: &Version| synced.is_some_and(|synced| version.stamp.second() <= synced);
         let stale = |left: &Own, other: &Own| is_stale(left, other, tombstone_lifetime);
         let (i_am_stale, they_are_stale) =
             mine.own.as_ref().map_or((false, false), |own| (stale(own, &their_own), stale(&their_own, own)));
 
-        let (mut body, mut failure, mut places) = (Vec::new(), None::<Failure>, BTreeSet::new());
+        let (mut body, mut failure, mut key_hashes) = (Vec::new(), None::<Failure>, BTreeSet::new());
         other.read(|rows| {
             for row in rows {
-                let Write::Entry { place, entry } = row else {
-                    theirs.note(row);
+                let Write::Entry { key_hash, entry } = row else {
+                    theirs.index_row(row);
                     continue;
                 };
                 if i_am_stale {
-                    places.insert(*place);
+                    key_hashes.insert(*key_hash);
                 }
-                let is_news = match mine.entries.get(place) {
+                let is_news = match mine.entries.get(key_hash) {
                     Some(version) => entry.version > *version,
                     None => !(they_are_stale && was_known(&entry.version)),
                 };
@@ -105,9 +105,11 @@ impl DiskStore {
             }
         })?;
         if i_am_stale {
-            let gone =
-                mine.entries.iter().filter(|(place, version)| !places.contains(place) && was_known(version));
-            gone.for_each(|(&place, _)| rows::put(&Write::NoEntry { place }, &mut body));
+            let gone = mine
+                .entries
+                .iter()
+                .filter(|(key_hash, version)| !key_hashes.contains(key_hash) && was_known(version));
+            gone.for_each(|(&key_hash, _)| rows::put(&Write::NoEntry { key_hash }, &mut body));
         }
         // Last, and with the rest of the entries in one batch: what the comparison above relies on.
         put_members(mine, &theirs, &their_own, &mut body);

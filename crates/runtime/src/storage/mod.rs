@@ -113,7 +113,7 @@ impl DiskStore {
     fn open_file(&mut self) -> Result<Option<Log>, Failure> {
         let Some(bytes) = self.files.open(FILE)? else { return Ok(None) };
         let mut index = Index::default();
-        let log = Log::open(bytes, &self.label, &mut |at, body| note(&mut index, at, body))?;
+        let log = Log::open(bytes, &self.label, &mut |at, body| index_row(&mut index, at, body))?;
         self.index = Some(index);
         // A crash may have left a half-written new file.
         drop(self.files.remove(NEXT));
@@ -153,7 +153,7 @@ impl DiskStore {
             return Ok(index);
         }
         let mut index = Index::default();
-        self.log()?.read(&mut |at, body| note(&mut index, at, body))?;
+        self.log()?.read(&mut |at, body| index_row(&mut index, at, body))?;
         Ok(index)
     }
 
@@ -292,8 +292,8 @@ impl Drop for DiskStore {
 }
 
 /// Enters the rows of a batch in the index.
-fn note(index: &mut Index, at: u64, body: &[u8]) -> Result<(), Failure> {
-    rows::for_each_row(at, body, |at, row| index.note(at, row)).ok_or_else(|| damaged_row(at))
+fn index_row(index: &mut Index, at: u64, body: &[u8]) -> Result<(), Failure> {
+    rows::for_each_row(at, body, |at, row| index.index_row(at, row)).ok_or_else(|| damaged_row(at))
 }
 
 fn damaged_row(at: u64) -> Failure {

@@ -59,7 +59,7 @@ impl<'a> Row<'a> {
                 let entry: Entry = value(self.value, Saved::read)?;
                 let is_valid = (1..=KEY_BYTES_MAX).contains(&entry.key.len());
                 let is_valid = is_valid && (!entry.tombstone || entry.value.is_empty());
-                is_valid.then_some(Write::Entry { place: place(key)?, entry: Arc::new(entry) })
+                is_valid.then_some(Write::Entry { key_hash: key_hash(key)?, entry: Arc::new(entry) })
             }
             _ => None,
         }
@@ -109,21 +109,21 @@ impl Hasher for AsIs {
         self.0
     }
     fn write(&mut self, _: &[u8]) {}
-    fn write_u64(&mut self, place: u64) {
-        self.0 = place;
+    fn write_u64(&mut self, key_hash: u64) {
+        self.0 = key_hash;
     }
 }
 
 impl Index {
     /// Enters the next row of the file; `None` if it is malformed.
-    pub(super) fn note(&mut self, at: u64, row: &Row<'_>) -> Option<()> {
+    pub(super) fn index_row(&mut self, at: u64, row: &Row<'_>) -> Option<()> {
         match row.tag {
             OWN => self.own = Some((at, row.parse()?)),
             HISTORY => self.history = Some((at, row.parse()?)),
             MEMBER => drop(self.members.insert(row.key.into(), at)),
             NO_MEMBER => drop(self.members.remove(row.key)),
-            ENTRY => drop(self.entries.insert(place(row.key)?, at)),
-            NO_ENTRY => drop(self.entries.remove(&place(row.key)?)),
+            ENTRY => drop(self.entries.insert(key_hash(row.key)?, at)),
+            NO_ENTRY => drop(self.entries.remove(&key_hash(row.key)?)),
             _ => return None,
         }
         Some(())
@@ -140,14 +140,14 @@ impl Index {
             OWN => self.own.as_ref().map(|(at, _)| at),
             HISTORY => self.history.as_ref().map(|(at, _)| at),
             MEMBER => self.members.get(row.key),
-            ENTRY => place(row.key).and_then(|place| self.entries.get(&place)),
+            ENTRY => key_hash(row.key).and_then(|key_hash| self.entries.get(&key_hash)),
             _ => None,
         };
         held == Some(&at)
     }
 }
 
-fn place(key: &[u8]) -> Option<u64> {
+fn key_hash(key: &[u8]) -> Option<u64> {
     key.try_into().ok().map(u64::from_le_bytes)
 }
 
@@ -158,8 +158,10 @@ pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
         Write::History(table) => put_row(HISTORY, &[], table, <Rest>::put, out),
         Write::Member(member) => put_row(MEMBER, member.name.as_bytes(), member, Acquaintance::put, out),
         Write::NoMember(name) => put_row(NO_MEMBER, name.as_bytes(), &(), |(), _| {}, out),
-        Write::Entry { place, entry } => put_row(ENTRY, &place.to_le_bytes(), &**entry, Saved::put, out),
-        Write::NoEntry { place } => put_row(NO_ENTRY, &place.to_le_bytes(), &(), |(), _| {}, out),
+        Write::Entry { key_hash, entry } => {
+            put_row(ENTRY, &key_hash.to_le_bytes(), &**entry, Saved::put, out)
+        }
+        Write::NoEntry { key_hash } => put_row(NO_ENTRY, &key_hash.to_le_bytes(), &(), |(), _| {}, out),
     }
 }
 
@@ -196,7 +198,7 @@ mod tests {
         let entry = |value: &[u8], ttl_ms| {
             let version = Version { stamp: Stamp(5), writer: MemberId(6) };
             let (key, value, tombstone) = (Arc::from(*b"k"), Arc::from(value), value.is_empty());
-            Write::Entry { place: 9, entry: Arc::new(Entry { key, value, version, tombstone, ttl_ms }) }
+            Write::Entry { key_hash: 9, entry: Arc::new(Entry { key, value, version, tombstone, ttl_ms }) }
         };
         let rows = [
             (
@@ -221,7 +223,7 @@ mod tests {
                 "0408001c0000000900000000000000050000000000000006000000000000000360ea00000000000001006b",
             ),
             (Write::NoMember("api-2".into()), "050500000000006170692d32"),
-            (Write::NoEntry { place: 9 }, "060800000000000900000000000000"),
+            (Write::NoEntry { key_hash: 9 }, "060800000000000900000000000000"),
         ];
         for (write, bytes) in rows {
             let mut body = Vec::new();

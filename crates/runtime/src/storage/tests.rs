@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use hearsay_proto::Event;
 use hearsay_proto::entry::{Entry, Version};
+use hearsay_proto::log_record::{Fact, LogRecord};
 use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId};
-use hearsay_proto::note::{Fact, Note};
 use hearsay_proto::persistence::rows::{Acquaintance, Own, Write};
 use hearsay_proto::time::{Second, Stamp, Wall};
 
@@ -76,7 +76,7 @@ pub(super) fn entry(place: u64, value: &[u8], ttl_ms: Option<u64>) -> Write {
         tombstone: value.is_empty(),
         ttl_ms,
     };
-    Write::Entry { place, entry: Arc::new(entry) }
+    Write::Entry { key_hash: place, entry: Arc::new(entry) }
 }
 
 pub(super) fn rows(store: &mut DiskStore) -> Vec<Write> {
@@ -107,7 +107,7 @@ fn rows_come_back_as_they_were() {
     ];
     store.write(&kept).unwrap();
     store.write(&[entry(3, b"x", None), member("d", "1.2.3.4:5")]).unwrap();
-    store.write(&[Write::NoEntry { place: 3 }, Write::NoMember("d".into())]).unwrap();
+    store.write(&[Write::NoEntry { key_hash: 3 }, Write::NoMember("d".into())]).unwrap();
     assert_eq!(rows(&mut store), kept);
     assert_eq!(store.own().unwrap().map(Write::Own), Some(own(4)));
     store.write(&[own(5)]).unwrap();
@@ -260,11 +260,11 @@ fn a_full_disk_loses_nothing_and_works_again_when_there_is_room() {
 
 /// Records what a listener hears about the disk, and the notes for the log.
 #[derive(Default)]
-struct StorageReports(Mutex<Vec<Option<String>>>, Mutex<Vec<Note>>);
+struct StorageReports(Mutex<Vec<Option<String>>>, Mutex<Vec<LogRecord>>);
 
 impl Listener for StorageReports {
     fn event(&self, event: Event) {
-        if let Event::Noted(note) = event {
+        if let Event::Logged(note) = event {
             self.1.lock().unwrap().push(note);
         }
     }

@@ -18,7 +18,7 @@ use crate::metrics::Count;
 use crate::shared::Shared;
 
 /// A batch that failed is tried again after this.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Longest time to save what is left when a member stops.
 const SAVE_REST_MAX: Duration = Duration::from_secs(30);
 /// A member that stops waits this long for the thread, even if a write never returns.
@@ -107,7 +107,7 @@ impl WriterThread {
         let failed = written.is_err();
         while let Err(failure) = written {
             self.fails(failure);
-            match self.orders.recv_timeout(RETRY) {
+            match self.orders.recv_timeout(RETRY_DELAY) {
                 Ok(Order::Close(closed)) => return Err(Some(closed)),
                 // The state machine sends no further batch before this one is saved.
                 Ok(Order::Write(_)) | Err(RecvTimeoutError::Timeout) => {}

@@ -18,7 +18,7 @@ use crate::shared::Shared;
 /// Longest first frame of a salted stream that is read before its sender has answered a challenge. An INQUIRY fits.
 const UNCHALLENGED_BYTES_MAX: usize = 512;
 /// Longest pause between two checks for the answer to a challenge.
-const CHECK_EVERY_MAX: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Why the handshake of an opener failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -196,7 +196,7 @@ async fn challenge(shared: &Shared, sender: MemberId) -> Option<()> {
             SaltedVerdict::Wait => {}
         }
         tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(CHECK_EVERY_MAX);
+        pause = (2 * pause).min(CHECK_INTERVAL_MAX);
     }
 }
 

@@ -18,7 +18,7 @@ use crate::socket::connect;
 /// Time to connect, and then to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A member says and closes nothing before it is asked. Who does so within this time is something else.
-const UNASKED: Duration = Duration::from_millis(100);
+const UNSOLICITED_TIMEOUT: Duration = Duration::from_millis(100);
 const OTHER_PROGRAM: &str = "another program answers there, or another version";
 
 impl Streams {
@@ -35,7 +35,7 @@ impl Streams {
             Ok(Err(error)) => return Answerer::Unreachable(error.to_string()),
             Err(_) => return Answerer::Unreachable("no answer to a connection either".to_owned()),
         };
-        match timeout(UNASKED, socket.peek(&mut [0])).await {
+        match timeout(UNSOLICITED_TIMEOUT, socket.peek(&mut [0])).await {
             Ok(Ok(1..)) => return Answerer::Unreachable(OTHER_PROGRAM.to_owned()),
             Ok(_) => {
                 let why = "connections are closed at once: a proxy listens there, and no member behind it";
@@ -67,7 +67,7 @@ impl Streams {
         self.write_frame(&mut writer, &plain).await.map_err(|_| Failure::Refused)?;
         let (_, answer) = inbound.read_first(&self.shared, &mut read, self.frame_bytes_max).await?;
         self.count_received(&answer);
-        let is_noted = self.shared.with(|gossip, _| gossip.is_noted(&answer));
-        if matches!(is_noted, Ok(true)) { Ok(()) } else { Err(Failure::Refused) }
+        let is_inquiry_ack = self.shared.with(|gossip, _| gossip.is_inquiry_ack(&answer));
+        if matches!(is_inquiry_ack, Ok(true)) { Ok(()) } else { Err(Failure::Refused) }
     }
 }

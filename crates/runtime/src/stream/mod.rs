@@ -36,7 +36,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stream is closed when no frame was read or written for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the other end has to close the stream after this one has closed it.
-const LINGER: Duration = Duration::from_secs(2);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most events that wait for the driver.
 pub(crate) const EVENTS_MAX: usize = 16;
 
@@ -106,12 +106,12 @@ impl Streams {
             Some(socket) => {
                 let _open = Open::new(&self.shared);
                 tune_stream(&socket);
-                if self.tell(StreamEvent::Opened(stream)).await {
+                if self.emit(StreamEvent::Opened(stream)).await {
                     self.serve_opened(stream, to, socket, orders).await;
                 }
             }
         }
-        self.tell(StreamEvent::Closed(stream)).await;
+        self.emit(StreamEvent::Closed(stream)).await;
     }
 
     async fn serve_opened(
@@ -165,7 +165,7 @@ impl Streams {
         self.count_received(&frame);
         let _open = Open::new(&self.shared);
         let (frames, orders) = mpsc::channel(FRAMES_MAX);
-        if self.tell(StreamEvent::Accepted { stream, from, frames }).await
+        if self.emit(StreamEvent::Accepted { stream, from, frames }).await
             && self.deliver(stream, frame).await
         {
             let (reader, writer) = ((read, Inbound::Ready(opener)), Writer { half, sealer, unsent });
@@ -174,7 +174,7 @@ impl Streams {
                 () = self.shared.sealer.until(|| keys.is_removed()) => {}
             }
         }
-        self.tell(StreamEvent::Closed(stream)).await;
+        self.emit(StreamEvent::Closed(stream)).await;
     }
 
     /// Reads and writes until either end closes, a fault cuts, or time runs out.
@@ -198,7 +198,7 @@ impl Streams {
             // and could take the last frame with it.
             let mut rest = vec![0; 4_096];
             let drain = async { while matches!(read.read(&mut rest).await, Ok(1..)) {} };
-            let _ = timeout(LINGER, drain).await;
+            let _ = timeout(LINGER_TIMEOUT, drain).await;
         }
     }
 
@@ -218,7 +218,7 @@ impl Streams {
 
     async fn deliver(&self, stream: StreamId, frame: Vec<u8>) -> bool {
         self.shared.faults.hold_frame(Way::In).await;
-        self.tell(StreamEvent::Frame(stream, frame)).await
+        self.emit(StreamEvent::Frame(stream, frame)).await
     }
 
     /// The next frame, decrypted. None at the end of the stream, or if the frame is too long or not authentic.
@@ -248,7 +248,7 @@ impl Streams {
                 return false;
             }
             *lock(used) = tokio::time::Instant::now();
-            if !self.tell(StreamEvent::Writable(stream)).await {
+            if !self.emit(StreamEvent::Writable(stream)).await {
                 return false;
             }
         }
@@ -268,7 +268,7 @@ impl Streams {
         Ok(())
     }
 
-    async fn tell(&self, event: StreamEvent) -> bool {
+    async fn emit(&self, event: StreamEvent) -> bool {
         match self.events.try_send(Box::new(event)) {
             Ok(()) => true,
             Err(TrySendError::Full(event)) => Box::pin(self.events.send(event)).await.is_ok(),

@@ -364,7 +364,7 @@ async fn a_salted_inquiry_is_answered_without_reaching_the_state_machine() {
     let (preamble, frame) = answer.split_first_chunk().unwrap();
     let (preamble, mut frame) = (crate::seal::Preamble::decode(preamble).unwrap(), frame[4..].to_vec());
     b.streams.shared.sealer.open_salted(&preamble, Some([1; 16]), &mut frame).unwrap();
-    assert!(b.gossip(|gossip, _| gossip.is_noted(&frame)));
+    assert!(b.gossip(|gossip, _| gossip.is_inquiry_ack(&frame)));
     assert!(b.events.try_recv().is_err());
 }
 

@@ -66,8 +66,8 @@ impl Bench {
         let Request { members, count: times, .. } = self.request;
         let meter = Meter::start(&mut self.world, IDLE);
         let copies = |world: &World| -> u64 {
-            let logs = world.up().filter_map(|host| world.logs(host));
-            world.records_sent() + logs.map(|logs| logs.metrics().chunks_received).sum::<u64>()
+            let messenger = world.up().filter_map(|host| world.messenger(host));
+            world.records_sent() + messenger.map(|messenger| messenger.metrics().chunks_received).sum::<u64>()
         };
         let copies_from = copies(&self.world);
         let (mut half, mut most, mut all) = (Vec::new(), Vec::new(), Vec::new());

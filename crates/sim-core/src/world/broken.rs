@@ -46,12 +46,12 @@ impl World {
     pub(super) fn drops_wish(&self, wish: &ToEngine) -> bool {
         matches!(
             (self.broken, wish),
-            (Some(Broken::Farewell), ToEngine::Saying(_)) | (Some(Broken::Refusals), ToEngine::Busy(_))
+            (Some(Broken::Farewell), ToEngine::Draining(_)) | (Some(Broken::Refusals), ToEngine::Busy(_))
         )
     }
 
     /// Whether it keeps this datagram from the message logs of a host.
-    pub(super) fn drops_note(&self, host: usize, from: MemberId, message: &[u8]) -> bool {
+    pub(super) fn drops_messenger_datagram(&self, host: usize, from: MemberId, message: &[u8]) -> bool {
         let is_peer = |gossip: &Gossip| gossip.peers().iter().any(|peer| peer.id == from);
         match self.broken {
             Some(Broken::Repair) => message.first() == Some(&REPEAT),

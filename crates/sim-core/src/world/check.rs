@@ -91,7 +91,7 @@ impl Checker {
             }
             Event::StateChanged(change) => {
                 let key = &change.entry.key;
-                self.note_limited(host, &change.entry);
+                self.record_limited(host, &change.entry);
                 if change.entry.is_ephemeral() {
                     self.ephemeral_keys[host].insert(key.clone());
                 } else {
@@ -127,7 +127,7 @@ impl Checker {
     }
 
     /// Remembers a value until it is replaced. That its lifetime has ended is no reason to forget it: the host's clock may be ahead.
-    fn note_limited(&mut self, host: usize, entry: &Entry) {
+    fn record_limited(&mut self, host: usize, entry: &Entry) {
         match entry.ttl_ms {
             Some(_) if entry.tombstone => {}
             Some(ttl_ms) if !entry.is_ephemeral() => {

@@ -67,11 +67,11 @@ impl Disk {
                 Write::NoMember(name) => {
                     self.members.remove(&name);
                 }
-                Write::Entry { place, entry } => {
-                    self.entries.insert(place, entry);
+                Write::Entry { key_hash, entry } => {
+                    self.entries.insert(key_hash, entry);
                 }
-                Write::NoEntry { place } => {
-                    self.entries.remove(&place);
+                Write::NoEntry { key_hash } => {
+                    self.entries.remove(&key_hash);
                 }
             }
         }
@@ -90,7 +90,8 @@ impl Disk {
     fn rows(&self) -> Vec<Write> {
         let own = self.own.iter().cloned().map(Write::Own);
         let members = self.members.values().cloned().map(Write::Member);
-        let entries = self.entries.iter().map(|(&place, entry)| Write::Entry { place, entry: entry.clone() });
+        let entries =
+            self.entries.iter().map(|(&key_hash, entry)| Write::Entry { key_hash, entry: entry.clone() });
         own.chain([Write::History(self.history.clone())]).chain(members).chain(entries).collect()
     }
 

@@ -35,7 +35,7 @@ impl World {
                 }
                 Output::Transmit { to } => self.transmit(host, to, &buf),
                 Output::Event(event) => {
-                    self.notice_for_logs(host, &event);
+                    self.notify_messenger(host, &event);
                     self.print_event(host, &event);
                     self.checker.check_event(host, self.now, &event);
                     self.check_exit_event(host, &event);
@@ -180,8 +180,8 @@ impl World {
     /// Gives a datagram to the state machine. Returns whether outputs may follow.
     fn hand_in(&mut self, host: usize, from: SocketAddr, bytes: &[u8]) -> bool {
         self.hosts[host].received_bytes += (bytes.len() + self.config.seal_bytes) as u64;
-        if World::is_note(bytes) {
-            self.handle_note(host, from, bytes);
+        if World::is_for_messenger(bytes) {
+            self.handle_datagram(host, from, bytes);
             return false;
         }
         let now = self.clock(host);
@@ -226,16 +226,16 @@ impl World {
             SimEvent::Lines => self.follow_all_lines(),
             SimEvent::LinesOf(host) => self.follow_lines(host),
             SimEvent::LineEnd { host, from, runs, id, tries } => self.line_end(host, from, runs, id, tries),
-            SimEvent::Look { host, runs, id, times } => self.look(host, runs, id, times),
+            SimEvent::Look { host, runs, id, times } => self.check_ports(host, runs, id, times),
             SimEvent::Gone { host, runs, id } => self.found_gone(host, runs, id),
             SimEvent::Vacant { host, runs, look } => self.found_vacant(host, runs, look),
-            SimEvent::LogTurn(host) => self.log_turn(host),
-            SimEvent::LogDial { host, runs, peer, stream, since } => {
+            SimEvent::MessengerTick(host) => self.log_turn(host),
+            SimEvent::MessageDial { host, runs, peer, stream, since } => {
                 self.dial(host, runs, peer, stream, since)
             }
-            SimEvent::LogFrame { stream, forth } => self.log_frame(stream, forth),
-            SimEvent::LogEnd { stream, since } => self.hang_up(stream, since),
-            SimEvent::LogLost { host, runs, lost } => self.lose_log_stream(host, runs, lost),
+            SimEvent::MessageFrame { stream, forth } => self.log_frame(stream, forth),
+            SimEvent::MessageStreamEnd { stream, since } => self.hang_up(stream, since),
+            SimEvent::MessageStreamLost { host, runs, lost } => self.lose_log_stream(host, runs, lost),
             SimEvent::OpenFailed { host, stream, runs } => {
                 if self.hosts[host].runs == runs {
                     self.with(host, |g, now| g.handle_stream_closed(now, stream));

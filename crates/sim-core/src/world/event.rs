@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hearsay_proto::border::Peer;
-use hearsay_proto::gossip::SeedLook;
+use hearsay_proto::gossip::SeedCheck;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::output::StreamId;
 use hearsay_proto::time::Mono;
 
-use super::logs::LostStream;
+use super::messenger::LostStream;
 
 /// An event of the simulation. `conn` is the index of a connection, and `forward` means the direction away from the host that opened it.
 /// `runs` tells which process of the host the event is for: if another one runs by then, nothing happens.
@@ -42,20 +42,20 @@ pub(super) enum SimEvent {
     /// A host looks at the ports of a member for the n-th time.
     Look { host: usize, runs: u64, id: MemberId, times: usize },
     /// A host has found that nobody has the address of a seed.
-    Vacant { host: usize, runs: u64, look: SeedLook },
+    Vacant { host: usize, runs: u64, look: SeedCheck },
     /// A host has found that the process of a member has ended.
     Gone { host: usize, runs: u64, id: MemberId },
     /// The message logs of a host have something to do.
-    LogTurn(usize),
+    MessengerTick(usize),
     /// A host opens a stream of messages.
-    LogDial { host: usize, runs: u64, peer: Peer, stream: u64, since: Mono },
+    MessageDial { host: usize, runs: u64, peer: Peer, stream: u64, since: Mono },
     /// The next frame of a stream of messages arrives: with `forth` at the end that accepted the stream, otherwise at the end that opened
     /// it.
-    LogFrame { stream: u64, forth: bool },
+    MessageFrame { stream: u64, forth: bool },
     /// One end has closed a stream of messages.
-    LogEnd { stream: u64, since: Mono },
+    MessageStreamEnd { stream: u64, since: Mono },
     /// A host finds out that a stream of messages has ended.
-    LogLost { host: usize, runs: u64, lost: LostStream },
+    MessageStreamLost { host: usize, runs: u64, lost: LostStream },
     /// A stream could not be opened, or has broken.
     OpenFailed { host: usize, stream: StreamId, runs: u64 },
 }

@@ -39,7 +39,7 @@ impl World {
         self.exits.hosts.iter().filter(|(_, at)| **at == other).map(|(id, _)| *id).filter(is_known).collect()
     }
 
-    pub(super) fn note_displaced(&mut self, host: usize) {
+    pub(super) fn record_displaced(&mut self, host: usize) {
         self.exits.displaced.extend(self.gossip(host).map(Gossip::id));
     }
 

@@ -10,7 +10,7 @@ use hearsay_proto::time::Mono;
 use hearsay_proto::{Event, Gossip};
 use serde::{Deserialize, Serialize};
 
-use super::logs::HostLogs;
+use super::messenger::HostMessenger;
 
 /// Receive buffer of a host's socket in bytes (the usual `rmem_default` of Linux).
 pub const SOCKET_BYTES: usize = 212_992;
@@ -104,7 +104,7 @@ pub enum Stall {
 pub struct Host {
     /// The state machine; none while the process is down.
     pub gossip: Option<Gossip>,
-    pub(super) logs: Option<HostLogs>,
+    pub(super) messenger: Option<HostMessenger>,
     /// The wall clock of the host minus the true time, ms.
     pub clock_offset_ms: i64,
     /// How far the monotonic clock of the host is behind virtual time: the sum of all sleeps.
@@ -209,7 +209,7 @@ impl Host {
             disk.crash();
         }
         self.gossip = None;
-        self.logs = None;
+        self.messenger = None;
         self.timer = Mono::FAR;
         self.stall = None;
         self.has_vanished = false;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hearsay_proto::Gossip;
-use hearsay_proto::gossip::SeedLook;
+use hearsay_proto::gossip::SeedCheck;
 use hearsay_proto::member::MemberId;
 
 use super::World;
@@ -16,7 +16,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// Those who have just joined do so after this.
 const SOON: Duration = Duration::from_millis(100);
 /// Pauses before each look at the ports of a member.
-const LOOKS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
+const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
 /// Time for a port to answer a connection, and for the refusal of a datagram.
 const ANSWER: Duration = Duration::from_millis(250);
 const REFUSALS: [u64; 4] = [4, 16, 50, 80];
@@ -219,8 +219,8 @@ impl World {
     pub(super) fn follow_detector(&mut self, host: usize) {
         let now = self.clock(host);
         let Some(gossip) = self.hosts[host].gossip.as_mut() else { return };
-        let seeds = gossip.take_seed_looks(now);
-        let looks = gossip.take_looks();
+        let seeds = gossip.take_seed_checks(now);
+        let looks = gossip.take_port_checks();
         if gossip.take_new_partners() {
             self.queue.push(self.now + SOON, SimEvent::LinesOf(host));
         }
@@ -239,7 +239,7 @@ impl World {
         }
     }
 
-    pub(super) fn look(&mut self, host: usize, runs: u64, id: MemberId, times: usize) {
+    pub(super) fn check_ports(&mut self, host: usize, runs: u64, id: MemberId, times: usize) {
         if self.hosts[host].runs != runs || self.hosts[host].gossip.is_none() {
             return;
         }
@@ -269,7 +269,7 @@ impl World {
         if times == 0 {
             self.with(host, |g, now| g.handle_line_broken(now, id));
         }
-        if let Some(pause) = LOOKS.get(times + 1) {
+        if let Some(pause) = PORT_CHECK_DELAYS.get(times + 1) {
             let next = self.now + took + Duration::from_millis(*pause);
             self.queue.push(next, SimEvent::Look { host, runs, id, times: times + 1 });
         }
@@ -305,7 +305,7 @@ impl World {
         true
     }
 
-    pub(super) fn found_vacant(&mut self, host: usize, runs: u64, look: SeedLook) {
+    pub(super) fn found_vacant(&mut self, host: usize, runs: u64, look: SeedCheck) {
         if self.hosts[host].runs == runs {
             self.with(host, |g, now| g.handle_nobody_at(now, look));
         }

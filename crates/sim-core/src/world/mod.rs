@@ -9,7 +9,7 @@ mod event;
 mod exits;
 mod host;
 mod lines;
-mod logs;
+mod messenger;
 mod requests;
 mod streams;
 mod watch;
@@ -36,7 +36,7 @@ use event::SimEvent;
 use exits::Exits;
 pub use host::{Host, MemberEvent, Observation, SOCKET_BYTES, SOCKET_OVERHEAD, Stall};
 use lines::Lines;
-use logs::LogStreams;
+use messenger::MessageStreams;
 pub use requests::RequestEvent;
 use streams::Conn;
 
@@ -76,7 +76,7 @@ pub enum Way {
     Datagram,
     Frame,
     /// A frame between message logs, or the text of a chunk.
-    Logs,
+    Messengers,
 }
 
 /// The n-th address: 10.x.y.z:7946.
@@ -167,7 +167,7 @@ pub struct World {
     by_stream: BTreeMap<(usize, StreamId), (usize, bool)>,
     lines: Lines,
     exits: Exits,
-    log_streams: LogStreams,
+    log_streams: MessageStreams,
     trace: blake3::Hasher,
     /// Whether each step is hashed from now on; see [`World::trace`].
     pub trace_on: bool,
@@ -202,7 +202,7 @@ impl World {
             proxied: None,
             lock_events: Vec::new(),
             lines: Lines::default(),
-            log_streams: LogStreams::default(),
+            log_streams: MessageStreams::default(),
             exits: Exits::default(),
             name_bytes: 0,
             random_names: false,
@@ -278,7 +278,7 @@ impl World {
         for host in [host, to] {
             self.at_address[self.address_of[host] as usize] = host as u32;
         }
-        self.note_displaced(host);
+        self.record_displaced(host);
     }
 
     /// Gives a host its network back after [`World::take_address`], with another address.
@@ -366,7 +366,7 @@ impl World {
                     disk.restore(&mut gossip, now);
                     self.check_restored(host, &gossip);
                 }
-                gossip.set_notes(self.watched == Some(host));
+                gossip.set_logging(self.watched == Some(host));
                 let is_proxied = self.locks && self.proxied == Some(host);
                 let bits = [(self.locks, HAS_LOCKS), (is_proxied, IS_FORWARDED), (has_lines, HAS_LINES)];
                 gossip.add_abilities(bits.iter().filter(|(is_so, _)| *is_so).map(|(_, bit)| bit).sum());
@@ -381,12 +381,12 @@ impl World {
 
     /// Runs this state machine as the process of a host.
     fn run_process(&mut self, host: usize, gossip: Gossip, seeds: &[usize]) {
-        let logs = self.make_logs(host, &gossip);
+        let messenger = self.make_messenger(host, &gossip);
         let h = &mut self.hosts[host];
         let runs = h.runs + 1;
         h.clear();
         h.runs = runs;
-        h.logs = Some(logs);
+        h.messenger = Some(messenger);
         // Each process has its own bandwidth limit.
         h.current_second.1 = 0;
         h.seeds = seeds.to_vec();

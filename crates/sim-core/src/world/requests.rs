@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_messages::{Ended, Messenger, Told};
+use hearsay_messages::{Ended, ExchangeEvent, Messenger};
 use hearsay_proto::member::{Member, Tags};
 use hearsay_proto::output::CallError;
 use hearsay_proto::time::Mono;
@@ -25,15 +25,17 @@ pub enum RequestEvent {
     Ended { number: u64, why: Ended },
 }
 
-impl From<Told<'_>> for RequestEvent {
-    fn from(told: Told<'_>) -> RequestEvent {
+impl From<ExchangeEvent<'_>> for RequestEvent {
+    fn from(told: ExchangeEvent<'_>) -> RequestEvent {
         match told {
-            Told::Run { run, payload, .. } => RequestEvent::Run { run, payload: payload.to_vec() },
-            Told::Answered { number, status, payload, .. } => {
+            ExchangeEvent::Request { ticket: run, payload, .. } => {
+                RequestEvent::Run { run, payload: payload.to_vec() }
+            }
+            ExchangeEvent::Answered { number, status, payload, .. } => {
                 RequestEvent::Answered { number, status, payload: payload.to_vec() }
             }
-            Told::Silent => RequestEvent::Silent,
-            Told::Ended { number, why } => RequestEvent::Ended { number, why },
+            ExchangeEvent::RetryDue => RequestEvent::Silent,
+            ExchangeEvent::Failed { number, why } => RequestEvent::Ended { number, why },
         }
     }
 }
@@ -46,13 +48,13 @@ impl World {
         to: usize,
         call: impl Fn(&mut Messenger, Mono, &Member) -> Result<R, CallError>,
     ) -> Option<R> {
-        let member = self.command(host, |g, _| g.member_to_ask(&World::name(to)))?.ok()?;
-        if let Ok(value) = self.on_logs(host, |logs, now| call(logs, now, &member))? {
+        let member = self.command(host, |g, _| g.request_target(&World::name(to)))?.ok()?;
+        if let Ok(value) = self.lock_messenger(host, |messenger, now| call(messenger, now, &member))? {
             return Some(value);
         }
         // The member has joined just now, or this is the first message.
         self.read_view(host);
-        self.on_logs(host, |logs, now| call(logs, now, &member))?.ok()
+        self.lock_messenger(host, |messenger, now| call(messenger, now, &member))?.ok()
     }
 
     /// Sends a message to another host, and returns its number. None if the process is down, or if the message is refused.
@@ -64,14 +66,14 @@ impl World {
         payload: &Arc<[u8]>,
         timeout: Duration,
     ) -> Option<u32> {
-        self.call_member(host, to, |logs, now, member| {
-            logs.send(now, member.id(), topic, Arc::clone(payload), timeout)
+        self.call_member(host, to, |messenger, now, member| {
+            messenger.send(now, member.id(), topic, Arc::clone(payload), timeout)
         })
     }
 
     /// Makes queries of this topic events. False if the process is down.
     pub fn respond(&mut self, host: usize, topic: &str) -> bool {
-        self.on_logs(host, |logs, _| logs.respond(topic).is_ok()) == Some(true)
+        self.lock_messenger(host, |messenger, _| messenger.respond(topic).is_ok()) == Some(true)
     }
 
     /// Asks all members with these tags, and returns the number of the query. None if the process is down, or if the query is refused.
@@ -83,22 +85,25 @@ impl World {
         filter: &Tags,
         timeout: Duration,
     ) -> Option<u32> {
-        let to = self.command(host, |g, _| g.members_to_ask(filter))?.ok()?;
+        let to = self.command(host, |g, _| g.query_targets(filter))?.ok()?;
         self.read_view(host);
-        self.on_logs(host, |logs, now| logs.query(now, to, topic, payload, filter, timeout, &Checksum))?.ok()
+        self.lock_messenger(host, |messenger, now| {
+            messenger.query(now, to, topic, payload, filter, timeout, &Checksum)
+        })?
+        .ok()
     }
 
     /// Answers `Event::QueryReceived` with its number.
     pub fn answer_query(&mut self, host: usize, query: u64, payload: &[u8]) {
-        self.on_logs(host, |logs, now| {
-            logs.answer_query(now, query, AnswerStatus::Ok, payload.into()).is_ok()
+        self.lock_messenger(host, |messenger, now| {
+            messenger.answer_query(now, query, AnswerStatus::Ok, payload.into()).is_ok()
         });
     }
 
     /// Asks another host, and returns the number of the request. None if the process is down, or if the request is refused.
     pub fn ask(&mut self, host: usize, to: usize, payload: &[u8], timeout: Duration) -> Option<u64> {
-        let asked = self.call_member(host, to, |logs, now, member| {
-            logs.ask(now, (member.id(), Arc::clone(member.name())), "ask", payload, timeout)
+        let asked = self.call_member(host, to, |messenger, now, member| {
+            messenger.request(now, (member.id(), Arc::clone(member.name())), "ask", payload, timeout)
         });
         self.print_logs(host, || format!("asks m{to}: {}, as {asked:?}", String::from_utf8_lossy(payload)));
         asked
@@ -106,24 +111,26 @@ impl World {
 
     /// Ends a request for which the host waits no longer.
     pub fn end_request(&mut self, host: usize, number: u64) {
-        self.on_logs(host, |logs, _| logs.end_request(number));
+        self.lock_messenger(host, |messenger, _| messenger.end_request(number));
     }
 
     /// Repeats the requests of a host that have no answer.
     pub fn repeat_requests(&mut self, host: usize) {
-        self.on_logs(host, |logs, now| logs.repeat_requests(now));
+        self.lock_messenger(host, |messenger, now| messenger.repeat_requests(now));
     }
 
     /// Answers [`RequestEvent::Run`] with its number.
     pub fn answer_request(&mut self, host: usize, run: u64, status: u8, payload: &[u8]) {
-        self.on_logs(host, |logs, now| logs.answer_request(now, run, status, 0, payload).is_ok());
+        self.lock_messenger(host, |messenger, now| {
+            messenger.answer_request(now, run, status, 0, payload).is_ok()
+        });
     }
 
     /// Lets a member leave. It answers what it has accepted.
     pub fn leave(&mut self, host: usize, timeout: Duration) {
-        let is_busy = self.on_logs(host, |logs, now| logs.leave(now, timeout)) == Some(true);
+        let is_busy = self.lock_messenger(host, |messenger, now| messenger.leave(now, timeout)) == Some(true);
         if !is_busy {
-            self.on_logs(host, |logs, _| logs.close());
+            self.lock_messenger(host, |messenger, _| messenger.close());
         }
         self.command(host, |g, now| g.leave(now, timeout));
     }

@@ -14,7 +14,7 @@ impl World {
     pub fn watch(&mut self, host: usize) {
         self.watched = Some(host);
         if let Some(gossip) = self.hosts.get_mut(host).and_then(|h| h.gossip.as_mut()) {
-            gossip.set_notes(true);
+            gossip.set_logging(true);
         }
     }
 
@@ -24,7 +24,7 @@ impl World {
             return;
         }
         let (from, to) = (World::name(from), self.host_at(to).map_or_else(|| to.to_string(), World::name));
-        if World::is_note(plain) {
+        if World::is_for_messenger(plain) {
             let note = plain.get(HEADER_BYTES..).and_then(DatagramMessage::decode);
             return println!("{} {from} -> {to}: {note:?}", seconds(self.now));
         }
@@ -47,7 +47,7 @@ impl World {
         }
         let (now, name) = (seconds(self.now), World::name(host));
         match event {
-            Event::Noted(note) => println!("{now} {name} decides: {} {}", note.text, note.facts_json()),
+            Event::Logged(note) => println!("{now} {name} decides: {} {}", note.text, note.facts_json()),
             event => println!("{now} {name} tells its user: {event:?}"),
         }
     }

@@ -120,7 +120,7 @@ pub fn broadcast(settings: &Settings) -> Row {
     let host = hosts.first().copied().unwrap_or(0);
     let (start, read) = (world.now, world.message_events.len());
     let sent = world.publish(host, "t", b"last");
-    let waits = sent.and_then(|number| world.reached(host, number, Duration::from_secs(20)));
+    let waits = sent.and_then(|number| world.wait_for_delivery(host, number, Duration::from_secs(20)));
     let all = (settings.members as u64, settings.members as u64);
     let done = |world: &World| {
         world.message_events.iter().skip(read).find_map(|(at, _, event)| match event {

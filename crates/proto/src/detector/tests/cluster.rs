@@ -153,7 +153,7 @@ impl Cluster {
             Wire::Rumor(claim) => self.hear_claim(me, &claim),
             Wire::Beat(beat) => {
                 let watched = self.with(me, |m, now, _| {
-                    m.d.handle_heard(now, from);
+                    m.d.handle_sender_alive(now, from);
                     m.d.handle_beat(now, from, &beat, &m.roster)
                 });
                 if let Some(watched) = watched {
@@ -167,7 +167,7 @@ impl Cluster {
             }
             Wire::Message(message) => {
                 self.with(me, |m, now, _| {
-                    m.d.handle_heard(now, from);
+                    m.d.handle_sender_alive(now, from);
                     match message {
                         Message::Ack { seq, flags, origin } => {
                             m.d.handle_ack(now, from, seq, &flags, origin, &m.roster);

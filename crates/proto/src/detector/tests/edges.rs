@@ -378,7 +378,7 @@ fn d14_and_d15_silence_from_all_leads_to_contacts_then_to_the_flag() {
     // Twice (h + P) after the last datagram, which came within the last second before.
     assert!(deaf_at >= MS(4_000) && deaf_at <= MS(6_100), "{deaf_at:?}");
     let first = w.contacts(from)[0].0;
-    let heard = w.d.heard_at;
+    let heard = w.d.last_received_at;
     assert!(first - heard >= MS(4_000) && first - heard <= MS(4_001), "{:?}", first - heard);
     w.down.clear();
     w.run(MS(3_000));

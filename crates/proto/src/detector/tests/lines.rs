@@ -134,8 +134,8 @@ fn d16_some_look_after_one_witness_and_nobody_after_two() {
         let (mut w, x) = quiet(20);
         witnessed(&mut w, x, witnesses);
         let mut is_asked = || {
-            w.d.look_too(id(x), &w.roster, &mut w.rng);
-            w.d.take_looks() == [id(x)]
+            w.d.queue_port_check(id(x), &w.roster, &mut w.rng);
+            w.d.take_port_checks() == [id(x)]
         };
         (0..100).filter(|_| is_asked()).count()
     };
@@ -143,8 +143,8 @@ fn d16_some_look_after_one_witness_and_nobody_after_two() {
     assert_eq!(asked(&[7, 8]), 0);
     let (mut w, x) = quiet(8);
     w.suspect(x, 0, &[7]);
-    w.d.look_too(id(x), &w.roster, &mut w.rng);
-    assert!(w.d.take_looks().is_empty(), "silence alone makes no witness");
+    w.d.queue_port_check(id(x), &w.roster, &mut w.rng);
+    assert!(w.d.take_port_checks().is_empty(), "silence alone makes no witness");
 }
 
 #[test]

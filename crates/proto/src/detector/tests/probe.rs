@@ -115,11 +115,11 @@ fn d6b_without_any_answer_i_am_isolated_and_accuse_nobody() {
     assert!(w.logged(0, |a| matches!(a, DetectorAction::Declare { .. })).is_empty());
     assert_eq!(w.roster.liveness(x), Some(Liveness::Dead));
     let alone = w.logged(0, |a| matches!(a, DetectorAction::DeclareAlone { .. })).len();
-    w.d.handle_heard(w.now, id(50));
+    w.d.handle_sender_alive(w.now, id(50));
     w.drain();
     assert!(w.roster.is_alive(x));
     assert_eq!(w.logged(0, |a| matches!(a, DetectorAction::UndoAlone { .. })).len(), alone);
-    w.d.handle_heard(w.now, id(50));
+    w.d.handle_sender_alive(w.now, id(50));
     assert_eq!(w.d.poll_action(), None, "taken back once");
 }
 

@@ -21,12 +21,12 @@ use crate::wire::Message;
 /// Most entries of `checks` and of `refuted`. When full, the oldest makes room.
 const RECENT_MAX: usize = 64;
 /// Time in which a member that counts as exited must answer. Its next message after that starts another check.
-const CHECK_FOR: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which health reports name a member that counted as exited while it ran.
-const REFUTED_FOR: Duration = Duration::from_secs(600);
+const REFUTED_TTL: Duration = Duration::from_secs(600);
 
 /// Time until an unanswered ping to an address is repeated. It doubles up to [`DOUBLINGS_MAX`] times.
-const PING_AGAIN: Time = 100 * MS;
+const PING_RETRY_DELAY: Time = 100 * MS;
 const DOUBLINGS_MAX: u32 = 3;
 
 /// What this member knows about another instance.
@@ -85,7 +85,7 @@ struct Instance {
     /// Whether a witness has accused this incarnation. The failure detector forgets that when a restarted process takes the name.
     has_witness: bool,
     /// Whether it has left by its own statement. It then still sends messages for a moment, which refute nothing.
-    said_goodbye: bool,
+    has_announced_leave: bool,
     /// Whether another instance may have its address. Lock messages do not name their receiver, so none is sent there.
     is_contested: bool,
     /// When another instance answered a ping to its address.
@@ -118,8 +118,8 @@ impl Default for Evidence {
             instances: BTreeMap::new(),
             pings: BTreeMap::new(),
             expiring: BTreeMap::new(),
-            checks: Recent::new(RECENT_MAX, CHECK_FOR),
-            refuted: Recent::new(RECENT_MAX, REFUTED_FOR),
+            checks: Recent::new(RECENT_MAX, CHECK_TIMEOUT),
+            refuted: Recent::new(RECENT_MAX, REFUTED_TTL),
         }
     }
 }
@@ -222,7 +222,7 @@ impl Gossip {
 
     /// Tells the locks that a member is new, or that its liveness or its record has changed.
     pub(crate) fn locks_member(&mut self, now: Now, id: MemberId) {
-        self.tell_locks_of_line(id);
+        self.update_locks_line(id);
         let Some(profile) = self.roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else { return };
         let Some((incarnation, liveness)) = self.roster.live(id) else { return };
         let (address, has_left) = (profile.address, liveness == Liveness::Left);
@@ -242,7 +242,7 @@ impl Gossip {
             is_living: liveness.is_living(),
             is_forwarded: profile.is_forwarded(),
             has_witness: known == Some(incarnation) && before.is_some_and(|instance| instance.has_witness),
-            said_goodbye: has_left && !given_up,
+            has_announced_leave: has_left && !given_up,
             is_contested: before.is_some_and(|instance| instance.is_contested),
             displaced_at: before.and_then(|instance| instance.displaced_at),
         };
@@ -328,7 +328,7 @@ impl Gossip {
             } else if self.locking.locks.has_exited(id) {
                 evidence.pings.remove(&id);
             } else if let (Some(to), Some(ping)) = (to, evidence.pings.get_mut(&id)) {
-                ping.due = at + (PING_AGAIN << ping.tries.min(DOUBLINGS_MAX));
+                ping.due = at + (PING_RETRY_DELAY << ping.tries.min(DOUBLINGS_MAX));
                 ping.tries = ping.tries.saturating_add(1);
                 let message = Message::Ping { seq: ping.seq, origin: None };
                 self.post_to(to, message, Class::Detector);
@@ -348,7 +348,13 @@ impl Gossip {
     }
 
     /// A datagram has come from `sender`, which need not be in the member table any more.
-    pub(crate) fn locks_heard(&mut self, now: Now, from: SocketAddr, sender: MemberId, messages: &[Message]) {
+    pub(crate) fn locks_handle_sender(
+        &mut self,
+        now: Now,
+        from: SocketAddr,
+        sender: MemberId,
+        messages: &[Message],
+    ) {
         for message in messages {
             if let Message::Ack { seq, origin: None, .. } = message {
                 self.handle_answer(now, from, sender, *seq);
@@ -356,7 +362,7 @@ impl Gossip {
         }
         let instance = self.locking.evidence.instances.get(&sender);
         let is_doubted = match instance {
-            Some(instance) if instance.said_goodbye => false,
+            Some(instance) if instance.has_announced_leave => false,
             Some(instance) if instance.is_living && instance.displaced_at.is_none() => false,
             Some(instance) if instance.displaced_at.is_some() => true,
             _ => self.locking.locks.has_ended(sender),
@@ -407,7 +413,7 @@ impl Gossip {
     fn handle_running(&mut self, now: Now, from: SocketAddr, id: MemberId, was_marked: bool) {
         let evidence = &mut self.locking.evidence;
         match evidence.instances.get_mut(&id) {
-            Some(instance) if instance.said_goodbye => return,
+            Some(instance) if instance.has_announced_leave => return,
             Some(instance) => instance.has_witness = false,
             None => {}
         }

@@ -9,7 +9,7 @@ use hearsay_locks::types::{LockEvent, LockKey, Presence, REQUESTS_MAX, Refusal, 
 use hearsay_locks::{LockMessage, Locks, LocksState, VoterState};
 
 use super::Gossip;
-use super::unseen::Unseen;
+use super::seed_check::SeedChecks;
 use crate::budget::Class;
 use crate::member::{Liveness, MemberId};
 use crate::output::{CallError, Event, LockRefusal};
@@ -35,7 +35,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_EXPLAINS: Duration = Duration::from_secs(2);
 
 /// Time after which locks do not go on by themselves any more, once the missing voters are dead or have ended.
-const STUCK_AFTER: Duration = Duration::from_secs(30);
+const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The locks of this member, and what they need to know of other instances and of sleep.
 pub(super) struct Locking {
@@ -47,7 +47,7 @@ pub(super) struct Locking {
     pause: Option<(Mono, Duration)>,
     /// When this member first had asked all its seeds.
     pub(super) joined_at: Time,
-    pub(super) unseen: Unseen,
+    pub(super) seed_checks: SeedChecks,
     /// Whether this member has ever seen more than half of its seeds (`L17`).
     pub(super) saw_most: bool,
     has_met: bool,
@@ -69,7 +69,7 @@ impl Locking {
             slept: 0,
             pause: None,
             joined_at: 0,
-            unseen: Unseen::default(),
+            seed_checks: SeedChecks::default(),
             saw_most: false,
             has_met: false,
             folder: None,
@@ -101,7 +101,7 @@ impl Gossip {
     /// for a copy of one. Call it after [`Gossip::enable_persistence`] and before [`Gossip::restore`].
     pub fn use_folder(&mut self, folder: u64) {
         self.locking.folder = Some(folder);
-        self.locking.locks.keep_votes();
+        self.locking.locks.persist_votes();
     }
 
     pub(crate) fn locks_restore(&mut self, row: &Acquaintance) {
@@ -146,17 +146,17 @@ impl Gossip {
     pub fn lock(&mut self, now: Now, key: LockKey, timeout: Duration) -> Result<u64, CallError> {
         self.check_member()?;
         let at = self.locking.time(now);
-        self.tell_locks_joined(at);
+        self.update_locks_joined(at);
         let timeout = Time::try_from(timeout.as_micros()).unwrap_or(Time::MAX / 2);
         let request = self.locking.locks.lock(at, key, timeout);
         request.ok_or(CallError::TooMany { what: "locks and requests for them", max: REQUESTS_MAX })
     }
 
-    fn tell_locks_joined(&mut self, at: Time) {
+    fn update_locks_joined(&mut self, at: Time) {
         // A member that is alone may found a group in the very call that asks for its first lock.
         let counts = self.locking.locks.counts_strangers_at(at) && !self.presumes_dead(at);
         let strangers = if counts { self.strangers().len() } else { 0 };
-        let joined = self.look_for_unseen(at);
+        let joined = self.check_unseen_seeds(at);
         self.locking.locks.set_joined(joined, strangers);
     }
 
@@ -208,9 +208,9 @@ impl Gossip {
         if !self.locking.has_met {
             let at = self.locking.time(now);
             self.locking.locks.await_unseen(at);
-            let joined_at = self.look_for_unseen(at).at;
+            let joined_at = self.check_unseen_seeds(at).at;
             let sees_rest = self.seeds_refused_at() > joined_at || at >= joined_at + MEET_MAX;
-            self.locking.has_met = self.locking.unseen.is_empty() || joined_at > 0 && sees_rest;
+            self.locking.has_met = self.locking.seed_checks.is_empty() || joined_at > 0 && sees_rest;
         }
         self.locking.has_met
     }
@@ -307,14 +307,14 @@ impl Gossip {
             return Some(format!("if no dead member runs any more, call forceLeave for each: {dead}{more}"));
         }
         // Nobody can give up a member whose name another one has taken, or one that has ended already.
-        let lasts = missing.iter().all(|v| v.since >= STUCK_AFTER || v.since.is_zero());
+        let lasts = missing.iter().all(|v| v.since >= STUCK_TIMEOUT || v.since.is_zero());
         let living = list(&mut living.iter().map(|v| v.id)).filter(|_| lasts)?;
         Some(format!("if they no longer run, restart the remaining voters: {living}"))
     }
 
     pub(crate) fn locks_timeout(&mut self, now: Now) {
         let at = self.locking.time(now);
-        self.tell_locks_joined(at);
+        self.update_locks_joined(at);
         self.evidence_timeout(now);
         self.locking.locks.handle_timeout(at);
         self.greet_unseen(now);
@@ -325,7 +325,7 @@ impl Gossip {
             return;
         }
         let at = self.locking.time(now);
-        self.tell_locks_joined(at);
+        self.update_locks_joined(at);
         if self.locking.locks.is_canvassed(from, &message) {
             self.greet_all_unseen(now);
         }
@@ -370,14 +370,14 @@ impl Gossip {
     pub(crate) fn locks_beside_beat(&mut self, now: Now, to: MemberId) {
         if self.locking.evidence.is_addressable(to) {
             let at = self.locking.time(now);
-            if let Some(message) = self.locking.locks.beside_beat(at) {
+            if let Some(message) = self.locking.locks.heartbeat_piggyback(at) {
                 self.post(to, Message::Locks(Box::new(message)), Class::Detector);
             }
         }
     }
 
     pub(crate) fn locks_beside_welcome(&mut self, to: MemberId) {
-        if let Some(message) = self.locking.locks.beside_welcome() {
+        if let Some(message) = self.locking.locks.welcome_piggyback() {
             self.post(to, Message::Locks(Box::new(message)), Class::Detector);
         }
     }
@@ -401,8 +401,8 @@ impl Gossip {
             return true;
         }
         match self.locking.locks.poll_event() {
-            Some(LockEvent::Granted { request, token }) => self.tell(Event::LockGranted { request, token }),
-            Some(LockEvent::Lost { request }) => self.tell(Event::LockLost { request }),
+            Some(LockEvent::Granted { request, token }) => self.emit(Event::LockGranted { request, token }),
+            Some(LockEvent::Lost { request }) => self.emit(Event::LockLost { request }),
             Some(LockEvent::Refused { request, why }) => {
                 let why = match why {
                     Refusal::Held(holder) => LockRefusal::Held(holder.and_then(|id| self.name_of(id))),
@@ -412,10 +412,10 @@ impl Gossip {
                         LockRefusal::NoQuorum(problem.unwrap_or_else(|| self.locks_silent(now)))
                     }
                 };
-                self.tell(Event::LockRefused { request, why });
+                self.emit(Event::LockRefused { request, why });
             }
-            Some(LockEvent::Left) => self.tell_leave(now),
-            Some(LockEvent::Began(term)) => self.tell(Event::LockTerm(Box::new(term))),
+            Some(LockEvent::Left) => self.announce_leave(now),
+            Some(LockEvent::Began(term)) => self.emit(Event::LockTerm(Box::new(term))),
             None => return false,
         }
         true

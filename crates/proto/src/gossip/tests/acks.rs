@@ -127,7 +127,7 @@ fn who_takes_the_place_of_a_dead_member_counts() {
     net.run_until(secs(30), |net| net.hosts[0].events.iter().any(dead));
     net.run(secs(1));
     assert_eq!(net.confirmed(0, two), None);
-    assert_eq!(net.command(0, |g, _| g.member_to_ask("m2")).err(), Some(CallError::Gone("is dead")));
+    assert_eq!(net.command(0, |g, _| g.request_target("m2")).err(), Some(CallError::Gone("is dead")));
     let new = net.add_with(Config::lan(), "m3", crate::member::Tags::new(), 0);
     net.join(new, 0);
     net.run(secs(2));

@@ -14,7 +14,7 @@ fn silence_after(end: impl FnOnce(&mut World)) -> Option<Duration> {
     world.run(secs(10));
     end(&mut world);
     world.run(secs(120));
-    world.hosts[0].gossip.signs(world.now_of(0)).silence
+    world.hosts[0].gossip.health_signals(world.now_of(0)).silence
 }
 
 #[test]

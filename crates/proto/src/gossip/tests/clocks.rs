@@ -35,8 +35,8 @@ fn who_stood_still_takes_no_clock_for_wrong_by_datagrams_that_waited() {
     let later = |s: u64| Now { mono: before.mono + secs(s), wall: Wall(before.wall.0 + 1_000 * s) };
     let gossip = &mut world.hosts[0].gossip;
     let wrong = |gossip: &mut Gossip, now: Now| {
-        others.iter().for_each(|id| gossip.note_clock(now, *id, before.wall.0));
-        gossip.signs(now).clocks.into_iter().map(|(off, _)| off).collect::<Vec<_>>()
+        others.iter().for_each(|id| gossip.record_clock(now, *id, before.wall.0));
+        gossip.health_signals(now).clocks.into_iter().map(|(off, _)| off).collect::<Vec<_>>()
     };
     assert_eq!(wrong(gossip, later(60)), []);
     let mut buf = Vec::new();

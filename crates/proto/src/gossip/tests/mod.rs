@@ -3,13 +3,13 @@
 mod acks;
 mod alone;
 mod clocks;
+mod health;
 mod locks;
 mod meeting;
 mod network;
 mod newcomers;
 mod rewritten;
 mod room;
-mod signs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -580,7 +580,7 @@ fn a_clock_far_off_the_others_is_told_once() {
     };
     assert!(matches!(off(2)[..], [ms] if (19_900..=20_100).contains(&ms)), "{:?}", off(2));
     assert_eq!((off(0).len(), off(1).len()), (0, 0), "most agree with them");
-    let blamed = |host: usize| world.hosts[host].gossip.signs(world.now_of(host)).clocks;
+    let blamed = |host: usize| world.hosts[host].gossip.health_signals(world.now_of(host)).clocks;
     assert!(matches!(blamed(0)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
     assert!(matches!(blamed(1)[..], [(ClockOff::Member(id, 19_900..=20_100), _)] if id == world.id(2)));
     assert!(matches!(blamed(2)[..], [(ClockOff::Mine(19_900..=20_100), None)]));
@@ -593,8 +593,8 @@ fn a_host_is_late_when_it_does_not_call_and_not_while_a_write_waits_for_it() {
     let now = world.now_of(0);
     let gossip = &mut world.hosts[0].gossip;
     gossip.set(now, b"k", value("v"), None).unwrap();
-    assert_eq!(gossip.signs(now).late, Duration::ZERO);
-    assert!(gossip.signs(Now { mono: now.mono + secs(15), ..now }).late > secs(10));
+    assert_eq!(gossip.health_signals(now).late, Duration::ZERO);
+    assert!(gossip.health_signals(Now { mono: now.mono + secs(15), ..now }).late > secs(10));
 }
 
 #[test]
@@ -610,7 +610,7 @@ fn a_clock_a_day_off_is_named_on_both_sides_and_the_member_joins_once_it_is_righ
         let c = world.add("c", wrong);
         world.join(c, 0);
         world.run(secs(120));
-        let signs = |world: &World, host: usize| world.hosts[host].gossip.signs(world.now_of(host));
+        let signs = |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
         let off_ms = wrong as i64 - right as i64;
         for (host, name, at, off_ms) in [(0, "c", c, -off_ms), (c, "a", 0, off_ms)] {
             let signs = signs(&world, host);
@@ -662,7 +662,7 @@ fn whoever_finds_no_room_in_the_list_of_members_learns_why_and_joins_once_there_
         world.run(secs(5));
     }
     world.run(secs(60));
-    let signs = |world: &World, host: usize| world.hosts[host].gossip.signs(world.now_of(host));
+    let signs = |world: &World, host: usize| world.hosts[host].gossip.health_signals(world.now_of(host));
     assert_eq!(signs(&world, 0).refused_as_full, [(Some("c".into()), address(2))]);
     assert_eq!(signs(&world, 2).refused_as_full, [(None, address(0))]);
     assert_eq!(signs(&world, 2).silent_seeds, [], "the seed does answer");

@@ -76,14 +76,14 @@ fn who_joins_two_old_clusters_is_named_in_the_log_of_their_members() {
     let mut world = World::new();
     for (name, seed) in [("a", 0), ("b", 0), ("c", 2), ("d", 2)] {
         let host = world.add(name, 0);
-        world.command(host, |g, _| g.set_notes(true));
+        world.command(host, |g, _| g.set_logging(true));
         world.join(host, seed);
     }
     world.run(secs(70));
     assert_eq!(world.hosts[1].gossip.living(), 2, "they know nothing of each other");
     let merged = |world: &World, host: usize| -> Vec<String> {
         let text = |event: &Event| match event {
-            Event::Noted(note) if note.text.starts_with("this cluster and another one") => {
+            Event::Logged(note) if note.text.starts_with("this cluster and another one") => {
                 Some(note.facts_json())
             }
             _ => None,

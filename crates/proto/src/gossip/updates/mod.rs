@@ -51,7 +51,7 @@ pub enum UpdateRule {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpdateTtl {
     /// It expires when the value that the round read would have.
-    Kept,
+    Unchanged,
     /// It expires after this many milliseconds, or never.
     New(Option<u64>),
 }
@@ -140,7 +140,7 @@ impl Gossip {
     pub fn begin_update(&mut self, now: Now, request: u64, key: &[u8]) -> Result<(), CallError> {
         self.check_open()?;
         self.store.check_user_key(key)?;
-        let place = self.roster.hasher().place(key);
+        let key_hash = self.roster.hasher().key_hash(key);
         let round = Round {
             request,
             key: key.into(),
@@ -151,15 +151,15 @@ impl Gossip {
             retry_at: now.mono,
             retry_after: Duration::ZERO,
         };
-        self.updates.rounds.insert(place, round);
-        self.reserve(now, place);
+        self.updates.rounds.insert(key_hash, round);
+        self.reserve(now, key_hash);
         Ok(())
     }
 
     /// The value that a prepared round is to change.
     pub fn read_update(&mut self, now: Now, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
-        let place = self.place_of_round(request, key)?;
-        let round = self.updates.rounds.get_mut(&place)?;
+        let key_hash = self.key_hash_of_round(request, key)?;
+        let round = self.updates.rounds.get_mut(&key_hash)?;
         let Stage::Prepared { read } = &mut round.stage else { return None };
         // A TTL counts from the stamp, so a value that expires before the reserved stamp cannot be written again.
         let wall = now.wall.max(round.reserved.stamp.wall());
@@ -184,8 +184,8 @@ impl Gossip {
         if write.fence.is_some_and(|fence| is_lost(fence, UpdateRule::Fence)) {
             return Ok(UpdateWritten::Fenced);
         }
-        let place = self.roster.hasher().place(key);
-        let round = self.updates.rounds.get(&place).filter(|round| round.request == request);
+        let key_hash = self.roster.hasher().key_hash(key);
+        let round = self.updates.rounds.get(&key_hash).filter(|round| round.request == request);
         let Some(Round { stage: Stage::Prepared { read }, reserved, .. }) =
             round.filter(|_| !is_lost(request, UpdateRule::HeldWrite))
         else {
@@ -198,8 +198,8 @@ impl Gossip {
         let is_skipped = self.updates.lacks(UpdateRule::WriteBack)
             && read.as_ref().map(|entry| &entry.value) == write.value.as_ref();
         if is_unknown || is_skipped {
-            self.updates.rounds.remove(&place);
-            self.tell(Event::UpdateAdvanced { request });
+            self.updates.rounds.remove(&key_hash);
+            self.emit(Event::UpdateAdvanced { request });
             return Ok(UpdateWritten::Yes);
         }
         // Only a `set` or `delete` since the reservation can have a higher version.
@@ -210,25 +210,26 @@ impl Gossip {
         let id = self.roster.hasher().entry_rumor(&entry);
         if self.fits_datagram(&entry) {
             // The round sends it to every member itself. The relay tree would batch it, which adds up to 20 ms to each hop.
-            self.note_written(&entry, read.is_some());
+            self.record_written(&entry, read.is_some());
             self.rumors.drop_entry(&entry.key);
         } else {
             self.spread_written(now, entry.clone(), read.is_some());
         }
-        self.begin_stage(now, place, Stage::Confirming { entry, id });
+        self.begin_stage(now, key_hash, Stage::Confirming { entry, id });
         Ok(UpdateWritten::Yes)
     }
 
     /// Forgets a round, finished or not. What it has written spreads by anti-entropy.
     pub fn end_update(&mut self, request: u64, key: &[u8]) {
-        if let Some(place) = self.place_of_round(request, key) {
-            self.updates.rounds.remove(&place);
+        if let Some(key_hash) = self.key_hash_of_round(request, key) {
+            self.updates.rounds.remove(&key_hash);
         }
     }
 
     /// Names of the live members that a round is waiting for.
     pub fn update_awaits(&self, request: u64, key: &[u8]) -> Vec<Arc<str>> {
-        let round = self.place_of_round(request, key).and_then(|place| self.updates.rounds.get(&place));
+        let round =
+            self.key_hash_of_round(request, key).and_then(|key_hash| self.updates.rounds.get(&key_hash));
         let missing = round.map_or(Vec::new(), |round| self.unanswered(round));
         missing.into_iter().filter_map(|id| self.name_of(id)).collect()
     }
@@ -257,44 +258,44 @@ impl Gossip {
     pub(crate) fn notice_dropped_vote(&mut self, now: Now, before: Option<u64>) {
         let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
         if is_in_group && self.group_voted_in().is_none() {
-            self.heal.note_missed(now.mono, self.told_clock(now).second());
+            self.heal.record_missed(now.mono, self.advertised_clock(now).second());
         }
     }
 
-    fn place_of_round(&self, request: u64, key: &[u8]) -> Option<u64> {
-        let place = self.roster.hasher().place(key);
-        self.updates.rounds.get(&place).filter(|round| round.request == request).map(|_| place)
+    fn key_hash_of_round(&self, request: u64, key: &[u8]) -> Option<u64> {
+        let key_hash = self.roster.hasher().key_hash(key);
+        self.updates.rounds.get(&key_hash).filter(|round| round.request == request).map(|_| key_hash)
     }
 
     /// Draws a stamp above all that this member has seen, and asks the others to reserve it (`U6`).
-    fn reserve(&mut self, now: Now, place: u64) {
+    fn reserve(&mut self, now: Now, key_hash: u64) {
         let version = Version { stamp: self.store.clock.issue(now.wall), writer: self.roster.my_id() };
-        self.updates.reservations.reserve(now.wall, place, version);
-        let Some(round) = self.updates.rounds.get_mut(&place) else { return };
+        self.updates.reservations.reserve(now.wall, key_hash, version);
+        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
         round.reserved = version;
-        self.begin_stage(now, place, Stage::Reserving);
+        self.begin_stage(now, key_hash, Stage::Reserving);
     }
 
-    fn begin_stage(&mut self, now: Now, place: u64, stage: Stage) {
-        let Some(round) = self.updates.rounds.get_mut(&place) else { return };
+    fn begin_stage(&mut self, now: Now, key_hash: u64, stage: Stage) {
+        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
         round.stage = stage;
         round.answers.clear();
         round.retry_after = answer_wait(self.detector.rtt_max_recent());
-        if !self.advance(now, place) {
-            self.ask(now, place, true);
+        if !self.advance(now, key_hash) {
+            self.send_stage(now, key_hash, true);
         }
     }
 
     /// Sends the request of the current stage to the members that have not answered it, and sets the time of the retry.
-    fn ask(&mut self, now: Now, place: u64, is_first: bool) {
-        let Some(round) = self.updates.rounds.get(&place) else { return };
+    fn send_stage(&mut self, now: Now, key_hash: u64, is_first: bool) {
+        let Some(round) = self.updates.rounds.get(&key_hash) else { return };
         let unanswered = self.unanswered(round);
         let messages = match &round.stage {
             _ if !is_first && self.outbox.len >= BACKLOG_MIN => Vec::new(),
             Stage::Prepared { .. } => Vec::new(),
             Stage::Reserving => {
                 let held = self.store.version_of(&round.key);
-                vec![Message::Reserve { place, stamp: round.reserved.stamp, held }]
+                vec![Message::Reserve { key_hash, stamp: round.reserved.stamp, held }]
             }
             // Rumors announce a large entry first, so that members also fetch it from each other.
             Stage::Confirming { entry, id } if is_first && !self.fits_datagram(entry) => {
@@ -308,7 +309,7 @@ impl Gossip {
             }
         }
         let longest = RETRY_MAX.max(answer_wait(self.detector.rtt_max_recent()));
-        let Some(round) = self.updates.rounds.get_mut(&place) else { return };
+        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
         round.awaited = unanswered.into_iter().collect();
         round.retry_at = now.mono + round.retry_after;
         round.retry_after = longest.min(round.retry_after * 2);
@@ -362,8 +363,8 @@ impl Gossip {
     }
 
     /// Finishes the current stage if it has all its answers (`U4`), and returns whether it did.
-    fn advance(&mut self, now: Now, place: u64) -> bool {
-        let Some(round) = self.updates.rounds.get(&place) else { return false };
+    fn advance(&mut self, now: Now, key_hash: u64) -> bool {
+        let Some(round) = self.updates.rounds.get(&key_hash) else { return false };
         let lacks = |rule| self.updates.lacks(rule);
         let is_done = !matches!(round.stage, Stage::Prepared { .. })
             && (self.unanswered(round).is_empty() || lacks(UpdateRule::AllLive))
@@ -374,34 +375,34 @@ impl Gossip {
         }
         let request = round.request;
         if matches!(round.stage, Stage::Reserving) {
-            self.begin_stage(now, place, Stage::Prepared { read: None });
+            self.begin_stage(now, key_hash, Stage::Prepared { read: None });
         } else {
-            self.updates.rounds.remove(&place);
+            self.updates.rounds.remove(&key_hash);
         }
-        self.tell(Event::UpdateAdvanced { request });
+        self.emit(Event::UpdateAdvanced { request });
         true
     }
 
-    fn note_answer(&mut self, now: Now, place: u64, from: MemberId, held: Option<Version>) {
-        let Some(round) = self.updates.rounds.get_mut(&place) else { return };
+    fn record_answer(&mut self, now: Now, key_hash: u64, from: MemberId, held: Option<Version>) {
+        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
         round.answers.insert(from, held);
         round.awaited.remove(&from);
         if round.awaited.is_empty() {
-            self.advance(now, place);
+            self.advance(now, key_hash);
         }
     }
 
     /// Drops the rounds whose lock has ended, and retries the others that are due.
     pub(crate) fn updates_timeout(&mut self, now: Now) {
         let due = self.updates.rounds.iter().filter(|(_, round)| round.retry_at <= now.mono);
-        let due: Vec<(u64, u64)> = due.map(|(place, round)| (*place, round.request)).collect();
+        let due: Vec<(u64, u64)> = due.map(|(key_hash, round)| (*key_hash, round.request)).collect();
         let ignores_loss =
             self.updates.lacks(UpdateRule::HeldWrite) || self.updates.lacks(UpdateRule::HeldConfirm);
-        for (place, request) in due {
+        for (key_hash, request) in due {
             if !self.holds_lock(now, request) && !ignores_loss {
-                self.updates.rounds.remove(&place);
-            } else if !self.advance(now, place) {
-                self.ask(now, place, false);
+                self.updates.rounds.remove(&key_hash);
+            } else if !self.advance(now, key_hash) {
+                self.send_stage(now, key_hash, false);
             }
         }
         self.updates.due = self.updates.rounds.values().map(|round| round.retry_at).min();
@@ -412,7 +413,7 @@ impl Gossip {
         &mut self,
         now: Now,
         from: MemberId,
-        place: u64,
+        key_hash: u64,
         stamp: Stamp,
         theirs: Option<Version>,
     ) {
@@ -420,15 +421,15 @@ impl Gossip {
         if !self.store.clock.observe(now.wall, stamp) {
             return;
         }
-        let highest = self.updates.reservations.reserve(now.wall, place, Version { stamp, writer: from });
-        let held = self.store.version_at(place);
+        let highest = self.updates.reservations.reserve(now.wall, key_hash, Version { stamp, writer: from });
+        let held = self.store.version_at(key_hash);
         if held > theirs
             && !self.updates.lacks(UpdateRule::Read)
-            && let Some(entry) = self.store.entry_at(place)
+            && let Some(entry) = self.store.entry_at(key_hash)
         {
             self.post(from, self.offer_of(&entry), Class::Entries);
         }
-        self.post(from, Message::Reserved { place, highest, held }, Class::Entries);
+        self.post(from, Message::Reserved { key_hash, highest, held }, Class::Entries);
     }
 
     /// RESERVED: the highest reservation of a key at `from`, and the version that it has.
@@ -436,11 +437,11 @@ impl Gossip {
         &mut self,
         now: Now,
         from: MemberId,
-        place: u64,
+        key_hash: u64,
         highest: Version,
         held: Option<Version>,
     ) {
-        let Some(Round { stage: Stage::Reserving, reserved, .. }) = self.updates.rounds.get(&place) else {
+        let Some(Round { stage: Stage::Reserving, reserved, .. }) = self.updates.rounds.get(&key_hash) else {
             return;
         };
         // A lower one answers an earlier RESERVE, and its version may be out of date.
@@ -449,9 +450,9 @@ impl Gossip {
         }
         let newest = held.map_or(highest, |held| held.max(highest));
         if newest == *reserved || self.updates.lacks(UpdateRule::Reserve) {
-            self.note_answer(now, place, from, held);
+            self.record_answer(now, key_hash, from, held);
         } else if self.store.clock.observe(now.wall, newest.stamp) {
-            self.reserve(now, place);
+            self.reserve(now, key_hash);
         }
     }
 
@@ -460,11 +461,12 @@ impl Gossip {
         for seen in ids {
             let first = u64::from(seen.bucket) << 48;
             let bucket = self.updates.rounds.range(first..);
-            let mut bucket = bucket.take_while(|(place, _)| RecordHasher::bucket(**place) == seen.bucket);
+            let mut bucket =
+                bucket.take_while(|(key_hash, _)| RecordHasher::bucket(**key_hash) == seen.bucket);
             let found =
                 bucket.find(|(_, round)| matches!(round.stage, Stage::Confirming { id, .. } if id == *seen));
-            if let Some((&place, _)) = found {
-                self.note_answer(now, place, from, None);
+            if let Some((&key_hash, _)) = found {
+                self.record_answer(now, key_hash, from, None);
             }
         }
     }
@@ -475,7 +477,7 @@ fn entry_of(now: Now, key: &[u8], version: Version, write: UpdateWrite, read: Op
     let stamp_ms = version.stamp.wall().0;
     let expires_ms = match write.ttl {
         UpdateTtl::New(ttl_ms) => ttl_ms.map(|ttl| stamp_ms.max(now.wall.0).saturating_add(ttl)),
-        UpdateTtl::Kept => read
+        UpdateTtl::Unchanged => read
             .filter(|read| !read.is_ephemeral())
             .and_then(|read| Some(read.version.stamp.wall().0.saturating_add(read.ttl_ms?))),
     };

@@ -10,7 +10,7 @@ const KEYS_MAX: usize = 16_384;
 
 #[derive(Default)]
 pub(super) struct Reservations {
-    by_place: BTreeMap<u64, Version>,
+    by_key_hash: BTreeMap<u64, Version>,
     by_version: BTreeSet<(Version, u64)>,
     /// At least as high as every evicted reservation.
     floor: Version,
@@ -18,20 +18,20 @@ pub(super) struct Reservations {
 
 impl Reservations {
     /// Reserves `version` unless a higher one is reserved, and returns the highest reservation of the key.
-    pub(super) fn reserve(&mut self, wall: Wall, place: u64, version: Version) -> Version {
+    pub(super) fn reserve(&mut self, wall: Wall, key_hash: u64, version: Version) -> Version {
         // What was reserved while this member's clock was far ahead would block the key until that time. No member accepts such a write.
         let is_valid = |version: &Version| !version.stamp.is_ahead(wall);
-        let before = self.by_place.get(&place).copied();
+        let before = self.by_key_hash.get(&key_hash).copied();
         let highest = before.into_iter().chain([self.floor]).filter(is_valid).fold(version, Version::max);
         if let Some(before) = before {
-            self.by_version.remove(&(before, place));
+            self.by_version.remove(&(before, key_hash));
         }
-        self.by_place.insert(place, highest);
-        self.by_version.insert((highest, place));
-        if self.by_place.len() > KEYS_MAX
-            && let Some((lowest, place)) = self.by_version.pop_first()
+        self.by_key_hash.insert(key_hash, highest);
+        self.by_version.insert((highest, key_hash));
+        if self.by_key_hash.len() > KEYS_MAX
+            && let Some((lowest, key_hash)) = self.by_version.pop_first()
         {
-            self.by_place.remove(&place);
+            self.by_key_hash.remove(&key_hash);
             self.floor = if is_valid(&self.floor) { self.floor.max(lowest) } else { lowest };
         }
         highest
@@ -62,10 +62,10 @@ mod tests {
     #[test]
     fn an_evicted_reservation_still_refuses_lower_ones() {
         let mut table = Reservations::default();
-        for place in 0..=KEYS_MAX as u64 {
-            table.reserve(NOW, place, at(1_000 + place));
+        for key_hash in 0..=KEYS_MAX as u64 {
+            table.reserve(NOW, key_hash, at(1_000 + key_hash));
         }
-        assert_eq!((table.by_place.len(), table.by_version.len()), (KEYS_MAX, KEYS_MAX));
+        assert_eq!((table.by_key_hash.len(), table.by_version.len()), (KEYS_MAX, KEYS_MAX));
         assert_eq!(table.reserve(NOW, 0, at(999)), at(1_000));
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A newcomer is ready once it has pulled all entries of a ready member, or once its entries equal those of one (`others.rs`). A founder is
 //! ready at once if its seeds name only itself. If it is one of several seeds and nobody answers at the others, it is ready after
-//! [`SEEDS_WAIT`]: the members there may be gone for good. If it is none of its seeds, it waits until somebody answers: a cluster may run
+//! [`SEEDS_TIMEOUT`]: the members there may be gone for good. If it is none of its seeds, it waits until somebody answers: a cluster may run
 //! that it cannot reach now.
 //!
 //! Platforms often list a process under a name, or start the next one, only once its readiness probe passes. So whoever waits may serve
@@ -23,25 +23,25 @@ use others::Others;
 
 /// A member that has joined without the whole state pulls it after this time, and again after each further one, if nobody could compare
 /// their entries.
-pub(super) const PULL_AGAIN: Duration = Duration::from_secs(10);
+pub(super) const PULL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The budget does not hold back answers to comparisons. So members compare so rarely that these take at most this share of the bandwidth,
 /// even if all ask the same member.
 const ANSWER_SHARE: f64 = 1.0 / 8.0;
 
 /// A founder is not ready until this long after the last sign of other members that it cannot join.
-const UNJOINABLE_WAIT: Duration = Duration::from_secs(30);
+const UNJOINABLE_DELAY: Duration = Duration::from_secs(30);
 
 /// A member that waits for its seeds is ready after this time if their names have no address: a program may answer its readiness probe only
 /// once this member is ready, and the names may list only processes whose probe passes.
-const UNLISTED_WAIT: Duration = Duration::from_secs(25);
+const UNLISTED_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A founder that is one of its seeds is ready after this time, though the others do not answer or do not resolve.
-const SEEDS_WAIT: Duration = Duration::from_secs(10);
+const SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For this long after it has joined without the whole state, a member that has no entries gives no list, so that newcomers ask another one.
 /// Later it does, because those whose clocks are too far apart for comparisons have no other way to become ready.
-const WITHHOLDS_FOR: Duration = Duration::from_secs(5);
+const WITHHOLD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For so many seconds after its start a member has the present entries compared. By then it gets all new versions as rumors, so it lacks
 /// none that a session of an earlier second could not bring.
@@ -63,7 +63,7 @@ pub(super) struct Readiness {
     /// Whether this member has got the whole state, or was the first one and needed none.
     pub(super) ready: bool,
     /// Whether [`JoinAction::Ready`](super::JoinAction::Ready) was sent.
-    told: bool,
+    is_reported: bool,
     /// When the search for others began.
     pub(super) since: Mono,
     /// Since when no seed has an address; [`Mono::FAR`] if one has, or if the name service did not answer.
@@ -76,7 +76,7 @@ pub(super) struct Readiness {
     comparable: bool,
     /// When this member pulls the entries again, if nobody could compare them by then; [`Mono::FAR`] if it need not.
     pub(super) pull_at: Mono,
-    /// Until then a founder waits because of [`Join::note_unjoinable`].
+    /// Until then a founder waits because of [`Join::record_unjoinable`].
     unjoinable_until: Mono,
     /// The latest second of entries that were refused because this member's clock is behind, and that have not come since. 0 if there are
     /// none.
@@ -101,7 +101,7 @@ impl Readiness {
     pub(super) fn new(now: Now, bytes_per_second_max: u64) -> Readiness {
         Readiness {
             ready: false,
-            told: false,
+            is_reported: false,
             since: now.mono,
             unlisted_since: Mono::FAR,
             vacant_since: Mono::FAR,
@@ -128,7 +128,7 @@ impl Readiness {
 
     /// Makes this member ready without telling the user, for simulations.
     pub(super) fn adopt(&mut self) {
-        (self.ready, self.told) = (true, true);
+        (self.ready, self.is_reported) = (true, true);
     }
 
     /// Whether entries are missing because they were refused when this member's clock was behind.
@@ -165,14 +165,14 @@ impl Join {
         self.is_ready() || self.phase == Phase::Joined && lacks
     }
 
-    /// Whether the host may put this member into service: it is ready, or it waits and has found for [`SEEDS_WAIT`] that nobody runs at its
+    /// Whether the host may put this member into service: it is ready, or it waits and has found for [`SEEDS_TIMEOUT`] that nobody runs at its
     /// seeds. Locks, claims and whoever needs the state wait for [`Join::is_ready`] all the same.
     pub fn may_serve(&self) -> bool {
         self.is_ready() || self.readiness.serves && self.phase == Phase::Founder
     }
 
     /// Notes whether a process may run at any seed. `is_vacant`: both ports of this address refuse.
-    pub fn note_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
+    pub fn record_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
         let readiness = &mut self.readiness;
         if self.phase != Phase::Founder || self.awaits_seeds || readiness.ready || readiness.serves {
             return;
@@ -182,7 +182,7 @@ impl Join {
             return;
         }
         readiness.vacant_since = readiness.vacant_since.min(now);
-        readiness.serves = readiness.vacant_since + SEEDS_WAIT <= now && readiness.unjoinable_until <= now;
+        readiness.serves = readiness.vacant_since + SEEDS_TIMEOUT <= now && readiness.unjoinable_until <= now;
     }
 
     /// Notes that this member is one of its own seeds. It may have learnt the others only now, so it looks for them before it is ready alone.
@@ -193,7 +193,7 @@ impl Join {
     }
 
     /// Notes what the name service said of the seeds.
-    pub(super) fn note_seeds(&mut self, now: Mono, roster: &Roster) {
+    pub(super) fn record_seeds(&mut self, now: Mono, roster: &Roster) {
         if self.seeds.names_me(roster.me().address()) {
             self.become_seed(now);
         }
@@ -202,7 +202,7 @@ impl Join {
     }
 
     /// Notes that another member could compare its entries with those of this one, so anti-entropy brings what is missing.
-    pub fn note_comparable(&mut self) {
+    pub fn record_comparable(&mut self) {
         self.readiness.comparable = true;
     }
 
@@ -214,7 +214,7 @@ impl Join {
         }
         self.readiness.pull_at = Mono::FAR;
         if self.phase == Phase::Joined && !self.readiness.ready && !self.readiness.comparable {
-            self.readiness.pull_at = now + PULL_AGAIN;
+            self.readiness.pull_at = now + PULL_RETRY_INTERVAL;
             roster.pick(rng, 1, |_| true).into_iter().for_each(|id| self.pull_entries(now, id, roster));
         }
     }
@@ -231,7 +231,7 @@ impl Join {
         let is_due =
             self.phase == Phase::Joined && self.pull.is_none() && self.readiness.pull_ready_at <= now;
         if is_due && self.readiness.others.is_ready(with) {
-            self.readiness.pull_ready_at = now + PULL_AGAIN;
+            self.readiness.pull_ready_at = now + PULL_RETRY_INTERVAL;
             self.pull_entries(now, with, roster);
         }
     }
@@ -239,7 +239,7 @@ impl Join {
     /// Whether this member gives its entries to newcomers. `is_empty`: it has none.
     pub fn gives_entries(&self, now: Mono, is_empty: bool) -> bool {
         let is_new =
-            is_empty && self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLDS_FOR;
+            is_empty && self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLD_TIMEOUT;
         !(self.is_joining() || self.lacks_room() || is_new && !self.readiness.ready)
     }
 
@@ -257,14 +257,14 @@ impl Join {
     }
 
     /// Notes whether another member is ready, which it has told in a comparison or with a list.
-    pub fn note_other(&mut self, id: MemberId, is_ready: bool) {
+    pub fn record_other(&mut self, id: MemberId, is_ready: bool) {
         if !self.readiness.ready {
-            self.readiness.others.note(id, is_ready);
+            self.readiness.others.record(id, is_ready);
         }
     }
 
     /// Notes an entry that has come from another member.
-    pub fn note_entry(&mut self, stamp: Stamp) {
+    pub fn record_entry(&mut self, stamp: Stamp) {
         if !self.readiness.ready {
             self.readiness.whole_from = self.readiness.whole_from.max(stamp.second());
         }
@@ -287,7 +287,7 @@ impl Join {
         if is_vouched {
             self.become_ready();
         } else if !self.vouches(from) {
-            self.readiness.others.note_equal(from, true);
+            self.readiness.others.record_equal(from, true);
         }
     }
 
@@ -300,7 +300,7 @@ impl Join {
             // Only in its answer does a ready member say whether it is too new for that second.
             Matched::Beat => !(self.compares() && self.vouches(with)),
             Matched::Ack => true,
-            Matched::Session => self.readiness.others.note_session(with),
+            Matched::Session => self.readiness.others.record_session(with),
         };
         if !counts {
             return;
@@ -310,7 +310,7 @@ impl Join {
             (self.readiness.refused_until, self.readiness.lacks_room) = (Second(0), false);
         }
         if !self.readiness.others.is_ready(with) {
-            self.readiness.others.note_equal(with, is_present);
+            self.readiness.others.record_equal(with, is_present);
         } else if is_present {
             self.become_ready();
         }
@@ -320,7 +320,7 @@ impl Join {
     pub fn compare_at(&self, roster: &Roster) -> Mono {
         let others = &self.readiness.others;
         if self.compares() && (roster.living() > 1 || others.has_matched) {
-            others.look_at
+            others.check_at
         } else {
             Mono::FAR
         }
@@ -352,7 +352,7 @@ impl Join {
     /// The store had no room for an entry of the list that is pulled. So its end does not make this member ready, but a match does later.
     pub fn handle_no_room(&mut self, now: Now) {
         self.readiness.incomplete_at = now;
-        (self.readiness.ready, self.readiness.told) = (false, false);
+        (self.readiness.ready, self.readiness.is_reported) = (false, false);
         self.readiness.lacks_room = true;
     }
 
@@ -363,8 +363,8 @@ impl Join {
 
     /// Notes a sign of other members that this one cannot join, because of a wrong key or clock. A founder then becomes ready later. A
     /// member that is ready already stays so, because strangers must not be able to stop it.
-    pub fn note_unjoinable(&mut self, now: Mono) {
-        self.readiness.unjoinable_until = now + UNJOINABLE_WAIT;
+    pub fn record_unjoinable(&mut self, now: Mono) {
+        self.readiness.unjoinable_until = now + UNJOINABLE_DELAY;
     }
 
     /// Makes this member ready, and tells the user the first time.
@@ -372,7 +372,7 @@ impl Join {
         self.readiness.ready = true;
         self.readiness.lacks_room = false;
         self.readiness.others = Others::default();
-        if !std::mem::replace(&mut self.readiness.told, true) {
+        if !std::mem::replace(&mut self.readiness.is_reported, true) {
             self.actions.push_back(JoinAction::Ready);
         }
     }
@@ -383,7 +383,7 @@ impl Join {
         if ready || self.phase != Phase::Founder {
             return Mono::FAR;
         }
-        let at = if self.is_seed { since + SEEDS_WAIT } else { unlisted_since + UNLISTED_WAIT };
+        let at = if self.is_seed { since + SEEDS_TIMEOUT } else { unlisted_since + UNLISTED_TIMEOUT };
         at.max(unjoinable_until)
     }
 

@@ -16,15 +16,15 @@ const EQUAL_MAX: usize = 64;
 const SESSIONS: u8 = 5;
 /// So many members are compared with at a time.
 const COMPARED_MAX: usize = 16;
-/// Time between two comparisons with the same member: at first, if the bandwidth allows it, and once this member has waited for [`SOON`].
-const EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
-const SOON: Duration = Duration::from_secs(2);
+/// Time between two comparisons with the same member: at first, if the bandwidth allows it, and once this member has waited for [`FAST_COMPARE_TTL`].
+const COMPARE_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+const FAST_COMPARE_TTL: Duration = Duration::from_secs(2);
 /// Bytes of the answer to a comparison, with all headers.
 const ANSWER_BYTES: usize = 64;
 /// If nobody is ready, equality with one member suffices once no other one has differed for this long. The rest may be out of reach for good.
-const SILENT_WAIT: Duration = Duration::from_secs(8);
+const NO_DIFFERENCE_DELAY: Duration = Duration::from_secs(8);
 /// It does after this time in any case, because a difference may stay for good as well.
-const ALL_WAIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Others {
@@ -42,11 +42,11 @@ pub(super) struct Others {
     pub(super) differed_at: Mono,
     compare_at: Mono,
     /// When something may have changed that [`Others::suffice`] looks at.
-    pub(super) look_at: Mono,
+    pub(super) check_at: Mono,
 }
 
 impl Others {
-    pub(super) fn note(&mut self, id: MemberId, is_ready: bool) {
+    pub(super) fn record(&mut self, id: MemberId, is_ready: bool) {
         if self.ready.insert(id, is_ready) != Some(is_ready) {
             self.sessions.remove(&id);
         }
@@ -57,18 +57,18 @@ impl Others {
     }
 
     /// A session with this member has ended. Returns whether that counts as equal roots.
-    pub(super) fn note_session(&mut self, id: MemberId) -> bool {
-        (self.look_at, self.compare_at) = (Mono(0), Mono(0));
+    pub(super) fn record_session(&mut self, id: MemberId) -> bool {
+        (self.check_at, self.compare_at) = (Mono(0), Mono(0));
         let sessions = self.sessions.entry(id).or_default();
         *sessions = sessions.saturating_add(1);
         *sessions >= SESSIONS
     }
 
     /// The entries equal those of a member that is not ready. `is_present`: as of the start of this member or later.
-    pub(super) fn note_equal(&mut self, id: MemberId, is_present: bool) {
+    pub(super) fn record_equal(&mut self, id: MemberId, is_present: bool) {
         self.has_matched = true;
         if is_present && self.equal.insert(id) {
-            self.look_at = Mono(0);
+            self.check_at = Mono(0);
         }
     }
 
@@ -83,7 +83,8 @@ impl Others {
         self.sessions.retain(|id, _| roster.is_living(*id));
         self.equal.retain(|id| roster.is_living(*id));
         let has_all = has_met && self.equal.len() >= roster.living().saturating_sub(1).min(EQUAL_MAX);
-        let has_waited = (since.max(self.differed_at) + SILENT_WAIT).min(since + ALL_WAIT) <= now;
+        let has_waited =
+            (since.max(self.differed_at) + NO_DIFFERENCE_DELAY).min(since + READY_TIMEOUT) <= now;
         self.ready_ones(roster).next().is_none() && (has_all || self.has_matched && has_waited)
     }
 
@@ -98,11 +99,16 @@ impl Others {
     ) -> Vec<MemberId> {
         let is_due = self.compare_at <= now;
         if is_due {
-            let is_soon = self.since.is_none_or(|since| now < since + SOON);
+            let is_soon = self.since.is_none_or(|since| now < since + FAST_COMPARE_TTL);
             let affordable = Duration::from_secs_f64((roster.living() * ANSWER_BYTES) as f64 / answer_rate);
-            self.compare_at = now + if is_soon { affordable.clamp(EVERY.0, EVERY.1) } else { EVERY.1 };
+            self.compare_at = now
+                + if is_soon {
+                    affordable.clamp(COMPARE_INTERVAL.0, COMPARE_INTERVAL.1)
+                } else {
+                    COMPARE_INTERVAL.1
+                };
         }
-        self.look_at = self.compare_at;
+        self.check_at = self.compare_at;
         let ready: Vec<MemberId> = self.ready_ones(roster).collect();
         match ready.get(rng.below(ready.len())) {
             _ if !is_due => Vec::new(),

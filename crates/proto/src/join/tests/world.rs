@@ -206,8 +206,8 @@ impl World {
             let version = Version { stamp: Stamp(i as u64 + 1), writer: MemberId(7) };
             let value = vec![i as u8; bytes].into();
             let entry = Entry { key: key.as_bytes().into(), value, version, tombstone: false, ttl_ms: None };
-            let place = self.peers[n].roster.hasher().place(key.as_bytes());
-            self.peers[n].entries.insert(place, Arc::new(entry));
+            let key_hash = self.peers[n].roster.hasher().key_hash(key.as_bytes());
+            self.peers[n].entries.insert(key_hash, Arc::new(entry));
         }
     }
 
@@ -366,8 +366,8 @@ impl World {
             match record {
                 Record::Member(m) => drop(self.merge(n, m)),
                 Record::Entry(e) => {
-                    let place = self.peers[n].roster.hasher().place(&e.key);
-                    self.peers[n].entries.insert(place, e.clone());
+                    let key_hash = self.peers[n].roster.hasher().key_hash(&e.key);
+                    self.peers[n].entries.insert(key_hash, e.clone());
                 }
             }
         }
@@ -408,7 +408,7 @@ impl World {
             p.join.handle_own(now, from, &p.roster, &mut p.rng);
             return;
         }
-        p.join.handle_heard(now, sender);
+        p.join.handle_sender_alive(now, sender);
         let known = p.roster.liveness(sender).is_some();
         match message {
             Message::Hello { cookie, spread, member } => {
@@ -588,10 +588,10 @@ impl transfer::StreamSource for Served<'_> {
         let mut page =
             Page { tree, from, next: u64::MAX, last: true, records: Vec::new(), claims: Vec::new() };
         let mut bytes = 0;
-        for (&place, entry) in self.entries.range(from..) {
+        for (&key_hash, entry) in self.entries.range(from..) {
             bytes += entry.key.len() + entry.value.len() + 32;
             if bytes > bytes_max && !page.records.is_empty() {
-                (page.next, page.last) = (place, false);
+                (page.next, page.last) = (key_hash, false);
                 break;
             }
             page.records.push(Record::Entry(entry.clone()));

@@ -14,16 +14,16 @@ fn few_records_are_asked_for_at_once_and_the_queue_has_an_end() {
     let mut needs = FetchQueue::new(512, 1_000);
     needs.add(peer, &ids(2_000));
     assert_eq!((needs.open(peer), needs.dropped), (1_000, 1_000), "the newest are dropped");
-    let asked = needs.pump(now, wait).remove(&peer).unwrap();
-    assert_eq!(asked, ids(512));
+    let requested = needs.pump(now, wait).remove(&peer).unwrap();
+    assert_eq!(requested, ids(512));
     assert!(needs.pump(now, wait).is_empty());
-    for id in &asked[..256] {
+    for id in &requested[..256] {
         assert_eq!(needs.arrived(now, *id), Some(peer));
     }
     let more = needs.pump(now + QUICK, wait).remove(&peer).unwrap();
     assert_eq!(more, ids(768)[512..], "half of them came: as many more");
     // If another peer announces a record later, that peer is asked instead. So each record is asked for once.
-    needs.add(MemberId(6), &asked[256..]);
+    needs.add(MemberId(6), &requested[256..]);
     assert_eq!((needs.open(peer), needs.open(MemberId(6))), (1_000 - 512, 256));
     let late = now + QUICK + wait;
     let again = needs.handle_timeout(late, wait);
@@ -99,9 +99,12 @@ fn one_session_runs_at_a_time_quick_ones_at_once() {
     net.compare(0, 1, true);
     net.compare(0, 2, true);
     net.run(Duration::from_millis(21));
-    let asked: Vec<usize> =
+    let requested: Vec<usize> =
         net.queue.values().filter(|(from, ..)| *from == 0).map(|(_, to, _)| *to).collect();
-    assert!(net.peers[0].sync.metrics().sessions <= 1 && asked.iter().all(|to| *to == asked[0]), "{asked:?}");
+    assert!(
+        net.peers[0].sync.metrics().sessions <= 1 && requested.iter().all(|to| *to == requested[0]),
+        "{requested:?}"
+    );
     assert!(net.datagrams > 0, "a quick session starts within 20 ms");
     net.run(Duration::from_secs(30));
     let metrics = net.peers[0].sync.metrics();

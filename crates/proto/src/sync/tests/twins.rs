@@ -26,8 +26,8 @@ fn repair(net: &mut Net, most: usize) -> usize {
 fn a_key_is_found_although_another_one_shares_its_short_hash() {
     let twins = ["key/00013225", "key/00047962"];
     let hasher = RecordHasher::new("");
-    let places = twins.map(|key| hasher.place(key.as_bytes()) >> 32);
-    assert_eq!(places[0], places[1], "they are twins");
+    let key_hashes = twins.map(|key| hasher.key_hash(key.as_bytes()) >> 32);
+    assert_eq!(key_hashes[0], key_hashes[1], "they are twins");
     for (held, missing) in [(0, 1), (1, 0)] {
         for lacks in 0..2 {
             let mut net = Net::hashed(Config::lan(), 2, 0.0, 1, hasher.clone());
@@ -80,8 +80,8 @@ fn a_member_is_found_although_another_one_shares_its_short_hashes() {
     let mut twins = 0;
     for other in (2..900).map(member) {
         let element = hasher.member_element(other.id(), hasher.profile_hash(&other.profile), 0);
-        let place = hasher.place(other.name().as_bytes());
-        let is_twin = !known.insert(ListTag::new(place, hasher.member_version(element)));
+        let key_hash = hasher.key_hash(other.name().as_bytes());
+        let is_twin = !known.insert(ListTag::new(key_hash, hasher.member_version(element)));
         twins += usize::from(is_twin);
         let now = net.now();
         for peer in &mut net.peers[usize::from(is_twin)..] {

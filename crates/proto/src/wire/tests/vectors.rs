@@ -143,9 +143,9 @@ fn messages() -> Vec<Message> {
         Message::Noted { wall_ms: 1_790_000_000_000 },
         Message::NoStream,
         Message::DirectTo { to: id, seq, topic, payload },
-        Message::Reserve { place: 7, stamp: Stamp(9 << 16), held: None },
+        Message::Reserve { key_hash: 7, stamp: Stamp(9 << 16), held: None },
         Message::Reserved {
-            place: 7,
+            key_hash: 7,
             highest: Version { stamp: Stamp(9 << 16), writer: id },
             held: Some(Version { stamp: Stamp(8 << 16), writer: id }),
         },

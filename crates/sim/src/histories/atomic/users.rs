@@ -315,7 +315,8 @@ impl Users {
         call.result = if keeps { call.read } else { self.registers[call.key].change(call.read, token) };
         let has_value = if keeps { call.had_value } else { call.kind != Kind::Delete };
         let value = has_value.then(|| Arc::from(call.result.to_le_bytes()));
-        let write = UpdateWrite { value, ttl: UpdateTtl::Kept, fence: call.fence.map(|(fence, _)| fence) };
+        let write =
+            UpdateWrite { value, ttl: UpdateTtl::Unchanged, fence: call.fence.map(|(fence, _)| fence) };
         let written = self.world.command(call.host, |gossip, now| {
             let written = gossip.write_update(now, call.request, KEYS[call.key], write);
             (written == Ok(UpdateWritten::Yes)).then(|| gossip.version_of(KEYS[call.key]))

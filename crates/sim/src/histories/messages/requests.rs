@@ -140,7 +140,7 @@ impl Requests {
                     // Nobody answers a member that has left.
                     knew && awake && !check.left.contains_key(&by)
                 };
-                if arrived == (why == Ended::Unsent) && (arrived || why == Ended::Gone && can_know()) {
+                if arrived == (why == Ended::Unsent) && (arrived || why == Ended::MemberGone && can_know()) {
                     let did = if arrived { "arrived at" } else { "never arrived at" };
                     check.fail(format!("request {asked} of {by:?} {did} {to:?}, and ends with {why:?}"));
                 }

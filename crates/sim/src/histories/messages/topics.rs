@@ -18,7 +18,9 @@ pub fn spread(seed: u64, members: usize, subscribers: usize, topics_each: usize,
     world.start_whole(members);
     for host in 0..members {
         for topic in 0..topics_each {
-            world.on_logs(host, |logs, _| logs.subscribe(&format!("user {host} {topic}")).is_ok());
+            world.lock_messenger(host, |messenger, _| {
+                messenger.subscribe(&format!("user {host} {topic}")).is_ok()
+            });
         }
     }
     let subscribed: Vec<usize> = (1..=subscribers).map(|nth| nth * (members - 1) / subscribers).collect();
@@ -33,7 +35,7 @@ pub fn spread(seed: u64, members: usize, subscribers: usize, topics_each: usize,
         world.run(Duration::from_secs(1));
     }
     let figures = |world: &World| {
-        let all = (0..members).filter_map(|host| world.logs(host)).map(|logs| logs.metrics());
+        let all = (0..members).filter_map(|host| world.messenger(host)).map(|messenger| messenger.metrics());
         all.fold((0, 0), |(chunks, bytes), m| (chunks + m.chunks_received, bytes + m.bytes_sent))
     };
     let (before, heard) = (figures(&world), world.message_events.len());

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-/// How important a [`Note`] is.
+/// How important a [`LogRecord`] is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub enum NoteLevel {
+pub enum LogLevel {
     /// Details for finding out why the protocol did something.
     Debug = 0,
     /// Normal decisions that happen now and then.
@@ -16,8 +16,8 @@ pub enum NoteLevel {
 
 /// A decision with its evidence.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Note {
-    pub level: NoteLevel,
+pub struct LogRecord {
+    pub level: LogLevel,
     /// What was decided. It is the same text each time; `facts` has the details.
     pub text: &'static str,
     /// The evidence, by name.
@@ -37,7 +37,7 @@ pub enum Fact {
     Group(Vec<(&'static str, Fact)>),
 }
 
-impl Note {
+impl LogRecord {
     /// The facts as a JSON object.
     pub fn facts_json(&self) -> String {
         let mut json = String::new();
@@ -100,7 +100,7 @@ mod tests {
         let name = Fact::Text(Arc::from("a\"b\\c\n</script>\u{85}é"));
         let list = Fact::List(vec![Fact::Flag(true), Fact::Number(f64::NAN), Fact::Number(1.5)]);
         let facts = vec![("member", name), ("list", list), ("none", Fact::Group(Vec::new()))];
-        let note = Note { level: NoteLevel::Info, text: "test", facts };
+        let note = LogRecord { level: LogLevel::Info, text: "test", facts };
         let json = r#"{"member":"a\"b\\c\u000a</script>\u0085é","list":[true,null,1.5],"none":{}}"#;
         assert_eq!(note.facts_json(), json);
     }

@@ -13,49 +13,49 @@ use crate::member::{HAS_LOCKS, MemberId};
 use crate::time::Now;
 
 /// If there are more such addresses, nobody looks at them.
-const LOOKS_MAX: usize = 64;
+const ADDRESSES_MAX: usize = 64;
 
 /// The same for whoever only waits to be put into service. Kernels send few refusals a second, so many looks get none, and a member that
 /// has started there answers the next HELLO.
-const VACANT_FOR: Time = 10_000 * MS;
+const VACANT_TTL: Time = 10_000 * MS;
 
 /// After so many further looks that did not find a port refused, somebody may run there, and may hold a lock.
-const LOOKS_VALID: Time = 4;
+const INCONCLUSIVE_CHECKS_MAX: Time = 4;
 
 /// The same while this member only waits for its seeds (`J1`).
-const EVERY_IDLE: Time = 1_500 * MS;
+const IDLE_CHECK_INTERVAL: Time = 1_500 * MS;
 
 /// Time that a port has to refuse, within which most do.
-const ANSWER: Time = 100 * MS;
+const REFUSAL_TIMEOUT: Time = 100 * MS;
 
 /// Time between two looks at the ports of all these seeds while a lock waits for them.
-const EVERY: Time = 300 * MS;
+const CHECK_INTERVAL: Time = 300 * MS;
 
 /// The host is to find out whether any process has this address, and then calls [`Gossip::handle_nobody_at`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SeedLook {
+pub struct SeedCheck {
     pub at: SocketAddr,
     /// When the host was asked.
-    asked: Time,
+    requested_at: Time,
 }
 
 /// The seeds that were no living members when this member last knew no group of locks.
 #[derive(Default)]
-pub(super) struct Unseen {
+pub(super) struct SeedChecks {
     /// Each address, and when both of its ports last refused; 0 if they never did.
     addresses: BTreeMap<SocketAddr, Time>,
     /// When a proxy at one of these addresses last closed a connection unasked. That counts for readiness only.
     closed: BTreeMap<SocketAddr, Time>,
     /// Whether one of these seeds was a name without an address, where this member has never met another.
     has_unresolved: bool,
-    asked: Time,
+    requested_at: Time,
     /// Time between the latest two looks.
     every: Time,
     /// The latest look after which those were greeted whose ports had not refused.
     greeted: Time,
 }
 
-impl Unseen {
+impl SeedChecks {
     pub(super) fn is_empty(&self) -> bool {
         self.addresses.is_empty()
     }
@@ -68,7 +68,7 @@ impl Unseen {
 
     /// Whether both ports of this address have refused within `time` before the latest look.
     fn has_refused(&self, at: SocketAddr, time: Time) -> bool {
-        self.addresses.get(&at).is_some_and(|&vacant| vacant > 0 && vacant + time > self.asked)
+        self.addresses.get(&at).is_some_and(|&vacant| vacant > 0 && vacant + time > self.requested_at)
     }
 }
 
@@ -76,8 +76,9 @@ impl Gossip {
     /// How many seeds are live members, this one included, and those at which another process may run. None does at a seed on this
     /// machine whose ports refused just now.
     pub(crate) fn seeds_in_sight(&self) -> (usize, Vec<String>) {
-        let unseen = &self.locking.unseen;
-        let is_vacant = |at| unseen.has_refused(at, LOOKS_VALID * unseen.every) && self.trusts_refusal(at);
+        let unseen = &self.locking.seed_checks;
+        let is_vacant =
+            |at| unseen.has_refused(at, INCONCLUSIVE_CHECKS_MAX * unseen.every) && self.trusts_refusal(at);
         self.join.census(&self.roster, &is_vacant)
     }
 
@@ -88,14 +89,14 @@ impl Gossip {
 
     /// The time after which each seed that is no living member has refused, on any machine; 0 if one has not.
     pub(crate) fn seeds_refused_at(&self) -> Time {
-        let addresses = &self.locking.unseen.addresses;
+        let addresses = &self.locking.seed_checks.addresses;
         let unseen = addresses.iter().filter(|(at, _)| self.join.living_at(**at, &self.roster).is_none());
-        if addresses.len() > LOOKS_MAX { 0 } else { unseen.map(|(_, at)| *at).min().unwrap_or(Time::MAX) }
+        if addresses.len() > ADDRESSES_MAX { 0 } else { unseen.map(|(_, at)| *at).min().unwrap_or(Time::MAX) }
     }
 
     /// Notes whether this member has ever seen more than half of its seeds. From then on it knows the cluster, and its list of members tells
     /// whether they are the larger part.
-    pub(crate) fn note_seeds_in_sight(&mut self) {
+    pub(crate) fn record_seeds_in_sight(&mut self) {
         if !self.locking.saw_most {
             let (here, unseen) = self.seeds_in_sight();
             self.locking.saw_most = here > unseen.len() || unseen.is_empty() && self.join.is_ready();
@@ -108,23 +109,23 @@ impl Gossip {
         if self.locking.locks.term().is_some() {
             return true;
         }
-        self.note_seeds_in_sight();
+        self.record_seeds_in_sight();
         self.locking.saw_most || self.join.is_ready() && self.presumes_dead(at)
     }
 
     /// What this member knows of those that it did not see when it last knew no group of locks.
-    pub(crate) fn look_for_unseen(&mut self, at: Time) -> Joined {
+    pub(crate) fn check_unseen_seeds(&mut self, at: Time) -> Joined {
         if self.locking.locks.lacks_group_at(at) {
-            self.locking.unseen.set(self.join.addresses_to_find(&self.roster));
+            self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));
             let is_name = |seed: &String| seed.parse::<SocketAddr>().is_err();
-            self.locking.unseen.has_unresolved =
+            self.locking.seed_checks.has_unresolved =
                 !self.join.knows_seeds() && self.strangers().iter().any(is_name);
         }
-        let has_unresolved = self.locking.unseen.has_unresolved;
+        let has_unresolved = self.locking.seed_checks.has_unresolved;
         let (mut newcomers, mut vacant_at) = (Vec::new(), 0);
-        if self.locking.unseen.addresses.len() <= LOOKS_MAX && self.locking.locks.awaits_unseen() {
+        if self.locking.seed_checks.addresses.len() <= ADDRESSES_MAX && self.locking.locks.awaits_unseen() {
             vacant_at = if has_unresolved { 0 } else { Time::MAX };
-            for (&at, &vacant) in &self.locking.unseen.addresses {
+            for (&at, &vacant) in &self.locking.seed_checks.addresses {
                 match self.join.living_at(at, &self.roster) {
                     Some(id) => newcomers.push(id),
                     None if self.trusts_refusal(at) => vacant_at = vacant_at.min(vacant),
@@ -144,7 +145,7 @@ impl Gossip {
         Joined {
             ready: (self.join.has_compared() || is_alone) && self.may_found_group(at),
             at: self.locking.joined_at,
-            sees_all: self.locking.unseen.is_empty() && !has_unresolved,
+            sees_all: self.locking.seed_checks.is_empty() && !has_unresolved,
             vacant_at,
             newcomers,
         }
@@ -156,65 +157,68 @@ impl Gossip {
     }
 
     /// Addresses at which the host is to look, because the locks or the readiness of this member depend on whether somebody runs there.
-    pub fn take_seed_looks(&mut self, now: Now) -> Vec<SeedLook> {
+    pub fn take_seed_checks(&mut self, now: Now) -> Vec<SeedCheck> {
         let waits = self.join.waits_for_seeds();
         if waits && self.locking.locks.term().is_none() {
-            self.locking.unseen.set(self.join.addresses_to_find(&self.roster));
-            let unseen = &self.locking.unseen;
+            self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));
+            let unseen = &self.locking.seed_checks;
             let has_closed =
-                |at| unseen.closed.get(&at).is_some_and(|closed| closed + VACANT_FOR >= unseen.asked);
-            let is_vacant = |at| unseen.has_refused(at, VACANT_FOR) || has_closed(at);
-            self.join.note_vacant(now.mono, &self.roster, &is_vacant);
+                |at| unseen.closed.get(&at).is_some_and(|closed| closed + VACANT_TTL >= unseen.requested_at);
+            let is_vacant = |at| unseen.has_refused(at, VACANT_TTL) || has_closed(at);
+            self.join.record_vacant(now.mono, &self.roster, &is_vacant);
         }
-        let asked = self.locking.clock(now);
+        let requested_at = self.locking.clock(now);
         let every = if self.locking.locks.awaits_unseen() {
-            EVERY
+            CHECK_INTERVAL
         } else if waits {
-            EVERY_IDLE
+            IDLE_CHECK_INTERVAL
         } else {
             return Vec::new();
         };
-        let unseen = &mut self.locking.unseen;
-        if unseen.addresses.is_empty() || unseen.addresses.len() > LOOKS_MAX || asked < unseen.asked + every {
+        let unseen = &mut self.locking.seed_checks;
+        if unseen.addresses.is_empty()
+            || unseen.addresses.len() > ADDRESSES_MAX
+            || requested_at < unseen.requested_at + every
+        {
             return Vec::new();
         }
-        (unseen.asked, unseen.every) = (asked, every);
-        unseen.addresses.keys().map(|&at| SeedLook { at, asked }).collect()
+        (unseen.requested_at, unseen.every) = (requested_at, every);
+        unseen.addresses.keys().map(|&at| SeedCheck { at, requested_at }).collect()
     }
 
     /// While a lock waits for seeds, greets those whose ports did not refuse at the latest look. Members that started at the same moment may
     /// have joined each other only, and the lock would wait until a contact happens to join the two clusters (`J4`).
     pub(crate) fn greet_unseen(&mut self, now: Now) {
         let at = self.locking.clock(now);
-        let unseen = &mut self.locking.unseen;
-        let is_due = unseen.greeted < unseen.asked && at >= unseen.asked + ANSWER;
-        if !is_due || unseen.addresses.len() > LOOKS_MAX || !self.locking.locks.awaits_unseen() {
+        let unseen = &mut self.locking.seed_checks;
+        let is_due = unseen.greeted < unseen.requested_at && at >= unseen.requested_at + REFUSAL_TIMEOUT;
+        if !is_due || unseen.addresses.len() > ADDRESSES_MAX || !self.locking.locks.awaits_unseen() {
             return;
         }
-        unseen.greeted = unseen.asked;
-        for (&at, _) in unseen.addresses.iter().filter(|(_, vacant)| **vacant < unseen.asked) {
+        unseen.greeted = unseen.requested_at;
+        for (&at, _) in unseen.addresses.iter().filter(|(_, vacant)| **vacant < unseen.requested_at) {
             self.join.greet_unseen(now, at, &self.roster);
         }
     }
 
     /// Greets all seeds that are no living members. One that has joined through another seed would take many seconds to do so (`J4`).
     pub(crate) fn greet_all_unseen(&mut self, now: Now) {
-        for &at in self.locking.unseen.addresses.keys().take(LOOKS_MAX) {
+        for &at in self.locking.seed_checks.addresses.keys().take(ADDRESSES_MAX) {
             self.join.greet_unseen(now, at, &self.roster);
         }
     }
 
     /// The host has found that this address accepts connections and closes them, as a proxy does that has no member behind it.
-    pub fn handle_empty_proxy(&mut self, look: SeedLook) {
-        if self.locking.unseen.addresses.contains_key(&look.at) {
-            self.locking.unseen.closed.insert(look.at, look.asked);
+    pub fn handle_empty_proxy(&mut self, check: SeedCheck) {
+        if self.locking.seed_checks.addresses.contains_key(&check.at) {
+            self.locking.seed_checks.closed.insert(check.at, check.requested_at);
         }
     }
 
     /// The host has found that both ports of this address refuse.
-    pub fn handle_nobody_at(&mut self, now: Now, look: SeedLook) {
-        if let Some(vacant) = self.locking.unseen.addresses.get_mut(&look.at) {
-            *vacant = look.asked.max(*vacant);
+    pub fn handle_nobody_at(&mut self, now: Now, check: SeedCheck) {
+        if let Some(vacant) = self.locking.seed_checks.addresses.get_mut(&check.at) {
+            *vacant = check.requested_at.max(*vacant);
             self.locks_timeout(now);
         }
     }

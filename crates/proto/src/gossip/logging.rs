@@ -8,28 +8,28 @@ use std::time::Duration;
 use super::Gossip;
 use crate::detector::Evidence;
 use crate::entry::{Entry, NAMESPACED};
+use crate::log_record::{Fact, LogLevel, LogRecord};
 use crate::member::{Accuser, MemberId};
-use crate::note::{Fact, Note, NoteLevel};
 use crate::output::Event;
 use crate::store::RefusedEntry;
 use crate::time::{Mono, Now};
 
 /// Refusals for the same reason are noted at most this often, with their number since.
-const REFUSAL_GAP: Duration = Duration::from_secs(60);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Whether notes are written, and which refusals were noted.
 #[derive(Default)]
-pub(super) struct Notes {
+pub(super) struct Logging {
     on: bool,
     /// By reason: when refusals were last noted, and how many there were since.
     refusals: BTreeMap<&'static str, (Mono, u64)>,
 }
 
 impl Gossip {
-    /// Switches on or off that the user is told of this member's decisions by [`Event::Noted`]. It is off at first, to save time.
-    pub fn set_notes(&mut self, on: bool) {
-        if self.notes.on != on {
-            self.notes = Notes { on, refusals: BTreeMap::new() };
+    /// Switches on or off that the user is told of this member's decisions by [`Event::Logged`]. It is off at first, to save time.
+    pub fn set_logging(&mut self, on: bool) {
+        if self.logging.on != on {
+            self.logging = Logging { on, refusals: BTreeMap::new() };
             self.detector.keep_evidence(on);
         }
     }
@@ -46,12 +46,12 @@ impl Gossip {
         Fact::List(accusers.iter().map(one).collect())
     }
 
-    fn note(&mut self, level: NoteLevel, text: &'static str, facts: Vec<(&'static str, Fact)>) {
-        self.tell(Event::Noted(Note { level, text, facts }));
+    fn log(&mut self, level: LogLevel, text: &'static str, facts: Vec<(&'static str, Fact)>) {
+        self.emit(Event::Logged(LogRecord { level, text, facts }));
     }
 
     /// Notes that this member accuses another one, with the evidence of its probe.
-    pub(crate) fn note_accusation(&mut self, id: MemberId) {
+    pub(crate) fn log_accusation(&mut self, id: MemberId) {
         let Some(Evidence::Probe { phi: value, pings, relays, relayed }) = self.detector.take_evidence(id)
         else {
             return;
@@ -63,15 +63,15 @@ impl Gossip {
             ("relaysAsked", Fact::Number(relays as f64)),
             ("relayAnswered", Fact::Flag(relayed)),
         ];
-        self.note(NoteLevel::Info, "accused a member: direct and relayed pings got no reply", facts);
+        self.log(LogLevel::Info, "accused a member: direct and relayed pings got no reply", facts);
     }
 
     /// Notes that this member accuses another one because it has seen its process end.
-    pub(crate) fn note_process_ended(&mut self, id: MemberId) {
-        if self.notes.on {
+    pub(crate) fn log_process_exit(&mut self, id: MemberId) {
+        if self.logging.on {
             let facts = vec![("member", self.name_fact(id))];
-            self.note(
-                NoteLevel::Info,
+            self.log(
+                LogLevel::Info,
                 "accused a member: its connection has ended and its ports are closed",
                 facts,
             );
@@ -79,17 +79,17 @@ impl Gossip {
     }
 
     /// Notes that a member is suspect from now on.
-    pub(crate) fn note_suspicion(&mut self, id: MemberId) {
-        if !self.notes.on {
+    pub(crate) fn log_suspicion(&mut self, id: MemberId) {
+        if !self.logging.on {
             return;
         }
         let accusers = self.detector.claim_of(id).map(|claim| claim.accusers).unwrap_or_default();
         let facts = vec![("member", self.name_fact(id)), ("accusers", self.accusers(&accusers))];
-        self.note(NoteLevel::Info, "memberSuspected", facts);
+        self.log(LogLevel::Info, "memberSuspected", facts);
     }
 
     /// Notes that a member was declared dead, with the evidence.
-    pub(crate) fn note_death(&mut self, id: MemberId) {
+    pub(crate) fn log_death(&mut self, id: MemberId) {
         let mut facts = vec![("member", self.name_fact(id))];
         match self.detector.take_evidence(id) {
             Some(Evidence::Death { accusers, suspected_for, questions, reported }) => facts.extend([
@@ -101,26 +101,26 @@ impl Gossip {
             Some(Evidence::Alone) => facts.push(("nobodyAnswersThisMember", Fact::Flag(true))),
             _ => return,
         }
-        self.note(NoteLevel::Warn, "memberDied", facts);
+        self.log(LogLevel::Warn, "memberDied", facts);
     }
 
     /// Notes that two clusters have become one, which nobody may have meant. The member at `from` has told of it.
-    pub(crate) fn note_merged(&mut self, from: Option<SocketAddr>) {
+    pub(crate) fn log_merge(&mut self, from: Option<SocketAddr>) {
         let from = from.map(|at| ("address", Fact::Text(Arc::from(at.to_string()))));
         let text = "this cluster and another one have become one, with one state";
-        self.note(NoteLevel::Warn, text, from.into_iter().collect());
+        self.log(LogLevel::Warn, text, from.into_iter().collect());
     }
 
     /// Notes that an entry from another member was refused.
-    pub(crate) fn note_refused(&mut self, now: Now, from: MemberId, entry: &Entry, refused: RefusedEntry) {
+    pub(crate) fn log_refusal(&mut self, now: Now, from: MemberId, entry: &Entry, refused: RefusedEntry) {
         self.reports.entries_refused += u64::from(refused == RefusedEntry::Full);
-        if !self.notes.on {
+        if !self.logging.on {
             return;
         }
         let why = reason(refused);
-        let (told, count) = self.notes.refusals.entry(why).or_insert((Mono(0), 0));
+        let (told, count) = self.logging.refusals.entry(why).or_insert((Mono(0), 0));
         *count += 1;
-        if *told != Mono(0) && *told + REFUSAL_GAP > now.mono {
+        if *told != Mono(0) && *told + REFUSAL_LOG_INTERVAL > now.mono {
             return;
         }
         let refusals = std::mem::take(count);
@@ -132,7 +132,7 @@ impl Gossip {
             ("from", self.name_fact(from)),
             ("refusedSinceLastLine", Fact::Number(refusals as f64)),
         ];
-        self.note(NoteLevel::Warn, "refused an entry", facts);
+        self.log(LogLevel::Warn, "refused an entry", facts);
     }
 }
 
@@ -152,7 +152,7 @@ fn reason(refused: RefusedEntry) -> &'static str {
         RefusedEntry::Size => "its key or value is over the limits here",
         RefusedEntry::Old => "its lifetime is over",
         RefusedEntry::Full => "the store is full",
-        RefusedEntry::Place => "another key has its place",
+        RefusedEntry::KeyHash => "another key has its place",
     }
 }
 

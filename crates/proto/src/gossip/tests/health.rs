@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::network::{World, address, config};
 use crate::Config;
 use crate::config::Limits;
-use crate::gossip::Signs;
+use crate::gossip::HealthSignals;
 use crate::member::Tags;
 use crate::output::StreamId;
 
@@ -15,8 +15,8 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-fn signs(world: &World, host: usize) -> Signs {
-    world.hosts[host].gossip.signs(world.now_of(host))
+fn signs(world: &World, host: usize) -> HealthSignals {
+    world.hosts[host].gossip.health_signals(world.now_of(host))
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::wire::{self, Cluster, Framing, Header, Message};
 const REPORTS_MAX: usize = 64;
 
 /// A report is remembered for this long. Its sender repeats it each 30 s while the cause lasts.
-const REPORT_FOR: Duration = Duration::from_secs(90);
+const REPORT_TTL: Duration = Duration::from_secs(90);
 
 /// Most dead members that are named.
 const LOST_MAX: usize = 64;
@@ -35,7 +35,7 @@ pub struct Lost {
 
 /// Signs of trouble as they are now. Fields are empty, None or zero if there is nothing to report.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Signs {
+pub struct HealthSignals {
     /// How long no other member was heard, if that is too long and members are known that have not left.
     pub silence: Option<Duration>,
     /// How many other members are living.
@@ -81,12 +81,12 @@ pub struct Signs {
 
 /// Where living members are, and how they are called.
 #[derive(Default)]
-struct Places {
+struct LiveAddresses {
     addresses: BTreeSet<SocketAddr>,
     names: BTreeSet<Arc<str>>,
 }
 
-impl Places {
+impl LiveAddresses {
     /// Whether a living member has this address, or runs under this name at another one.
     fn has(&self, address: &SocketAddr, name: &Arc<str>) -> bool {
         self.addresses.contains(address) || self.names.contains(name)
@@ -108,9 +108,9 @@ pub(super) struct Reports {
 impl Default for Reports {
     fn default() -> Reports {
         Reports {
-            no_stream: Recent::new(REPORTS_MAX, REPORT_FOR),
-            no_datagram: Recent::new(REPORTS_MAX, REPORT_FOR),
-            full: Recent::new(REPORTS_MAX, REPORT_FOR),
+            no_stream: Recent::new(REPORTS_MAX, REPORT_TTL),
+            no_datagram: Recent::new(REPORTS_MAX, REPORT_TTL),
+            full: Recent::new(REPORTS_MAX, REPORT_TTL),
             entries_refused: 0,
         }
     }
@@ -129,7 +129,7 @@ impl Reports {
 
 impl Gossip {
     /// The signs of trouble from which the host derives the health of this member.
-    pub fn signs(&self, now: Now) -> Signs {
+    pub fn health_signals(&self, now: Now) -> HealthSignals {
         let others = self.roster.living() - usize::from(self.roster.is_living(self.roster.my_id()));
         let dead = self.roster.dead();
         // That nobody is heard says nothing about the network if all others have certainly ended.
@@ -144,7 +144,7 @@ impl Gossip {
             };
             (off, name)
         });
-        let living = self.living_places();
+        let living = self.live_addresses();
         let refused_as_full = || self.reports.full.iter(now.mono);
         let is_heard = |address: &SocketAddr| {
             self.clock.is_far(now.mono, address) || refused_as_full().any(|(at, _)| at == address)
@@ -159,7 +159,7 @@ impl Gossip {
         if !outnumber(&silent_seeds) {
             silent_seeds.clear();
         }
-        Signs {
+        HealthSignals {
             silence,
             others,
             dead,
@@ -193,21 +193,21 @@ impl Gossip {
     }
 
     /// Addresses and names of the living members, if there is anything to compare with them.
-    fn living_places(&self) -> Places {
+    fn live_addresses(&self) -> LiveAddresses {
         let reports = &self.reports;
         let are_none =
             reports.no_datagram.iter(Mono(0)).next().is_none() && reports.full.iter(Mono(0)).next().is_none();
         if self.roster.dead() == 0 && are_none {
-            return Places::default();
+            return LiveAddresses::default();
         }
         let profiles = || self.roster.living_ids().filter_map(|id| self.roster.profile(id));
-        Places {
+        LiveAddresses {
             addresses: profiles().map(|p| p.address).collect(),
             names: profiles().map(|p| Arc::clone(&p.name)).collect(),
         }
     }
 
-    fn lost(&self, now: Now, living: &Places) -> Vec<Lost> {
+    fn lost(&self, now: Now, living: &LiveAddresses) -> Vec<Lost> {
         if self.roster.dead() == 0 {
             return Vec::new();
         }
@@ -263,7 +263,7 @@ impl Gossip {
     }
 
     /// Whether this frame is the answer to an [`Gossip::inquiry`].
-    pub fn is_noted(&self, plain: &[u8]) -> bool {
+    pub fn is_inquiry_ack(&self, plain: &[u8]) -> bool {
         let limits = wire::Limits { value_bytes_max: self.config.limits.value_bytes_max };
         wire::decode(plain, &limits, Framing::Frame)
             .is_ok_and(|frame| frame.messages.iter().any(|m| matches!(m, Message::Noted { .. })))
@@ -285,8 +285,8 @@ impl Gossip {
 
     /// The members at this address have no room for this one.
     pub(crate) fn handle_full(&mut self, now: Now, from: SocketAddr) {
-        if self.join.is_asked(now, from) {
-            self.join.note_unjoinable(now.mono);
+        if self.join.has_pending_hello(now, from) {
+            self.join.record_unjoinable(now.mono);
             self.reports.full.insert(now.mono, from, None);
         }
     }

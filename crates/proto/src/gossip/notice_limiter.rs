@@ -7,9 +7,9 @@ use crate::tables::Recent;
 use crate::time::Mono;
 
 /// Most members of each kind that are remembered.
-const TOLD_MAX: usize = 1_024;
+const MEMBERS_MAX: usize = 1_024;
 
-/// What a member is told, in the order of [`GAPS`].
+/// What a member is told, in the order of [`INTERVALS`].
 #[derive(Clone, Copy)]
 pub(super) enum Notice {
     /// That it counts as suspect, dead or left (`D13`).
@@ -23,27 +23,27 @@ pub(super) enum Notice {
 }
 
 /// The name of each notice for audits, and how often a member gets it at most.
-const GAPS: [(&str, Duration); 4] = [
+const INTERVALS: [(&str, Duration); 4] = [
     ("notices", Duration::from_millis(200)),
     ("successors", Duration::from_secs(1)),
     ("moved", Duration::from_secs(10)),
-    ("told clocks", super::clock::TELL_CLOCK_EVERY),
+    ("told clocks", super::clock::CLOCK_SEND_INTERVAL),
 ];
 
-pub(super) struct Told([Recent<MemberId>; 4]);
+pub(super) struct NoticeLimiter([Recent<MemberId>; 4]);
 
-impl Told {
-    pub(super) fn new() -> Told {
-        Told(GAPS.map(|(_, gap)| Recent::new(TOLD_MAX, gap)))
+impl NoticeLimiter {
+    pub(super) fn new() -> NoticeLimiter {
+        NoticeLimiter(INTERVALS.map(|(_, gap)| Recent::new(MEMBERS_MAX, gap)))
     }
 
     /// Whether this member is to be told now. It then counts as told.
     pub(super) fn is_due(&mut self, now: Mono, notice: Notice, id: MemberId) -> bool {
-        self.0.get_mut(notice as usize).is_some_and(|told| told.insert_new(now, id))
+        self.0.get_mut(notice as usize).is_some_and(|sent| sent.insert_new(now, id))
     }
 
     /// Name, length and limit of all tables.
     pub(super) fn tables(&self) -> impl Iterator<Item = (&'static str, usize, usize)> {
-        self.0.iter().zip(GAPS).map(|(told, (name, _))| told.size(name))
+        self.0.iter().zip(INTERVALS).map(|(sent, (name, _))| sent.size(name))
     }
 }

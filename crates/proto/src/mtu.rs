@@ -18,9 +18,9 @@ pub const BASE_BYTES: usize = 1_232;
 const PATHS_MAX: usize = 4_096;
 /// How many probes are sent to an address that does not answer.
 const PROBES: u8 = 3;
-const PROBE_GAP: Duration = Duration::from_millis(500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// After this time an address is probed again when that is useful.
-const VALID_FOR: Duration = Duration::from_secs(600);
+const PATH_TTL: Duration = Duration::from_secs(600);
 /// Most records that are remembered after they were sent to members that asked for them, to notice one that is asked for again.
 const ANSWERS_MAX: usize = 64;
 
@@ -36,7 +36,7 @@ enum PathState {
 }
 
 /// The paths to all addresses. Does nothing unless datagrams may be longer than [`BASE_BYTES`].
-pub struct Sizes {
+pub struct MtuDiscovery {
     /// The length of the longest datagrams, encrypted.
     longest_bytes: usize,
     /// Least time between two probes, by which they take at most a sixteenth of the bandwidth.
@@ -48,13 +48,13 @@ pub struct Sizes {
     answered: VecDeque<(MemberId, RumorId)>,
 }
 
-impl Sizes {
+impl MtuDiscovery {
     /// Begins with no knowledge of any path. Encrypted datagrams have at most `longest_bytes` bytes.
-    pub fn new(longest_bytes: usize, bytes_per_second_max: u64) -> Sizes {
+    pub fn new(longest_bytes: usize, bytes_per_second_max: u64) -> MtuDiscovery {
         let probe_interval =
             Duration::from_secs_f64(16.0 * longest_bytes as f64 / bytes_per_second_max.max(1) as f64);
         let (paths, answered) = (Timed::default(), VecDeque::new());
-        Sizes { longest_bytes, probe_interval, next_probe: Mono(0), paths, answered }
+        MtuDiscovery { longest_bytes, probe_interval, next_probe: Mono(0), paths, answered }
     }
 
     /// Most bytes of a datagram to this address now. To be called only if a long one would be useful, because an unknown path is then
@@ -85,13 +85,13 @@ impl Sizes {
     pub fn handle_ack(&mut self, now: Mono, seq: u32) -> bool {
         let is_asked = |state: &PathState| matches!(state, PathState::Probing { seq: s, .. } if *s == seq);
         let asked = self.paths.iter().find(|(_, state)| is_asked(state)).map(|(to, _)| *to);
-        asked.into_iter().for_each(|to| self.paths.insert(to, now + VALID_FOR, PathState::Long));
+        asked.into_iter().for_each(|to| self.paths.insert(to, now + PATH_TTL, PathState::Long));
         asked.is_some()
     }
 
     /// Notes that a record is sent to a member that asked for it. If the member asks again, the record did not arrive, and the path is
     /// probed again.
-    pub fn note_answer(&mut self, to: SocketAddr, by: MemberId, id: RumorId, rng: &mut Rng) {
+    pub fn record_answer(&mut self, to: SocketAddr, by: MemberId, id: RumorId, rng: &mut Rng) {
         if self.longest_bytes <= BASE_BYTES {
             return;
         }
@@ -108,7 +108,7 @@ impl Sizes {
         self.answered.push_back((by, id));
     }
 
-    /// When [`Sizes::handle_timeout`] is due.
+    /// When [`MtuDiscovery::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
         self.paths.deadline().max(self.next_probe)
     }
@@ -121,10 +121,10 @@ impl Sizes {
         while let Some((to, _, state)) = self.paths.take_due(now) {
             let PathState::Probing { seq, left } = state else { continue };
             if left == 0 {
-                self.paths.insert(to, now + VALID_FOR, PathState::Short);
+                self.paths.insert(to, now + PATH_TTL, PathState::Short);
                 return None;
             }
-            self.paths.insert(to, now + PROBE_GAP, PathState::Probing { seq, left: left - 1 });
+            self.paths.insert(to, now + PROBE_INTERVAL, PathState::Probing { seq, left: left - 1 });
             self.next_probe = now + self.probe_interval;
             return Some((seq, to, self.longest_bytes));
         }
@@ -142,14 +142,14 @@ mod tests {
         SocketAddr::from(([10, 0, 0, 1], 7946))
     }
 
-    fn sizes(longest_bytes: usize) -> (Sizes, Rng) {
-        (Sizes::new(longest_bytes, 256_000), Rng::from_seed([7; 32]))
+    fn sizes(longest_bytes: usize) -> (MtuDiscovery, Rng) {
+        (MtuDiscovery::new(longest_bytes, 256_000), Rng::from_seed([7; 32]))
     }
 
     /// Runs until nothing is due, and answers probes if `answers`. Returns how many there were, and the time of the last.
-    fn probe(sizes: &mut Sizes, answers: bool) -> (usize, Mono) {
+    fn probe(sizes: &mut MtuDiscovery, answers: bool) -> (usize, Mono) {
         let (mut probes, mut now) = (0, Mono(0));
-        while sizes.deadline() < Mono(0) + VALID_FOR {
+        while sizes.deadline() < Mono(0) + PATH_TTL {
             now = now.max(sizes.deadline());
             if let Some((seq, at, bytes)) = sizes.handle_timeout(now) {
                 assert_eq!((at, bytes), (to(), FULL));
@@ -187,7 +187,7 @@ mod tests {
         sizes.bytes_max_to(to(), &mut rng);
         let (probes, over) = probe(&mut sizes, false);
         assert_eq!(probes, usize::from(PROBES));
-        assert!(over < Mono(0) + PROBE_GAP * 4);
+        assert!(over < Mono(0) + PROBE_INTERVAL * 4);
         assert_eq!(sizes.bytes_max_to(to(), &mut rng), BASE_BYTES);
     }
 
@@ -198,10 +198,10 @@ mod tests {
         probe(&mut sizes, true);
         let id = |tag| RumorId { bucket: 1, tag };
         for tag in 0..2 * ANSWERS_MAX as u32 {
-            sizes.note_answer(to(), MemberId(5), id(tag), &mut rng);
+            sizes.record_answer(to(), MemberId(5), id(tag), &mut rng);
         }
         assert_eq!(sizes.bytes_max_to(to(), &mut rng), FULL);
-        sizes.note_answer(to(), MemberId(5), id(2 * ANSWERS_MAX as u32 - 1), &mut rng);
+        sizes.record_answer(to(), MemberId(5), id(2 * ANSWERS_MAX as u32 - 1), &mut rng);
         assert_eq!(sizes.bytes_max_to(to(), &mut rng), BASE_BYTES);
     }
 

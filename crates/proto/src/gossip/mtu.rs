@@ -16,7 +16,7 @@ impl Gossip {
     /// Most bytes of messages in a datagram to this address. To be called only if [`Config::base_room`](crate::Config::base_room) is too
     /// little, because the first call for an address lets its path be probed.
     pub(super) fn room_to(&mut self, to: SocketAddr) -> usize {
-        let bytes = self.sizes.bytes_max_to(to, &mut self.rng);
+        let bytes = self.mtu.bytes_max_to(to, &mut self.rng);
         bytes.saturating_sub(self.config.seal_bytes + HEADER_BYTES)
     }
 
@@ -61,16 +61,16 @@ impl Gossip {
     }
 
     /// Notes requests for records. If a member asks twice for the same one, it did not arrive, and the path may carry less than before.
-    pub(super) fn note_wants(&mut self, from: MemberId, ids: &[RumorId]) {
+    pub(super) fn record_wants(&mut self, from: MemberId, ids: &[RumorId]) {
         let Some(address) = self.address_of(from) else { return };
         for &id in ids {
-            self.sizes.note_answer(address, from, id, &mut self.rng);
+            self.mtu.record_answer(address, from, id, &mut self.rng);
         }
     }
 
     /// Sends the next probe of a path, if one is due.
     pub(super) fn probe_size(&mut self, now: Now) {
-        let Some((seq, to, bytes)) = self.sizes.handle_timeout(now.mono) else { return };
+        let Some((seq, to, bytes)) = self.mtu.handle_timeout(now.mono) else { return };
         let zeros = bytes.saturating_sub(self.config.seal_bytes + HEADER_BYTES + PROBE_BYTES);
         let messages = vec![Message::Ping { seq, origin: None }, Message::Padding { bytes: zeros }];
         self.budget.spend(now.mono, Class::Repair, bytes + DATAGRAM_OVERHEAD);

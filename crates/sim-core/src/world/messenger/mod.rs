@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_messages::{
-    Chunk, Frame, KINDS, Malformed, Messenger, MessengerAction, Seal, Settings, Sink, Told, hello,
+    Chunk, ExchangeEvent, Frame, KINDS, Malformed, Messenger, MessengerAction, Seal, Settings, Sink, hello,
 };
-use hearsay_proto::border::{Peer, VIEW_AGE, VIEW_PAUSE, changes_view};
+use hearsay_proto::border::{Peer, VIEW_INTERVAL_MIN, VIEW_TTL, changes_view};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::output::Payload;
 use hearsay_proto::rng::Rng;
@@ -42,8 +42,8 @@ const BREAK_CHANCE: f64 = 0.3;
 const HAND_OVER: Duration = Duration::from_micros(20);
 
 /// The message logs of one host, and when they have to be called.
-pub(super) struct HostLogs {
-    pub logs: Messenger,
+pub(super) struct HostMessenger {
+    pub messenger: Messenger,
     /// Time of the next [`World::log_turn`] that is scheduled.
     due: Mono,
     view_changed: bool,
@@ -66,7 +66,7 @@ impl Sink for Inbox {
         self.message(from, topic, &[payload, b"|", context].concat());
     }
 
-    fn told(&mut self, told: Told<'_>) {
+    fn exchange_event(&mut self, told: ExchangeEvent<'_>) {
         self.1.push(RequestEvent::from(told));
     }
 }
@@ -82,7 +82,7 @@ struct End {
 
 /// A stream that one member has opened to another.
 #[derive(Default)]
-struct LogStream {
+struct MessageStream {
     opener: End,
     acceptor: End,
     /// Frames on their way to the acceptor.
@@ -106,8 +106,8 @@ struct LogStream {
 
 /// All streams between message logs.
 #[derive(Default)]
-pub(super) struct LogStreams {
-    all: BTreeMap<u64, LogStream>,
+pub(super) struct MessageStreams {
+    all: BTreeMap<u64, MessageStream>,
     /// For each host the newest stream that it has opened to a member.
     opened: BTreeMap<(usize, MemberId), u64>,
     /// For each host the newest stream that it has accepted from a member.
@@ -131,7 +131,7 @@ impl World {
         self.log_streams.window_bytes.unwrap_or(WINDOW_BYTES)
     }
 
-    pub(super) fn make_logs(&self, host: usize, gossip: &Gossip) -> HostLogs {
+    pub(super) fn make_messenger(&self, host: usize, gossip: &Gossip) -> HostMessenger {
         let config = self.configs.get(&host).unwrap_or(&self.config);
         let fanout = self.fanout.unwrap_or(Settings::new(config).fanout);
         let mut settings = Settings {
@@ -147,8 +147,9 @@ impl World {
         }
         let seed = self.seed ^ (host as u64) << 20 ^ (self.hosts[host].runs + 1) << 52 ^ 0x6c6f_6773;
         let name = gossip.me().map_or_else(|| Arc::from(""), |me| me.name().clone());
-        let logs = Messenger::new(settings, gossip.id(), name, self.clock(host).mono, Rng::from_number(seed));
-        HostLogs { logs, due: Mono::FAR, view_changed: true, view_read_at: None }
+        let messenger =
+            Messenger::new(settings, gossip.id(), name, self.clock(host).mono, Rng::from_number(seed));
+        HostMessenger { messenger, due: Mono::FAR, view_changed: true, view_read_at: None }
     }
 
     /// Broadcasts a message to all other members. Returns its number in the log of its sender; none if the sender is down or has left.
@@ -159,13 +160,13 @@ impl World {
     /// As [`World::publish`], for a payload with its trace context.
     pub fn publish_traced(&mut self, host: usize, topic: &str, message: (&[u8], &[u8])) -> Option<u64> {
         self.renew_view(host);
-        let publish = |logs: &mut Messenger, now| {
-            let published = logs.publish_traced(now, topic, message, &Checksum);
-            logs.flush(now, &Checksum);
+        let publish = |messenger: &mut Messenger, now| {
+            let published = messenger.publish_traced(now, topic, message, &Checksum);
+            messenger.flush(now, &Checksum);
             published
         };
         self.print_logs(host, || format!("publishes under '{topic}'"));
-        let published = self.on_logs(host, publish)?.ok()?;
+        let published = self.lock_messenger(host, publish)?.ok()?;
         if published.backlogged {
             self.backlogged.insert(host);
         }
@@ -174,37 +175,41 @@ impl World {
 
     /// Lets a host subscribe to a topic.
     pub fn subscribe(&mut self, host: usize, topic: &str) {
-        self.on_logs(host, |logs, _| logs.subscribe(topic).is_ok());
+        self.lock_messenger(host, |messenger, _| messenger.subscribe(topic).is_ok());
     }
 
     /// Reverses [`World::subscribe`].
     pub fn unsubscribe(&mut self, host: usize, topic: &str) {
-        self.on_logs(host, |logs, _| logs.unsubscribe(topic));
+        self.lock_messenger(host, |messenger, _| messenger.unsubscribe(topic));
     }
 
     /// Waits until all members that live now have a broadcast of this host. The event `Confirmed` with the returned number follows.
-    pub fn reached(&mut self, host: usize, number: u64, timeout: Duration) -> Option<u64> {
+    pub fn wait_for_delivery(&mut self, host: usize, number: u64, timeout: Duration) -> Option<u64> {
         self.read_view(host);
-        self.on_logs(host, |logs, now| logs.reached(now, number, timeout))?
+        self.lock_messenger(host, |messenger, now| messenger.wait_for_delivery(now, number, timeout))?
     }
 
     /// The message logs of a host. None if its process is down.
-    pub fn logs(&self, host: usize) -> Option<&Messenger> {
-        self.hosts[host].logs.as_ref().map(|own| &own.logs)
+    pub fn messenger(&self, host: usize) -> Option<&Messenger> {
+        self.hosts[host].messenger.as_ref().map(|own| &own.messenger)
     }
 
     /// Calls the message logs of a host, and carries out what follows. None if the process is down.
-    pub fn on_logs<R>(&mut self, host: usize, act: impl FnOnce(&mut Messenger, Mono) -> R) -> Option<R> {
+    pub fn lock_messenger<R>(
+        &mut self,
+        host: usize,
+        act: impl FnOnce(&mut Messenger, Mono) -> R,
+    ) -> Option<R> {
         let now = self.clock(host).mono;
-        let result = act(&mut self.hosts[host].logs.as_mut()?.logs, now);
-        self.follow_logs(host);
+        let result = act(&mut self.hosts[host].messenger.as_mut()?.messenger, now);
+        self.follow_messenger(host);
         Some(result)
     }
 
     /// Writes frames to streams that are ready, passes messages for the state machine on to it, and schedules the next turn of the logs.
-    fn follow_logs(&mut self, host: usize) {
-        let Some(own) = self.hosts[host].logs.as_mut() else { return };
-        let (ready, for_engine) = (own.logs.take_ready(), own.logs.take_for_engine());
+    fn follow_messenger(&mut self, host: usize) {
+        let Some(own) = self.hosts[host].messenger.as_mut() else { return };
+        let (ready, for_engine) = (own.messenger.take_ready(), own.messenger.take_for_engine());
         for to in ready {
             if let Some(&stream) = self.log_streams.opened.get(&(host, to)) {
                 self.write_stream(stream);
@@ -215,25 +220,25 @@ impl World {
                 self.with(host, |g, now| g.handle_messages(now, wanted));
             }
         }
-        self.schedule_logs(host);
+        self.schedule_messenger(host);
     }
 
-    fn schedule_logs(&mut self, host: usize) {
+    fn schedule_messenger(&mut self, host: usize) {
         let now = self.clock(host).mono;
-        let Some(own) = self.hosts[host].logs.as_mut() else { return };
-        let wait = if own.logs.wants_turn(now) {
+        let Some(own) = self.hosts[host].messenger.as_mut() else { return };
+        let wait = if own.messenger.needs_tick(now) {
             HAND_OVER
         } else if own.view_changed && own.view_read_at.is_some() {
-            VIEW_PAUSE
-        } else if own.logs.deadline() == Mono::FAR {
+            VIEW_INTERVAL_MIN
+        } else if own.messenger.deadline() == Mono::FAR {
             return;
         } else {
-            own.logs.deadline().since(now).max(HAND_OVER)
+            own.messenger.deadline().since(now).max(HAND_OVER)
         };
         let at = self.now + wait;
         if at < own.due {
             own.due = at;
-            self.queue.push(at, SimEvent::LogTurn(host));
+            self.queue.push(at, SimEvent::MessengerTick(host));
         }
     }
 
@@ -241,38 +246,38 @@ impl World {
     pub(super) fn log_turn(&mut self, host: usize) {
         let (now, stands_still) = (self.now, self.hosts[host].stands_still());
         // If another turn is scheduled, this one is out of date.
-        let is_due = |own: &&mut HostLogs| own.due == now;
-        let Some(own) = self.hosts[host].logs.as_mut().filter(is_due) else { return };
+        let is_due = |own: &&mut HostMessenger| own.due == now;
+        let Some(own) = self.hosts[host].messenger.as_mut().filter(is_due) else { return };
         if stands_still {
             own.due = now + RETRY_AFTER;
-            self.queue.push(own.due, SimEvent::LogTurn(host));
+            self.queue.push(own.due, SimEvent::MessengerTick(host));
             return;
         }
         own.due = Mono::FAR;
         self.steps += 1;
         let now = self.clock(host).mono;
-        let read_at = self.hosts[host].logs.as_ref().and_then(|own| own.view_read_at);
+        let read_at = self.hosts[host].messenger.as_ref().and_then(|own| own.view_read_at);
         match read_at.map(|at| now.since(at)) {
-            Some(age) if age > VIEW_AGE => self.read_view(host),
-            Some(age) if age >= VIEW_PAUSE => self.renew_view(host),
+            Some(age) if age > VIEW_TTL => self.read_view(host),
+            Some(age) if age >= VIEW_INTERVAL_MIN => self.renew_view(host),
             _ => {}
         }
-        let Some(own) = self.hosts[host].logs.as_mut() else { return };
+        let Some(own) = self.hosts[host].messenger.as_mut() else { return };
         let mut inbox = Inbox::default();
-        let actions = own.logs.turn(now, &Checksum, &mut inbox);
+        let actions = own.messenger.tick(now, &Checksum, &mut inbox);
         self.hand_out(host, inbox);
         for action in actions {
-            self.act_for_logs(host, action);
+            self.run_messenger_action(host, action);
         }
-        self.follow_logs(host);
+        self.follow_messenger(host);
     }
 
-    fn act_for_logs(&mut self, host: usize, action: MessengerAction) {
+    fn run_messenger_action(&mut self, host: usize, action: MessengerAction) {
         match action {
             MessengerAction::Open { peer, stream } => {
                 let delay = self.network.draw_delay(&mut self.net_rng) * 3;
                 let runs = self.hosts[host].runs;
-                let dial = SimEvent::LogDial { host, runs, peer, stream, since: self.now };
+                let dial = SimEvent::MessageDial { host, runs, peer, stream, since: self.now };
                 self.queue.push(self.now + delay, dial);
             }
             MessengerAction::Close { to, stream } => {
@@ -280,28 +285,28 @@ impl World {
                 if let Some(own) = own.filter(|own| self.log_streams.all[own].opener.stream == stream) {
                     self.drain_stream(own);
                     let after = self.log_streams.all[&own].last_forth.max(self.now) + HAND_OVER;
-                    self.queue.push(after, SimEvent::LogEnd { stream: own, since: after });
+                    self.queue.push(after, SimEvent::MessageStreamEnd { stream: own, since: after });
                 }
             }
-            MessengerAction::Answer(from) => {
+            MessengerAction::WriteReverse(from) => {
                 if let Some(&stream) = self.log_streams.accepted.get(&(host, from)) {
                     self.write_back(stream);
                 }
             }
-            MessengerAction::End { stream, .. } => {
-                let is_it = |own: &LogStream| own.acceptor.host == host && own.acceptor.stream == stream;
+            MessengerAction::CloseIncoming { stream, .. } => {
+                let is_it = |own: &MessageStream| own.acceptor.host == host && own.acceptor.stream == stream;
                 let ended =
                     self.log_streams.all.iter().find(|(_, own)| is_it(own)).map(|(stream, _)| *stream);
                 ended.into_iter().for_each(|stream| self.end_log_stream(stream));
             }
             MessengerAction::Send { to, message } => {
-                let id = self.hosts[host].logs.as_ref().map_or(MemberId::NONE, |own| own.logs.id());
+                let id = self.hosts[host].messenger.as_ref().map_or(MemberId::NONE, |own| own.messenger.id());
                 let mut plain = Vec::new();
                 wire::begin(&Header::new(wire::label_hash(&self.config.label), id), &mut plain);
                 plain.extend_from_slice(&message);
                 self.transmit(host, to, &plain);
             }
-            MessengerAction::Tell(event) => {
+            MessengerAction::Emit(event) => {
                 self.print_event(host, &event);
                 self.message_events.push((self.now, host as u32, event));
             }
@@ -312,15 +317,15 @@ impl World {
     }
 
     /// Notes that the state machine has reported an event, which may change the list of living members.
-    pub(super) fn notice_for_logs(&mut self, host: usize, event: &Event) {
-        if let Some(own) = self.hosts[host].logs.as_mut().filter(|_| changes_view(event)) {
+    pub(super) fn notify_messenger(&mut self, host: usize, event: &Event) {
+        if let Some(own) = self.hosts[host].messenger.as_mut().filter(|_| changes_view(event)) {
             own.view_changed = true;
-            self.schedule_logs(host);
+            self.schedule_messenger(host);
         }
     }
 
     fn renew_view(&mut self, host: usize) {
-        if self.hosts[host].logs.as_ref().is_some_and(|own| own.view_changed) {
+        if self.hosts[host].messenger.as_ref().is_some_and(|own| own.view_changed) {
             self.read_view(host);
         }
     }
@@ -328,10 +333,10 @@ impl World {
     pub(super) fn read_view(&mut self, at: usize) {
         let now = self.clock(at);
         let host = &mut self.hosts[at];
-        let (Some(gossip), Some(own)) = (host.gossip.as_mut(), host.logs.as_mut()) else { return };
+        let (Some(gossip), Some(own)) = (host.gossip.as_mut(), host.messenger.as_mut()) else { return };
         (own.view_changed, own.view_read_at) = (false, Some(now.mono));
         let peers = gossip.peers();
-        own.logs.set_view(gossip.view(now));
+        own.messenger.set_view(gossip.view(now));
         self.print_logs(at, || {
             let hosts = peers.iter().filter_map(|peer| self.host_at(peer.address));
             format!("sees {:?}", hosts.collect::<Vec<_>>())
@@ -346,29 +351,33 @@ impl World {
             return;
         }
         self.renew_view(host);
-        self.on_logs(host, |logs, now| news.into_iter().for_each(|news| logs.handle_engine(now, news)));
+        self.lock_messenger(host, |messenger, now| {
+            news.into_iter().for_each(|news| messenger.handle_engine(now, news))
+        });
     }
 
     /// Whether a datagram is meant for the message logs.
-    pub(super) fn is_note(plain: &[u8]) -> bool {
+    pub(super) fn is_for_messenger(plain: &[u8]) -> bool {
         plain.get(HEADER_BYTES).is_some_and(|kind| KINDS.contains(kind))
     }
 
-    pub(super) fn handle_note(&mut self, host: usize, from: SocketAddr, plain: &[u8]) {
+    pub(super) fn handle_datagram(&mut self, host: usize, from: SocketAddr, plain: &[u8]) {
         let Ok(header) = wire::peek_header(plain) else { return };
         self.renew_view(host);
         let message = plain.get(HEADER_BYTES..).unwrap_or_default();
-        if !self.drops_note(host, header.sender, message) {
-            self.on_logs(host, |logs, now| logs.handle_note(now, (header.sender, from), message));
+        if !self.drops_messenger_datagram(host, header.sender, message) {
+            self.lock_messenger(host, |messenger, now| {
+                messenger.handle_datagram(now, (header.sender, from), message)
+            });
         }
     }
 
     /// Opens a stream from a host to a member, whose logs accept or refuse it.
     pub(super) fn dial(&mut self, host: usize, runs: u64, peer: Peer, stream: u64, since: Mono) {
-        let Some(own) = self.hosts[host].logs.as_ref().filter(|_| self.hosts[host].runs == runs) else {
+        let Some(own) = self.hosts[host].messenger.as_ref().filter(|_| self.hosts[host].runs == runs) else {
             return;
         };
-        let opener = End { host, runs, id: own.logs.id(), stream };
+        let opener = End { host, runs, id: own.messenger.id(), stream };
         let target = self.host_at(peer.address).filter(|&to| self.streams_pass(host, to));
         let awake = |host: usize| !self.hosts[host].is_stalled() && !self.hosts[host].has_vanished;
         let Some(to) = target.filter(|&to| awake(to) && awake(host)) else {
@@ -376,16 +385,18 @@ impl World {
             if self.now.since(since) > CONNECT_TIMEOUT {
                 self.tell_end(host, runs, LostStream::Opened(peer.id, stream));
             } else {
-                self.queue
-                    .push(self.now + RETRY_AFTER * 4, SimEvent::LogDial { host, runs, peer, stream, since });
+                self.queue.push(
+                    self.now + RETRY_AFTER * 4,
+                    SimEvent::MessageDial { host, runs, peer, stream, since },
+                );
             }
             return;
         };
         self.renew_view(to);
         self.print_logs(host, || format!("connects to m{to}, as stream {stream}"));
-        let accepted = self.on_logs(to, |logs, now| {
-            let id = logs.id();
-            logs.accept(now, opener.id, &hello()).map(|(stream, answer)| (id, stream, answer))
+        let accepted = self.lock_messenger(to, |messenger, now| {
+            let id = messenger.id();
+            messenger.accept(now, opener.id, &hello()).map(|(stream, answer)| (id, stream, answer))
         });
         let Some(Ok((id, theirs, answer))) = accepted else {
             return self.tell_end(host, runs, LostStream::Opened(peer.id, stream));
@@ -400,7 +411,7 @@ impl World {
         streams.opened_so_far += 1;
         let new = streams.opened_so_far;
         streams.accepted.insert((to, opener.id), new);
-        streams.all.insert(new, LogStream { opener, acceptor, ..LogStream::default() });
+        streams.all.insert(new, MessageStream { opener, acceptor, ..MessageStream::default() });
         self.put_back(new, answer);
         self.write_back(new);
     }
@@ -410,20 +421,21 @@ impl World {
         let Some(own) = self.log_streams.all.get_mut(&stream).filter(|own| !own.is_orphan) else { return };
         own.last_back = (self.now + delay).max(Mono(own.last_back.0 + 1));
         own.back.push_back(frame);
-        self.queue.push(own.last_back, SimEvent::LogFrame { stream, forth: false });
+        self.queue.push(own.last_back, SimEvent::MessageFrame { stream, forth: false });
     }
 
     /// The message logs at this end of a stream, if the process still runs.
-    fn logs_at(&mut self, end: End) -> Option<&mut Messenger> {
+    fn messenger_at(&mut self, end: End) -> Option<&mut Messenger> {
         let host = self.hosts.get_mut(end.host).filter(|host| host.runs == end.runs)?;
-        host.logs.as_mut().map(|own| &mut own.logs)
+        host.messenger.as_mut().map(|own| &mut own.messenger)
     }
 
     fn write_back(&mut self, stream: u64) {
         let Some(own) = self.log_streams.all.get(&stream) else { return };
         let (opener, acceptor) = (own.opener.id, own.acceptor);
-        while let Some(frame) =
-            self.logs_at(acceptor).and_then(|logs| logs.next_back(opener, acceptor.stream))
+        while let Some(frame) = self
+            .messenger_at(acceptor)
+            .and_then(|messenger| messenger.next_reverse_frame(opener, acceptor.stream))
         {
             self.put_back(stream, frame);
         }
@@ -437,7 +449,9 @@ impl World {
         }
         let now = self.clock(opener.host).mono;
         while self.log_streams.all.get(&stream).is_some_and(|own| own.bytes < self.window_bytes()) {
-            let frame = self.logs_at(opener).and_then(|logs| logs.next_frame(now, to.id, opener.stream));
+            let frame = self
+                .messenger_at(opener)
+                .and_then(|messenger| messenger.next_frame(now, to.id, opener.stream));
             let Some(frame) = frame else { return };
             self.count_frame(opener.host, frame.len(), true);
             let transfer =
@@ -447,7 +461,7 @@ impl World {
             own.last_forth = own.last_forth.max(self.now + delay) + transfer + Duration::from_nanos(1);
             own.bytes += frame.len();
             own.forth.push_back(frame);
-            self.queue.push(own.last_forth, SimEvent::LogFrame { stream, forth: true });
+            self.queue.push(own.last_forth, SimEvent::MessageFrame { stream, forth: true });
         }
     }
 
@@ -458,11 +472,11 @@ impl World {
         };
         let (from, to) = if forth { (own.opener, own.acceptor) } else { (own.acceptor, own.opener) };
         let (is_full, is_orphan) = (own.bytes >= self.window_bytes(), own.is_orphan);
-        let Some(logs) = self.logs_at(to) else {
+        let Some(messenger) = self.messenger_at(to) else {
             // The receiving process has ended.
             return self.end_log_stream(stream);
         };
-        let on_main_thread = forth && logs.is_direct();
+        let on_main_thread = forth && messenger.is_direct();
         let passes = self.streams_pass(from.host, to.host);
         let [sender, reader] = [from, to].map(|end| &self.hosts[end.host]);
         let is_lost = !passes || sender.has_vanished || reader.has_vanished || reader.is_asleep();
@@ -490,7 +504,7 @@ impl World {
                 self.give_up_stream(stream);
             }
         }
-        self.queue.push(now + pause, SimEvent::LogFrame { stream, forth });
+        self.queue.push(now + pause, SimEvent::MessageFrame { stream, forth });
     }
 
     /// The opener of a stream gives it up or has ended. Its kernel still sends what the stream has taken, however late.
@@ -534,10 +548,10 @@ impl World {
             self.print_logs(opener.host, said);
             self.print_logs(acceptor.host, said);
             let mut inbox = Inbox::default();
-            let head = self.meddled(Way::Logs, &frame.head);
+            let head = self.meddled(Way::Messengers, &frame.head);
             let sealed = frame.chunk.as_ref().map(|chunk| self.meddled_chunk(chunk)).unwrap_or_default();
-            let read = self.on_logs(acceptor.host, |logs, now| {
-                read_forth(logs, now, opener.id, &head, &sealed, &mut inbox)
+            let read = self.lock_messenger(acceptor.host, |messenger, now| {
+                read_forth(messenger, now, opener.id, &head, &sealed, &mut inbox)
             });
             self.hand_out(acceptor.host, inbox);
             self.write_stream(stream);
@@ -548,7 +562,7 @@ impl World {
         } else {
             let Some(frame) = own.back.pop_front() else { return };
             let was_answered = std::mem::replace(&mut own.is_answered, true);
-            let frame = self.meddled(Way::Logs, &frame);
+            let frame = self.meddled(Way::Messengers, &frame);
             let said = || {
                 format!("stream {stream} from m{} to m{}: {} B back", opener.host, acceptor.host, frame.len())
             };
@@ -556,19 +570,21 @@ impl World {
             self.print_logs(acceptor.host, said);
             if !was_answered {
                 let now = self.clock(opener.host).mono;
-                let logs = self.logs_at(opener);
+                let messenger = self.messenger_at(opener);
                 // The logs refuse it if they want no stream to this member any more, or another one.
-                if logs
-                    .is_some_and(|logs| logs.handle_opened(now, acceptor.id, opener.stream, &frame).is_ok())
-                {
+                if messenger.is_some_and(|messenger| {
+                    messenger.handle_opened(now, acceptor.id, opener.stream, &frame).is_ok()
+                }) {
                     self.log_streams.opened.insert((opener.host, acceptor.id), stream);
-                    self.follow_logs(opener.host);
+                    self.follow_messenger(opener.host);
                 } else {
                     self.end_log_stream(stream);
                 }
                 return;
             }
-            self.on_logs(opener.host, |logs, now| logs.handle_back(now, acceptor.id, opener.stream, &frame))
+            self.lock_messenger(opener.host, |messenger, now| {
+                messenger.handle_reverse_frame(now, acceptor.id, opener.stream, &frame)
+            })
         };
         if read == Some(Err(Malformed)) {
             if self.meddler.is_none() {
@@ -585,14 +601,16 @@ impl World {
             return Cow::Borrowed(&chunk.sealed);
         }
         let text = Checksum.open(&chunk.name, &chunk.sealed, &mut Vec::new()).unwrap_or_default().to_vec();
-        let mut text = self.meddled(Way::Logs, &text).into_owned();
+        let mut text = self.meddled(Way::Messengers, &text).into_owned();
         Checksum.seal(&chunk.name, &mut text);
         Cow::Owned(text)
     }
 
     /// Removes a stream, and lets both ends know.
     fn end_log_stream(&mut self, stream: u64) {
-        let Some(LogStream { opener, acceptor, .. }) = self.log_streams.all.remove(&stream) else { return };
+        let Some(MessageStream { opener, acceptor, .. }) = self.log_streams.all.remove(&stream) else {
+            return;
+        };
         let said = || format!("stream {stream} from m{} to m{} is gone", opener.host, acceptor.host);
         self.print_logs(opener.host, said);
         self.print_logs(acceptor.host, said);
@@ -609,7 +627,7 @@ impl World {
 
     fn tell_end(&mut self, host: usize, runs: u64, lost: LostStream) {
         self.print_logs(host, || format!("loses {lost:?}"));
-        self.queue.push(self.now + HAND_OVER, SimEvent::LogLost { host, runs, lost });
+        self.queue.push(self.now + HAND_OVER, SimEvent::MessageStreamLost { host, runs, lost });
     }
 
     pub(super) fn lose_log_stream(&mut self, host: usize, runs: u64, lost: LostStream) {
@@ -617,12 +635,12 @@ impl World {
             return;
         }
         if self.hosts[host].is_stalled() {
-            self.queue.push(self.now + RETRY_AFTER, SimEvent::LogLost { host, runs, lost });
+            self.queue.push(self.now + RETRY_AFTER, SimEvent::MessageStreamLost { host, runs, lost });
             return;
         }
-        self.on_logs(host, |logs, now| match lost {
-            LostStream::Opened(to, stream) => logs.handle_closed(now, to, stream),
-            LostStream::Accepted(from, stream) => logs.handle_lost(now, from, stream),
+        self.lock_messenger(host, |messenger, now| match lost {
+            LostStream::Opened(to, stream) => messenger.handle_closed(now, to, stream),
+            LostStream::Accepted(from, stream) => messenger.handle_incoming_closed(now, from, stream),
         });
     }
 
@@ -635,7 +653,7 @@ impl World {
         } else if self.now.since(since) > BREAK_AFTER {
             self.give_up_stream(stream);
         } else {
-            self.queue.push(self.now + RETRY_AFTER * 4, SimEvent::LogEnd { stream, since });
+            self.queue.push(self.now + RETRY_AFTER * 4, SimEvent::MessageStreamEnd { stream, since });
         }
     }
 
@@ -659,7 +677,7 @@ impl World {
                 self.drain_stream(stream);
             }
             let after = if drops { self.now } else { sent.max(self.now) } + HAND_OVER;
-            self.queue.push(after, SimEvent::LogEnd { stream, since: after });
+            self.queue.push(after, SimEvent::MessageStreamEnd { stream, since: after });
         }
     }
 
@@ -688,13 +706,13 @@ pub(super) enum LostStream {
 }
 
 fn read_forth(
-    logs: &mut Messenger,
+    messenger: &mut Messenger,
     now: Mono,
     from: MemberId,
     head: &[u8],
     sealed: &[u8],
     inbox: &mut Inbox,
 ) -> Result<(), Malformed> {
-    let Some(announced) = logs.handle_frame(now, from, head, &Checksum, inbox)? else { return Ok(()) };
-    logs.handle_chunk(now, from, &announced, sealed, &Checksum, inbox)
+    let Some(announced) = messenger.handle_frame(now, from, head, &Checksum, inbox)? else { return Ok(()) };
+    messenger.handle_chunk(now, from, &announced, sealed, &Checksum, inbox)
 }
