@@ -85,7 +85,7 @@ fn unchanged(gossip: &mut Gossip, plain: &[u8], framing: Framing, input: impl Fn
     }
 }
 
-/// Proves nothing, and hears nothing: for bytes that a stranger says to the logs.
+/// Proves nothing, and hears nothing: for bytes that a stranger says to the messenger.
 struct Nobody;
 
 impl Seal for Nobody {
@@ -272,7 +272,7 @@ impl Trial {
         }
     }
 
-    /// Bytes of a stranger on every way into the logs.
+    /// Bytes of a stranger on every way into the messenger.
     fn poke(&mut self, script: &mut Script<'_>) {
         let (from, way, bytes) = (MemberId(u64::from(script.byte() % 9)), script.byte(), script.slice());
         let (stream, chunk) = (u64::from(way >> 4), bytes.get(40..).unwrap_or_default());

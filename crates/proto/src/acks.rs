@@ -165,7 +165,7 @@ impl ReplicationAcks {
         }
     }
 
-    /// Notes that a member left, died or was replaced. Waits go on even if too few others are left: the one that takes its place counts too.
+    /// Records that a member left, died or was replaced. Waits go on even if too few others are left: the one that takes its place counts too.
     pub fn handle_gone(&mut self, id: MemberId) {
         for waiter in self.waiters.values_mut() {
             waiter.unqueried.remove(&id);
@@ -179,7 +179,7 @@ impl ReplicationAcks {
         }
     }
 
-    /// Notes that an entry was written or accepted here. Its version also counts for callers that wait for an older one of the key.
+    /// Records that an entry was written or accepted here. Its version also counts for callers that wait for an older one of the key.
     pub fn handle_changed(&mut self, key: &Key, id: impl Fn() -> RumorId) {
         for waiter in self.waiters.values_mut().filter(|w| w.key == *key) {
             waiter.ids.truncate(1);
@@ -187,7 +187,7 @@ impl ReplicationAcks {
         }
     }
 
-    /// Notes that `to` has asked for versions that this member lacks. It will answer when they come.
+    /// Records that `to` has asked for versions that this member lacks. It will answer when they come.
     pub fn record_query(&mut self, now: Mono, to: MemberId, ids: impl Iterator<Item = RumorId>) {
         for id in ids {
             if self.open_questions.entry(id).or_default().insert(to) {

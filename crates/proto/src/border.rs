@@ -13,7 +13,7 @@ use crate::output::Event;
 use crate::time::{Now, Wall};
 use crate::wire::Message;
 
-/// Longest time between two readings of the [`View`] while anything is under way.
+/// Longest time between two reads of the [`View`] while messages are in flight.
 pub const VIEW_TTL: Duration = Duration::from_secs(1);
 /// Least time between two readings, unless a message waits for one. When many members join at once, one reading covers all of them.
 pub const VIEW_INTERVAL_MIN: Duration = Duration::from_millis(20);
@@ -63,7 +63,7 @@ pub fn changes_view(event: &Event) -> bool {
 /// What the engine has for messages, for `Messenger::handle_engine`.
 #[derive(Clone, PartialEq, Debug)]
 pub enum FromEngine {
-    /// A DIRECT, ANSWER, DONE or LEAVING of the member `name` has come by datagram.
+    /// A DIRECT, ANSWER, DONE or LEAVING from the member `name` arrived by datagram.
     Received { from: MemberId, name: Arc<str>, message: Message },
     /// This could not be sent.
     Failed { to: MemberId, message: Message },
@@ -76,7 +76,7 @@ pub enum FromEngine {
 pub enum ToEngine {
     /// Send this by datagram, or over a stream of the engine if it is long.
     Send { to: MemberId, message: Message },
-    /// This member leaves, and others may lack what it has broadcast (true): they must not hear of the leave yet.
+    /// True while this member is leaving and peers may still lack its broadcasts: the leave must not be announced yet.
     Draining(bool),
     /// This member leaves, and answers others or waits for acknowledgements (true), or has finished (false).
     Busy(bool),

@@ -1,4 +1,4 @@
-//! Notes: decisions of the protocol with their evidence, for the user's logger.
+//! Log records for the user's logger: decisions of the protocol with their evidence.
 
 use std::sync::Arc;
 

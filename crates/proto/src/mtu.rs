@@ -81,7 +81,7 @@ impl MtuDiscovery {
         self.paths.insert(to, Mono(0), PathState::Probing { seq: rng.u32(), left: PROBES });
     }
 
-    /// Notes that a probe with this number was answered. Returns false if there is no such probe.
+    /// Records that a probe with this number was answered. Returns false if there is no such probe.
     pub fn handle_ack(&mut self, now: Mono, seq: u32) -> bool {
         let is_asked = |state: &PathState| matches!(state, PathState::Probing { seq: s, .. } if *s == seq);
         let asked = self.paths.iter().find(|(_, state)| is_asked(state)).map(|(to, _)| *to);
@@ -89,7 +89,7 @@ impl MtuDiscovery {
         asked.is_some()
     }
 
-    /// Notes that a record is sent to a member that asked for it. If the member asks again, the record did not arrive, and the path is
+    /// Records that a record is sent to a member that asked for it. If the member asks again, the record did not arrive, and the path is
     /// probed again.
     pub fn record_answer(&mut self, to: SocketAddr, by: MemberId, id: RumorId, rng: &mut Rng) {
         if self.longest_bytes <= BASE_BYTES {

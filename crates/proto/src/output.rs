@@ -164,7 +164,7 @@ pub enum Event {
         /// How far this member's clock is ahead, in milliseconds.
         off_ms: i64,
     },
-    /// A decision with its evidence, for the log. Told only after `Gossip::set_notes`.
+    /// A decision with its evidence, for the logger. Emitted only after `Gossip::set_logging`.
     Logged(LogRecord),
     /// This member has chosen the address that others use, because the user gave none. Told for the first choice and each change.
     AddressChosen {
@@ -235,7 +235,7 @@ pub enum Event {
     },
     /// A wait for acknowledgements has ended: enough members have the version, or the time is over.
     Confirmed {
-        /// Number that `spread` returned, or `reached` of the logs.
+        /// The number that `spread` or `Messenger::wait_for_delivery` returned.
         waiter: u64,
         /// How many members have the version; for `reached` this member counts, too.
         count: u64,

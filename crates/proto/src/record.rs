@@ -121,17 +121,17 @@ impl RecordHasher {
         &self.key
     }
 
-    /// The place of a key or name, which is its 64-bit hash. Lists of records are in this order, and the first 16 bits are the bucket.
+    /// The 64-bit hash of a key or name. Lists of records are in this order, and the first 16 bits are the bucket.
     pub fn key_hash(&self, name: &[u8]) -> u64 {
         self.key.name(name) & self.key_hash_bits
     }
 
-    /// The bucket of a place in the Merkle tree.
+    /// The bucket of a key hash in the Merkle tree.
     pub fn bucket(key_hash: u64) -> u16 {
         HashKey::bucket_of(key_hash)
     }
 
-    /// 16 bits of a place that tell records of one bucket apart in a LIST.
+    /// 16 bits of a key hash that tell records of one bucket apart in a LIST.
     pub fn tag(key_hash: u64) -> u16 {
         (key_hash >> 32) as u16
     }
@@ -141,7 +141,7 @@ impl RecordHasher {
         self.version(self.key_hash(&entry.key), &entry.key, entry.version)
     }
 
-    /// The hashes of a version of this key. `key_hash` must be the key's place.
+    /// The hashes of a version of this key. `key_hash` must be its hash.
     pub fn version(&self, key_hash: u64, key: &[u8], v: Version) -> EntryHash {
         let name = self.key.long(key);
         let tag = self.key.element(&hash_input(3, &name, &[v.stamp.0, v.writer.0])) as u32 & self.tag_bits;

@@ -20,12 +20,12 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// Notes that the socket works.
+    /// Records that the socket works.
     pub(crate) fn works(&mut self) {
         *self = Backoff::default();
     }
 
-    /// Notes an error. True if the socket is to be given up.
+    /// Records an error. True if the socket is to be given up.
     pub(crate) fn fails(&mut self, now: Instant, error: ErrorKind) -> bool {
         // Windows can report each datagram to a closed port this way. That says nothing about this socket.
         if error == ErrorKind::ConnectionReset {

@@ -18,7 +18,7 @@ const EXAMPLES_MAX: usize = 4;
 const PEERS_MAX: usize = 64;
 /// Streams to an address are reported as failing after this time.
 const NO_STREAM_TIMEOUT: Duration = Duration::from_secs(4);
-/// An address is forgotten when nothing was noted about it for this time.
+/// An address is forgotten when nothing was recorded about it for this time.
 const PEERS_TTL: Duration = Duration::from_secs(120);
 /// Samples of the count of dropped packets that are remembered.
 const SAMPLES: u32 = 12;
@@ -52,7 +52,7 @@ pub(crate) enum Answerer {
 
 #[derive(Clone, Debug)]
 struct Peer {
-    /// When something was noted last.
+    /// When something was recorded last.
     updated_at: Instant,
     /// When the first stream failed since the last one that worked.
     failing_since: Option<Instant>,
@@ -87,7 +87,7 @@ struct Inner {
     load: Load,
 }
 
-/// The signs of trouble that one member has noted.
+/// The signs of trouble that one member has recorded.
 #[derive(Default)]
 pub(crate) struct Evidence(Mutex<Inner>);
 
@@ -110,7 +110,7 @@ impl Inner {
 }
 
 impl Evidence {
-    /// Notes a datagram or stream that could not be decrypted.
+    /// Records a datagram or stream that could not be decrypted.
     pub(crate) fn stranger(&self, now: Instant, from: SocketAddr, why: Mismatch) {
         let mut inner = lock(&self.0);
         let fresh = || Strangers { count: 0, examples: Vec::new(), last_at: now };
@@ -132,7 +132,7 @@ impl Evidence {
         inner.strangers.iter().filter(|(_, s)| lasts(s)).map(|(why, s)| (*why, s.clone())).collect()
     }
 
-    /// Notes that a stream was connected, or could not be.
+    /// Records that a stream was connected, or could not be.
     pub(crate) fn stream(&self, now: Instant, to: SocketAddr, connected: bool) {
         let mut inner = lock(&self.0);
         if connected && !inner.peers.contains_key(&to) {
@@ -175,7 +175,7 @@ impl Evidence {
         failing.collect()
     }
 
-    /// Notes who answers at this address.
+    /// Records who answers at this address.
     pub(crate) fn record_answerer(&self, now: Instant, address: SocketAddr, answerer: Answerer) {
         let connected = !matches!(answerer, Answerer::Unreachable(_));
         {
@@ -195,7 +195,7 @@ impl Evidence {
         peer.answerer.clone().map(|(since, answerer)| (now.saturating_duration_since(since), answerer))
     }
 
-    /// Notes how many packets have been dropped for overload so far; to be called each [`SAMPLE_INTERVAL`].
+    /// Records how many packets have been dropped for overload so far; to be called each [`SAMPLE_INTERVAL`].
     pub(crate) fn sample(&self, dropped: u64) {
         let load = &mut lock(&self.0).load;
         let grew = dropped.saturating_sub(load.dropped.replace(dropped).unwrap_or(dropped));

@@ -135,6 +135,6 @@ pub struct Metrics {
     pub protocol: hearsay_proto::metrics::Metrics,
     /// Counters of sockets, streams and storage.
     pub host: HostMetrics,
-    /// Counters of the logs, which carry broadcasts and messages.
+    /// Counters of the messenger.
     pub messenger: hearsay_proto::metrics::LogMetrics,
 }

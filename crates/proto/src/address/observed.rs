@@ -56,7 +56,7 @@ impl ObservedAddresses {
         self.0.is_empty()
     }
 
-    /// Notes that a datagram of a known member came from `from`. `proved`: the member has answered there, so that this address is used at
+    /// Records that a datagram of a known member came from `from`. `proved`: the member has answered there, so that this address is used at
     /// once, until the recorded one answers.
     pub fn handle_source(
         &mut self,
@@ -114,7 +114,7 @@ impl ObservedAddresses {
         self.0.get(&id).is_some_and(|w| w.steps_left == 0)
     }
 
-    /// ACK: notes which address has answered a PING. Returns false if the PING was not one of these.
+    /// ACK: records which address has answered a PING. Returns false if the PING was not one of these.
     pub fn handle_ack(&mut self, now: Mono, id: MemberId, seq: u32) -> bool {
         let Some(observed) = self.0.get_mut(&id).filter(|w| w.seqs.contains(&seq)) else { return false };
         if observed.seqs[0] == seq {

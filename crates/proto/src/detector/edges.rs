@@ -466,7 +466,7 @@ impl Detector {
         }
     }
 
-    /// Notes a heartbeat of a member that chose this one; false if there is no room to judge it.
+    /// Records a heartbeat of a member that chose this one; false if there is no room to judge it.
     pub(super) fn feed_watched(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
         let watched = &mut self.edges.watched;
         if !watched.contains_key(&from) {

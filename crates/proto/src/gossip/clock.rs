@@ -184,7 +184,7 @@ impl Clock {
         }
     }
 
-    /// Notes how far this member's clock is ahead of that of `from`. Forgets clocks that were not heard for `keep`.
+    /// Records how far this member's clock is ahead of that of `from`. Forgets clocks that were not heard for `keep`.
     fn record(&mut self, now: Mono, from: MemberId, off_ms: i64, keep: Duration) {
         let known = self.drifts.len();
         self.drifts.retain(|id, drift| *id == from || drift.received_at + keep > now);
@@ -292,7 +292,7 @@ impl Gossip {
         }
     }
 
-    /// Notes the clock of another member. If this member's clock turns out to be wrong, the user is told once.
+    /// Records the clock of another member. If this member's clock turns out to be wrong, the user is told once.
     pub(crate) fn record_clock(&mut self, now: Now, from: MemberId, wall_ms: u64) {
         self.record_lateness(now.mono);
         if now.mono < self.clock.stale_until {

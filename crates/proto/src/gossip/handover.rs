@@ -226,7 +226,7 @@ impl Gossip {
         self.go_on_leaving(now);
     }
 
-    /// Notes an entry that was written or accepted here.
+    /// Records an entry that was written or accepted here.
     pub(crate) fn handover_changed(&mut self, now: Now, entry: &Entry, id: RumorId) {
         self.handover.record_entry(now, entry);
         if self.handover.run.is_some()
@@ -239,7 +239,7 @@ impl Gossip {
         }
     }
 
-    /// Notes that a member is gone. It may be the heir, or have made this member its heir.
+    /// Records that a member is gone. It may be the heir, or have made this member its heir.
     pub(crate) fn handover_gone(&mut self, id: MemberId) {
         self.handover.inherited.remove(&id);
         if let Some(run) = &mut self.handover.run {
@@ -273,7 +273,7 @@ impl Gossip {
         false
     }
 
-    /// Notes that this member tells `to`, which has asked for it before, that an entry has come.
+    /// Records that this member tells `to`, which has asked for it before, that an entry has come.
     pub(crate) fn handover_confirmed(&mut self, to: MemberId, entry: &Entry) {
         if self.handover.inherited.contains_key(&to) || !self.roster.is_living(to) {
             self.inherit(entry.version.writer, entry.version.stamp);

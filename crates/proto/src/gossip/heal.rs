@@ -117,7 +117,7 @@ impl Heal {
         within(self.back_at, REVIVAL_FAST_SYNC_TTL) || within(self.joined_at, JOIN_FAST_SYNC_TTL)
     }
 
-    /// Notes that a dead member came back, which begins a heal if there is none.
+    /// Records that a dead member came back, which begins a heal if there is none.
     pub(super) fn begin(&mut self, now: Mono, name: Arc<str>, before: SyncMetrics) {
         let running = self.current.get_or_insert_with(|| CurrentHeal {
             since: now,
@@ -136,7 +136,7 @@ impl Heal {
 }
 
 impl Gossip {
-    /// Notes that both Merkle roots equal those of `peer`.
+    /// Records that both Merkle roots equal those of `peer`.
     pub(crate) fn record_equal(&mut self, now: Now, peer: MemberId) {
         let quiet =
             if self.heal.revived.contains(now.mono, &peer) { QUIET_DELAY } else { OTHERS_QUIET_DELAY };

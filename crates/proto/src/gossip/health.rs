@@ -1,4 +1,4 @@
-//! Signs of trouble, from which the host derives the health of this member and its network.
+//! Health signals, from which the host derives the health of this member and its network.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ pub struct Lost {
     pub lasting: Duration,
 }
 
-/// Signs of trouble as they are now. Fields are empty, None or zero if there is nothing to report.
+/// The current health signals. Fields are empty, None or zero if there is nothing to report.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct HealthSignals {
     /// How long no other member was heard, if that is too long and members are known that have not left.
@@ -79,7 +79,7 @@ pub struct HealthSignals {
     pub entries_refused: u64,
 }
 
-/// Where living members are, and how they are called.
+/// The addresses and names of the live members.
 #[derive(Default)]
 struct LiveAddresses {
     addresses: BTreeSet<SocketAddr>,
@@ -128,7 +128,7 @@ impl Reports {
 }
 
 impl Gossip {
-    /// The signs of trouble from which the host derives the health of this member.
+    /// The signals from which the host derives the health of this member.
     pub fn health_signals(&self, now: Now) -> HealthSignals {
         let others = self.roster.living() - usize::from(self.roster.is_living(self.roster.my_id()));
         let dead = self.roster.dead();

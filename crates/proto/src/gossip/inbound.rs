@@ -350,7 +350,7 @@ impl Gossip {
         })
     }
 
-    /// BEAT: notes it for the failure detector, compares its roots, and answers by ACK at once (`D2`, `D3`, `S1`).
+    /// BEAT: records it for the failure detector, compares its roots, and answers by ACK at once (`D2`, `D3`, `S1`).
     fn handle_beat(&mut self, now: Now, sender: Sender<'_>, beat: &Beat) {
         let from = sender.id;
         if !self.store.clock.observe(now.wall, beat.clock) {

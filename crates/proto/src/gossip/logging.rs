@@ -1,4 +1,4 @@
-//! Notes for the user's logger: decisions that an operator may ask about later, with their evidence.
+//! Logs the decisions that an operator may need to explain later, with their evidence.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,19 +14,19 @@ use crate::output::Event;
 use crate::store::RefusedEntry;
 use crate::time::{Mono, Now};
 
-/// Refusals for the same reason are noted at most this often, with their number since.
+/// Rejections for the same reason are logged at most this often, with a count.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Whether notes are written, and which refusals were noted.
+/// Whether logging is on, and which rejections were logged.
 #[derive(Default)]
 pub(super) struct Logging {
     on: bool,
-    /// By reason: when refusals were last noted, and how many there were since.
+    /// By reason: when a rejection was last logged, and how many followed.
     refusals: BTreeMap<&'static str, (Mono, u64)>,
 }
 
 impl Gossip {
-    /// Switches on or off that the user is told of this member's decisions by [`Event::Logged`]. It is off at first, to save time.
+    /// Switches [`Event::Logged`] on or off. It is off at first, to save time.
     pub fn set_logging(&mut self, on: bool) {
         if self.logging.on != on {
             self.logging = Logging { on, refusals: BTreeMap::new() };
@@ -50,7 +50,7 @@ impl Gossip {
         self.emit(Event::Logged(LogRecord { level, text, facts }));
     }
 
-    /// Notes that this member accuses another one, with the evidence of its probe.
+    /// Logs that this member accuses another one, with the evidence of its probe.
     pub(crate) fn log_accusation(&mut self, id: MemberId) {
         let Some(Evidence::Probe { phi: value, pings, relays, relayed }) = self.detector.take_evidence(id)
         else {
@@ -66,7 +66,7 @@ impl Gossip {
         self.log(LogLevel::Info, "accused a member: direct and relayed pings got no reply", facts);
     }
 
-    /// Notes that this member accuses another one because it has seen its process end.
+    /// Logs that this member accuses another one because it has seen its process end.
     pub(crate) fn log_process_exit(&mut self, id: MemberId) {
         if self.logging.on {
             let facts = vec![("member", self.name_fact(id))];
@@ -78,7 +78,7 @@ impl Gossip {
         }
     }
 
-    /// Notes that a member is suspect from now on.
+    /// Logs that a member is suspect from now on.
     pub(crate) fn log_suspicion(&mut self, id: MemberId) {
         if !self.logging.on {
             return;
@@ -88,7 +88,7 @@ impl Gossip {
         self.log(LogLevel::Info, "memberSuspected", facts);
     }
 
-    /// Notes that a member was declared dead, with the evidence.
+    /// Logs that a member was declared dead, with the evidence.
     pub(crate) fn log_death(&mut self, id: MemberId) {
         let mut facts = vec![("member", self.name_fact(id))];
         match self.detector.take_evidence(id) {
@@ -104,14 +104,14 @@ impl Gossip {
         self.log(LogLevel::Warn, "memberDied", facts);
     }
 
-    /// Notes that two clusters have become one, which nobody may have meant. The member at `from` has told of it.
+    /// Logs that two clusters have become one, which nobody may have meant. The member at `from` has told of it.
     pub(crate) fn log_merge(&mut self, from: Option<SocketAddr>) {
         let from = from.map(|at| ("address", Fact::Text(Arc::from(at.to_string()))));
         let text = "this cluster and another one have become one, with one state";
         self.log(LogLevel::Warn, text, from.into_iter().collect());
     }
 
-    /// Notes that an entry from another member was refused.
+    /// Logs that an entry from another member was refused.
     pub(crate) fn log_refusal(&mut self, now: Now, from: MemberId, entry: &Entry, refused: RefusedEntry) {
         self.reports.entries_refused += u64::from(refused == RefusedEntry::Full);
         if !self.logging.on {

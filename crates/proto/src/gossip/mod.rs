@@ -8,10 +8,10 @@
 //!
 //! Each of the other files has one subject, and connects it with the rest of the member: `claims.rs` liveness, `records.rs` member records and
 //! entries, `ephemeral.rs` values that live as long as their writer, `staleness.rs` long absences, `persistence.rs` the disk, `messages.rs`
-//! messages between members, `acks.rs` who holds a version, `locks.rs` locks, `unseen.rs` who must be met before the first of them, `lines.rs`
+//! messages between members, `acks.rs` who holds a version, `locks.rs` locks, `seed_check.rs` who must be met before the first of them, `lines.rs`
 //! lines, `updates.rs` atomic updates, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
-//! `handshakes.rs` the handshakes of streams, `heal.rs` how a partition heals, `address.rs` and `sizes.rs` the way to others, `beats.rs` and `told.rs` what
-//! they were told, `clock.rs` and `signs.rs` what health reports and events tell, `notes.rs` what the user's logger hears of decisions. Where a
+//! `handshakes.rs` the handshakes of streams, `heal.rs` how a partition heals, `address.rs` and `mtu.rs` the way to others, `beats.rs` and `notice_limiter.rs` what
+//! was sent to them, `clock.rs` and `health.rs` what health reports and events tell, `logging.rs` what the user's logger receives. Where a
 //! subject has state of its own, only the file itself can touch it; what connects it with the rest stands in `engine.rs` in its folder.
 
 mod acks;

@@ -60,7 +60,7 @@ impl Gossip {
         parts
     }
 
-    /// Notes requests for records. If a member asks twice for the same one, it did not arrive, and the path may carry less than before.
+    /// Records requests for records. If a member asks twice for the same one, it did not arrive, and the path may carry less than before.
     pub(super) fn record_wants(&mut self, from: MemberId, ids: &[RumorId]) {
         let Some(address) = self.address_of(from) else { return };
         for &id in ids {

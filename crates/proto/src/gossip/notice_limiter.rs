@@ -1,4 +1,4 @@
-//! What other members are told again only after some time.
+//! Rate limits for the notices that this member sends to each peer.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::time::Mono;
 /// Most members of each kind that are remembered.
 const MEMBERS_MAX: usize = 1_024;
 
-/// What a member is told, in the order of [`INTERVALS`].
+/// The kinds of notice, in the order of [`INTERVALS`].
 #[derive(Clone, Copy)]
 pub(super) enum Notice {
-    /// That it counts as suspect, dead or left (`D13`).
+    /// The peer is considered suspect, dead or left (`D13`).
     Accusation,
     /// To a replaced run: the record of the newer one.
     Successor,
@@ -22,7 +22,7 @@ pub(super) enum Notice {
     Clock,
 }
 
-/// The name of each notice for audits, and how often a member gets it at most.
+/// For each notice: its name in audits, and the least interval between two to the same peer.
 const INTERVALS: [(&str, Duration); 4] = [
     ("notices", Duration::from_millis(200)),
     ("successors", Duration::from_secs(1)),
@@ -37,7 +37,7 @@ impl NoticeLimiter {
         NoticeLimiter(INTERVALS.map(|(_, gap)| Recent::new(MEMBERS_MAX, gap)))
     }
 
-    /// Whether this member is to be told now. It then counts as told.
+    /// Whether the notice may be sent to this peer now. If so, it is recorded as sent.
     pub(super) fn is_due(&mut self, now: Mono, notice: Notice, id: MemberId) -> bool {
         self.0.get_mut(notice as usize).is_some_and(|sent| sent.insert_new(now, id))
     }

@@ -23,7 +23,7 @@ impl Gossip {
         self.join.is_too_new(now, settled) && !self.config.anti_entropy.lacks(RepairRule::Skipped)
     }
 
-    /// Notes whether a member is ready that has compared its entries, or gives them.
+    /// Records whether a member is ready that has compared its entries, or gives them.
     pub(super) fn record_ready(&mut self, id: MemberId, is_ready: bool) {
         let is_believed = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
         self.join.record_other(id, is_believed);

@@ -12,23 +12,23 @@ use super::locks::refusal_counts;
 use crate::member::{HAS_LOCKS, MemberId};
 use crate::time::Now;
 
-/// If there are more such addresses, nobody looks at them.
+/// With more addresses than this, no ports are checked.
 const ADDRESSES_MAX: usize = 64;
 
-/// The same for whoever only waits to be put into service. Kernels send few refusals a second, so many looks get none, and a member that
-/// has started there answers the next HELLO.
+/// How long a port refusal counts for a member that only waits to become ready. Kernels rate-limit refusals, so many checks get none, and a
+/// member that has started there answers the next HELLO.
 const VACANT_TTL: Time = 10_000 * MS;
 
-/// After so many further looks that did not find a port refused, somebody may run there, and may hold a lock.
+/// After this many further checks without a refusal, a process may be running there and may hold a lock.
 const INCONCLUSIVE_CHECKS_MAX: Time = 4;
 
-/// The same while this member only waits for its seeds (`J1`).
+/// Time between two port checks while this member only waits for its seeds (`J1`).
 const IDLE_CHECK_INTERVAL: Time = 1_500 * MS;
 
 /// Time that a port has to refuse, within which most do.
 const REFUSAL_TIMEOUT: Time = 100 * MS;
 
-/// Time between two looks at the ports of all these seeds while a lock waits for them.
+/// Time between two port checks of all these seeds while a lock waits for them.
 const CHECK_INTERVAL: Time = 300 * MS;
 
 /// The host is to find out whether any process has this address, and then calls [`Gossip::handle_nobody_at`].
@@ -49,9 +49,9 @@ pub(super) struct SeedChecks {
     /// Whether one of these seeds was a name without an address, where this member has never met another.
     has_unresolved: bool,
     requested_at: Time,
-    /// Time between the latest two looks.
+    /// Time between the last two checks.
     every: Time,
-    /// The latest look after which those were greeted whose ports had not refused.
+    /// The last check after which HELLO was sent to the seeds whose ports had not refused.
     greeted: Time,
 }
 
@@ -94,7 +94,7 @@ impl Gossip {
         if addresses.len() > ADDRESSES_MAX { 0 } else { unseen.map(|(_, at)| *at).min().unwrap_or(Time::MAX) }
     }
 
-    /// Notes whether this member has ever seen more than half of its seeds. From then on it knows the cluster, and its list of members tells
+    /// Records whether this member has ever seen more than half of its seeds. From then on it knows the cluster, and its list of members tells
     /// whether they are the larger part.
     pub(crate) fn record_seeds_in_sight(&mut self) {
         if !self.locking.saw_most {
@@ -156,7 +156,7 @@ impl Gossip {
         self.join.may_serve() && !self.leave.has_begun()
     }
 
-    /// Addresses at which the host is to look, because the locks or the readiness of this member depend on whether somebody runs there.
+    /// Addresses whose ports the host must check, because the locks or this member's readiness depend on whether a process runs there.
     pub fn take_seed_checks(&mut self, now: Now) -> Vec<SeedCheck> {
         let waits = self.join.waits_for_seeds();
         if waits && self.locking.locks.term().is_none() {

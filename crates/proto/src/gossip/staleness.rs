@@ -12,7 +12,7 @@ use crate::staleness::{HistorySummary, Reconciliation};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 
 impl Gossip {
-    /// Notes that this member's entries equalled those of `peer` as of the second `settled`.
+    /// Records that this member's entries equalled those of `peer` as of the second `settled`.
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
         self.staleness.handle_match(now, peer, settled, &self.roster);
         self.heal.record_match(now.mono, peer, settled);

@@ -101,7 +101,7 @@ impl Join {
         });
     }
 
-    /// Notes that a member that was asked for a list has let this one in. The first one to do so becomes the source.
+    /// Records that a member that was asked for a list has let this one in. The first one to do so becomes the source.
     pub(super) fn handle_let_in(&mut self, now: Mono, from: SocketAddr, by: &Member, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.is_spread = true;
@@ -121,7 +121,7 @@ impl Join {
         self.send_pull(now, roster);
     }
 
-    /// PAGE, from a datagram or a stream: notes it, and sends the next PULL if need be.
+    /// PAGE, from a datagram or a stream: records it, and sends the next PULL if need be.
     pub fn handle_page(&mut self, now: Now, from: MemberId, page: &Page, roster: &Roster) -> PullProgress {
         if self.pull.as_ref().is_some_and(|p| p.is_refused(from, page)) {
             self.handle_no_list(now.mono, roster);

@@ -152,7 +152,7 @@ impl Join {
         self.end_join_call(false);
     }
 
-    /// Notes that the member `from` is running, because an authentic datagram came from it. This ends the questions to it (`J2`).
+    /// Records that the member `from` is running, because an authentic datagram came from it. This ends the questions to it (`J2`).
     pub fn handle_sender_alive(&mut self, now: Now, from: MemberId) {
         let _ = now;
         if self.names.rival.as_ref().is_some_and(|o| o.probe.id == from)

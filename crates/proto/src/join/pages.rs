@@ -1,4 +1,4 @@
-//! Answers a PULL of the members with pages of living members, sorted by the hash of their names (their place).
+//! Answers a PULL of the members with pages of living members, sorted by the hash of their names.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ impl MemberOrder {
         self.order.sort_unstable();
     }
 
-    /// The page that begins at the place `from`, and the bytes of its message: at most `bytes_max`, unless its only record is longer.
+    /// The page that begins at the key hash `from`, and the bytes of its message: at most `bytes_max`, unless its only record is longer.
     pub(super) fn page(
         &mut self,
         now: Mono,

@@ -19,7 +19,7 @@ const RETRY_STEP: Duration = Duration::from_millis(200);
 const ADMISSION_TIMEOUT: Duration = Duration::from_millis(100);
 /// Most tries with one source.
 pub(super) const TRIES_MAX: u32 = 4;
-/// Most pages that are noted although an earlier one is missing.
+/// Most pages that are recorded although an earlier one is missing.
 const LATER_PAGES_MAX: usize = 64;
 /// A stream that brings no page for this long counts as broken.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ impl PullSource {
     }
 }
 
-/// A page that has arrived, by the place at which it begins.
+/// A page that has arrived, by the key hash at which it begins.
 struct ArrivedPage {
     next: u64,
     last: bool,
@@ -63,7 +63,7 @@ pub(super) struct Pull {
     pub(super) retry_at: Mono,
     /// Whether a member has accepted a HELLO with `spread`, and tells all others of this one.
     pub(super) is_spread: bool,
-    /// The place up to which everything has arrived.
+    /// The key hash up to which everything has arrived.
     pub(super) cursor: u64,
     pub(super) complete: bool,
     /// Whether a page came from a member that was not ready.
@@ -110,7 +110,7 @@ impl Pull {
         self.tree == Tree::Entries || !self.source.stream_failed && (many || self.tries > 0)
     }
 
-    /// Notes that a PULL is sent now.
+    /// Records that a PULL is sent now.
     pub(super) fn record_pull_sent(&mut self, now: Mono, streaming: bool) {
         self.streaming = streaming;
         self.pages = 0;
@@ -145,7 +145,7 @@ impl Pull {
             && page.next <= page.from
     }
 
-    /// Notes a page. Returns whether all pages for the last PULL have come, so that the next one may be sent at once.
+    /// Records a page. Returns whether all pages for the last PULL have come, so that the next one may be sent at once.
     pub(super) fn add_page(&mut self, now: Mono, page: &Page) -> bool {
         let before = self.cursor;
         if self.later_pages.len() < LATER_PAGES_MAX || page.from <= self.cursor {

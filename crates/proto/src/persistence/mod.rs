@@ -95,7 +95,7 @@ impl Persistence {
         self.on
     }
 
-    /// Notes that the disk has a row of this member. Returns false if there are too many.
+    /// Records that the disk has a row of this member. Returns false if there are too many.
     pub fn restore(&mut self, member: &Acquaintance) -> bool {
         if self.members.len() >= self.members_max && !self.members.contains_key(&member.name) {
             return false;
@@ -141,12 +141,12 @@ impl Persistence {
         self.members_since = None;
     }
 
-    /// Notes that a caller waits until the first `changes_made` changes of entries are on disk.
+    /// Records that a caller waits until the first `changes_made` changes of entries are on disk.
     pub fn await_saved(&mut self, changes_made: u64) {
         self.awaited = self.awaited.max(changes_made);
     }
 
-    /// Notes whether a vote waits to be saved.
+    /// Records whether a vote waits to be saved.
     pub fn await_votes(&mut self, wait: bool) {
         self.urgent = wait;
     }
@@ -156,7 +156,7 @@ impl Persistence {
         self.saved
     }
 
-    /// Notes whether anything waits to be saved. Of `changes_made` changes of entries, `taken` are in a batch already.
+    /// Records whether anything waits to be saved. Of `changes_made` changes of entries, `taken` are in a batch already.
     pub fn record_changes(
         &mut self,
         now: Mono,
@@ -264,7 +264,7 @@ impl Persistence {
         Batch { seq: self.seq, writes }
     }
 
-    /// Notes that the batch `seq` is on disk and would survive a loss of power. Returns false if no such batch is being written.
+    /// Records that the batch `seq` is on disk and would survive a loss of power. Returns false if no such batch is being written.
     pub fn handle_persisted(&mut self, seq: u64) -> bool {
         let Some((_, taken)) = self.under_way.take_if(|(under_way, _)| *under_way == seq) else {
             return false;

@@ -54,9 +54,9 @@ pub enum Write {
     Member(Acquaintance),
     /// Removes the row of the member with this name.
     NoMember(Arc<str>),
-    /// The newest version of a key, by the place of the key ([`crate::record::RecordHasher::key_hash`]).
+    /// The newest version of a key, by the hash of the key ([`crate::record::RecordHasher::key_hash`]).
     Entry { key_hash: u64, entry: Arc<Entry> },
-    /// Removes the row of the key with this place.
+    /// Removes the row of the key with this hash.
     NoEntry { key_hash: u64 },
 }
 

@@ -171,7 +171,7 @@ impl Relay {
         self.pace.records_per_second(now).max(self.pace.arrivals.per_second(now))
     }
 
-    /// Notes that a record has come along the tree.
+    /// Records that a record has come along the tree.
     pub fn count_arrival(&mut self, now: Mono) {
         self.pace.arrivals.count(now, 1);
     }
@@ -289,7 +289,7 @@ impl Relay {
         self.queue_to_pass_on(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));
     }
 
-    /// Notes an id that the next member of the ring is to be told (`T11`).
+    /// Records an id that the next member of the ring is to be told (`T11`).
     fn queue_id(&mut self, now: Mono, tree: Tree, id: RumorId) {
         if self.pending_ids.len() >= PENDING_IDS_MAX {
             self.pending_ids.pop_front();

@@ -64,7 +64,7 @@ impl Neighbour {
         self.queues.get_or_insert_default()
     }
 
-    /// Notes that a RELAY or RELAYED came from this neighbour, so it is not silent.
+    /// Records that a RELAY or RELAYED came from this neighbour, so it is not silent.
     pub fn record_received(&mut self) {
         self.unanswered = 0;
         self.silent_until = Mono(0);
@@ -94,7 +94,7 @@ impl Neighbour {
         self.record_round_trip(sample);
     }
 
-    /// Notes that an acknowledgement did not come in time. Returns whether the neighbour counts as silent now.
+    /// Records that an acknowledgement did not come in time. Returns whether the neighbour counts as silent now.
     pub fn record_timeout(&mut self, now: Mono) -> bool {
         self.unanswered = self.unanswered.saturating_add(1);
         let silent = self.unanswered >= SILENT_AFTER;
@@ -230,7 +230,7 @@ impl Neighbours {
         copies
     }
 
-    /// Notes that this many copies were taken out of a neighbour's queue.
+    /// Records that this many copies were taken out of a neighbour's queue.
     pub fn record_taken(&mut self, copies: usize) {
         self.copies -= copies;
     }

@@ -286,7 +286,7 @@ impl Relay {
         waiting.drain(..fit).collect()
     }
 
-    /// Notes a datagram that leaves, to repeat it if no acknowledgement comes. Members of older versions never acknowledge one.
+    /// Records a datagram that leaves, to repeat it if no acknowledgement comes. Members of older versions never acknowledge one.
     fn record_sent(
         &mut self,
         now: Mono,

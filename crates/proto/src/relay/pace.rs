@@ -65,7 +65,7 @@ impl Pace {
         }
     }
 
-    /// Notes that this many records leave for the first time, and this many copies of records in all.
+    /// Records that this many records leave for the first time, and this many copies of records in all.
     pub fn count_sent(&mut self, now: Mono, records: usize, copies: usize) {
         self.sent.count(now, records);
         self.help_credit = (self.help_credit + copies as f64 * HELP_SHARE).min(HELP_CREDIT_MAX);

@@ -58,7 +58,7 @@ impl UnderWay {
         }
     }
 
-    /// Notes a datagram that leaves now, and waits so long for its acknowledgement.
+    /// Records a datagram that leaves now, and waits so long for its acknowledgement.
     pub fn insert(&mut self, number: u16, wait: Duration, sent: SentDatagram) {
         self.by_number.insert(number, sent.sent_at + wait, sent);
     }

@@ -197,7 +197,7 @@ impl Rumors {
         }
     }
 
-    /// Notes that `count` rumors were dropped or not sent, for lack of bandwidth or of room in the hot list.
+    /// Records that `count` rumors were dropped or not sent, for lack of bandwidth or of room in the hot list.
     fn record_shortage(&mut self, now: Mono, count: u64) {
         if count > 0 {
             let since = self
@@ -252,7 +252,7 @@ impl Rumors {
         matches!(self.gossip.interest, Interest::Demers { feedback: true, .. })
     }
 
-    /// Notes whether the sender of the datagram handled next wants SEEN for rumors that are known here.
+    /// Records whether the sender of the datagram handled next wants SEEN for rumors that are known here.
     pub fn set_sender_feedback(&mut self, wants_feedback: bool) {
         self.sender_wants_feedback = wants_feedback;
     }

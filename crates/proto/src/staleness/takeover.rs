@@ -53,7 +53,7 @@ impl Takeover {
         self.state = State::Pulling { source, trusts_pages, awaits_table };
     }
 
-    /// Notes that the pull is complete, or that there was nobody to pull from.
+    /// Records that the pull is complete, or that there was nobody to pull from.
     pub fn handle_complete(&mut self) {
         self.state = match self.state {
             State::Pulling { source, awaits_table: true, .. } | State::AwaitingTable { source } => {
@@ -63,7 +63,7 @@ impl Takeover {
         };
     }
 
-    /// Notes that the source's HISTORY has come.
+    /// Records that the source's HISTORY has come.
     pub fn handle_table(&mut self) {
         self.state = match self.state {
             State::Pulling { source, trusts_pages, .. } => {
@@ -74,7 +74,7 @@ impl Takeover {
         };
     }
 
-    /// Notes that the HISTORY of the member `id` will not come. If all its entries have come, this member goes on without the HISTORY.
+    /// Records that the HISTORY of the member `id` will not come. If all its entries have come, this member goes on without the HISTORY.
     pub fn handle_lost(&mut self, id: MemberId) {
         if self.state == (State::AwaitingTable { source: id }) {
             self.state = State::Own;

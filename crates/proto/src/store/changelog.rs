@@ -1,4 +1,4 @@
-//! The table behind the change log: recent changes by place and second, in a slab with a hash index.
+//! The table behind the change log: recent changes by key hash and second, in a slab with a hash index.
 
 use hashbrown::HashTable;
 
@@ -14,13 +14,13 @@ struct Link {
     index: u32,
 }
 
-/// Only the bucket is hashed, because a rumor id names no more of a place.
+/// Only the bucket is hashed, because a rumor id names no more of a key hash.
 fn hash(key_hash: u64) -> u64 {
     let spread = u64::from(RecordHasher::bucket(key_hash)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     spread ^ spread >> 32
 }
 
-/// Changes by place and second. Iterators have no order.
+/// Changes by key hash and second. Iterators have no order.
 pub(super) struct ChangeLog<T> {
     links: HashTable<Link>,
     changes: Vec<T>,
@@ -46,7 +46,7 @@ impl<T: Copy> ChangeLog<T> {
         self.links.iter().map(|link| self.item(link))
     }
 
-    /// The changes of all places in the bucket of this place.
+    /// The changes of all key hashes in the bucket of this key hash.
     pub fn near(&self, key_hash: u64) -> impl Iterator<Item = (u64, u32, &T)> {
         let links =
             self.links.iter_hash(hash(key_hash)).filter(move |link| (link.key_hash ^ key_hash) >> 48 == 0);
@@ -67,7 +67,7 @@ impl<T: Copy> ChangeLog<T> {
         self.index_of(key_hash, second).and_then(|index| self.changes.get_mut(index))
     }
 
-    /// Adds a change. The table must have none of this place and second.
+    /// Adds a change. The table must have none of this key hash and second.
     pub fn insert(&mut self, key_hash: u64, second: u32, change: T) {
         let index = self.free.pop().unwrap_or(self.changes.len() as u32);
         match self.changes.get_mut(index as usize) {

@@ -41,9 +41,9 @@ impl Ended {
 /// The values that were ended in doubt.
 #[derive(Default)]
 pub(super) struct EarlyEnds {
-    /// By place. Of a key that is written again and again only the last value can come back.
+    /// By key hash. Of a key that is written again and again only the last value can come back.
     retained: BTreeMap<u64, Ended>,
-    /// The end of each lifetime, and the place.
+    /// The end of each lifetime, and the key hash.
     ends: BTreeSet<(u64, u64)>,
     pub bytes: usize,
     /// How far this member's clock is ahead of the other members', in milliseconds, if that is more than clocks may differ.
@@ -58,7 +58,7 @@ impl EarlyEnds {
         self.ahead_ms > 0 || now < self.doubt_until
     }
 
-    /// Notes a call at `now`, after the last one at `last`.
+    /// Records a call at `now`, after the last one at `last`.
     pub fn record_time(&mut self, last: Now, now: Now) {
         let expected = last.wall.0.saturating_add(millis(now.mono.since(last.mono)));
         if now.wall.0 > expected.saturating_add(millis(CLOCK_AHEAD_MAX)) {
@@ -158,7 +158,7 @@ impl Store {
         }
     }
 
-    /// If the entry at this place is this version, whose lifetime was ended but is not over by the clock as it is now, removes its tombstone
+    /// If the entry at this key hash is this version, whose lifetime was ended but is not over by the clock as it is now, removes its tombstone
     /// from the present and the past, as if it had never been here. Returns whether it did.
     pub(super) fn take_back_end(&mut self, now: Now, key_hash: u64, version: Version) -> bool {
         let Some(row) = self.pages.get(key_hash) else { return false };

@@ -16,7 +16,7 @@ use crate::member::MemberId;
 use crate::output::CallError;
 use crate::time::{Mono, Now, Stamp};
 
-/// The places of one writer's ephemeral values.
+/// The key hashes of one writer's ephemeral values.
 #[derive(Default)]
 struct Writer {
     living: bool,
@@ -53,7 +53,7 @@ pub(super) struct Ephemerals {
     /// Writers that have come or gone, and watchers must still be told so for some of their entries.
     to_announce: BTreeSet<MemberId>,
     me: MemberId,
-    /// The entries that this member wrote: when each ends, in wall-clock milliseconds, and its place.
+    /// The entries that this member wrote: when each ends, in wall-clock milliseconds, and its key hash.
     own: BTreeSet<(u64, u64)>,
 }
 
@@ -119,7 +119,7 @@ impl Ephemerals {
         }
     }
 
-    /// Takes up to `most` entries of which watchers are to be told now: the place of each, and whether it appeared (true) or ended.
+    /// Takes up to `most` entries of which watchers are to be told now: the key hash of each, and whether it appeared (true) or ended.
     fn take_announcements(&mut self, most: usize) -> Vec<(u64, bool)> {
         let mut turned = Vec::new();
         while turned.len() < most
@@ -145,7 +145,7 @@ impl Ephemerals {
         turned
     }
 
-    /// Forgets all entries, but not which writers are living. Returns for each writer the places of the values that watchers know of.
+    /// Forgets all entries, but not which writers are living. Returns for each writer the key hashes of the values that watchers know of.
     pub fn clear(&mut self) -> BTreeMap<MemberId, BTreeSet<u64>> {
         let visible = self.writers.iter_mut().map(|(&id, of)| {
             of.invisible.clear();

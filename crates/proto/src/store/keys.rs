@@ -1,4 +1,4 @@
-//! The sorted list of users' keys that have a value. It consists of chunks of places; the keys themselves are in the pages.
+//! The sorted list of users' keys that have a value. It consists of chunks of key hashes; the keys themselves are in the pages.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -7,7 +7,7 @@ use super::pages::{Pages, Row};
 use crate::entry::NAMESPACED;
 
 const CHUNK_MAX: usize = 256;
-/// A full chunk grows by this many places at a time.
+/// A full chunk grows by this many key hashes at a time.
 const CHUNK_GROWTH: usize = 16;
 
 /// Users' keys that have a value, in their order. The pages hold an entry for each.
@@ -117,7 +117,7 @@ impl Chunk {
 }
 
 impl Keys {
-    /// Adds a key. The pages must hold it at this place.
+    /// Adds a key. The pages must hold it at this key hash.
     pub fn insert(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
         if self.chunks.is_empty() {
             self.chunks.insert(Box::default(), Chunk::default());
@@ -149,7 +149,7 @@ impl Keys {
         }
     }
 
-    /// Removes a key. The pages must hold it at this place.
+    /// Removes a key. The pages must hold it at this key hash.
     pub fn remove(&mut self, key: &[u8], key_hash: u64) {
         let found = self.chunks.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
         let Some((first, chunk)) = found else { return };

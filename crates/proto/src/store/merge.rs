@@ -52,7 +52,7 @@ pub enum RefusedEntry {
     Old,
     /// The store is full.
     Full,
-    /// The store holds another key with the same hash (place). With a million keys this happens in one of 37 million clusters.
+    /// The store holds another key with the same hash. With a million keys this happens in one of 37 million clusters.
     KeyHash,
 }
 

@@ -1,4 +1,4 @@
-//! The entries, packed into pages by ranges of their places (hashes of keys). A write appends its row to the page, or overwrites the
+//! The entries, packed into pages by ranges of their key hashes. A write appends its row to the page, or overwrites the
 //! older one, so it allocates nothing and moves no other row. A page is rewritten when it is full or has too many outdated bytes.
 //!
 //! ```text
@@ -83,7 +83,7 @@ fn meta_of(row: &[u8]) -> Option<u32> {
     bytes_at(row, 20).map(|[a, b, c]| u32::from_le_bytes([a, b, c, 0]))
 }
 
-/// The rows of a range of places, in the order in which they were written.
+/// The rows of a range of key hashes, in the order in which they were written.
 struct Page {
     slots: Slots,
     bytes: Vec<u8>,
@@ -92,7 +92,7 @@ struct Page {
 }
 
 impl Page {
-    /// A page with these rows, which are sorted by place.
+    /// A page with these rows, which are sorted by key hash.
     fn of(range: RangeInclusive<u64>, rows: &[(u64, &[u8])]) -> Page {
         let len: usize = rows.iter().map(|(_, row)| row.len()).sum();
         let (mut slots, mut bytes) =
@@ -119,7 +119,7 @@ impl Page {
         self.slots.from(first).filter_map(|(key_hash, offset)| Some((key_hash, self.row_at(offset)?)))
     }
 
-    /// Stores the row that consists of these parts. Returns whether the place is new.
+    /// Stores the row that consists of these parts. Returns whether the key hash is new.
     fn put(&mut self, key_hash: u64, parts: [&[u8]; 4]) -> bool {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let old =
@@ -145,17 +145,17 @@ impl Page {
     }
 }
 
-/// All entries by place, which is the hash of the key. Of two keys with the same hash only one can be held.
+/// All entries by key hash. Of two keys with the same hash only one can be held.
 #[derive(Default)]
 pub(super) struct Pages {
-    /// The pages in the order of their ranges, which cover all places.
+    /// The pages in the order of their ranges, which cover all key hashes.
     pages: Vec<Page>,
-    /// The first place of each page, apart from the pages so that a search stays in the CPU's cache.
+    /// The first key hash of each page, apart from the pages so that a search stays in the CPU's cache.
     firsts: Vec<u64>,
-    /// By place the values that are stored outside of the pages.
+    /// By key hash the values that are stored outside of the pages.
     large_values: BTreeMap<u64, Arc<[u8]>>,
     pub rows: usize,
-    /// Places of users' entries that changed since they were saved. None without storage.
+    /// Key hashes of users' entries that changed since they were saved. None without storage.
     pub unsaved: Option<Unsaved>,
 }
 
@@ -202,7 +202,7 @@ impl Pages {
         tagged.filter_map(|(page, key_hash, offset)| self.parse(key_hash, page.row_at(offset)?))
     }
 
-    /// Rows from the first place to the last, inclusive, in order of place.
+    /// Rows from the first key hash to the last, inclusive, in order of key hash.
     pub fn range(&self, first: u64, last: u64) -> impl Iterator<Item = Row<'_>> {
         self.offsets(first, last)
             .filter_map(|(page, key_hash, offset)| self.parse(key_hash, page.row_at(offset)?))
@@ -216,7 +216,7 @@ impl Pages {
         all.take_while(move |(_, key_hash, _)| *key_hash <= last)
     }
 
-    /// Stores an entry at its place, and replaces the one that is there.
+    /// Stores an entry at its key hash, and replaces the one that is there.
     pub fn put(&mut self, key_hash: u64, tag: u32, entry: &Entry) {
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.record(key_hash, false);
@@ -250,7 +250,7 @@ impl Pages {
         self.tidy(index);
     }
 
-    /// Removes the entry at this place.
+    /// Removes the entry at this key hash.
     pub fn remove(&mut self, key_hash: u64) {
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.record(key_hash, true);

@@ -1,4 +1,4 @@
-//! What the store does for persistence: it notes changes to be saved, and takes back entries that were read at a start.
+//! What the store does for persistence: it records changes to be saved, and takes back entries that were read at a start.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::time::Now;
 const ROW_BYTES: usize = 32;
 
 impl Store {
-    /// Notes changes of users' keys from now on, for [`Store::take_unsaved`].
+    /// Records changes of users' keys from now on, for [`Store::take_unsaved`].
     pub fn track_unsaved(&mut self) {
         self.pages.unsaved = Some(Unsaved::new(self.limits.entries_max));
     }
@@ -52,8 +52,8 @@ impl Store {
         self.pages.rows
     }
 
-    /// How many changes were noted so far, and how many of them were taken to be saved. Changes are taken in the order in which they were
-    /// noted.
+    /// How many changes were recorded so far, and how many of them were taken to be saved. Changes are taken in the order in which they were
+    /// recorded.
     pub fn unsaved_counts(&self) -> (u64, u64) {
         self.pages.unsaved.as_ref().map_or((0, 0), Unsaved::counts)
     }

@@ -1,4 +1,4 @@
-//! Reading entries: by key, by prefix, by rumor id and by place.
+//! Reading entries: by key, by prefix, by rumor id and by key hash.
 
 use std::sync::Arc;
 
@@ -28,12 +28,12 @@ impl Store {
         row.tombstone || self.end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= now.wall.0)
     }
 
-    /// The version of the key with this place, even if it is a tombstone.
+    /// The version of the key with this hash, even if it is a tombstone.
     pub fn version_at(&self, key_hash: u64) -> Option<Version> {
         self.pages.get(key_hash).map(|row| row.version)
     }
 
-    /// The entry of the key with this place, even if it is a tombstone.
+    /// The entry of the key with this hash, even if it is a tombstone.
     pub fn entry_at(&self, key_hash: u64) -> Option<Arc<Entry>> {
         self.pages.get(key_hash).map(|row| row.entry())
     }
@@ -139,7 +139,7 @@ impl Store {
         held.any(|row| row.bytes() > self.small_bytes_max)
     }
 
-    /// Entries from the place `from` on, as many as fit a PAGE message of `bytes_max` bytes, and at least one if there is any.
+    /// Entries from the key hash `from` on, as many as fit a PAGE message of `bytes_max` bytes, and at least one if there is any.
     pub fn page(&self, from: u64, bytes_max: usize) -> Page {
         let (records, claims) = (Vec::new(), Vec::new());
         let mut page = Page { tree: Tree::Entries, from, next: from, last: true, records, claims };

@@ -1,17 +1,17 @@
-//! The index of one page: a hash table that keeps its places in order (Amble and Knuth, "Ordered hash tables", 1974). Places are hashes
-//! already, so the slot of a place follows from its position in the page's range, and a lookup usually reads one cache line.
+//! The index of one page: a hash table that keeps its key hashes in order (Amble and Knuth, "Ordered hash tables", 1974). They are uniformly distributed
+//! already, so the slot of a key hash follows from its position in the page's range, and a lookup usually reads one cache line.
 
 use std::ops::RangeInclusive;
 
-/// The table grows when more than 7 of 8 slots are used, and then has 4 slots for every 3 places.
+/// The table grows when more than 7 of 8 slots are used, and then has 4 slots for every 3 key hashes.
 const LOAD_MAX: (usize, usize) = (7, 8);
 const LOAD_NEW: (usize, usize) = (3, 4);
-/// Slots reserved behind the last home, for places that were displaced from there.
+/// Slots reserved behind the last home, for key hashes that were displaced from there.
 const OVERFLOW: usize = 8;
 /// After this many slots a search becomes a binary one.
 const PROBES_MAX: usize = 16;
 
-/// A place and the offset of its row. Packed, because padding would cost four bytes for each entry.
+/// A key hash and the offset of its row. Packed, because padding would cost four bytes for each entry.
 #[derive(Clone, Copy)]
 #[repr(C, packed(4))]
 struct Slot {
@@ -27,18 +27,18 @@ impl Slot {
     }
 }
 
-/// Offsets by place. Used slots are sorted by place, and no empty slot lies between a place and its home.
+/// Offsets by key hash. Used slots are sorted by key hash, and no empty slot lies between a key hash and its home.
 pub(super) struct Slots {
     slots: Vec<Slot>,
     range: RangeInclusive<u64>,
     homes: usize,
-    /// Homes per place, as a fixed-point number with 64 fractional bits.
+    /// Homes per key hash, as a fixed-point number with 64 fractional bits.
     scale: u128,
     len: usize,
 }
 
 impl Slots {
-    /// An empty table with room for `len` places of this range.
+    /// An empty table with room for `len` key hashes of this range.
     pub fn new(range: RangeInclusive<u64>, len: usize) -> Slots {
         let homes = len * LOAD_NEW.1 / LOAD_NEW.0 + 2;
         let scale = ((homes as u128) << 64) / (u128::from(range.end() - range.start()) + 1);
@@ -59,12 +59,12 @@ impl Slots {
         ((u128::from(key_hash.saturating_sub(*self.range.start())) * self.scale) >> 64) as usize
     }
 
-    /// The slot that has this place, or at which it belongs.
+    /// The slot that has this key hash, or at which it belongs.
     fn seek(&self, key_hash: u64) -> usize {
         let home = self.home(key_hash);
         let tail = self.slots.get(home..).unwrap_or_default();
         let is_before = |slot: &Slot| key_hash > { slot.key_hash };
-        // A joining member gets its entries in order of place, so they crowd into a few homes of its last page.
+        // A joining member gets its entries in order of key hash, so they crowd into a few homes of its last page.
         let near = tail.iter().take(PROBES_MAX).take_while(|slot| is_before(slot)).count();
         home + if near < PROBES_MAX { near } else { tail.partition_point(is_before) }
     }
@@ -81,13 +81,13 @@ impl Slots {
         self.find(key_hash).map(|(_, offset)| offset)
     }
 
-    /// Places and offsets from `first` on, in order.
+    /// Key hashes and offsets from `first` on, in order.
     pub fn from(&self, first: u64) -> impl Iterator<Item = (u64, u32)> {
         let slots = self.slots.get(self.seek(first)..).unwrap_or_default();
         slots.iter().filter(|slot| slot.is_used()).map(|slot| (slot.key_hash, slot.offset))
     }
 
-    /// Sets the offset of a place of this table's range.
+    /// Sets the offset of a key hash of this table's range.
     pub fn insert(&mut self, key_hash: u64, offset: u32) {
         if let Some((at, _)) = self.find(key_hash) {
             self.slots[at].offset = offset;
@@ -101,7 +101,7 @@ impl Slots {
         self.add(key_hash, offset);
     }
 
-    /// Adds a place that the table lacks, and moves the larger ones behind it up to the next empty slot.
+    /// Adds a key hash that the table lacks, and moves the larger ones behind it up to the next empty slot.
     pub fn add(&mut self, key_hash: u64, offset: u32) {
         self.len += 1;
         let (at, mut moving) = (self.seek(key_hash), Slot { key_hash, offset });
@@ -117,7 +117,7 @@ impl Slots {
         self.slots.push(moving);
     }
 
-    /// Removes a place and returns its offset.
+    /// Removes a key hash and returns its offset.
     pub fn remove(&mut self, key_hash: u64) -> Option<u32> {
         let (mut gap, offset) = self.find(key_hash)?;
         while let Some(&next) =

@@ -72,7 +72,7 @@ struct Change {
 pub(super) struct Undo {
     /// The difference of the tree's sums.
     pub delta: Delta,
-    /// By place the state that each key changed since had in that second. None if it had no entry.
+    /// By key hash the state that each key changed since had in that second. None if it had no entry.
     pub earlier: Vec<(u64, Option<KeyState>)>,
 }
 
@@ -81,9 +81,9 @@ pub(super) struct Undo {
 pub(super) struct Timeline {
     /// By second the sum of the hashes that its changes added, less those that they removed.
     sums: BTreeMap<u32, u128>,
-    /// The changes by place and second.
+    /// The changes by key hash and second.
     log: ChangeLog<Change>,
-    /// Places of the changes of each second. Some of these changes may have been dropped from the log since.
+    /// Key hashes of the changes of each second. Some of these changes may have been dropped from the log since.
     by_second: BTreeMap<u32, Vec<u64>>,
     /// Changes in the log by which an entry was removed for good.
     logged_removals: usize,
@@ -239,7 +239,7 @@ impl Timeline {
         }
     }
 
-    /// `is_listed`: `by_second` has the place already.
+    /// `is_listed`: `by_second` has the key hash already.
     fn log_change(&mut self, key_hash: u64, second: u32, change: Change, is_listed: bool) {
         if second <= self.horizon {
             return;
@@ -271,7 +271,7 @@ impl Timeline {
         settled.0 >= self.horizon && settled.0 >= self.last_lost
     }
 
-    /// The changes after the second `settled`, by place and then by second.
+    /// The changes after the second `settled`, by key hash and then by second.
     fn changes_after(&self, settled: Second) -> Vec<(u64, &Change)> {
         let later = || self.by_second.range(settled.0.saturating_add(1)..);
         if later().map(|(_, key_hashes)| key_hashes.len()).sum::<usize>() > self.log.len() / SCAN_SHARE {
@@ -313,7 +313,7 @@ impl Timeline {
         undo
     }
 
-    /// The place of a key of which the log knows this version.
+    /// The hash of a key of which the log knows this version.
     pub fn find(&self, id: RumorId) -> Option<u64> {
         let knows = |c: &Change| {
             c.after.tag == id.tag || c.replaced_tag == id.tag || c.before.is_some_and(|f| f.tag == id.tag)

@@ -1,15 +1,15 @@
-//! The places whose entries changed since they were last saved: each once, in the order of its first change.
+//! The key hashes whose entries changed since they were last saved: each once, in the order of its first change.
 
 use std::collections::{BTreeSet, VecDeque};
 
-/// The queue of places whose entries are to be saved.
+/// The queue of key hashes whose entries are to be saved.
 #[derive(Default)]
 pub(super) struct Unsaved {
     queue: VecDeque<u64>,
     waiting: BTreeSet<u64>,
     changes_made: u64,
     taken: u64,
-    /// When this many places wait, further removals are not noted. A restart then finds entries that have ended, and drops them.
+    /// When this many key hashes wait, further removals are not recorded. A restart then finds entries that have ended, and drops them.
     removals_max: usize,
 }
 
@@ -18,7 +18,7 @@ impl Unsaved {
         Unsaved { removals_max, ..Unsaved::default() }
     }
 
-    /// Notes that the entry at this place changed or, with `removed`, is gone.
+    /// Records that the entry at this key hash changed or, with `removed`, is gone.
     pub fn record(&mut self, key_hash: u64, removed: bool) {
         if removed && self.waiting.len() >= self.removals_max && !self.waiting.contains(&key_hash) {
             return;
@@ -29,7 +29,7 @@ impl Unsaved {
         }
     }
 
-    /// Takes the place that has waited longest.
+    /// Takes the key hash that has waited longest.
     pub fn take(&mut self) -> Option<u64> {
         let key_hash = self.queue.pop_front()?;
         self.waiting.remove(&key_hash);
@@ -37,7 +37,7 @@ impl Unsaved {
         Some(key_hash)
     }
 
-    /// How many places were noted so far, and how many were taken. A place noted now has been taken when the second count reaches the
+    /// How many key hashes were recorded so far, and how many were taken. A key hash recorded now has been taken when the second count reaches the
     /// current first one.
     pub fn counts(&self) -> (u64, u64) {
         (self.changes_made, self.taken)

@@ -25,7 +25,7 @@ fn span(first: u16, last: u16) -> (u64, u64) {
 }
 
 impl View<'_> {
-    /// The keys changed since whose places are from `first` to `last`, both included.
+    /// The keys changed since whose key hashes are from `first` to `last`, both included.
     fn changed(&self, first: u64, last: u64) -> &[(u64, Option<KeyState>)] {
         let from = self.undo.earlier.partition_point(|(key_hash, _)| *key_hash < first);
         let rest = self.undo.earlier.get(from..).unwrap_or_default();

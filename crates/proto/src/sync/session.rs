@@ -141,7 +141,7 @@ impl Session {
         Mono(self.next_burst_at.0.saturating_sub((BURST_INTERVAL * (BURST - 1)).as_nanos() as u64))
     }
 
-    /// Notes a request that leaves under the next number.
+    /// Records a request that leaves under the next number.
     fn record_sent(&mut self, now: Mono, request: Request) {
         self.requests.insert(self.seq, request);
         self.seq = self.seq.wrapping_add(1);

@@ -42,7 +42,7 @@ pub trait StreamSource {
     fn namesakes(&mut self, _id: RumorId, _of: &Record) -> Vec<Record> {
         Vec::new()
     }
-    /// The page of members or entries that begins at the place `from`. It has at most `bytes_max` bytes, but at least one record unless
+    /// The page of members or entries that begins at the key hash `from`. It has at most `bytes_max` bytes, but at least one record unless
     /// none is left.
     fn page(&mut self, tree: Tree, from: u64, bytes_max: usize) -> Page;
 }
@@ -146,7 +146,7 @@ impl Transfer {
         }
     }
 
-    /// Asks the member at `address` by PULL for all members or entries from the place `cursor` on. If a PULL of the same kind is still
+    /// Asks the member at `address` by PULL for all members or entries from the key hash `cursor` on. If a PULL of the same kind is still
     /// under way, it has stalled, and its stream is closed.
     pub fn pull(&mut self, now: Now, tree: Tree, address: SocketAddr, cursor: u64, roster: &Roster) {
         if let Some(stalled) = take_out(&mut self.pulls, &tree) {

@@ -156,7 +156,7 @@ impl Transfer {
         None
     }
 
-    /// Turns what a stream does next into an action, and notes it in the stream's state.
+    /// Turns what a stream does next into an action, and records it in the stream's state.
     fn act(&mut self, now: Now, stream: StreamId, s: &mut Stream, next: NextStep) -> Option<TransferAction> {
         match next {
             NextStep::Frame(message) => {

@@ -77,7 +77,7 @@ pub(super) struct Stream {
     taken: Option<(RumorId, Arc<[u8]>)>,
     /// The number of the turn in which this stream last sent a piece; the stream with the smallest one has waited longest.
     pub(super) turn: u64,
-    /// The PULL that is served on this stream: which records, and the place from which the next page begins.
+    /// The PULL that is served on this stream: which records, and the key hash from which the next page begins.
     pub(super) pull_served: Option<(Tree, u64)>,
     /// Records that this member asked for on this stream.
     pub(super) requested: BTreeSet<RumorId>,

@@ -62,7 +62,7 @@ pub(super) fn ids_of_bucket(bucket: u16) -> RangeInclusive<RumorId> {
 }
 
 impl Transfer {
-    /// Notes that `from` announced a record that is missing here and too large for a datagram (`R6`). `repair`: it did so in an
+    /// Records that `from` announced a record that is missing here and too large for a datagram (`R6`). `repair`: it did so in an
     /// anti-entropy session. If `limits.wants_max` records are missing already, further ones of rumors are left to anti-entropy, and those of
     /// a session wait.
     pub fn handle_announced(&mut self, now: Now, from: MemberId, id: RumorId, repair: bool, roster: &Roster) {

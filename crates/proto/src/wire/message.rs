@@ -171,7 +171,7 @@ pub struct ListTag {
 }
 
 impl ListTag {
-    /// Describes the record at this place (hash of its key or name) with this hash of its version.
+    /// Describes the record with this hash of its key or name, and with this hash of its version.
     pub fn new(key_hash: u64, version: u32) -> ListTag {
         ListTag { bucket: RecordHasher::bucket(key_hash), tag: RecordHasher::tag(key_hash), version }
     }
@@ -188,14 +188,14 @@ pub struct ListRange {
     pub tags: Vec<ListTag>,
 }
 
-/// A part of the complete list of members or entries, in the order of their places (hashes of names or keys).
+/// A part of the complete list of members or entries, in the order of the hashes of their names or keys.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Page {
     /// Whether it holds members or entries.
     pub tree: Tree,
-    /// The place at which this page begins.
+    /// The key hash at which this page begins.
     pub from: u64,
-    /// The place at which the next page begins.
+    /// The key hash at which the next page begins.
     pub next: u64,
     /// Whether this is the last page.
     pub last: bool,
@@ -312,10 +312,10 @@ messages! {
             /// Other living members, from which the newcomer may pull the lists.
             peers: Vec<(MemberId, SocketAddr)> as Rest<PEERS_MAX>,
         },
-        /// Asks for all members or entries from a place on; answered by PAGEs. 12 B.
+        /// Asks for all members or entries from a key hash on; answered by PAGEs. 12 B.
         13 "pull" Pull {
             tree: Tree,
-            /// The place at which to begin.
+            /// The key hash at which to begin.
             cursor: u64,
         },
         /// Answers PULL with a part of the list.

@@ -61,7 +61,7 @@ const SECOND_SLACK: Duration = Duration::from_millis(1_100);
 /// Datagrams that the kernel did not take are tried again after this.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
 
-/// Why the driver woke. Datagrams and deadlines are not noted, because the driver checks them each time.
+/// Why the driver woke. Datagrams and deadlines are not recorded, because the driver checks them each time.
 #[derive(Default)]
 struct Woken {
     stream: Option<Box<StreamEvent>>,
@@ -119,7 +119,7 @@ struct Buffers {
     gathered: Vec<u8>,
     /// What the state machine asks for, and where the bytes of each lie in `gathered`.
     outputs: Vec<(Output, Range<usize>)>,
-    /// What the state machine has for the logs of messages.
+    /// The engine's outputs for the messenger.
     for_messenger: Vec<FromEngine>,
     output: Vec<u8>,
     sealed: Vec<u8>,

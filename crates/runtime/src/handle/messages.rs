@@ -11,7 +11,7 @@ use super::Handle;
 use crate::error::Error;
 
 impl Handle {
-    /// Any call of the logs, by which all messages go. What has no method of its own goes here.
+    /// Calls the messenger under its lock, then writes the queued frames. Calls without a method of their own use this.
     ///
     /// # Errors
     /// [`Error::Stopped`]; [`Error::Failed`] if it panicked, now or before.
@@ -19,7 +19,7 @@ impl Handle {
         self.messages.with_messenger(call)
     }
 
-    /// Like [`Handle::with_messenger`], but what the call queues leaves with the next [`Handle::flush_messages`].
+    /// Like [`Handle::with_messenger`], but queued frames are only written by the next [`Handle::flush_messages`].
     ///
     /// # Errors
     /// As [`Handle::with_messenger`].
@@ -30,20 +30,20 @@ impl Handle {
         self.messages.with_messenger_deferred(call)
     }
 
-    /// Finds the member of this name, and calls the logs with it, as [`Handle::with_messenger_deferred`] does.
+    /// Resolves a member name in the engine, then calls the messenger with that member as [`Handle::with_messenger_deferred`] does.
     ///
     /// # Errors
-    /// [`Error::Call`]: unknown member, and what the call refuses; [`Error::Stopped`].
+    /// [`Error::Call`]: unknown member, or the error of `call`; [`Error::Stopped`].
     pub fn call_member<R: PartialEq>(
         &self,
         name: &str,
         call: impl Fn(&mut Messenger, Mono, &Member) -> Result<R, CallError>,
     ) -> Result<R, Error> {
-        // The logs learn a moment later that a member is gone, and would still take the message.
+        // The messenger's view lags behind the engine, so it would still accept a message for a member that is gone.
         let member = self.shared.with(|gossip, _| gossip.request_target(name))??;
         let mut called = self.with_messenger_deferred(|messenger, now| call(messenger, now, &member))?;
         if called == Err(CallError::UnknownMember) {
-            // The member has joined just now, or this is the first message, before which the logs know no members.
+            // The member has just joined, or this is the first message and the messenger has no view yet.
             self.messages.refresh_view();
             called = self.with_messenger_deferred(|messenger, now| call(messenger, now, &member))?;
         }
@@ -79,8 +79,8 @@ impl Handle {
         self.with_messenger(|messenger, now| messenger.flush(now, &self.messages.seal))
     }
 
-    /// Waits until all members that live now hold the message that this member has published under this number. `Event::Confirmed` with the
-    /// returned number follows, at the latest after `timeout`.
+    /// Waits until all live members have the message that was published under this number. `Event::Confirmed` with the returned number
+    /// follows, at the latest after `timeout`.
     ///
     /// # Errors
     /// [`Error::Call`]: too many waits; [`Error::Stopped`].
@@ -91,8 +91,8 @@ impl Handle {
         Ok(wait.ok_or(CallError::TooMany { what: "waits for confirmation", max })?)
     }
 
-    /// Asks every living member with these tags; `Event::AnswerReceived` and `Event::QueryEnded` with the returned number
-    /// follow. `message` is the payload with its trace context, which may be empty.
+    /// Queries every live member with these tags. `Event::AnswerReceived` and `Event::QueryEnded` with the returned number follow.
+    /// `message` is the payload with its trace context, which may be empty.
     ///
     /// # Errors
     /// [`Error::Call`]: topic, payload, tags, too many, left; [`Error::Stopped`].
@@ -104,7 +104,7 @@ impl Handle {
         timeout: Duration,
     ) -> Result<u32, Error> {
         let members = self.shared.with(|gossip, _| gossip.query_targets(filter))??;
-        // The logs then hear of each of these members that is gone later.
+        // With a current view, the messenger is notified of each of these members that exits later.
         self.messages.refresh_view();
         let seal = &self.messages.seal;
         Ok(self.with_messenger(|messenger, now| {
@@ -112,13 +112,13 @@ impl Handle {
         })??)
     }
 
-    /// Refuses requests and queries of others from now on, because this member leaves within `timeout`. [`Handle::leave`] does so too, but may
-    /// begin later. Returns whether answers to others or messages of this member are under way.
+    /// Rejects incoming requests and queries from now on, because this member leaves within `timeout`. [`Handle::leave`] does so too, but
+    /// may start later. Returns whether answers or messages of this member are still in flight.
     ///
     /// # Errors
     /// [`Error::Stopped`].
     pub fn begin_leave(&self, timeout: Duration) -> Result<bool, Error> {
-        // Under the lock of the state machine, so that it does not hear that all is finished before it hears that something is under way.
+        // The engine's lock is held so that the engine cannot receive "finished" before "busy".
         self.update(|gossip, now| {
             let is_busy = self.with_messenger_deferred(|messenger, now| messenger.leave(now, timeout))?;
             self.messages
@@ -129,12 +129,12 @@ impl Handle {
         })?
     }
 
-    /// Takes bytes read from a stream that the listener adopted. False if they are malformed: the listener must then close the stream.
+    /// Handles bytes read from a stream that the listener adopted. False if they are malformed: the listener must then close the stream.
     pub fn received(&self, stream: u32, bytes: &[u8]) -> bool {
         self.messages.received(stream, bytes)
     }
 
-    /// Tells that a stream that the listener adopted is closed.
+    /// Reports that a stream that the listener adopted is closed.
     pub fn stream_closed(&self, stream: u32) {
         self.messages.stream_closed(stream);
     }

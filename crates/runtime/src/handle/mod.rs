@@ -131,7 +131,7 @@ impl Handle {
         let process = lock(&self.shared.process).clone();
         let is_busy = self.begin_leave(timeout);
         let begun = self.update(|gossip, now| gossip.leave(now, timeout));
-        // An answer to others may need the logs.
+        // An answer to a peer may need the messenger.
         if !matches!(is_busy, Ok(true)) {
             let _ = self.messages.with_messenger(|messenger, _| messenger.close());
         }

@@ -12,7 +12,7 @@ use crate::seal::{Cause, FrameOpener, Sealer};
 pub(super) const HAS_DIGEST: u8 = 0x80;
 /// Bytes of the field before a frame that says how long it is.
 const LENGTH_BYTES: usize = 4;
-/// Room is made for this many times as many bytes as have come of a frame or chunk.
+/// The buffer for a partial frame or chunk grows by this multiple of the bytes received so far.
 const GROWTH: usize = 3;
 
 /// Splits the bytes of a stream into frames and the chunks behind them.
@@ -20,7 +20,7 @@ pub(crate) struct Frames {
     opener: FrameOpener,
     /// Longest plain frame, header included.
     frame_bytes_max: usize,
-    /// The part that has come of a frame or chunk that is not whole yet.
+    /// The received part of an incomplete frame or chunk.
     rest: Vec<u8>,
     frame: Vec<u8>,
     chunk: Option<Announced>,
@@ -41,7 +41,7 @@ impl Frames {
         Frames { opener, frame_bytes_max, rest: Vec::new(), frame: Vec::new(), chunk: None, digest: None }
     }
 
-    /// Splits what was read. `each` says whether a chunk follows its frame. Only what comes in parts is copied together.
+    /// Splits received bytes. `each` returns whether a chunk follows its frame. Only pieces that span several reads are copied.
     ///
     /// # Errors
     /// Close the stream. The cause is none if `each` has failed.
@@ -84,7 +84,7 @@ impl Frames {
         if !left.is_empty() {
             let length = self.length(sealer, if self.rest.is_empty() { left } else { &self.rest })?;
             let come = self.rest.len() + left.len();
-            // Memory grows with what has come, not with what is announced.
+            // Memory grows with the bytes received, not with the announced length.
             let room = length.unwrap_or(0).saturating_sub(come).min(come * GROWTH);
             self.rest.reserve_exact(left.len() + room);
             self.rest.extend_from_slice(left);
@@ -109,7 +109,7 @@ impl Frames {
         Ok(body)
     }
 
-    /// Length of the frame or chunk that begins here, with the field that says the length of a frame. `None` if that has not come yet.
+    /// Length of the frame or chunk that starts here, including a frame's length prefix. `None` if the prefix is incomplete.
     fn length(&self, sealer: &Sealer, bytes: &[u8]) -> Result<Option<usize>, Cause> {
         if let Some(announced) = self.chunk {
             return Ok(Some(announced.bytes));

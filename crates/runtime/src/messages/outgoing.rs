@@ -27,9 +27,9 @@ use crate::stream::handshake::{self, Opened};
 
 /// Time to connect, and time for the other end to prove itself.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time without progress while something waits.
+/// Longest time without write progress while data is queued.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Most pieces that are sealed and not written yet, and most frames that are taken at once.
+/// Most pieces that are sealed but not yet written, and most frames taken from the messenger in one batch.
 const READY_MAX: usize = 32;
 const FRAMES_MAX: usize = 1_024;
 /// Most bytes that are sealed and not written yet, unless a single frame with its chunk is longer.
@@ -60,7 +60,7 @@ struct Writer {
     ready: VecDeque<Piece>,
     /// Bytes of the first piece that are written.
     gone: usize,
-    /// Whether the socket takes no more at the moment.
+    /// Whether the last write would have blocked.
     is_full: bool,
 }
 
@@ -72,13 +72,13 @@ pub(super) struct Outgoing {
     socket: TcpStream,
     keys: StreamKeys,
     writer: Mutex<Writer>,
-    /// Asks the stream's task to write or to close.
+    /// Wakes the stream's task to write or to close.
     kick: Notify,
     closing: AtomicBool,
 }
 
 impl Writer {
-    /// Takes frames that wait from the logs, and seals them.
+    /// Takes queued frames from the messenger and seals (encrypts) them.
     fn fill(&mut self, messages: &Messages, out: &Outgoing) -> io::Result<()> {
         let mut bytes: usize = self.ready.iter().map(Piece::len).sum();
         let mut pieces = self.ready.len();
@@ -129,7 +129,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes until nothing waits or the socket takes no more.
+    /// Writes until the queue is empty or the socket would block.
     fn push(&mut self, messages: &Messages, out: &Outgoing) -> io::Result<()> {
         loop {
             self.fill(messages, out)?;
@@ -170,7 +170,7 @@ impl Writer {
 }
 
 impl Outgoing {
-    /// Writes what waits, from the thread that calls. What the socket does not take is left to the stream's task.
+    /// Writes queued frames on the calling thread. If the socket would block, the stream's task writes the rest.
     pub(super) fn write(&self, messages: &Messages) {
         let mut writer = lock(&self.writer);
         if writer.is_full {
@@ -185,7 +185,7 @@ impl Outgoing {
         }
     }
 
-    /// Has the stream's task write what waits.
+    /// Wakes the stream's task to write the queued frames.
     pub(super) fn wake(&self) {
         self.kick.notify_one();
     }
@@ -280,7 +280,7 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     });
     let opened = messages.with_messenger(|messenger, now| {
         messenger.handle_opened(now, peer.id, stream, &answer)?;
-        // This stream is entered only now, because a newer one may have been opened meanwhile, which it must not replace.
+        // The stream is registered only after the messenger accepts it, because it must not replace a newer one.
         lock(&messages.outgoing).insert(peer.id, Arc::clone(&out));
         Ok::<(), Malformed>(())
     });
@@ -299,7 +299,7 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     let _ = messages.with_messenger(|messenger, now| messenger.handle_closed(now, peer.id, stream));
 }
 
-/// A stream whose receiver has answered.
+/// A stream whose handshake is complete.
 struct Connected {
     socket: TcpStream,
     sealer: FrameSealer,

@@ -26,7 +26,7 @@ impl Window {
         self.next - 1 - counter >= WINDOW || self.word(counter) & bit(counter) != 0
     }
 
-    /// Notes that this counter was seen.
+    /// Records that this counter was seen.
     pub(super) fn mark(&mut self, counter: u64) {
         if counter >= self.next {
             let (last, now) = (self.next.saturating_sub(1) / 64, counter / 64);

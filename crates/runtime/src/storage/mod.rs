@@ -130,7 +130,7 @@ impl DiskStore {
         Ok(log)
     }
 
-    /// Notes that this log is the store's file from now on.
+    /// Records that this log is the store's file from now on.
     fn begin(&mut self, log: &Log) {
         self.rewrite_at = log.end * 2 + SLACK_BYTES;
         // This also holds for a file that was there: the process that renamed it may have been killed before the sync.

@@ -5,8 +5,8 @@
 //! 1 own        no key -> generation u64 | id u64 | incarnation u64 | clock u64 | seen u64 | name
 //! 2 history    no key -> (id u64 | second u32)*
 //! 3 member     name -> generation u64 | id u64 | incarnation u64 | liveness u8 | family u8 (4, 6) | ip | port u16
-//! 4 entry      place u64 -> stamp u64 | writer u64 | flags u8 (1 tombstone, 2 ttl) | [ttl u64] | key length u16 | key | value
-//! 5 no member  name ->       6 no entry  place u64 ->
+//! 4 entry      key hash u64 -> stamp u64 | writer u64 | flags u8 (1 tombstone, 2 ttl) | [ttl u64] | key length u16 | key | value
+//! 5 no member  name ->       6 no entry  key hash u64 ->
 //! ```
 
 use std::collections::HashMap;
@@ -100,7 +100,7 @@ pub(super) struct Index {
     entries: HashMap<u64, u64, BuildHasherDefault<AsIs>>,
 }
 
-/// Uses the place of an entry in the Merkle tree as its hash, because it is a hash already.
+/// Uses the key hash of an entry as its hash in the table, because it is a hash already.
 #[derive(Default)]
 struct AsIs(u64);
 

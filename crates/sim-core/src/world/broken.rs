@@ -42,7 +42,7 @@ impl Broken {
 }
 
 impl World {
-    /// Whether the broken rule keeps this wish of the message logs from the state machine.
+    /// Whether the broken rule keeps this wish of the messenger from the state machine.
     pub(super) fn drops_wish(&self, wish: &ToEngine) -> bool {
         matches!(
             (self.broken, wish),
@@ -50,7 +50,7 @@ impl World {
         )
     }
 
-    /// Whether it keeps this datagram from the message logs of a host.
+    /// Whether it keeps this datagram from the messenger of a host.
     pub(super) fn drops_messenger_datagram(&self, host: usize, from: MemberId, message: &[u8]) -> bool {
         let is_peer = |gossip: &Gossip| gossip.peers().iter().any(|peer| peer.id == from);
         match self.broken {

@@ -62,14 +62,14 @@ impl Checker {
         self.audit_every = steps.max(AUDIT_EVERY);
     }
 
-    /// Notes a violation.
+    /// Records a violation.
     pub fn fail(&mut self, what: String) {
         if self.failures.len() < 100 {
             self.failures.push(what);
         }
     }
 
-    /// Notes that the process of a host has started, so that what its predecessor reported does not count any more.
+    /// Records that the process of a host has started, so that what its predecessor reported does not count any more.
     pub fn started(&mut self, host: usize) {
         self.beliefs[host].clear();
         self.own[host] = (MemberId::NONE, Incarnation(0));

@@ -77,7 +77,7 @@ impl Disk {
         }
     }
 
-    /// Notes that the process has ended. A batch that was being written may be on the disk afterwards or not.
+    /// Records that the process has ended. A batch that was being written may be on the disk afterwards or not.
     pub(super) fn crash(&mut self) {
         if let Some(batch) = self.under_way.take()
             && self.rng.chance(0.5)

@@ -45,7 +45,7 @@ pub(super) enum SimEvent {
     Vacant { host: usize, runs: u64, look: SeedCheck },
     /// A host has found that the process of a member has ended.
     Gone { host: usize, runs: u64, id: MemberId },
-    /// The message logs of a host have something to do.
+    /// The messenger of a host has something to do.
     MessengerTick(usize),
     /// A host opens a stream of messages.
     MessageDial { host: usize, runs: u64, peer: Peer, stream: u64, since: Mono },

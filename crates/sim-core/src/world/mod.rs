@@ -75,7 +75,7 @@ pub type Meddler = Box<dyn FnMut(Way, &mut Vec<u8>)>;
 pub enum Way {
     Datagram,
     Frame,
-    /// A frame between message logs, or the text of a chunk.
+    /// A frame between messengers, or the text of a chunk.
     Messengers,
 }
 

@@ -41,7 +41,7 @@ impl From<ExchangeEvent<'_>> for RequestEvent {
 }
 
 impl World {
-    /// Finds a member, and calls the logs of a host with it. None if the process is down, or if the call is refused.
+    /// Finds a member, and calls the messenger of a host with it. None if the process is down, or if the call is refused.
     fn call_member<R>(
         &mut self,
         host: usize,

@@ -34,7 +34,7 @@ impl World {
         }
     }
 
-    /// Prints what happens to the logs of messages of this host, and to their streams.
+    /// Prints what happens to the messenger of this host, and to its streams.
     pub(super) fn print_logs(&self, host: usize, text: impl FnOnce() -> String) {
         if self.watched == Some(host) {
             println!("{} {} logs: {}", seconds(self.now), World::name(host), text());

@@ -103,7 +103,7 @@ struct Round {
 /// The rounds of this member, and the stamps that all members have reserved here.
 #[derive(Default)]
 pub(super) struct Updates {
-    /// By the place (hash) of the key. Each has a lock, so the limit on locks bounds them.
+    /// By the key hash. Each has a lock, so the limit on locks bounds them.
     rounds: BTreeMap<u64, Round>,
     reservations: Reservations,
     /// No round is due before this time.

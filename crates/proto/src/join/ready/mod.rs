@@ -136,7 +136,7 @@ impl Readiness {
         self.refused_until > Second(0)
     }
 
-    /// Notes that the entries are no longer complete and are pulled again.
+    /// Records that the entries are no longer complete and are pulled again.
     pub(super) fn reset(&mut self, now: Now) {
         (self.ready, self.lacks_room) = (false, false);
         self.incomplete_at = now;
@@ -171,7 +171,7 @@ impl Join {
         self.is_ready() || self.readiness.serves && self.phase == Phase::Founder
     }
 
-    /// Notes whether a process may run at any seed. `is_vacant`: both ports of this address refuse.
+    /// Records whether a process may run at any seed. `is_vacant`: both ports of this address refuse.
     pub fn record_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
         let readiness = &mut self.readiness;
         if self.phase != Phase::Founder || self.awaits_seeds || readiness.ready || readiness.serves {
@@ -185,14 +185,14 @@ impl Join {
         readiness.serves = readiness.vacant_since + SEEDS_TIMEOUT <= now && readiness.unjoinable_until <= now;
     }
 
-    /// Notes that this member is one of its own seeds. It may have learnt the others only now, so it looks for them before it is ready alone.
+    /// Records that this member is one of its own seeds. It may have learnt the others only now, so it looks for them before it is ready alone.
     pub(super) fn become_seed(&mut self, now: Mono) {
         if !std::mem::replace(&mut self.is_seed, true) {
             self.readiness.since = now;
         }
     }
 
-    /// Notes what the name service said of the seeds.
+    /// Records what the name service said of the seeds.
     pub(super) fn record_seeds(&mut self, now: Mono, roster: &Roster) {
         if self.seeds.names_me(roster.me().address()) {
             self.become_seed(now);
@@ -201,7 +201,7 @@ impl Join {
         self.readiness.unlisted_since = if self.seeds.are_unlisted() { since } else { Mono::FAR };
     }
 
-    /// Notes that another member could compare its entries with those of this one, so anti-entropy brings what is missing.
+    /// Records that another member could compare its entries with those of this one, so anti-entropy brings what is missing.
     pub fn record_comparable(&mut self) {
         self.readiness.comparable = true;
     }
@@ -256,14 +256,14 @@ impl Join {
         if is_young { passed as u8 } else { self.settle_secs }
     }
 
-    /// Notes whether another member is ready, which it has told in a comparison or with a list.
+    /// Records whether another member is ready, which it has told in a comparison or with a list.
     pub fn record_other(&mut self, id: MemberId, is_ready: bool) {
         if !self.readiness.ready {
             self.readiness.others.record(id, is_ready);
         }
     }
 
-    /// Notes an entry that has come from another member.
+    /// Records an entry that has come from another member.
     pub fn record_entry(&mut self, stamp: Stamp) {
         if !self.readiness.ready {
             self.readiness.whole_from = self.readiness.whole_from.max(stamp.second());
@@ -272,7 +272,7 @@ impl Join {
 
     /// Whether this member is ready, but may not have had all versions up to the second `settled`.
     pub fn is_too_new(&self, now: Now, settled: Second) -> bool {
-        // A later second than this was noted before the wall clock was set back.
+        // A later second than this was recorded before the wall clock was set back.
         let latest = now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32);
         self.readiness.ready && settled < self.readiness.whole_from && self.readiness.whole_from <= latest
     }
@@ -282,7 +282,7 @@ impl Join {
         self.readiness.others.is_ready(id)
     }
 
-    /// Notes that all entries were pulled, the last ones from this member. `is_vouched`: all came from members that were ready.
+    /// Records that all entries were pulled, the last ones from this member. `is_vouched`: all came from members that were ready.
     pub(super) fn handle_pulled(&mut self, from: MemberId, is_vouched: bool) {
         if is_vouched {
             self.become_ready();
@@ -291,7 +291,7 @@ impl Join {
         }
     }
 
-    /// Notes that this member's entries as of the second `settled` equal those of another one.
+    /// Records that this member's entries as of the second `settled` equal those of another one.
     pub fn handle_match(&mut self, now: Now, with: MemberId, settled: Second, how: Matched) {
         if !self.is_settled() || self.readiness.ready || settled < self.readiness.refused_until {
             return;
@@ -342,7 +342,7 @@ impl Join {
         self.readiness.others.take_due(now, self.readiness.answer_rate, roster, rng)
     }
 
-    /// Notes that an entry was refused because its stamp is ahead of this member's clock. A newcomer is not ready before it has the entry.
+    /// Records that an entry was refused because its stamp is ahead of this member's clock. A newcomer is not ready before it has the entry.
     pub fn handle_refused_ahead(&mut self, stamp: Stamp) {
         if !self.readiness.ready {
             self.readiness.refused_until = self.readiness.refused_until.max(stamp.second());
@@ -361,7 +361,7 @@ impl Join {
         self.readiness.lacks_room
     }
 
-    /// Notes a sign of other members that this one cannot join, because of a wrong key or clock. A founder then becomes ready later. A
+    /// Records a sign of other members that this one cannot join, because of a wrong key or clock. A founder then becomes ready later. A
     /// member that is ready already stays so, because strangers must not be able to stop it.
     pub fn record_unjoinable(&mut self, now: Mono) {
         self.readiness.unjoinable_until = now + UNJOINABLE_DELAY;

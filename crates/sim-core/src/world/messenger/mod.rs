@@ -1,5 +1,5 @@
-//! Carries broadcasts and direct messages between hosts, as the runtime does. Each host keeps the messages of its member in logs ([`Messenger`])
-//! and sends them over streams to the logs of other hosts.
+//! Carries broadcasts and direct messages between hosts, as the runtime does. Each host keeps the messages of its member in a [`Messenger`]
+//! and sends them over streams to the messengers of other hosts.
 
 mod trouble;
 
@@ -41,13 +41,13 @@ const BREAK_CHANCE: f64 = 0.3;
 /// Time to hand something from one thread of a process to another.
 const HAND_OVER: Duration = Duration::from_micros(20);
 
-/// The message logs of one host, and when they have to be called.
+/// The messenger of one host, and when it has to be called.
 pub(super) struct HostMessenger {
     pub messenger: Messenger,
     /// Time of the next [`World::log_turn`] that is scheduled.
     due: Mono,
     view_changed: bool,
-    /// When the logs last got the list of living members; none until the first message.
+    /// When the messenger last got the list of living members; none until the first message.
     view_read_at: Option<Mono>,
 }
 
@@ -76,7 +76,7 @@ struct End {
     host: usize,
     runs: u64,
     id: MemberId,
-    /// The number by which the logs of this host know the stream.
+    /// The number by which the messenger of this host knows the stream.
     stream: u64,
 }
 
@@ -104,7 +104,7 @@ struct MessageStream {
     drains: bool,
 }
 
-/// All streams between message logs.
+/// All streams between messengers.
 #[derive(Default)]
 pub(super) struct MessageStreams {
     all: BTreeMap<u64, MessageStream>,
@@ -189,12 +189,12 @@ impl World {
         self.lock_messenger(host, |messenger, now| messenger.wait_for_delivery(now, number, timeout))?
     }
 
-    /// The message logs of a host. None if its process is down.
+    /// The messenger of a host. None if its process is down.
     pub fn messenger(&self, host: usize) -> Option<&Messenger> {
         self.hosts[host].messenger.as_ref().map(|own| &own.messenger)
     }
 
-    /// Calls the message logs of a host, and carries out what follows. None if the process is down.
+    /// Calls the messenger of a host, and carries out what follows. None if the process is down.
     pub fn lock_messenger<R>(
         &mut self,
         host: usize,
@@ -206,7 +206,7 @@ impl World {
         Some(result)
     }
 
-    /// Writes frames to streams that are ready, passes messages for the state machine on to it, and schedules the next turn of the logs.
+    /// Writes frames to streams that are ready, passes messages for the state machine on to it, and schedules the next tick of the messenger.
     fn follow_messenger(&mut self, host: usize) {
         let Some(own) = self.hosts[host].messenger.as_mut() else { return };
         let (ready, for_engine) = (own.messenger.take_ready(), own.messenger.take_for_engine());
@@ -242,7 +242,7 @@ impl World {
         }
     }
 
-    /// Lets the message logs of a host do what is due, as a task of the runtime does.
+    /// Lets the messenger of a host do what is due, as a task of the runtime does.
     pub(super) fn log_turn(&mut self, host: usize) {
         let (now, stands_still) = (self.now, self.hosts[host].stands_still());
         // If another turn is scheduled, this one is out of date.
@@ -316,7 +316,7 @@ impl World {
         }
     }
 
-    /// Notes that the state machine has reported an event, which may change the list of living members.
+    /// Records that the state machine has reported an event, which may change the list of living members.
     pub(super) fn notify_messenger(&mut self, host: usize, event: &Event) {
         if let Some(own) = self.hosts[host].messenger.as_mut().filter(|_| changes_view(event)) {
             own.view_changed = true;
@@ -343,7 +343,7 @@ impl World {
         });
     }
 
-    /// Passes what the state machine has for the logs on to them.
+    /// Passes what the state machine has for the messenger on to it.
     pub(super) fn handle_engine(&mut self, host: usize) {
         let Some(gossip) = self.hosts[host].gossip.as_mut() else { return };
         let news = gossip.take_for_messages();
@@ -356,7 +356,7 @@ impl World {
         });
     }
 
-    /// Whether a datagram is meant for the message logs.
+    /// Whether a datagram is meant for the messenger.
     pub(super) fn is_for_messenger(plain: &[u8]) -> bool {
         plain.get(HEADER_BYTES).is_some_and(|kind| KINDS.contains(kind))
     }
@@ -372,7 +372,7 @@ impl World {
         }
     }
 
-    /// Opens a stream from a host to a member, whose logs accept or refuse it.
+    /// Opens a stream from a host to a member, whose messenger accepts or refuses it.
     pub(super) fn dial(&mut self, host: usize, runs: u64, peer: Peer, stream: u64, since: Mono) {
         let Some(own) = self.hosts[host].messenger.as_ref().filter(|_| self.hosts[host].runs == runs) else {
             return;
@@ -424,7 +424,7 @@ impl World {
         self.queue.push(own.last_back, SimEvent::MessageFrame { stream, forth: false });
     }
 
-    /// The message logs at this end of a stream, if the process still runs.
+    /// The messenger at this end of a stream, if the process still runs.
     fn messenger_at(&mut self, end: End) -> Option<&mut Messenger> {
         let host = self.hosts.get_mut(end.host).filter(|host| host.runs == end.runs)?;
         host.messenger.as_mut().map(|own| &mut own.messenger)
@@ -571,7 +571,7 @@ impl World {
             if !was_answered {
                 let now = self.clock(opener.host).mono;
                 let messenger = self.messenger_at(opener);
-                // The logs refuse it if they want no stream to this member any more, or another one.
+                // The messenger refuses it if it wants no stream to this member any more, or another one.
                 if messenger.is_some_and(|messenger| {
                     messenger.handle_opened(now, acceptor.id, opener.stream, &frame).is_ok()
                 }) {
@@ -696,7 +696,7 @@ impl World {
     }
 }
 
-/// A stream that has ended, with the member at its other end and the number by which the logs know it.
+/// A stream that has ended, with the member at its other end and the number by which the messenger knows it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LostStream {
     /// This host had opened the stream to that member.

@@ -208,7 +208,7 @@ impl History {
                 });
                 // A member that was too slow may never get the broadcast.
                 let all_wait = all_live && self.world.queue_bytes.is_none();
-                self.check.wait_for_delivery(at, by, waiter, (count, of), all_wait);
+                self.check.reached(at, by, waiter, (count, of), all_wait);
             }
             Event::DirectReceived { payload, .. } => self.check.got_send(by, number(&payload)),
             Event::DirectEnded { number, delivered, gone } => {
@@ -320,7 +320,7 @@ impl History {
         let published = self.publish(host, topic, long);
         if published.is_some() && topic == "all" && self.rng.chance(0.1) {
             let timeout = ms(100 + self.rng.below(5_000));
-            self.wait_for_delivery(host, published, timeout);
+            self.reached(host, published, timeout);
         }
     }
 
@@ -589,7 +589,7 @@ impl History {
         let (hosts, timeout) = (self.living(), Duration::from_secs(5));
         for (place, &host) in hosts.iter().enumerate() {
             let published = self.publish(host, "all", 0);
-            self.wait_for_delivery(host, published, timeout);
+            self.reached(host, published, timeout);
             self.send(host, hosts[(place + 1) % hosts.len()], 0, timeout);
             self.query(host, None);
         }
