@@ -66,7 +66,7 @@ test('help names every command, and each has its own', async (t) => {
 })
 
 test('each command explains itself in the words of the documentation', async (t) => {
-  const manual = readFileSync(new URL('../../docs/operations.md', import.meta.url), 'utf8')
+  const manual = readFileSync(new URL('../../docs/cli.md', import.meta.url), 'utf8')
   for (const [, load] of GROUPS) {
     for (const { name, summary, details = '', options = {}, usage = '' } of await load()) {
       const text = [summary, details, ...Object.values(options).map(({ help }) => help)].join('\n')

@@ -40,7 +40,7 @@ const file = fileURLToPath(new URL('../../examples/deployment/server.mjs', impor
 async function instance(t: ExecutionContext, name: string, seeds = ''): Promise<Instance> {
   const env = { ...process.env, HOSTNAME: name, HEARSAY_SEEDS: seeds, HEARSAY_BIND: '127.0.0.1:0', PORT: '0' }
   const child = spawn(process.execPath, [file], {
-    env: { ...env, HEARSAY_KEY: Buffer.alloc(32, 1).toString('base64'), SHUTDOWN_DELAY_MS: '8000' },
+    env: { ...env, HEARSAY_KEYS: Buffer.alloc(32, 1).toString('base64'), SHUTDOWN_DELAY_MS: '8000' },
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   t.teardown(() => child.kill('SIGKILL'))

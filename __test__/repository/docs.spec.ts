@@ -89,10 +89,10 @@ test('the manual says what people stumble over', (t) => {
   const said: [page: string, text: RegExp][] = [
     ['membership.md', /`await using .*needs Node\.js 24/],
     ['state.md', /two writes in the same millisecond, the member IDs break the tie/],
-    ['operations.md', /SIGTERM to `npx` ends `npx` alone/],
-    ['operations.md', /\/\/ Express, Connect; Nest on Express/],
-    ['operations.md', /\/\/ Nest on Fastify/],
-    ['deployment.md', /^## Where members run$/m],
+    ['cli.md', /`npx` does not forward SIGTERM/],
+    ['http.md', /\/\/ Express, Connect; Nest on Express/],
+    ['http.md', /\/\/ Nest on Fastify/],
+    ['checklist.md', /^## Where members run$/m],
   ]
   for (const [page, text] of said) t.regex(readFileSync(join(root, 'docs', page), 'utf8'), text)
   // `shutdown` serves requests until load balancers have noticed.

@@ -1,16 +1,16 @@
-# HEARSAY_KEY=$(openssl rand -base64 32) docker compose up --build --scale api=3
+# HEARSAY_KEYS=$(openssl rand -base64 32) docker compose up --build --scale api=3
 services:
   api:
     build: .
     environment:
       # The name of the service has the addresses of all its containers.
       HEARSAY_SEEDS: api:7946
-      HEARSAY_KEY: ${HEARSAY_KEY:?a key for the cluster}
+      HEARSAY_KEYS: ${HEARSAY_KEYS:?a key for the cluster}
       # If set, Prometheus can scrape port 7947 with this token, which cannot change anything.
       HEARSAY_READ_TOKEN: ${HEARSAY_READ_TOKEN:-}
     ports:
       - "8080"
-    # 5 s in which requests still arrive, 10 s for those under way, 2 s to leave the cluster.
+    # 5 s in which requests still arrive, 10 s for those in flight, up to 4 s to leave the cluster.
     stop_grace_period: 20s
     healthcheck:
       test: ["CMD", "node", "-e", "fetch('http://127.0.0.1:8080/readyz').then((r) => process.exit(r.ok ? 0 : 1))"]

@@ -28,13 +28,16 @@ metadata:
   name: api
 spec:
   replicas: 3
+  # One new pod at a time, so that a pod with the wrong key fails its probe and stops the rollout.
+  strategy:
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
   selector:
     matchLabels: { app: api }
   template:
     metadata:
       labels: { app: api }
     spec:
-      # After SIGTERM: 5 s in which requests still arrive, 10 s for those under way, 2 s to leave the cluster.
+      # After SIGTERM: 5 s in which requests still arrive, 10 s for those in flight, up to 4 s to leave the cluster.
       terminationGracePeriodSeconds: 30
       containers:
         - name: api
@@ -42,7 +45,7 @@ spec:
           env:
             - name: HEARSAY_SEEDS
               value: api-members:7946
-            - name: HEARSAY_KEY
+            - name: HEARSAY_KEYS
               valueFrom:
                 secretKeyRef: { name: hearsay, key: key }
             # Give Prometheus this token for the port `metrics`. It cannot change anything.

@@ -7,12 +7,12 @@ import { until } from '../processes.mjs'
 
 /** Starts the service with the environment of a container. */
 async function start(HOSTNAME, HEARSAY_SEEDS) {
-  const HEARSAY_KEY = Buffer.alloc(32, 'a key for this example alone').toString('base64')
+  const HEARSAY_KEYS = Buffer.alloc(32, 'a key for this example alone').toString('base64')
   const env = {
     ...process.env,
     HOSTNAME,
     HEARSAY_SEEDS,
-    HEARSAY_KEY,
+    HEARSAY_KEYS,
     HEARSAY_BIND: '127.0.0.1:0',
     PORT: '0',
     SHUTDOWN_DELAY_MS: '500',

@@ -7,7 +7,7 @@ const {
   HOSTNAME,
   HEARSAY_BIND = '0.0.0.0:7946',
   HEARSAY_SEEDS = '',
-  HEARSAY_KEY,
+  HEARSAY_KEYS,
   HEARSAY_READ_TOKEN,
   METRICS_HOST = '0.0.0.0',
   METRICS_PORT = '7947',
@@ -34,7 +34,7 @@ starting = Cluster.start({
   cluster: 'api',
   bind: HEARSAY_BIND,
   seeds: HEARSAY_SEEDS.split(',').filter((seed) => seed !== ''),
-  ...(HEARSAY_KEY ? { keys: [HEARSAY_KEY] } : {}),
+  keys: HEARSAY_KEYS?.split(','),
 })
 const cluster = await starting
 

@@ -40,7 +40,7 @@ const linters = [
   {
     name: 'docker-compose',
     find: () => which('docker-compose'),
-    env: { HEARSAY_KEY: 'a key' },
+    env: { HEARSAY_KEYS: 'a key' },
     args: ['--file', 'examples/deployment/compose.yaml', 'config', '--quiet'],
   },
 ]

@@ -20,7 +20,7 @@ export interface RumorInterest {
 export interface ClusterOptions {
   /**
    * 1 to 128 bytes of printable UTF-8, unique in the cluster. Several processes with one configuration may give the same name
-   * (docs/deployment.md#several-processes-of-one-machine). Default `<host>-<random>`.
+   * (docs/networking.md#several-processes-on-one-machine). Default `<host>-<random>`.
    */
   name?: string | undefined
   /** A label of at most 255 bytes. Packets of clusters with another label are dropped and counted. Default `''`. */
@@ -33,13 +33,13 @@ export interface ClusterOptions {
   bind?: string | undefined
   /**
    * Where others reach this member: `host:port`, an IP address (with the bound port), the name of an interface, or a network like
-   * `10.0.0.0/8` in which an interface has an address (docs/deployment.md#addresses). Without it the bound address counts, or, if that is
+   * `10.0.0.0/8` in which an interface has an address (docs/networking.md#addresses). Without it the bound address counts, or, if that is
    * `0.0.0.0` or `[::]`, the address under which other members see this one. Default chosen by the member.
    */
   advertise?: string | undefined
   /**
    * `host:port` of members to ask first, or a function that returns such a list, also asynchronously. A member that is not among its own
-   * seeds waits for one of them, so list whoever may be the first (docs/deployment.md#seeds). Default `[]`.
+   * seeds waits for one of them, so list whoever may be the first (docs/networking.md#seeds). Default `[]`.
    */
   seeds?: readonly string[] | (() => readonly string[] | Promise<readonly string[]>) | undefined
   /**
@@ -156,7 +156,7 @@ export interface ClusterOptions {
    */
   codec?: Codec | undefined
   /**
-   * An object with `debug`, `info`, `warn` and `error`, such as a logger of pino (docs/operations.md#logs). Each line has the name of this
+   * An object with `debug`, `info`, `warn` and `error`, such as a logger of pino (docs/observability.md#logs). Each line has the name of this
    * member as `self`, and errors are in the field `err`. Without one, only problems that hinder the member are printed, on stderr. Default
    * none.
    */
@@ -226,7 +226,7 @@ export interface Limits {
   storeBytesMax?: number | undefined
   /**
    * Longest datagram in bytes. Every path carries the default; longer ones are sent only where probes of their length arrive
-   * (docs/deployment.md#path-size). 1200..65000; default 1232.
+   * (docs/networking.md#mtu). 1200..65000; default 1232.
    */
   datagramBytesMax?: number | undefined
   // </limits>

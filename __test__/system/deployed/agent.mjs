@@ -42,7 +42,7 @@ export function started(cluster, functions) {
   running = cluster
 }
 
-/** As `started`, with the graceful shutdown of docs/deployment.md. */
+/** As `started`, with the graceful shutdown of docs/shutdown.md. */
 export function serve(cluster, functions, server) {
   process.once('SIGTERM', async () => {
     await cluster.shutdown({ server })

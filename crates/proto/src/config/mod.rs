@@ -275,7 +275,7 @@ options! {
         /// Most changes in the store's log, from which the entries of an earlier second are derived.
         pub change_log_max: usize = 262_144,
         /// Longest datagram in bytes. Every path carries the default; longer ones are sent only where probes of their length arrive
-        /// (docs/deployment.md#path-size).
+        /// (docs/networking.md#mtu).
         pub datagram_bytes_max: usize = 1_232 => "limits.datagramBytesMax" in 1_200..=65_000,
     }
 }
