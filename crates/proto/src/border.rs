@@ -1,5 +1,6 @@
 //! What crosses the border between the engine (`crate::gossip`) and the messages of a member (`Messenger` in `crates/messages`). They are two
-//! state machines with a lock each, so that a thread that sends or reads messages never waits for heartbeats and merges.
+//! state machines with a lock each, so that messages are encoded, written and read without the engine's lock. A request or a direct message
+//! takes that lock once, to look up its recipient, and can then wait for one turn of the engine.
 //!
 //! The engine knows the members and has datagrams; messages need both. So the engine tells who lives ([`View`]), who is gone, and what came
 //! by datagram ([`FromEngine`]), and sends what no stream has carried ([`ToEngine`]).

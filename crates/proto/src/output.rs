@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use hearsay_locks::types::Term;
+use hearsay_locks::types::{Term, Time};
 
 use crate::entry::{Entry, Version};
 use crate::log_record::LogRecord;
-use crate::member::Member;
+use crate::member::{Member, MemberId};
 use crate::persistence::rows::Batch;
 use crate::time::Mono;
 use crate::wire::AnswerStatus;
@@ -15,6 +15,14 @@ use crate::wire::AnswerStatus;
 /// The id of a stream. Streams that this member opens have even ids; for those that it accepts the host chooses odd ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
+
+/// A seed whose ports the host must check. The host hands it back with the result.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SeedCheck {
+    pub at: SocketAddr,
+    /// When the check was requested, on the clock of the locks.
+    pub(crate) requested_at: Time,
+}
 
 /// What the host has to do next. After [`Output::Wait`] there is nothing more until the next input.
 #[derive(Clone, PartialEq, Debug)]
@@ -39,6 +47,12 @@ pub enum Output {
     /// Save these rows, all or none, and call `handle_persisted` once they would survive a loss of power. The next batch comes only after
     /// that, and has each key that changed meanwhile once.
     Persist(Batch),
+    /// A member has joined: call `line_partners` soon, and open the missing liveness connections.
+    RefreshLines,
+    /// Another member found this member's ports closed: check them too, and call `handle_process_ended` if they are.
+    CheckPorts(MemberId),
+    /// Check whether any process listens at a seed's address, and call `handle_nobody_at` if none does.
+    CheckSeed(SeedCheck),
     Event(Event),
     /// Nothing to do until this time.
     Wait(Mono),

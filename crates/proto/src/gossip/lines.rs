@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use super::Gossip;
 use crate::budget::Class;
 use crate::member::{Accuser, Claim, Liveness, MemberId};
+use crate::output::Output;
 use crate::time::Now;
 use crate::wire::{self, HEADER_BYTES, Header, Message};
 
@@ -24,11 +25,6 @@ impl Gossip {
         let voters = self.locking.locks.term().map_or(&[][..], |term| &term.voters);
         let close = if voters.contains(&me) { voters } else { &[] };
         self.detector.line_partners(&self.roster, close)
-    }
-
-    /// Whether the host is to ask for [`Gossip::line_partners`] soon, because somebody has joined.
-    pub fn take_new_partners(&mut self) -> bool {
-        self.detector.take_new_partners()
     }
 
     /// The address to which a line to this member is opened.
@@ -74,9 +70,18 @@ impl Gossip {
         }
     }
 
-    /// Members whose ports the host is to check, because another member has found them closed.
-    pub fn take_port_checks(&mut self) -> Vec<MemberId> {
-        self.detector.take_port_checks()
+    /// Queues the connections that the host must try. Returns whether there are any.
+    pub(super) fn queue_checks(&mut self, now: Now) -> bool {
+        if self.detector.take_new_partners() {
+            self.output(Output::RefreshLines);
+        }
+        for member in self.detector.take_port_checks() {
+            self.output(Output::CheckPorts(member));
+        }
+        for check in self.take_seed_checks(now) {
+            self.output(Output::CheckSeed(check));
+        }
+        !self.ready.is_empty()
     }
 
     /// The host has found that the process of a member has ended. This member becomes a witness of that.

@@ -89,7 +89,6 @@ use leave::Leave;
 pub use lines::LineEnd;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
-pub use seed_check::SeedCheck;
 pub use updates::{UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
 
 /// Name, address and tags of a new member.
@@ -325,6 +324,9 @@ impl Gossip {
             }
             let due = self.deadline();
             if due > now.mono {
+                if self.queue_checks(now) {
+                    continue;
+                }
                 self.ready.shrink_to(READY_CAPACITY);
                 self.waits_until = due;
                 return Output::Wait(due);

@@ -10,6 +10,7 @@ use hearsay_locks::types::{LockRule, MS, Time};
 use super::Gossip;
 use super::locks::refusal_counts;
 use crate::member::{HAS_LOCKS, MemberId};
+use crate::output::SeedCheck;
 use crate::time::Now;
 
 /// With more addresses than this, no ports are checked.
@@ -30,14 +31,6 @@ const REFUSAL_TIMEOUT: Time = 100 * MS;
 
 /// Time between two port checks of all these seeds while a lock waits for them.
 const CHECK_INTERVAL: Time = 300 * MS;
-
-/// The host is to find out whether any process has this address, and then calls [`Gossip::handle_nobody_at`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SeedCheck {
-    pub at: SocketAddr,
-    /// When the host was asked.
-    requested_at: Time,
-}
 
 /// The seeds that were no living members when this member last knew no group of locks.
 #[derive(Default)]
@@ -157,7 +150,7 @@ impl Gossip {
     }
 
     /// Addresses whose ports the host must check, because the locks or this member's readiness depend on whether a process runs there.
-    pub fn take_seed_checks(&mut self, now: Now) -> Vec<SeedCheck> {
+    pub(super) fn take_seed_checks(&mut self, now: Now) -> Vec<SeedCheck> {
         let waits = self.join.waits_for_seeds();
         if waits && self.locking.locks.term().is_none() {
             self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));

@@ -32,7 +32,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::accept::Acceptor;
 use crate::background::{SeedLookup, run as look_up_seeds};
 use crate::backoff::Backoff;
-use crate::lines::{self, Lines};
+use crate::lines::Lines;
 use crate::listener::Listener;
 use crate::lock::{lock, panic_text};
 use crate::messages::{Messages, run_messenger};
@@ -346,20 +346,11 @@ impl Driver {
                 let wait = gather(gossip, now, output, gathered, outputs);
                 for_messenger.extend(gossip.take_for_messages());
                 *records_per_second = gossip.records_per_second(now);
-                (wait, gossip.take_port_checks(), gossip.take_seed_checks(now), gossip.take_new_partners())
+                wait
             });
             self.carry_out();
             self.messages.handle_engine(self.buffers.for_messenger.drain(..));
-            let Ok((wait, members_to_look_at, seeds_to_look_at, has_new_partners)) = turned else { return };
-            if has_new_partners {
-                self.lines.hasten();
-            }
-            for id in members_to_look_at {
-                self.tasks.spawn(lines::confirm_exit(Arc::clone(&self.shared), id));
-            }
-            for look in seeds_to_look_at {
-                self.tasks.spawn(lines::check_seed(Arc::clone(&self.shared), look));
-            }
+            let Ok(wait) = turned else { return };
             if let Some(wait) = wait {
                 self.deadline = wait;
                 return;

@@ -3,12 +3,14 @@
 use std::mem::take;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use hearsay_proto::gossip::Gossip;
 use hearsay_proto::output::{Event, Output};
 use hearsay_proto::time::{Mono, Now};
 
 use super::Driver;
+use crate::lines;
 use crate::lock::panic_text;
 use crate::shared::Phase;
 
@@ -33,6 +35,13 @@ impl Driver {
                     if let Some(writer) = &self.writer {
                         writer.write(batch);
                     }
+                }
+                Output::RefreshLines => self.lines.hasten(),
+                Output::CheckPorts(member) => {
+                    drop(self.tasks.spawn(lines::confirm_exit(Arc::clone(&self.shared), member)))
+                }
+                Output::CheckSeed(check) => {
+                    drop(self.tasks.spawn(lines::check_seed(Arc::clone(&self.shared), check)))
                 }
                 Output::Event(event) => self.emit(event),
                 Output::Wait(_) => {}

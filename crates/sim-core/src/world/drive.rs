@@ -17,6 +17,7 @@ impl World {
         let now = self.clock(host);
         let mut buf = std::mem::take(&mut self.buf);
         let mut rounds = 0u32;
+        let mut checks = Vec::new();
         while let Some(gossip) = self.hosts[host].gossip.as_mut() {
             rounds += 1;
             if rounds > 1_000_000 {
@@ -63,6 +64,9 @@ impl World {
                 Output::Send { stream } => self.send_frame(host, stream, &buf),
                 Output::Close { stream } => self.close_stream(host, stream),
                 Output::Persist(batch) => self.save(host, batch),
+                check @ (Output::RefreshLines | Output::CheckPorts(_) | Output::CheckSeed(_)) => {
+                    checks.push(check)
+                }
             }
         }
         self.buf = buf;
@@ -72,7 +76,7 @@ impl World {
             let h = &mut self.hosts[host];
             h.is_busy = rate >= if h.is_busy { BUSY.1 } else { BUSY.0 };
         }
-        self.follow_detector(host);
+        self.run_checks(host, checks);
         self.handle_engine(host);
         self.checker.stepped(host, &self.hosts[host]);
         self.check_exits(host);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hearsay_proto::Gossip;
-use hearsay_proto::gossip::SeedCheck;
 use hearsay_proto::member::MemberId;
+use hearsay_proto::output::{Output, SeedCheck};
 
 use super::World;
 use super::event::SimEvent;
@@ -215,27 +215,28 @@ impl World {
         self.queue.push(self.now, SimEvent::Look { host, runs, id, times: 0 });
     }
 
-    /// Does what the state machine of a host wants: looks at the ports of some members and seeds, and opens lines to new ones.
-    pub(super) fn follow_detector(&mut self, host: usize) {
-        let now = self.clock(host);
-        let Some(gossip) = self.hosts[host].gossip.as_mut() else { return };
-        let seeds = gossip.take_seed_checks(now);
-        let looks = gossip.take_port_checks();
-        if gossip.take_new_partners() {
-            self.queue.push(self.now + SOON, SimEvent::LinesOf(host));
-        }
+    /// Carries out the outputs of a host that ask for connections.
+    pub(super) fn run_checks(&mut self, host: usize, checks: Vec<Output>) {
         let runs = self.hosts[host].runs;
-        for id in looks {
-            self.queue.push(self.now, SimEvent::Look { host, runs, id, times: 0 });
-        }
-        for look in seeds {
-            let other = self.host_at(look.at);
-            let runs_there =
-                other.is_some_and(|other| self.hosts[other].gossip.is_some() && !self.refused(host, other));
-            let mut took = Duration::ZERO;
-            if !runs_there && self.both_refuse(host, other, &mut took) {
-                self.queue.push(self.now + took, SimEvent::Vacant { host, runs, look });
+        for check in checks {
+            match check {
+                Output::RefreshLines => self.queue.push(self.now + SOON, SimEvent::LinesOf(host)),
+                Output::CheckPorts(id) => {
+                    self.queue.push(self.now, SimEvent::Look { host, runs, id, times: 0 })
+                }
+                Output::CheckSeed(check) => self.check_seed(host, runs, check),
+                _ => {}
             }
+        }
+    }
+
+    fn check_seed(&mut self, host: usize, runs: u64, look: SeedCheck) {
+        let other = self.host_at(look.at);
+        let runs_there =
+            other.is_some_and(|other| self.hosts[other].gossip.is_some() && !self.refused(host, other));
+        let mut took = Duration::ZERO;
+        if !runs_there && self.both_refuse(host, other, &mut took) {
+            self.queue.push(self.now + took, SimEvent::Vacant { host, runs, look });
         }
     }
 

@@ -187,6 +187,7 @@ impl World {
                         self.put(DELAY, host, Parcel::Writable(stream));
                     }
                 }
+                Output::RefreshLines | Output::CheckPorts(_) | Output::CheckSeed(_) => {}
                 Output::Persist(_) => panic!("nothing is to be saved"),
                 Output::Close { stream } => {
                     if let Some((to, theirs)) = self.hosts[host].streams.remove(&stream) {
