@@ -61,7 +61,7 @@ fn a_tree_holds_no_more_than_its_elements_need() {
 }
 
 #[test]
-fn the_store_needs_at_most_sixty_bytes_beside_each_key_and_value() {
+fn slow_the_store_needs_at_most_sixty_bytes_beside_each_key_and_value() {
     const KEYS: usize = 200_000;
     let mut rng = Rng::from_number(1);
     let now = |ms: u64| Now { mono: Mono(ms * 1_000_000), wall: Wall(1_700_000_000_000 + ms) };

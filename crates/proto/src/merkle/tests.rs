@@ -189,7 +189,7 @@ proptest! {
 
     /// Compares the tree after random steps with a map of its elements, from which each sum is computed.
     #[test]
-    fn the_tree_agrees_with_a_recount(steps in steps(), probe in any::<u16>()) {
+    fn slow_the_tree_agrees_with_a_recount(steps in steps(), probe in any::<u16>()) {
         let key = key();
         let mut held: BTreeMap<(u16, u32), (u16, u128)> = BTreeMap::new();
         let mut tree = MerkleTree::new();

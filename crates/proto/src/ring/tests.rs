@@ -73,7 +73,7 @@ fn naive_owner(ring: &HashRing, hash: u64) -> Option<String> {
 }
 
 #[test]
-fn shares_deviate_by_one_over_the_root_of_the_points() {
+fn slow_shares_deviate_by_one_over_the_root_of_the_points() {
     for (virtual_nodes, names, rings) in [(16u32, 100usize, 60), (100, 100, 60), (256, 100, 40)] {
         let mut deviations = vec![];
         for seed in 0..rings {
@@ -92,7 +92,7 @@ fn shares_deviate_by_one_over_the_root_of_the_points() {
 }
 
 #[test]
-fn a_join_moves_its_share_and_nothing_between_others() {
+fn slow_a_join_moves_its_share_and_nothing_between_others() {
     let keys: Vec<u64> = (0..20_000u32).map(|key| key_hash(&key.to_le_bytes())).collect();
     for names in [10usize, 50] {
         let (mut moved, mut between) = (0usize, 0usize);

@@ -352,7 +352,7 @@ fn two_members_exchange_a_rumor_at_once() {
 }
 
 #[test]
-fn sustained_load_stays_within_the_budget_and_arrives() {
+fn slow_sustained_load_stays_within_the_budget_and_arrives() {
     let mut cluster = load(100, 0.05, 1000, 1, &Config::lan(), 4);
     cluster.run(Duration::from_secs(4));
     let f = cluster.figures();
@@ -362,7 +362,7 @@ fn sustained_load_stays_within_the_budget_and_arrives() {
 }
 
 #[test]
-fn overload_delays_entries_but_never_members_news() {
+fn slow_overload_delays_entries_but_never_members_news() {
     let config = Config { bytes_per_second_max: 100_000, ..Config::lan() };
     let mut cluster = load(100, 0.05, 1500, 1, &config, 4);
     for i in 0..30u64 {

@@ -64,7 +64,7 @@ fn held(store: &mut DiskStore) -> Held {
 }
 
 #[test]
-fn a_kill_or_loss_of_power_at_any_moment_takes_nothing_that_was_written_and_leaves_no_half() {
+fn slow_a_kill_or_loss_of_power_at_any_moment_takes_nothing_that_was_written_and_leaves_no_half() {
     let (mut cuts, mut unwritten, mut rewritten) = (0, 0, 0);
     for seed in 1..=60 {
         let (disk, mut dice) = (Disk::default(), Dice(seed));
@@ -109,7 +109,7 @@ fn a_kill_or_loss_of_power_at_any_moment_takes_nothing_that_was_written_and_leav
 }
 
 #[test]
-fn errors_of_the_disk_now_and_then_cost_nothing() {
+fn slow_errors_of_the_disk_now_and_then_cost_nothing() {
     let mut failed = 0;
     for seed in 1..=40 {
         let (disk, mut dice) = (Disk::default(), Dice(seed));
@@ -251,7 +251,7 @@ fn some_of_all() -> Vec<Write> {
 }
 
 #[test]
-fn a_rewriting_that_fails_at_any_moment_costs_no_row() {
+fn slow_a_rewriting_that_fails_at_any_moment_costs_no_row() {
     for moment in 0..25 {
         let (disk, kept) = (Disk::default(), some_of_all());
         let mut store = on(&disk);

@@ -289,7 +289,7 @@ impl World {
 }
 
 #[test]
-fn what_any_run_has_flushed_is_there_at_the_next_start() {
+fn slow_what_any_run_has_flushed_is_there_at_the_next_start() {
     let chosen = std::env::var("HEARSAY_STORAGE_SEEDS").unwrap_or_else(|_| "0..150".to_owned());
     let (first, end) = chosen.split_once("..").unwrap();
     let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();

@@ -342,7 +342,7 @@ fn each_pair_has_one_edge_while_few_live() {
 
 /// 200 crashes for each size and loss: ten in each cluster of 100 members, two in each of 10.
 #[test]
-fn crashes_are_known_to_all_within_the_acceptance_times() {
+fn slow_crashes_are_known_to_all_within_the_acceptance_times() {
     for (n, loss, first_ms, last_ms, p99_ms) in [
         (10, 0.0, 1_600, 5_800, 7_000),
         (10, 0.3, 1_600, 6_000, 8_000),
@@ -362,7 +362,7 @@ fn crashes_are_known_to_all_within_the_acceptance_times() {
 }
 
 #[test]
-fn loss_alone_kills_nobody() {
+fn slow_loss_alone_kills_nobody() {
     for loss in [0.2, 0.3] {
         let mut cluster = Cluster::new(50, loss, 5);
         cluster.run(MS(720_000));

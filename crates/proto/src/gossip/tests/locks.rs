@@ -100,7 +100,7 @@ fn who_is_alone_waits_for_somebody_at_a_seed_that_was_never_met() {
 /// Whoever gets a lock reads what earlier holders have spread to all whom they saw. So a member that they did not see must know when it may lack
 /// something, and those on their side must not take themselves for such a member.
 #[test]
-fn who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrote() {
+fn slow_who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrote() {
     // One that is alone for a short time does not hold the others dead.
     for (away, time) in [(1, 20), (1, 100), (2, 20), (2, 100)] {
         let mut world = World::new();

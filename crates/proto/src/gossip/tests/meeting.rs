@@ -37,7 +37,7 @@ fn a_default_does_not_make_a_history_old() {
 }
 
 #[test]
-fn a_seed_that_has_just_started_soon_has_the_old_entries_of_who_has_waited_for_it() {
+fn slow_a_seed_that_has_just_started_soon_has_the_old_entries_of_who_has_waited_for_it() {
     for seed in 0..40 {
         let after = seed_has_it_after(secs(13 * 3_600), seed, false);
         assert!(after < secs(6), "{after:?}");

@@ -18,7 +18,7 @@ fn repair(n: usize, d: usize, loss: f64, seed: u64) -> (usize, u64, u64, u64) {
 }
 
 #[test]
-fn sessions_make_two_replicas_equal() {
+fn slow_sessions_make_two_replicas_equal() {
     println!("N, d: rounds, datagrams, bytes");
     for n in [100, 10_000] {
         for d in [0, 1, 10, 100, 1000] {
@@ -32,7 +32,7 @@ fn sessions_make_two_replicas_equal() {
 
 /// A session takes at most 1.5 times the bytes that are expected for this number of differences.
 #[test]
-fn what_a_session_costs() {
+fn slow_what_a_session_costs() {
     println!("N = 10^5, d: datagrams, bytes");
     for (d, most) in [(10, 3_800), (100, 30_000), (1000, 250_000)] {
         let (rounds, datagrams, bytes, ms) = repair(100_000, d, 0.0, 1);
@@ -43,7 +43,7 @@ fn what_a_session_costs() {
 }
 
 #[test]
-fn a_long_walk_stays_below_what_a_peer_serves_in_a_second() {
+fn slow_a_long_walk_stays_below_what_a_peer_serves_in_a_second() {
     let mut net = Net::new(2, 0.0, 1);
     net.differ(100_000, 3_000);
     net.compare(0, 1, true);
@@ -112,7 +112,7 @@ fn a_small_budget_only_slows_it_down() {
 }
 
 #[test]
-fn loss_of_a_fifth_only_slows_it_down() {
+fn slow_loss_of_a_fifth_only_slows_it_down() {
     println!("N, d: mean rounds, datagrams, bytes over 10 seeds at 20 %");
     for n in [100, 10_000] {
         for d in [1, 10, 100, 1000] {
@@ -128,7 +128,7 @@ fn loss_of_a_fifth_only_slows_it_down() {
 }
 
 #[test]
-fn one_difference_in_a_hundred_thousand_keys_costs_a_kilobyte() {
+fn slow_one_difference_in_a_hundred_thousand_keys_costs_a_kilobyte() {
     for kind in [0, 2, 4] {
         let mut net = Net::new(2, 0.0, 3);
         net.differ(100_000, 0);

@@ -219,7 +219,7 @@ fn a_silent_peer_ends_the_session_and_a_flood_is_dropped() {
 }
 
 #[test]
-fn any_answer_is_survived() {
+fn slow_any_answer_is_survived() {
     let mut rng = Rng::from_number(13);
     for seed in 0..30 {
         let mut net = Net::new(2, 0.1, seed);
