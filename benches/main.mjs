@@ -7,7 +7,7 @@ import { must, ROOT, run, tools } from '../scripts/build/tools.mjs'
 const wanted = process.argv.slice(2)
 const picked = (name) => wanted.length === 0 || wanted.some((word) => name.includes(word))
 
-await setup({ dev: false })
+await setup()
 let code = 0
 
 const metadata = await must([

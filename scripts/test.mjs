@@ -1,108 +1,264 @@
-// Runs all checks of the repository, also after one has failed, and counts the results. The last line
-// is `N passed, N failed`; the exit code is 1 if anything failed. `--only PART` runs one part, `--help` lists them.
+// Runs one tier of tests and checks, continues after a failure, and counts the results. The last line is `N passed, N failed`; the exit code
+// is 1 if anything failed. `--help` lists the tiers and their parts.
+import { readFileSync, writeFileSync } from 'node:fs'
+import { availableParallelism } from 'node:os'
 import { parseArgs } from 'node:util'
-import { setup } from './build/setup.mjs'
+import { install, setup, setupDev } from './build/setup.mjs'
+import { QUICK_CRATES, QUICK_FILES } from './build/tiers.mjs'
 import { run, tools } from './build/tools.mjs'
 
 const { cargo } = tools
-const tests = ['test', '--workspace', '--locked', '--no-fail-fast']
-const clippy = ['clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings']
 const git = ['git', '-c', 'safe.directory=*']
 
 /**
- * All parts, in the order in which they run. `needs` says what the part needs: only the npm packages, or also the built library. A part
- * counts as one test, unless `passed` and `failed` find the numbers of tests in its output. `hint` says what to do if it fails, where its
- * own output does not. `component` is the name of a lint that the smallest set-up of Rust lacks, so rustup adds it.
+ * @typedef {object} Part
+ * @property {string} summary
+ * @property {string[]} line the command
+ * @property {() => Promise<NodeJS.ProcessEnv | void>} [needs] its set-up, which may return environment variables
+ * @property {NodeJS.ProcessEnv} [env]
+ * @property {string[]} [compile] a command that compiles it in advance
+ * @property {RegExp} [passed] with `failed`, finds the numbers of tests in the output; without them the part counts as one test
+ * @property {RegExp} [failed]
+ * @property {string} [hint] what to do if it fails, where its own output does not say so
+ * @property {string} [component] the cargo subcommand, if a minimal Rust installation lacks it; rustup then adds it
  */
-const PARTS = {
-  drift: {
-    says: 'the committed loader and types are those of the build',
-    needs: 'build',
-    line: [...git, 'diff', '--exit-code', '--', 'native'],
-    hint: 'the build wrote another loader or other types: git add native, and commit it',
-  },
-  biome: {
-    says: 'format and lint of TypeScript, JavaScript and JSON',
-    needs: 'install',
-    line: [...tools.biome, 'check', '--error-on-warnings', '.'],
-  },
-  rustfmt: { says: 'format of Rust', component: 'fmt', line: [...cargo, 'fmt', '--all', '--check'] },
-  clippy: { says: 'lint of Rust', component: 'clippy', line: [...cargo, ...clippy] },
-  tsc: {
-    says: 'types of the library, its tests and benches',
-    needs: 'install',
-    line: [...tools.tsc, '-p', 'tsconfig.test.json'],
-  },
-  workflows: {
-    says: 'lint of the workflows and of deployment files, where the linters are installed',
-    line: [process.execPath, 'scripts/build/lint-workflows.mjs'],
-  },
-  docs: {
-    says: 'every public name is documented',
-    needs: 'install',
-    line: [...tools.typedoc, '--emit', 'none'],
-  },
-  ava: {
-    says: 'tests of the library and of the packed package',
-    needs: 'build',
-    line: [...tools.ava, '--tap'],
-    passed: /^# pass (\d+)/gm,
-    failed: /^# fail (\d+)/gm,
-  },
-  cargo: {
-    says: 'tests of the crates',
-    line: [...cargo, ...tests],
+
+/** @returns {Part} */
+const avaPart = (summary, needs, args, env) => ({
+  summary,
+  needs,
+  env,
+  line: [...tools.ava, '--tap', ...args],
+  passed: /^# pass (\d+)/gm,
+  failed: /^# fail (\d+)/gm,
+})
+
+/** @returns {Part} */
+function cargoPart(summary, selection, filter = []) {
+  const test = [...cargo, 'test', '--locked', '--no-fail-fast', ...selection]
+  return {
+    summary,
+    line: [...test, '--', ...filter],
+    compile: [...test, '--no-run'],
     passed: /^test result: .*?(\d+) passed;/gm,
     failed: /^test result: .*? (\d+) failed;/gm,
+  }
+}
+
+/** The checks that are the same in the quick and the full tier. */
+const CHECKS = {
+  biome: {
+    summary: 'format and lint of TypeScript, JavaScript and JSON',
+    needs: install,
+    line: [...tools.biome, 'check', '--error-on-warnings', '.'],
+  },
+  rustfmt: { summary: 'format of Rust', component: 'fmt', line: [...cargo, 'fmt', '--all', '--check'] },
+  tsc: {
+    summary: 'types of the library, its tests and benchmarks',
+    needs: install,
+    line: [...tools.tsc, '-p', 'tsconfig.test.json'],
   },
 }
 
-const rows = []
-const count = (name, ok, bad, began) =>
-  rows.push({ name, ok, bad, seconds: (performance.now() - began) / 1_000 })
+/** @type {Record<string, { command: string, parts: Record<string, Part>, overlaps?: boolean }>} */
+const TIERS = {
+  quick: {
+    command: 'npm test',
+    overlaps: true,
+    parts: {
+      ...CHECKS,
+      ava: avaPart(
+        'every feature with real sockets and the unoptimised addon; one seed of each simulation',
+        setupDev,
+        // Most tests wait for timers and sockets, so several files share a core.
+        [`--concurrency=${Math.min(3 * availableParallelism(), 12)}`, ...QUICK_FILES],
+        { HEARSAY_SIM_SEEDS: process.env.HEARSAY_SIM_SEEDS ?? '1' },
+      ),
+      cargo: cargoPart("tests of the addon's crates, unoptimised, except slow_*", QUICK_CRATES, [
+        '--skip',
+        'slow_',
+      ]),
+    },
+  },
+  full: {
+    command: 'npm run test:full',
+    parts: {
+      drift: {
+        summary: 'the committed loader and types are those of the build',
+        needs: setup,
+        line: [...git, 'diff', '--exit-code', '--', 'native'],
+        hint: 'the build wrote another loader or other types: git add native, and commit it',
+      },
+      ...CHECKS,
+      clippy: {
+        summary: 'lint of Rust',
+        component: 'clippy',
+        line: [...cargo, 'clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings'],
+      },
+      workflows: {
+        summary: 'lint of the workflows and of deployment files, where the linters are installed',
+        line: [process.execPath, 'scripts/build/lint-workflows.mjs'],
+      },
+      docs: {
+        summary: 'every public name is documented',
+        needs: install,
+        line: [...tools.typedoc, '--emit', 'none'],
+      },
+      ava: avaPart('all tests of the library and of the packed package, with the shipped addon', setup, []),
+      cargo: cargoPart('all tests of all crates, optimised', ['--workspace', '--profile', 'checked']),
+    },
+  },
+  sim: {
+    command: 'npm run test:sim',
+    parts: {
+      ava: avaPart('the TypeScript protocols in virtual time', setupDev, ['__test__/simulation']),
+      cargo: cargoPart('the simulator, the model checker and the fuzz targets', [
+        ...['sim', 'explore', 'fuzz'].flatMap((name) => ['-p', `hearsay-${name}`]),
+        ...['--profile', 'checked'],
+      ]),
+    },
+  },
+}
+
+const describe = ({ command, parts }) =>
+  [command, ...Object.entries(parts).map(([name, { summary }]) => `  ${name.padEnd(10)} ${summary}`)].join(
+    '\n',
+  )
+
+const USAGE = `${Object.values(TIERS).map(describe).join('\n\n')}
+
+Options, after \`--\`:
+  --only PART[,PART]...  runs only these parts
+  --save FILE            writes the results to a file
+  --after FILE           continues from the quick tier's saved results: skips its checks, and adds its failures
+
+The last line is \`N passed, N failed\`. One file or title: npm run test:ts -- __test__/coordination/ring.spec.ts -m 'title*'
+`
+
 const succeeds = async (line) => (await run(line, { quiet: true, silent: true })).code === 0
 const sum = (text, pattern) =>
   [...text.matchAll(pattern)].reduce((total, found) => total + Number(found[1]), 0)
 
-/** Runs a part and counts its tests. If it fails without naming a failed test, that is one failure. */
-async function runPart(name) {
-  const { line, hint, component, passed, failed } = PARTS[name]
+/** The result of each part that has finished. */
+const rows = []
+const record = (name, passed, failed, began = performance.now()) =>
+  rows.push({ name, passed, failed, seconds: (performance.now() - began) / 1_000 })
+
+/**
+ * Runs a part and counts its tests. If it fails without naming a failed test, that is one failure.
+ *
+ * @param {string} name
+ * @param {Part} part
+ * @param {{ env?: NodeJS.ProcessEnv, buffers?: boolean }} options `buffers`: print the output only when the part has finished
+ */
+async function runPart(name, part, { env, buffers = false }) {
+  const { line, hint, component, passed, failed } = part
   // Without git there is nothing to compare.
   if (name === 'drift' && !(await succeeds([...git, 'rev-parse', '--is-inside-work-tree']))) return
   if (component !== undefined && !(await succeeds([...cargo, component, '--version'])))
     await run(['rustup', 'component', 'add', name], { toStderr: true })
-  process.stderr.write(`\n--- ${name}\n`)
+  const heading = `\n--- ${name}\n`
+  if (!buffers) process.stderr.write(heading)
   const began = performance.now()
-  const { code, output } = await run(line, passed === undefined ? { toStderr: true } : { collect: true })
+  const { code, output } = await run(line, { quiet: true, collect: !buffers, env: { ...env, ...part.env } })
+  if (buffers) process.stderr.write(`${heading}${output}---\n`)
   if (code !== 0 && hint !== undefined) process.stderr.write(`${hint}\n`)
   const ok = passed === undefined ? Number(code === 0) : sum(output, passed)
   const bad = failed === undefined ? 0 : sum(output, failed)
-  count(name, ok, Math.max(bad, Number(code !== 0 || ok + bad === 0)), began)
+  record(name, ok, Math.max(bad, Number(code !== 0 || ok + bad === 0)), began)
 }
 
-const names = Object.keys(PARTS)
-const USAGE = `npm test [-- --only PART[,PART]...]
+/** Runs the set-up that these parts need. Returns its environment variables, or undefined if it fails. */
+async function prepare(parts) {
+  const needs = Object.values(parts).map((part) => part.needs)
+  const began = performance.now()
+  try {
+    // Each of these includes what the later ones provide.
+    return (await [setup, setupDev, install].find((step) => needs.includes(step))?.()) ?? {}
+  } catch (error) {
+    process.stderr.write(`set-up: ${error.message}\n`)
+    record('set-up', 0, 1, began)
+    return undefined
+  }
+}
 
-Without --only every part runs:
-${names.map((name) => `  ${name.padEnd(10)} ${PARTS[name].says}`).join('\n')}
+/** Compiles a part at the lowest priority. The part itself reports a failure. */
+const precompile = (part) => part?.compile && run(part.compile, { quiet: true, silent: true, yields: true })
 
-The last line is \`N passed, N failed\`. One file or title: npx ava __test__/coordination/ring.spec.ts -m 'title*'
-`
+/** Runs the parts in order. The Rust tests compile while ava runs, because ava mostly waits. */
+async function runInOrder(parts, env) {
+  for (const [name, part] of Object.entries(parts))
+    await Promise.all([runPart(name, part, { env }), name === 'ava' && precompile(parts.cargo)])
+}
 
-/** The parts that the command line asks for; undefined if there is nothing to run. */
-function wanted() {
+/** Runs ava, and the other parts beside it, one after the other. */
+async function runOverlapped({ ava, ...others }, env) {
+  async function runOthers() {
+    for (const [name, part] of Object.entries(others)) {
+      await precompile(part)
+      await runPart(name, part, { env, buffers: true })
+    }
+  }
+  await Promise.all([runPart('ava', ava, { env }), runOthers()])
+}
+
+/**
+ * Records the quick tier's saved results, and returns the names of the checks that need not run again. The full tier repeats all other
+ * tests, so only their failures are added: each test counts once.
+ */
+function resume(file) {
+  let saved
+  try {
+    saved = JSON.parse(readFileSync(file, 'utf8'))
+  } catch (error) {
+    process.stderr.write(`the quick tier left no results in ${file}: ${error.message}\n`)
+    record('quick', 0, 1)
+    return []
+  }
+  const checks = saved.filter(({ name }) => name in CHECKS)
+  const others = saved.filter(({ name }) => !(name in CHECKS))
+  rows.push(...others.map((row) => ({ ...row, name: `quick ${row.name}`, repeated: true })), ...checks)
+  return checks.map(({ name }) => name)
+}
+
+function report() {
+  process.stderr.write('\n')
+  const total = { passed: 0, failed: 0 }
+  for (const { name, passed, failed, seconds, repeated } of rows) {
+    if (!repeated) total.passed += passed
+    total.failed += failed
+    const counts = `${String(passed).padStart(5)} passed ${String(failed).padStart(4)} failed`
+    const note = repeated ? '  (only failures count in the total)' : ''
+    console.log(
+      `${failed === 0 ? 'ok  ' : 'FAIL'} ${name.padEnd(12)} ${counts} ${seconds.toFixed(1).padStart(8)} s${note}`,
+    )
+  }
+  console.log(`${total.passed} passed, ${total.failed} failed`)
+  process.exitCode = total.failed === 0 ? 0 : 1
+}
+
+/** The parsed command line; undefined if there is nothing to run. */
+function parse() {
   try {
     const { values } = parseArgs({
-      options: { only: { type: 'string', multiple: true }, help: { type: 'boolean', short: 'h' } },
+      options: {
+        tier: { type: 'string', default: 'quick' },
+        only: { type: 'string', multiple: true },
+        save: { type: 'string' },
+        after: { type: 'string' },
+        help: { type: 'boolean', short: 'h' },
+      },
     })
     if (values.help) {
       process.stdout.write(USAGE)
       return undefined
     }
-    const only = values.only?.flatMap((list) => list.split(','))
-    const unknown = only?.find((name) => !names.includes(name))
-    if (unknown !== undefined) throw new Error(`there is no part '${unknown}'`)
-    return names.filter((name) => only === undefined || only.includes(name))
+    if (!Object.hasOwn(TIERS, values.tier)) throw new Error(`there is no tier '${values.tier}'`)
+    const tier = TIERS[values.tier]
+    const only = values.only?.flatMap((list) => list.split(',')) ?? Object.keys(tier.parts)
+    const unknown = only.find((name) => !Object.hasOwn(tier.parts, name))
+    if (unknown !== undefined) throw new Error(`there is no part '${unknown}' in ${tier.command}`)
+    return { ...values, tier, only }
   } catch (error) {
     process.stderr.write(`${error.message}\n\n${USAGE}`)
     process.exitCode = 2
@@ -110,39 +266,17 @@ function wanted() {
   }
 }
 
-/** Prepares what these parts need. */
-async function prepare(parts) {
-  const needs = parts.map((name) => PARTS[name].needs)
-  const began = performance.now()
-  try {
-    if (needs.includes('build')) await setup()
-    else if (needs.includes('install')) await setup({ build: false })
-  } catch (error) {
-    process.stderr.write(`set-up: ${error.message}\n`)
-    count('set-up', 0, 1, began)
-  }
-}
-
-const parts = wanted()
-if (parts !== undefined) {
-  await prepare(parts)
-  for (const name of parts) {
-    // The tests of the library mostly wait, so those of the crates are compiled meanwhile. The part `cargo` reports it if that fails.
-    const compiles = name === 'ava' && parts.includes('cargo')
-    const compiled =
-      compiles && run([...cargo, ...tests, '--no-run'], { quiet: true, silent: true, yields: true })
-    await Promise.all([runPart(name), compiled])
-  }
-  process.stderr.write('\n')
-  let [passed, failed] = [0, 0]
-  for (const { name, ok, bad, seconds } of rows) {
-    passed += ok
-    failed += bad
-    const mark = bad === 0 ? 'ok  ' : 'FAIL'
-    console.log(
-      `${mark} ${name.padEnd(12)} ${String(ok).padStart(5)} passed ${String(bad).padStart(4)} failed ${seconds.toFixed(1).padStart(8)} s`,
-    )
-  }
-  console.log(`${passed} passed, ${failed} failed`)
-  process.exitCode = failed === 0 ? 0 : 1
+const options = parse()
+if (options !== undefined) {
+  const { tier, only, save, after } = options
+  const done = after === undefined ? [] : resume(after)
+  const parts = Object.fromEntries(
+    Object.entries(tier.parts).filter(([name]) => only.includes(name) && !done.includes(name)),
+  )
+  const env = await prepare(parts)
+  // After a failed set-up, ava would test an old addon or none.
+  if (env === undefined) delete parts.ava
+  await (tier.overlaps && parts.ava !== undefined ? runOverlapped(parts, env) : runInOrder(parts, env))
+  if (save !== undefined) writeFileSync(save, JSON.stringify(rows))
+  report()
 }

@@ -74,7 +74,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      - run: cargo test --workspace --locked --no-fail-fast
+      - run: cargo test --workspace --profile checked --locked --no-fail-fast
 
   build:
     uses: ./.github/workflows/build.yml
@@ -165,7 +165,8 @@ jobs:
       - run: node scripts/build/compile.mjs
       - run: npm run test:system -- deployed
 
-  demo:
+  quick:
+    name: demo and quick tier, from a fresh clone
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -178,3 +179,4 @@ jobs:
           cache: npm
       - uses: ./.github/actions/rust
       - run: npm run demo -- --json
+      - run: npm test

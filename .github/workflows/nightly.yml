@@ -194,7 +194,7 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install nightly --profile minimal --component rust-src
       - run: >
-          cargo +nightly test --locked --workspace --exclude hearsay-sim --exclude hearsay-addon --exclude hearsay-explore
+          cargo +nightly test --locked --profile checked --workspace --exclude hearsay-sim --exclude hearsay-addon --exclude hearsay-explore
           -Zbuild-std --target x86_64-unknown-linux-gnu
   soak:
     runs-on: ubuntu-24.04

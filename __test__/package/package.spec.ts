@@ -75,7 +75,7 @@ test('what is packed is small and has no sources, tests or stray binaries', (t) 
   t.is(binary?.files.filter((file) => file.endsWith('.node')).length, 1)
   for (const name of ['MIT', 'APACHE', 'THIRD-PARTY']) t.true(binary?.files.includes(`LICENSE-${name}`), name)
   t.log(packed.tarballs.map(({ name, unpackedSize }) => `${name} ${unpackedSize} B`).join(', '))
-  // The binary's own limit is a release's gate (`scripts/release/main.mjs pack`): here it may be unoptimised.
+  // The release checks the size of the binary (`scripts/release/main.mjs pack`).
   // Written for readers, as stack traces point there; packed it has a quarter of this.
   t.true((library?.unpackedSize ?? 0) < 1_600_000, `${library?.unpackedSize} bytes of library`)
 })

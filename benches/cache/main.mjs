@@ -58,7 +58,7 @@ const QUESTIONS = {
 const print = (row, line) => console.log(values.json ? JSON.stringify(row) : line)
 
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
-if (!values.built) await setup({ dev: false })
+if (!values.built) await setup()
 const { start } = await import('./fleet.mjs')
 const { redis: why } = await prepare(['redis'])
 if (why !== undefined) print({ row: 'peer', skipped: why }, `redis: skipped, ${why}`)

@@ -26,7 +26,7 @@ function print(found, title, ...tables) {
   for (const table of tables) printTable(table)
 }
 
-await setup({ dev: false })
+await setup()
 const { simulate } = await import('../../dist/index.js')
 const measure = async (part, ...given) => (await import(`./${part}.mjs`)).measure(...given)
 

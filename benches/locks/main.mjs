@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { MemberProcess } from '../../__test__/support/member-process.mjs'
+import { setup } from '../../scripts/build/setup.mjs'
 import { installPackages, temporary } from '../../scripts/build/tools.mjs'
 import { missing, startServer } from '../messaging/servers.mjs'
 import { quantile } from '../processes.mjs'
@@ -111,6 +112,7 @@ async function redlock() {
 }
 
 const { values } = parseArgs({ options: { members: { type: 'string', default: '3,10,100' } } })
+await setup()
 for (const count of values.members.split(',')) await hearsay(Number(count))
 const why = missing('redis')
 if (why === undefined) await redlock()

@@ -82,7 +82,7 @@ const say = (line) => {
 process.on('exit', endAll)
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => process.exit(1))
 
-if (!values.built) await setup({ dev: false })
+if (!values.built) await setup()
 const needed = peers.filter((name) => {
   if (name in clusters) return wanted.some((question) => question in questions)
   return wanted.includes(others[name].isServer ? 'messages' : 'tools')

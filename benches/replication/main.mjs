@@ -93,7 +93,7 @@ async function redis() {
   return { write, copy, load, bytesAtFirst: bytes, bytes }
 }
 
-await setup({ dev: false })
+await setup()
 const { redis: why } = await prepare(['redis'])
 if (why !== undefined) throw new Error(why)
 const columns = {

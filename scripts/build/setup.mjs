@@ -1,11 +1,12 @@
 // Prepares a clone: installs the locked npm packages, builds the addon, and compiles the TypeScript. It does only what is missing or
-// out of date, and prints to stderr. `--build`, which `npm run build` passes, does the same; `--dev` builds the addon faster, without
-// optimisation. npm calls it with `--prepare` before it packs the library, also when it installs it from a git URL.
+// out of date, and prints to stderr. npm calls it with `--prepare` before it packs the library, also when it installs it from a git URL.
+// `--bindings` only regenerates the addon's loader and types in `native/`, without waiting for an optimised build.
 //
 // The variable HEARSAY_BUILT can name another clone whose binary is taken, so that nothing is compiled. A binary of another version is not.
 import { copyFileSync, existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { fingerprint, isFresh, markFresh, ROOT, run, tools } from './tools.mjs'
+import { buildDevAddon } from './dev-addon.mjs'
+import { fingerprint, isFresh, markFresh, ROOT, run, temporary, tools } from './tools.mjs'
 
 const say = (text) => process.stderr.write(`hearsay: ${text}\n`)
 
@@ -44,26 +45,42 @@ const binaries = (root) => readdirSync(join(root, 'native')).filter((name) => na
 
 const versionOf = (root) => JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')).version
 
+/** Installs the locked npm packages, unless they are installed. */
+export function install() {
+  return step(
+    'install',
+    'installing the locked npm packages',
+    () => fingerprint(['package-lock.json'], process.version),
+    existsSync(join(ROOT, 'node_modules/.package-lock.json')),
+    // No package may run a script while it is installed. Our own one would start this file again.
+    [[...tools.npm, 'ci', '--no-audit', '--no-fund', '--ignore-scripts']],
+  )
+}
+
 /**
- * Installs, builds and compiles what is missing or out of date.
+ * Prepares the library as it is shipped, with the optimised addon in `native/`.
  *
- * @param {{ dev?: boolean, install?: boolean, build?: boolean }} [options] `install`: whether to install the npm packages; `build`:
- * whether to build the addon and compile the TypeScript
+ * @param {{ installs?: boolean }} [options] `installs`: whether to install the npm packages
  */
-export async function setup({ dev = process.env.HEARSAY_DEV === '1', install = true, build = true } = {}) {
-  // Before the packages are installed, so that nobody waits for them in vain.
-  if (build && !process.env.HEARSAY_BUILT && binaries(ROOT).length === 0) await checkCompilers()
-  if (install) {
-    await step(
-      'install',
-      'installing the locked npm packages',
-      () => fingerprint(['package-lock.json'], process.version),
-      existsSync(join(ROOT, 'node_modules/.package-lock.json')),
-      // No package may run a script while it is installed. Our own one would start this file again.
-      [[...tools.npm, 'ci', '--no-audit', '--no-fund', '--ignore-scripts']],
-    )
-  }
-  if (build) await buildAll(dev)
+export async function setup({ installs = true } = {}) {
+  // Fail before the installation, which takes a while.
+  if (!process.env.HEARSAY_BUILT && binaries(ROOT).length === 0) await checkCompilers()
+  if (installs) await install()
+  await buildAddon()
+  await compile()
+}
+
+/**
+ * Prepares the library with the unoptimised addon, which builds several times faster. Returns the environment variables that make a
+ * process load that addon.
+ */
+export async function setupDev() {
+  await checkCompilers()
+  say('building the unoptimised addon (takes a minute or two the first time)')
+  // Both must finish before a failure is reported, or a build would outlive this process.
+  const results = await Promise.allSettled([buildDevAddon(), install().then(compile)])
+  for (const { status, reason } of results) if (status === 'rejected') throw reason
+  return { NAPI_RS_NATIVE_LIBRARY_PATH: results[0].value }
 }
 
 /** Adds to `found` what a crate and those crates of this repository that it needs are built from. */
@@ -79,16 +96,27 @@ function sourcesOf(crate, found = new Set()) {
   return found
 }
 
-async function buildAll(dev) {
+const BINDINGS = ['hearsay.cjs', 'hearsay.d.cts']
+
+/** The command that builds the addon, its loader and its types into a directory. */
+const napiBuild = (into, ...flags) => [
+  ...[...tools.napi, 'build', '--platform', '--manifest-path', 'crates/addon/Cargo.toml', '-o', into],
+  ...['--js', BINDINGS[0], '--dts', BINDINGS[1], ...flags, '--', '--locked'],
+]
+
+/** Regenerates the loader and its types. The unoptimised binary of that build stays out of `native/`. */
+async function buildBindings() {
+  await install()
+  const into = temporary('bindings')
+  const { code } = await run(napiBuild(into), { toStderr: true })
+  if (code !== 0) throw new Error(`napi build failed with code ${code}`)
+  for (const name of BINDINGS) copyFileSync(join(into, name), join(ROOT, 'native', name))
+}
+
+async function buildAddon() {
   const crates = [...sourcesOf('addon'), 'Cargo.toml', 'Cargo.lock']
-  const generated = ['native/hearsay.cjs', 'native/hearsay.d.cts']
-  // The profile of releases, so that tests and benches run what users get.
-  const profile = dev ? 'dev' : 'addon'
-  const files = ['-o', 'native', '--js', 'hearsay.cjs', '--dts', 'hearsay.d.cts']
-  const napi = [...tools.napi, 'build', '--platform', '--manifest-path', 'crates/addon/Cargo.toml', ...files]
-  const minutes = dev ? 'a minute' : 'a few minutes the first time'
-  const platform = `${process.platform}-${process.arch}`
-  const print = () => fingerprint([...crates, ...generated], `${profile} ${platform}`)
+  const generated = BINDINGS.map((name) => `native/${name}`)
+  const print = () => fingerprint([...crates, ...generated], `addon ${process.platform}-${process.arch}`)
   const built = process.env.HEARSAY_BUILT
   if (built && binaries(ROOT).length === 0 && versionOf(built) === versionOf(ROOT)) {
     for (const name of binaries(built)) copyFileSync(join(built, 'native', name), join(ROOT, 'native', name))
@@ -96,13 +124,16 @@ async function buildAll(dev) {
   }
   await step(
     'addon',
-    `building the native addon (${profile}; takes ${minutes})`,
+    'building the optimised addon (takes a few minutes the first time)',
     print,
     binaries(ROOT).length > 0 && generated.every((file) => existsSync(join(ROOT, file))),
-    [[...napi, ...(dev ? [] : ['--profile', profile]), '--', '--locked']],
+    [napiBuild('native', '--profile', 'addon')],
     checkCompilers,
   )
-  await step(
+}
+
+function compile() {
+  return step(
     'dist',
     'compiling TypeScript',
     () =>
@@ -134,10 +165,9 @@ function isOnlyInstalling() {
 const given = (name) => process.argv.includes(name)
 if (import.meta.filename === process.argv[1] && !(given('--prepare') && isOnlyInstalling())) {
   try {
-    const dev = given('--dev') || process.env.HEARSAY_DEV === '1'
     // npm has installed the packages before it prepares a git URL. `npm pack` in a new clone has not.
-    const install = !given('--prepare') || !existsSync(join(ROOT, 'node_modules/.package-lock.json'))
-    await setup({ dev, install })
+    const installs = !given('--prepare') || !existsSync(join(ROOT, 'node_modules/.package-lock.json'))
+    await (given('--bindings') ? buildBindings() : setup({ installs }))
     say('ready')
   } catch (error) {
     say(error.message)

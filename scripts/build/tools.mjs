@@ -38,16 +38,18 @@ export const tools = {
 /**
  * Runs a command in the repository, or in `cwd`; `env` adds to the environment. With `asks` it can ask the person at the terminal. With `collect` its output is shown on stderr and also
  * given back, with `quiet` only given back, with `silent` a missing program is not reported either; with `toStderr` everything it
- * prints goes to stderr, so that stdout stays the caller's. With `yields` it has the lowest priority.
+ * prints goes to stderr, so that stdout stays the caller's. With `captures` its stdout is only given back, and its stderr is shown.
+ * With `yields` it has the lowest priority.
  *
  * @param {string[]} line
- * @param {{ asks?: boolean, collect?: boolean, quiet?: boolean, silent?: boolean, toStderr?: boolean, yields?: boolean, cwd?: string, env?: NodeJS.ProcessEnv }} [options]
+ * @param {{ asks?: boolean, captures?: boolean, collect?: boolean, quiet?: boolean, silent?: boolean, toStderr?: boolean, yields?: boolean, cwd?: string, env?: NodeJS.ProcessEnv }} [options]
  * @returns {Promise<{ code: number, output: string, stdout: string }>} `output` is what it wrote to both
  */
 export function run(
   line,
   {
     asks = false,
+    captures = false,
     collect = false,
     quiet = false,
     silent = false,
@@ -60,7 +62,7 @@ export function run(
   const [program, ...args] = line
   return new Promise((resolve) => {
     const piped = collect || quiet
-    const printsTo = piped ? 'pipe' : toStderr ? 2 : 'inherit'
+    const printsTo = piped || captures ? 'pipe' : toStderr ? 2 : 'inherit'
     const child = spawn(program, args, {
       cwd,
       env: env ? { ...process.env, ...env } : process.env,

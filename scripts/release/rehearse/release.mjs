@@ -65,7 +65,13 @@ export async function rehearseRelease(folder, say) {
     // The binary says its version, so it is built again.
     for (const name of readdirSync(join(clone, 'native')).filter((file) => file.endsWith('.node')))
       rmSync(join(clone, 'native', name))
-    await must([...build, '--dev'], { cwd: clone, env: { CARGO_TARGET_DIR: join(folder, 'target') } })
+    // Only its version matters here, so the build skips most optimisation.
+    const quickly = {
+      CARGO_PROFILE_ADDON_OPT_LEVEL: '0',
+      CARGO_PROFILE_ADDON_LTO: 'off',
+      CARGO_PROFILE_ADDON_CODEGEN_UNITS: '16',
+    }
+    await must(build, { cwd: clone, env: { ...quickly, CARGO_TARGET_DIR: join(folder, 'target') } })
     rmSync(tarballs, { recursive: true })
     await packIn(clone, tarballs, release, say)
     await release('publish', '--into', tarballs)
