@@ -6,10 +6,9 @@ import test from 'ava'
 import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { type Faults, history, KEYS, Member, meeting, World } from '../simulation/claim-model.js'
+import { seeds } from '../support/seeded.js'
 
-/** Histories of each kind. */
-const SEEDS = Number(process.env.HEARSAY_CLAIM_SEEDS ?? 40)
-const FROM = Number(process.env.HEARSAY_CLAIM_SEED ?? 1)
+const { first: FROM, count: SEEDS } = seeds(40)
 
 const HISTORIES: [string, Faults][] = [
   ['members join, leave, crash and start again', { joins: true }],

@@ -2,12 +2,11 @@ import test from 'ava'
 import { Flights } from '../../ts/cache/flights.js'
 import { Memory } from '../../ts/cache/memory.js'
 import { Peers } from '../../ts/cache/peers.js'
+import { seeds } from '../support/seeded.js'
 import { check, type Trouble } from './cache-checker.js'
 import { Host, World } from './cache-model.js'
 
-/** `CACHE_SEEDS=1000 npx ava __test__/simulation/cache-histories.spec.ts` tries more. */
-const SEEDS = Number(process.env.CACHE_SEEDS ?? 1)
-const FROM = Number(process.env.CACHE_SEED ?? 1)
+const { first: FROM, count: SEEDS } = seeds(1)
 
 /** For each kind of trouble also the seeds that have shown a fault. */
 const TROUBLES: Readonly<Record<string, { troubles: readonly Trouble[]; wrongOnce?: readonly number[] }>> = {

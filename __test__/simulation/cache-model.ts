@@ -5,89 +5,15 @@ import type { CacheCluster, CacheOptions, Load } from '../../ts/cache/types.js'
 import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
 import type { Timer } from '../../ts/common/timers.js'
 import type { Namespace } from '../../ts/namespace.js'
-
-/** Numbers that a seed decides (mulberry32), in 0..1. */
-export function random(seed: number): () => number {
-  let state = seed
-  return () => {
-    state = (state + 0x6d2b79f5) | 0
-    let t = Math.imul(state ^ (state >>> 15), 1 | state)
-    t = (t + Math.imul(t ^ (t >>> 7), 61 | t)) ^ t
-    return ((t ^ (t >>> 14)) >>> 0) / 2 ** 32
-  }
-}
-
-interface Due {
-  at: number
-  number: number
-  /** Returns false if there was nothing to do. */
-  act: () => unknown
-}
-
-/** Resolves when no promise has anything left to do. It costs less than a turn of the event loop. */
-const quiet = (): Promise<void> => new Promise((resolve) => process.nextTick(resolve))
+import { Scheduler } from '../support/scheduler.js'
 
 /** Members with a cache in virtual time. They lose sight of each other as real ones do: late, and each at another moment. */
-export class World {
-  time = 0
+export class World extends Scheduler {
   readonly hosts: Host[] = []
-  readonly random: () => number
-  #number = 0
-  /** A heap: the earliest first. */
-  readonly #due: Due[] = []
 
-  constructor(seed: number) {
-    this.random = random(seed)
-  }
-
-  /** A whole number below `n`. */
-  pick(n: number): number {
-    return Math.floor(this.random() * n)
-  }
-
-  between(least: number, most: number): number {
-    return least + this.random() * (most - least)
-  }
-
-  at(ms: number, act: () => unknown): void {
-    const due = { at: this.time + Math.max(0, ms), number: this.#number++, act }
-    const heap = this.#due
-    let i = heap.push(due) - 1
-    while (i > 0) {
-      const up = (i - 1) >> 1
-      if (!before(due, heap[up] as Due)) break
-      heap[i] = heap[up] as Due
-      i = up
-    }
-    heap[i] = due
-  }
-
-  #next(): Due {
-    const heap = this.#due
-    const first = heap[0] as Due
-    const last = heap.pop() as Due
-    if (heap.length === 0) return first
-    let i = 0
-    for (;;) {
-      let down = 2 * i + 1
-      if (down >= heap.length) break
-      if (down + 1 < heap.length && before(heap[down + 1] as Due, heap[down] as Due)) down++
-      if (!before(heap[down] as Due, last)) break
-      heap[i] = heap[down] as Due
-      i = down
-    }
-    heap[i] = last
-    return first
-  }
-
-  async run(ms: number): Promise<void> {
-    const end = this.time + ms
-    while ((this.#due[0]?.at ?? Number.POSITIVE_INFINITY) <= end) {
-      const { at, act } = this.#next()
-      this.time = at
-      if (act() !== false) await quiet()
-    }
-    this.time = end
+  /** A task returns false if it had nothing to do. For the others a tick is enough, and it costs less than a turn of the event loop. */
+  protected override settle(result?: unknown): Promise<void> | undefined {
+    return result === false ? undefined : new Promise((resolve) => process.nextTick(resolve))
   }
 
   /**
@@ -127,8 +53,6 @@ export class World {
     return host
   }
 }
-
-const before = (a: Due, b: Due): boolean => a.at < b.at || (a.at === b.at && a.number < b.number)
 
 type Respond = (payload: unknown, sender: { from: string }) => unknown
 

@@ -6,7 +6,7 @@ import {
   type Verdict,
 } from '../../ts/coordination/claim.js'
 import { SilentMembers } from '../../ts/coordination/silent.js'
-import { seeded } from '../support/seeded.js'
+import { Scheduler } from '../support/scheduler.js'
 
 /** Longest time for which a member waits to meet its seeds (C0). */
 const MEET_MAX_MS = 5_250
@@ -211,7 +211,7 @@ export class Member implements ClaimsHost {
 }
 
 /** Members that join, leave, stand still and crash, hear of each other late, and claim keys, in virtual time. */
-export class World {
+export class World extends Scheduler {
   readonly members: Member[] = []
   readonly trues = new Map<string, string[]>()
   readonly falses = new Map<string, number>()
@@ -232,31 +232,7 @@ export class World {
   readonly lost = new Set<string>()
   /** The longest time that a claim took, without that for which its own member stood still. */
   longest = 0
-  readonly #random: () => number
-  readonly #queue: { at: number; order: number; act: () => void }[] = []
-  #order = 0
-  time = 0
   versions = 0
-
-  constructor(seed: number) {
-    this.#random = seeded(seed)
-  }
-
-  upTo(most: number): number {
-    return this.#random() * most
-  }
-
-  at(ms: number, act: () => void): void {
-    const event = { at: this.time + ms, order: this.#order++, act }
-    let low = 0
-    for (let high = this.#queue.length; low < high; ) {
-      const middle = (low + high) >> 1
-      const other = this.#queue[middle]
-      if (other !== undefined && other.at > event.at) low = middle + 1
-      else high = middle
-    }
-    this.#queue.splice(low, 0, event)
-  }
 
   /** What one member sends to another arrives after a cut between them ends. */
   carry(ms: number, from: Member, to: Member, act: () => void): void {
@@ -384,15 +360,6 @@ export class World {
         if (member.isRunning && options.timeoutMs === undefined) this.failed.push(error)
       },
     )
-  }
-
-  /** Runs until nothing is left to happen. */
-  async run(): Promise<void> {
-    for (let next = this.#queue.pop(); next !== undefined; next = this.#queue.pop()) {
-      this.time = next.at
-      next.act()
-      await new Promise(setImmediate)
-    }
   }
 }
 

@@ -1,11 +1,10 @@
 import '../support/virtual-time.js'
 import test from 'ava'
 import { Groups } from '../../ts/messages/groups.js'
+import { seeds } from '../support/seeded.js'
 import { history } from './group-model.js'
 
-/** `HEARSAY_GROUP_SEEDS=10000 npx ava __test__/simulation/group-histories.spec.ts` tries more. */
-const SEEDS = Number(process.env.HEARSAY_GROUP_SEEDS ?? 30)
-const FROM = Number(process.env.HEARSAY_GROUP_SEED ?? 1)
+const { first: FROM, count: SEEDS } = seeds(30)
 
 for (const changes of [false, true]) {
   test.serial(

@@ -25,9 +25,9 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
   let started = 0
   const start = (): void => {
     workers.set(`m${started++}`, {
-      places: new Places({ concurrency: loop.pick([1, 1, 3]), queueMax: loop.pick([0, 0, 2]) }),
-      awayMs: loop.pick([0.2, 5, 60]),
-      respondsAt: changes ? loop.now + loop.upTo(300) : 0,
+      places: new Places({ concurrency: loop.choose([1, 1, 3]), queueMax: loop.choose([0, 0, 2]) }),
+      awayMs: loop.choose([0.2, 5, 60]),
+      respondsAt: changes ? loop.time + loop.upTo(300) : 0,
     })
   }
   for (let n = loop.upTo(4); n >= 0; n--) start()
@@ -38,8 +38,8 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
     random: loop.random,
   })
   for (let n = changes ? 3 : 0; n > 0; n--) {
-    loop.later(loop.upTo(1_000), () => {
-      if (loop.upTo(2) < 1) workers.delete(loop.pick([...workers.keys()]))
+    loop.at(loop.upTo(1_000), () => {
+      if (loop.upTo(2) < 1) workers.delete(loop.choose([...workers.keys()]))
       start()
     })
   }
@@ -48,13 +48,13 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
   const underWay = new Set<number>()
   const open = new Set<number>()
   const runs: number[] = []
-  const workMs = loop.pick([5, 100])
+  const workMs = loop.choose([5, 100])
   /** What comes within a millisecond is read in one turn of the event loop, as the addon hands it over in batches. */
   let batch: (() => void)[] = []
   const arrival = (): Promise<void> =>
     new Promise((resolve) => {
       if (batch.push(resolve) > 1) return
-      loop.later(1, () => {
+      loop.at(1, () => {
         for (const arrive of batch) arrive()
         batch = []
       })
@@ -71,7 +71,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
       let refusal: HearsayError | undefined
       if (worker === undefined || !workers.has(name))
         refusal = new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'left')
-      else if (loop.now < worker.respondsAt)
+      else if (loop.time < worker.respondsAt)
         refusal = new HearsayError('ERR_HEARSAY_NO_ANSWER', 'no responder')
       else if (!(await worker.places.enter())) refusal = new HearsayError('ERR_HEARSAY_BUSY', 'full')
       else {
@@ -85,7 +85,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
       verdict.refused++
       underWay.delete(request)
       // Within its batch a refusal may be read after an answer that makes room for another request.
-      loop.later(0, () => open.has(request) && !underWay.has(request) && waiting.add(request))
+      loop.at(0, () => open.has(request) && !underWay.has(request) && waiting.add(request))
       throw refusal
     }
 
@@ -93,7 +93,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
   const call = async (): Promise<void> => {
     const request = calls++
     const caller = new AbortController()
-    if (loop.upTo(10) < 1) loop.later(loop.upTo(500), () => caller.abort())
+    if (loop.upTo(10) < 1) loop.at(loop.upTo(500), () => caller.abort())
     open.add(request)
     waiting.add(request)
     const options = { timeoutMs: 60_000, signal: caller.signal }
@@ -108,7 +108,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
     if (!isRight) verdict.wrong.push(`request ${request} ran ${ran} times, and ended with ${error}`)
   }
   for (let bursts = 0; bursts < 4; bursts++) {
-    loop.later(loop.upTo(600), () => {
+    loop.at(loop.upTo(600), () => {
       for (let n = loop.upTo(20); n > 0; n--) void call()
     })
   }

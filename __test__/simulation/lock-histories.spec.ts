@@ -1,11 +1,10 @@
 import '../support/virtual-time.js'
 import test from 'ava'
 import { Locks } from '../../ts/coordination/lock.js'
+import { seeds } from '../support/seeded.js'
 import { Addon, Holder, history, type Troubles, type Verdict } from './lock-model.js'
 
-/** `HEARSAY_LOCK_SEEDS=10000 npx ava __test__/simulation/lock-histories.spec.ts` tries more. */
-const SEEDS = Number(process.env.HEARSAY_LOCK_SEEDS ?? 40)
-const FROM = Number(process.env.HEARSAY_LOCK_SEED ?? 1)
+const { first: FROM, count: SEEDS } = seeds(40)
 
 /** For each kind also what must happen in it. */
 const HISTORIES: [string, Troubles, Exclude<keyof Verdict, 'wrong'>][] = [

@@ -41,15 +41,15 @@ export class Addon {
 
   /** A clock that runs only while the event loop turns. */
   get turnedMs(): number {
-    return this.#loop.now - this.#stoodMs
+    return this.#loop.time - this.#stoodMs
   }
 
   lock(): number {
     this.#advance()
-    const ms = this.#loop.upTo(this.#loop.pick([1, OTHERS_MS]))
-    this.#waiting.set(++this.#requests, this.#loop.now + ms)
-    this.#attended = this.#loop.now
-    this.#loop.later(ms, () => this.#advance())
+    const ms = this.#loop.upTo(this.#loop.choose([1, OTHERS_MS]))
+    this.#waiting.set(++this.#requests, this.#loop.time + ms)
+    this.#attended = this.#loop.time
+    this.#loop.at(ms, () => this.#advance())
     return this.#requests
   }
 
@@ -66,7 +66,7 @@ export class Addon {
 
   attendLocks(): number {
     this.#advance()
-    this.#attended = this.#loop.now
+    this.#attended = this.#loop.time
     return this.#blockedMaxMs / 8
   }
 
@@ -74,9 +74,9 @@ export class Addon {
   standStill(ms: number, isPause: boolean): void {
     const loop = this.#loop
     this.#advance()
-    const from = this.#stood.to === loop.now ? this.#stood.from : loop.now
-    loop.now += ms
-    this.#stood = { from, to: loop.now }
+    const from = this.#stood.to === loop.time ? this.#stood.from : loop.time
+    loop.time += ms
+    this.#stood = { from, to: loop.time }
     this.#stoodMs += ms
     if (isPause && ms > SESSION_MS) this.#lose(true)
   }
@@ -84,14 +84,14 @@ export class Addon {
   /** Does what the thread of the addon has done until now. */
   #advance(): void {
     for (const [request, at] of [...this.#waiting].sort((a, b) => a[1] - b[1])) {
-      if (at > this.#loop.now) break
+      if (at > this.#loop.time) break
       this.#expire(at)
       this.#waiting.delete(request)
       this.#held.add(request)
       this.#attended = at
       this.#tell({ type: 'lockGranted', request, token: request })
     }
-    this.#expire(this.#loop.now)
+    this.#expire(this.#loop.time)
   }
 
   #expire(now: number): void {
@@ -110,7 +110,7 @@ export class Addon {
   }
 
   #tell(event: NativeEvent): void {
-    this.#loop.later(0, () => this.locks.deliver(event))
+    this.#loop.at(0, () => this.locks.deliver(event))
   }
 }
 
@@ -146,7 +146,7 @@ export class Holder {
   constructor(loop: Loop, troubles: Troubles) {
     this.#loop = loop
     this.#troubles = troubles
-    this.#blockedMaxMs = loop.pick([1_000, 1_000 + Math.floor(loop.upTo(5_000))])
+    this.#blockedMaxMs = loop.choose([1_000, 1_000 + Math.floor(loop.upTo(5_000))])
     this.#addon = new Addon(loop, this.#blockedMaxMs)
   }
 
@@ -164,8 +164,8 @@ export class Holder {
       lead(host, '', 'task', (held) => this.#lead(held), { filter: { tags: { role: 'worker' } } })
     }
     for (let n = 0; n < 5; n++) {
-      loop.later(loop.upTo(HISTORY_MS), () => void this.#lock(`key ${n}`))
-      if (n < 2) loop.later(loop.upTo(HISTORY_MS), () => this.#standStill())
+      loop.at(loop.upTo(HISTORY_MS), () => void this.#lock(`key ${n}`))
+      if (n < 2) loop.at(loop.upTo(HISTORY_MS), () => this.#standStill())
     }
     if (this.#troubles.tags) this.#changeTags()
     await loop.run(HISTORY_MS)
@@ -178,19 +178,19 @@ export class Holder {
   }
 
   #fail(what: string): void {
-    this.verdict.wrong.push(`at ${Math.round(this.#loop.now)} ms ${what}`)
+    this.verdict.wrong.push(`at ${Math.round(this.#loop.time)} ms ${what}`)
   }
 
   #standStill(): void {
     const loop = this.#loop
     const { stands } = this.#troubles
-    const longestMs = stands ? loop.pick([2 * this.#blockedMaxMs, 10_000]) : this.#blockedMaxMs
+    const longestMs = stands ? loop.choose([2 * this.#blockedMaxMs, 10_000]) : this.#blockedMaxMs
     this.#addon.standStill(loop.upTo(longestMs), stands === true && loop.upTo(2) < 1)
   }
 
   #changeTags(): void {
     const loop = this.#loop
-    loop.later(loop.upTo(loop.pick([600, 6_000])), () => {
+    loop.at(loop.upTo(loop.choose([600, 6_000])), () => {
       const { turnedMs } = this.#addon
       const fitted = this.#fits
       if (
@@ -200,7 +200,7 @@ export class Holder {
       ) {
         this.#fail('a member with the tags does not lead')
       }
-      this.#tags = loop.pick([{ role: 'worker' }, { role: 'worker', zone: 'b' }, { role: 'draining' }, {}])
+      this.#tags = loop.choose([{ role: 'worker' }, { role: 'worker', zone: 'b' }, { role: 'draining' }, {}])
       if (fitted !== this.#fits) this.#changedAt = turnedMs
       this.#changeTags()
     })
@@ -214,14 +214,14 @@ export class Holder {
     let expected: string | undefined
     const work = async ({ token }: Held): Promise<string> => {
       if (!addon.holdsLock(token)) this.#fail(`the function of '${key}' began without the lock`)
-      await sleep(loop.upTo(loop.pick([50, 8_000])))
+      await sleep(loop.upTo(loop.choose([50, 8_000])))
       if (loop.upTo(4) < 1) this.#standStill()
       expected = addon.holdsLock(token) ? String(failure ?? 'done') : 'ERR_HEARSAY_LOCK_LOST'
       if (failure !== undefined) throw failure
       return 'done'
     }
     const result = await addon.locks
-      .lock(loop.pick(['', 'a namespace']), key, work)
+      .lock(loop.choose(['', 'a namespace']), key, work)
       .catch((error) => codeOf(error) || String(error))
     // A lock may be lost before its function is called.
     expected ??= 'ERR_HEARSAY_LOCK_LOST'

@@ -1,10 +1,9 @@
 import test from 'ava'
 import { Rooms } from '../../ts/presence/rooms.js'
+import { seeds } from '../support/seeded.js'
 import { check, type Trouble } from './presence-checker.js'
 
-/** `PRESENCE_SEEDS=1000 npx ava __test__/simulation/presence-histories.spec.ts` tries more. */
-const SEEDS = Number(process.env.PRESENCE_SEEDS ?? 10)
-const FROM = Number(process.env.PRESENCE_SEED ?? 1)
+const { first: FROM, count: SEEDS } = seeds(10)
 
 const TROUBLES: Readonly<Record<string, readonly Trouble[]>> = {
   'no trouble': [],

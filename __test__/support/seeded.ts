@@ -8,3 +8,15 @@ export function seeded(seed: number): () => number {
     return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32
   }
 }
+
+/**
+ * The seeds that each simulated history runs with. `HEARSAY_SIM_SEEDS=1000` selects seeds 1 to 1000, and `HEARSAY_SIM_SEEDS=7..8` only
+ * seed 7. Without the variable, the seeds are 1 to `usual`.
+ */
+export function seeds(usual: number): { first: number; count: number } {
+  const text = process.env.HEARSAY_SIM_SEEDS || `${usual}`
+  const [, first = '1', end] = /^(?:(\d+)\.\.)?(\d+)$/.exec(text) ?? []
+  const count = text.includes('..') ? Number(end) - Number(first) : Number(end)
+  if (!(count > 0)) throw new Error(`HEARSAY_SIM_SEEDS must be COUNT or FIRST..END, not '${text}'`)
+  return { first: Number(first), count }
+}

@@ -2,69 +2,38 @@
 // imports this one before it, and can have no real members. The test runner keeps the real timers.
 import { syncBuiltinESMExports } from 'node:module'
 import promises from 'node:timers/promises'
-import { seeded } from './seeded.js'
+import { Scheduler, type Task } from './scheduler.js'
 
-interface Due {
-  at: number
-  /** Undefined once it was cancelled. */
-  act: (() => void) | undefined
-}
-
-/** The event loop of one process, and the random numbers of one history. The library uses the one that was made last. */
-export class Loop {
-  now = 0
-  readonly random: () => number
-  /** What is due first comes last. */
-  readonly #queue: Due[] = []
-
+/** The scheduler behind the library's timers and clock. The library uses the one that was created last. */
+export class Loop extends Scheduler {
   constructor(seed: number) {
-    this.random = seeded(seed)
+    super(seed)
     present = this
   }
 
-  upTo(most: number): number {
-    return this.random() * most
-  }
-
-  pick<T>(among: readonly T[]): T {
-    return among[Math.floor(this.upTo(among.length))] as T
-  }
-
-  /** Does something in a later turn. */
-  later(ms: number, act: () => void): Due {
-    const due = { at: this.now + ms, act }
-    this.#queue.splice(this.#queue.findLastIndex(({ at }) => at > due.at) + 1, 0, due)
-    return due
-  }
-
-  /** Turns until this time, or until nothing is left to do. Code that blocks the loop adds to `now`, and what was due meanwhile is late. */
-  async run(until: number): Promise<void> {
-    for (;;) {
-      await new Promise(setImmediate)
-      const next = this.#queue.pop()
-      if (next === undefined || next.at > until) return
-      this.now = Math.max(this.now, next.at)
-      next.act?.()
-    }
+  /** Lets the calls that were started before it schedule their first timers. */
+  override async run(ms?: number): Promise<void> {
+    await this.settle()
+    await super.run(ms)
   }
 }
 
 let present: Loop
 
 class Timer {
-  #due: Due
+  #task: Task
 
   constructor(act: () => void, ms: number, repeats: boolean) {
-    const arm = (): Due =>
-      present.later(Math.max(1, ms), () => {
-        if (repeats) this.#due = arm()
+    const arm = (): Task =>
+      present.at(Math.max(1, ms), () => {
+        if (repeats) this.#task = arm()
         act()
       })
-    this.#due = arm()
+    this.#task = arm()
   }
 
   clear(): void {
-    this.#due.act = undefined
+    this.#task.act = undefined
   }
 
   ref = (): this => this
@@ -76,7 +45,7 @@ function sleep(ms: number, _value: undefined, { signal }: { signal?: AbortSignal
     const abort = (): void => reject(new DOMException('the sleep was aborted', 'AbortError'))
     if (signal?.aborted) return abort()
     signal?.addEventListener('abort', abort)
-    present.later(Math.max(1, ms), () => {
+    present.at(Math.max(1, ms), () => {
       signal?.removeEventListener('abort', abort)
       resolve()
     })
@@ -96,7 +65,7 @@ const replaced = [
     setInterval: (act: () => void, ms: number) => new Timer(act, ms, true),
     clearTimeout: (timer?: Timer) => timer?.clear(),
     clearInterval: (timer?: Timer) => timer?.clear(),
-    performance: { now: () => present.now },
+    performance: { now: () => present.time },
   }),
   replace(promises, { setTimeout: sleep }),
 ]
