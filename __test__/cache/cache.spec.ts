@@ -22,6 +22,7 @@ import { parts, type Stamp, toBytes } from '../../ts/cache/wire.js'
 import { attach } from '../../ts/common/attached.js'
 import { type Cluster, HashRing } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { child } from '../support/child.js'
 
 // The tests run one after the other: many clusters in one busy event loop take each other for dead, and load values again.
 
@@ -770,4 +771,13 @@ test.serial('cache-manager works over the cache', async (t) => {
   t.is(await b.wrap('k', async () => 'second', 60_000), 'first')
   await b.del('k')
   t.is(await a.get('k'), undefined)
+})
+
+test('who waits for a cache keeps the process running, though its timers do not', async (t) => {
+  const { code, stdout } = await child(`
+    const { Clock } = await import('./ts/cache/clock.ts')
+    const clock = new Clock()
+    clock.every(60_000, () => {})
+    console.log('waited', await clock.within(new Promise(() => {}), 100))`)
+  t.deepEqual([code, stdout.trim()], [0, 'waited undefined'])
 })

@@ -1,8 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import { stripVTControlCharacters } from 'node:util'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { hearsay, start } from '../support/cli.js'
+import { onTerminal, startOnTerminal } from '../support/terminal.js'
 
 const ODD = '\x1b]0;t\x07\x9b31m\nforged\u202e\u{e0001}'
 /** One line without control characters. */
@@ -66,4 +69,24 @@ test('members marks a dead member as replaced once another one has started in it
   t.regex(stdout, /^web-c .* dead \(replaced\) /m)
   t.is(stderr, '')
   t.notRegex((await hearsay(['members', '--tag', 'constructor=.+'], env)).stdout, /web/)
+})
+
+onTerminal('members that are followed on a short terminal fit on it, dead ones first', async (t) => {
+  await using tc = await createTestCluster(12)
+  await tc.clusters[1]?.updateTags({ note: 'x'.repeat(200) })
+  const { url = '' } = (await tc.clusters[0]?.listen({ port: 0 })) ?? {}
+  const terminal = startOnTerminal(['watch', 'members'], { HEARSAY_HTTP: url }, 10)
+  await terminal.shows('Ctrl-C ends')
+  await tc.clusters[9]?.stop()
+  await terminal.shows('dead')
+  terminal.type('\x03')
+  await terminal.ended
+  const screens = terminal.printed().split('\x1b[H\x1b[2J')
+  const screen = screens.find((one) => one.includes('dead')) ?? ''
+  const lines = stripVTControlCharacters(screen).split('Ctrl-C ends')[0]?.split('\r\n') ?? []
+  t.is(lines.length, 9, 'and the line of the cursor')
+  t.true(screen.startsWith('\x1b[?7l') && screen.includes('\x1b[?7h'), 'long lines are cut off')
+  t.regex(lines[0] ?? '', /^NAME +ADDRESS/)
+  t.regex(lines[1] ?? '', /^m9 .* dead /)
+  t.is(lines[6], 'and 7 more')
 })

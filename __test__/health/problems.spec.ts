@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
@@ -193,4 +194,54 @@ test('a problem whose severity changes ends before it begins anew, for those who
   await using _b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
   await changed
   t.deepEqual(told, ['error begins', 'error ends', 'warning begins'])
+})
+
+test('a leader that fails again and again is reported about a second after its third failure', async (t) => {
+  await using cluster = await Cluster.start({ logger: {} })
+  const told = once(cluster, 'problem') as Promise<[Problem]>
+  const post = cluster.lead('report', () => {
+    throw new Error('no database')
+  })
+  const [found] = await told
+  await post.stop()
+  t.like(found, { code: 'work-failing', evidence: { kind: 'leader', name: 'report' } })
+  // It runs again a second after each failure. The regular check comes ten seconds after the start.
+  t.true(Number(found.evidence.failures) <= 6, `${found.evidence.failures} failures`)
+})
+
+test('without a logger and a listener the first message that cannot be decoded is printed', async (t) => {
+  const { stdout, stderr } = await child(
+    `const a = await Cluster.start({ name: 'a', codec: 'bytes' })
+    const b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+    const heard = new Promise((resolve) => b.subscribe('good', resolve))
+    b.subscribe('bad', () => console.log('called'))
+    await b.ready({ members: 2 })
+    for (let i = 0; i < 3; i++) a.broadcast('bad', Buffer.from('{'))
+    a.broadcast('good', Buffer.from('1'))
+    console.log(await heard)
+    await Promise.all([a.stop(), b.stop()])`,
+  )
+  t.is(stdout, '1\n')
+  t.regex(
+    stderr,
+    /^hearsay: b: the payload of 'bad' from a cannot be decoded: [^\n]*listen for the event `error`\.\n$/,
+  )
+})
+
+test('a problem that nobody can read on stderr does not end the process', async (t) => {
+  const script = `
+    await Cluster.start({ bind: '0.0.0.0:0', keys: undefined })
+    setTimeout(() => process.exit(7), 500)`
+  t.like(await child(script, { closesStderr: true }), { code: 7, stderr: '' })
+})
+
+test('a member that advertises an address where nobody reaches it is told to correct that', async (t) => {
+  await using a = await Cluster.start({ name: 'a', logger: {} })
+  const options = { name: 'b', advertise: '127.0.0.1:9', seeds: [a.self.address], joinTimeoutMs: 10 }
+  await using b = await Cluster.start({ ...options, logger: {} })
+  let found: Problem
+  do [found] = (await once(b, 'problem')) as [Problem]
+  while (found.code !== 'udp-closed')
+  t.regex(found.remedy, /correct it if others cannot reach this address/)
+  t.is(a.size, 1)
 })

@@ -1,6 +1,8 @@
 import { EventEmitter, once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 // @ts-expect-error: its types are a package of their own
 import express from 'express'
@@ -264,4 +266,34 @@ test.serial('an error of a call without a callback is a warning', async (t) => {
   const warned = once(process, 'warning')
   stores(tc.clusters)[0]?.set('a', 5)
   t.regex((await warned)[0].message, /session store failed: a session must be an object/)
+})
+
+interface KoaStore {
+  get(id: string, maxAge: number, options: object): Promise<unknown>
+  set(id: string, session: object, maxAge: number, options: object): Promise<unknown>
+  destroy(id: string, options: object): Promise<unknown>
+}
+
+test('the store of the page about Koa takes the calls of koa-session, which have more arguments than those of Express', async (t) => {
+  const page = readFileSync(new URL('../../docs/integrations/express-session.md', import.meta.url), 'utf8')
+  const [, code = ''] = /## Koa[\s\S]*?```js\n([\s\S]*?)```/.exec(page) ?? []
+  const run = new Function(
+    'promisify',
+    'HearsaySessions',
+    'session',
+    'cluster',
+    'app',
+    code.replace(/^import .*$/gm, ''),
+  )
+  await using tc = await createTestCluster(1)
+  let store: KoaStore | undefined
+  const session = (options: { store: KoaStore }): void => {
+    store = options.store
+  }
+  run(promisify, HearsaySessions, session, tc.clusters[0], { use: () => {} })
+  const more = { ctx: {}, rolling: false }
+  await store?.set('one', { user: 'ada' }, 1_000, { ...more, changed: true })
+  t.like(await store?.get('one', 1_000, more), { user: 'ada' })
+  await store?.destroy('one', more)
+  t.is(await store?.get('one', 1_000, more), null)
 })

@@ -1,3 +1,5 @@
+import { EventEmitter } from 'node:events'
+import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import {
   type NativeEvent,
@@ -7,8 +9,12 @@ import {
   readMember,
   readMembers,
 } from '../../ts/addon/packed.js'
+import { Log } from '../../ts/common/log.js'
 import { Stream, type StreamOptions } from '../../ts/common/stream.js'
-import { toClusterEvent } from '../../ts/members/events.js'
+import type { Cluster } from '../../ts/index.js'
+import { Announcer } from '../../ts/members/announcer.js'
+import { type ClusterEvents, type Lagged, toClusterEvent } from '../../ts/members/events.js'
+import { createTestCluster } from '../../ts/testing.js'
 
 function stream(options: Partial<StreamOptions<string, string>> = {}) {
   const seen = { dropped: 0, closed: 0 }
@@ -250,4 +256,45 @@ test('packed pages of keys and entries', (t) => {
     ['b', Buffer.from('vb')],
   ])
   t.deepEqual(readKeys(Buffer.alloc(0)), [])
+})
+
+async function count(loop: AsyncIterable<unknown>): Promise<number> {
+  let items = 0
+  for await (const _ of loop) items++
+  return items
+}
+
+test('loops over events and changes end when their time is over', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  const options = { timeoutMs: 100 }
+  const events = count(a.events(options))
+  const changes = [a.state.watch('k', options), a.namespace('n').state.watch('k', options)].map(count)
+  a.state.set('k', 1)
+  t.deepEqual(await Promise.all(changes), [1, 0])
+  await events
+  t.throws(() => a.events({ timeoutMs: -1 }), { code: 'ERR_HEARSAY_OPTION' })
+  t.throws(() => a.state.watch('', { timeoutMs: -1 }), { code: 'ERR_HEARSAY_ARGUMENT' })
+})
+
+test.serial('a slow loop over events is told once what it has missed', async (t) => {
+  const emitter = new EventEmitter<ClusterEvents>()
+  const announcer = new Announcer(emitter, new Log({}, {}, { name: 'a', cluster: '' }))
+  announcer.release()
+  const lags: Lagged[] = []
+  emitter.on('lagged', (lagged) => lags.push(lagged))
+  const slow = announcer.stream({})
+  for (let dropped = 0; dropped < 1_100; dropped++) announcer.publish([{ type: 'rejoined', dropped }])
+  for (let turn = 0; turn < 20; turn++) await setImmediate()
+  const missed = lags.reduce((sum, { dropped }) => sum + dropped, 0)
+  t.is(missed, 1_100 - 1_024)
+  t.true(lags.length <= missed && lags.every(({ source }) => source === 'events'))
+  t.deepEqual((await slow.next()).value, { type: 'lagged', source: 'events', dropped: missed })
+  announcer.end()
+  const rest = []
+  for await (const event of slow) rest.push(event)
+  t.deepEqual(
+    rest,
+    Array.from({ length: 1_024 }, (_, i) => ({ type: 'rejoined', dropped: missed + i })),
+  )
 })

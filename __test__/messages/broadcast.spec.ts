@@ -192,3 +192,20 @@ test('stop and abort leave nothing pending', async (t) => {
   t.throws(() => a.subscribe('t', () => {}), { code: 'ERR_HEARSAY_STOPPED' })
   await t.throwsAsync(sent.reached(), { code: 'ERR_HEARSAY_STOPPED' })
 })
+
+test.serial('a sender need not wait for a slow member longer than it wants to', async (t) => {
+  await using tc = await createTestCluster(2, { codec: 'bytes' })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  b.subscribe('t', () => {})
+  await a.broadcast('t', new Uint8Array(1)).reached()
+  tc.delay(2_000)
+  let sent = a.broadcast('t', new Uint8Array(100_000))
+  for (let i = 0; !sent.backlogged && i < 400; i++) {
+    sent = a.broadcast('t', new Uint8Array(100_000))
+    if (i % 10 === 0) await sleep(1)
+  }
+  t.true(sent.backlogged)
+  await t.throwsAsync(sent.drained({ timeoutMs: 0 }), { code: 'ERR_HEARSAY_TIMEOUT' })
+  tc.heal()
+  await sent.drained({ timeoutMs: 60_000 })
+})

@@ -2,11 +2,33 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'ava'
+import { createResumableStreamContext } from 'resumable-stream/generic'
 import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { Cluster } from '../../ts/index.js'
+import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { Process } from '../support/process.js'
+
+test('a stream begins while the event loop of another server is blocked for good', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const other = await Process.start(t, new URL('../integrations/socket-io.process.ts', import.meta.url), {
+    SEED: cluster.self.address,
+  })
+  await cluster.waitFor({ members: 2, timeoutMs: 60_000 })
+  await other.call('block')
+  const streams = createResumableStreamContext({ waitUntil: null, ...resumableStream(cluster) })
+  const make = (): ReadableStream<string> =>
+    new ReadableStream({
+      start(controller) {
+        controller.enqueue('text')
+        controller.close()
+      },
+    })
+  let text = ''
+  for await (const part of (await streams.resumableStream('s', make)) ?? []) text += part
+  t.is(text, 'text')
+})
 
 test('clients of a server whose event loop is blocked for good can go on at another one', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
@@ -17,7 +39,7 @@ test('clients of a server whose event loop is blocked for good can go on at anot
   await once(http, 'listening')
   t.teardown(() => io.close())
 
-  const other = await Process.start(t, new URL('./socket-io.process.ts', import.meta.url), {
+  const other = await Process.start(t, new URL('../integrations/socket-io.process.ts', import.meta.url), {
     SEED: cluster.self.address,
     RECOVERY: '',
   })

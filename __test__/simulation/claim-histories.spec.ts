@@ -1,0 +1,164 @@
+import test from 'ava'
+import { seeds } from '../support/seeded.js'
+import { type Faults, history, KEYS, Member, meeting, World } from './claim-model.js'
+
+const { first: FROM, count: SEEDS } = seeds(40)
+
+const HISTORIES: [string, Faults][] = [
+  ['members join, leave, crash and start again', { joins: true }],
+  ['members stand still', { pauses: true }],
+  ['event loops are blocked', { blocks: true }],
+  ['members join, leave and crash, and event loops are blocked', { joins: true, blocks: true }],
+  ['members join, leave, crash and stand still', { joins: true, pauses: true }],
+  ['most must agree and members stand still or are cut off', { pauses: true, cuts: true, minMembers: 3 }],
+]
+for (const [what, faults] of HISTORIES) {
+  test(`a key is granted once while ${what}`, async (t) => {
+    t.timeout(SEEDS * 2_000 + 60_000)
+    let crashed = 0
+    for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+      const world = await history(seed, faults)
+      t.deepEqual(world.failed, [], `seed ${seed}`)
+      t.true(world.longest < 25_000, `seed ${seed}: a claim took ${world.longest} ms`)
+      for (const key of KEYS) {
+        const trues = world.trues.get(key) ?? []
+        // What a member claimed when it crashed may have been granted to it.
+        if (trues.length === 0 && world.lost.has(key)) crashed++
+        else t.is(trues.length, 1, `seed ${seed}: ${trues.join(' and ') || 'nobody'} got '${key}'`)
+      }
+    }
+    t.true(crashed < SEEDS, `${crashed} keys were lost with a member that crashed`)
+  })
+}
+
+test('a key is granted once while members that started apart meet', async (t) => {
+  t.timeout(SEEDS * 2_000 + 60_000)
+  for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+    const world = await meeting(seed)
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    for (const key of KEYS) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
+  }
+})
+
+test.serial('claims must wait until the members have met', async (t) => {
+  const { hasMet } = Member.prototype
+  t.teardown(() => Object.assign(Member.prototype, { hasMet }))
+  Member.prototype.hasMet = () => true
+  const { trues } = await meeting(1)
+  t.true([...trues.values()].some((members) => members.length > 1))
+})
+
+test('a member that leaves in the middle of a decision leaves the key to somebody else', async (t) => {
+  // In these histories others hear of its attempts late, when its name belongs to another process.
+  for (const seed of [389, 1_465]) {
+    const world = await history(seed, { joins: true, pauses: true })
+    for (const key of KEYS) {
+      if (!world.lost.has(key)) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
+    }
+  }
+})
+
+test('a key is not granted again if all who decided crash at the moment in which its claimant hears of it', async (t) => {
+  let crashes = 0
+  for (let seed = 1; seed <= 100; seed++) {
+    const world = new World(seed)
+    world.passesOn = true
+    for (let n = 0; n < 8; n++) world.start()
+    world.granted = (member, key) => {
+      for (const name of member.owners(key, 3)) {
+        if (name === member.name) continue
+        world.end(Number(name.slice(1)), true)
+        crashes++
+      }
+    }
+    world.at(1_000, () => world.claim(world.members[seed % 8] as (typeof world.members)[0], 'job'))
+    world.at(10_000, () => {
+      for (const member of world.members) world.claim(member, 'job')
+    })
+    await world.run()
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    t.is(world.trues.get('job')?.length, 1, `seed ${seed}`)
+  }
+  t.true(crashes >= 200, `${crashes} crashes`)
+})
+
+test('thousands of claims at once are each granted once though every message takes its time', async (t) => {
+  const world = new World(1)
+  world.workMs = 1
+  for (let n = 0; n < 3; n++) world.start()
+  const count = 1_000
+  world.at(1_000, () => {
+    for (const member of world.members) for (let n = 0; n < count; n++) world.claim(member, `job ${n}`)
+  })
+  await world.run()
+  t.deepEqual(world.failed, [])
+  t.is(world.trues.size, count)
+  t.deepEqual(
+    [...world.trues].filter(([, members]) => members.length > 1),
+    [],
+  )
+})
+
+test('keys that all claim are each granted once though every answer comes late', async (t) => {
+  for (let seed = 1; seed <= 10; seed++) {
+    const world = new World(seed)
+    world.latencyMs = 2_000
+    for (let n = 0; n < 6; n++) world.start()
+    world.at(1_000, () => {
+      for (const member of world.members) for (const key of KEYS) world.claim(member, key)
+    })
+    await world.run()
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    for (const key of KEYS) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
+  }
+})
+
+test('an owner that starts again under its name holds up no claim of its keys', async (t) => {
+  let decided = 0
+  for (let seed = 1; seed <= 100; seed++) {
+    const world = new World(seed)
+    for (let n = 0; n < 5; n++) world.start()
+    world.at(1_000, () => {
+      const name = world.members.find((member) => member.owners('job', 1)[0] === member.name)?.name ?? 'm0'
+      const at = Number(name.slice(1))
+      world.claim(world.members[at] as (typeof world.members)[0], 'job')
+      // Until then some of the others have agreed to its claim.
+      world.at(world.upTo(40), () => {
+        world.end(at, true)
+        world.start(name)
+      })
+    })
+    let took = 0
+    world.granted = () => {
+      took = world.time
+    }
+    world.at(2_000, () => {
+      for (const member of world.members) world.claim(member, 'job')
+    })
+    await world.run()
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    const trues = world.trues.get('job')?.length ?? 0
+    t.true(trues <= 1, `seed ${seed}`)
+    t.true(took < 15_000, `seed ${seed}: after ${took} ms`)
+    decided += trues
+  }
+  t.true(decided > 50, `${decided} decided`)
+})
+
+test('a claim ends in time though its own member owns the key and another owner does not answer', async (t) => {
+  const world = new World(1)
+  for (let n = 0; n < 4; n++) world.start()
+  world.at(1_000, () => {
+    const [owner, next] = world.members[0]?.owners('job', 2) ?? []
+    world.end(Number(next?.slice(1)), true)
+    const member = world.members.find(({ name }) => name === owner)
+    const call = { ttlMs: 1_000, minMembers: 1, timeoutMs: 100, signal: undefined }
+    const claims = [1, 2].map(() => member?.claims.claim('job', call))
+    for (const claim of claims) {
+      claim?.catch((error) => world.failed.push([error.code, world.time < 1_300]))
+    }
+  })
+  await world.run()
+  const late = ['ERR_HEARSAY_TIMEOUT', true]
+  t.deepEqual(world.failed, [late, late])
+})
