@@ -40,7 +40,7 @@ export { ClusterRing, type ClusterRingEvents, HashRing } from './coordination/ri
 export type { HashRingOptions, RingChange, RingMember, RingOptions } from './coordination/ring-options.js'
 export type { Health, Problem, ProblemCode } from './health/health.js'
 export type { ClusterEvent, ClusterEvents, Lagged, Rejoined, SeedFailed } from './members/events.js'
-export type { AnyMember, AnyOptions, RespondOptions } from './messages/groups.js'
+export type { AnyMember, AnyOptions, RespondOptions } from './messages/balancer.js'
 export type { Messaging } from './messages/messaging.js'
 export type { Answer, Answers, QueryOptions, Reached, Sender, Sent } from './messages/router.js'
 export type { Namespace, NamespaceOptions, Quota } from './namespace.js'

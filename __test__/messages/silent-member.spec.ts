@@ -3,7 +3,7 @@ import test from 'ava'
 import type { MemberEvent } from '../../ts/addon/packed.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import type { Member } from '../../ts/index.js'
-import { type Ask, Groups } from '../../ts/messages/groups.js'
+import { type Ask, Groups } from '../../ts/messages/balancer.js'
 import { seeded } from '../support/seeded.js'
 
 const member = (name: string): Member => ({

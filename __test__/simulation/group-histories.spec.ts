@@ -1,6 +1,6 @@
 import '../support/virtual-time.js'
 import test from 'ava'
-import { Groups } from '../../ts/messages/groups.js'
+import { Groups } from '../../ts/messages/balancer.js'
 import { seeds } from '../support/seeded.js'
 import { history } from './group-model.js'
 

@@ -3,7 +3,7 @@ import '../support/virtual-time.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import type { Member } from '../../ts/common/member.js'
 import { sleep } from '../../ts/common/timers.js'
-import { type Ask, Groups, Places } from '../../ts/messages/groups.js'
+import { type Ask, Groups, Places } from '../../ts/messages/balancer.js'
 import { Loop } from '../support/virtual-time.js'
 
 /** What was wrong in a history, and how many requests were refused in it. */

@@ -9,7 +9,7 @@ import {
   throwIfAborted,
   untilAborted,
 } from '../common/errors.js'
-import { Places } from '../messages/groups.js'
+import { Places } from '../messages/balancer.js'
 
 /** Members of the ring that must agree to a claim: the owner of its key, and those to which the key belongs next. */
 const OWNERS = 3

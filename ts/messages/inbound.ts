@@ -2,7 +2,7 @@ import { codeOf, HearsayError } from '../common/errors.js'
 import { countMalformed, expectMalformed } from '../common/malformed.js'
 import type { Shape } from '../common/shapes.js'
 import type { State, WatchOptions } from '../state/state.js'
-import type { AnyMember, AnyOptions, RespondOptions } from './groups.js'
+import type { AnyMember, AnyOptions, RespondOptions } from './balancer.js'
 import type { Messaging } from './messaging.js'
 import type { Sender } from './router.js'
 

@@ -14,7 +14,7 @@ import type {
 } from '../common/schema.js'
 import type { WaitOptions } from '../common/wait.js'
 import type { ClusterEvents } from '../members/events.js'
-import type { AnyMember, AnyOptions, RespondOptions } from './groups.js'
+import type { AnyMember, AnyOptions, RespondOptions } from './balancer.js'
 import type { Answers, Handler, QueryOptions, Sender, Sent, Space, Topics } from './router.js'
 
 /** The calls by which members talk to each other. A cluster and its namespaces have them alike. */

@@ -27,8 +27,6 @@ import { checkWait, signal, timeoutMs, type WaitOptions } from '../common/wait.j
 import { IN_FILTER } from '../members/filter.js'
 import type { NativeCluster } from '../native.js'
 import { type Acknowledged, type Spread, spreadTimedOut } from '../state/spread.js'
-import { Early } from './early.js'
-import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import {
   type AnyMember,
   type AnyOptions,
@@ -37,7 +35,9 @@ import {
   Groups,
   Places,
   type RespondOptions,
-} from './groups.js'
+} from './balancer.js'
+import { Early } from './early.js'
+import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import {
   type BoundHandler,
   bindHandler,
