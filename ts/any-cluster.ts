@@ -11,8 +11,8 @@ import type { State } from './state/state.js'
 export type AnyCluster = Pick<Cluster, 'member' | 'members' | 'namespace' | 'ring' | 'self'> &
   Pick<EventEmitter<ClusterEvents>, 'on' | 'off'>
 
-/** How long {@link spreadToAll} waits at most. */
-const SPREAD_MS = 500
+/** Maximum wait of {@link spreadToAll}. */
+const SPREAD_TIMEOUT_MS = 500
 
 /** @internal Resolves when all members that are alive have this version of a key, by default the newest one here, as the next request may go to any. A late one gets it later. */
 export async function spreadToAll(
@@ -22,7 +22,7 @@ export async function spreadToAll(
   version?: string,
 ): Promise<void> {
   const others = cluster.members({ liveness: 'alive' }).length - 1
-  if (others > 0) await state.spread(key, { version, others, timeoutMs: SPREAD_MS }).catch(() => {})
+  if (others > 0) await state.spread(key, { version, others, timeoutMs: SPREAD_TIMEOUT_MS }).catch(() => {})
 }
 
 /** @internal Resolves when the member is in the cluster and has its state, however long that takes. Rejects if it ends before. */
@@ -36,8 +36,8 @@ export async function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void>
   }
 }
 
-/** How long {@link untilWhole} waits at most. Who lacks something for longer, as its store is too small, serves what it has. */
-const WHOLE_MS = 30_000
+/** Maximum wait of {@link untilWhole}. A member that is still incomplete then, because its store is too small, serves what it has. */
+const SYNC_TIMEOUT_MS = 30_000
 /** The waits of {@link untilWhole}; null once they are over. */
 const wholes = new WeakMap<object, Promise<void> | null>()
 
@@ -62,7 +62,7 @@ export function untilWhole(cluster: AnyCluster): Promise<void> | undefined {
     return undefined
   }
   const wait = whole
-    .ready({ timeoutMs: WHOLE_MS })
+    .ready({ timeoutMs: SYNC_TIMEOUT_MS })
     .catch((error) => {
       if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') return
       process.emitWarning(

@@ -8,7 +8,8 @@ import type { Claiming, ClaimOptions } from './coordination/claim-host.js'
 import type { Leading, LeadOptions } from './coordination/lead.js'
 import type { Held, LockOptions, Locks } from './coordination/lock.js'
 import { MessagingObject, type MessagingTarget } from './messages/messaging.js'
-import { SPACE_TOPICS, type Space, type Topics } from './messages/router.js'
+import type { MessageRouter } from './messages/router.js'
+import { SPACE_TOPICS, type Space } from './messages/topic.js'
 import { State, type StateHost } from './state/state.js'
 import { SPACES } from './state/watchers.js'
 
@@ -57,8 +58,8 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
   readonly #cluster: Coordination
 
   /** @internal Use `cluster.namespace()`. */
-  constructor(name: string, space: Space, state: State<S>, topics: Topics, cluster: Coordination) {
-    super((): MessagingTarget => ({ topics, space }))
+  constructor(name: string, space: Space, state: State<S>, router: MessageRouter, cluster: Coordination) {
+    super((): MessagingTarget => ({ router, space }))
     this.name = name
     this.state = state
     this.#cluster = cluster
@@ -97,15 +98,15 @@ export type StatesHost = Omit<StateHost, 'space'>
 /** @internal The state of the application, and its namespaces. */
 export class Namespaces {
   readonly #host: StatesHost
-  readonly #topics: Topics
+  readonly #router: MessageRouter
   readonly #cluster: Coordination
   readonly #opened = new Map<string, { codec: Codec; namespace: Namespace }>()
   /** The state of the application. */
   readonly root: State
 
-  constructor(host: StatesHost, topics: Topics, cluster: Coordination) {
+  constructor(host: StatesHost, router: MessageRouter, cluster: Coordination) {
     this.#host = host
-    this.#topics = topics
+    this.#router = router
     this.#cluster = cluster
     this.root = this.#state('', host.codec)
   }
@@ -145,7 +146,7 @@ export class Namespaces {
     const undecodable = (): boolean => countMalformed(namespace)
     const space = { name, prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec, undecodable }
     const state = this.#state(`${SPACES}${name}\0`, storageCodec(space.codec, this.#host.codec), undecodable)
-    const namespace = new Namespace(name, space, state, this.#topics, this.#cluster)
+    const namespace = new Namespace(name, space, state, this.#router, this.#cluster)
     this.#opened.set(name, { codec: space.codec, namespace })
     return namespace
   }

@@ -18,8 +18,8 @@ import type { ClusterOptions } from './options/options.js'
 const MEMBERS_MAX = 1_000
 /** Members started at the same time. */
 const START_MAX = 16
-/** How often `converged` compares the members, ms. */
-const LOOK_MS = 25
+/** How often `converged` compares the members. */
+const POLL_INTERVAL_MS = 25
 
 /** Network faults of one member, which it applies itself when it sends and receives. They last until `heal`. */
 export interface Faults {
@@ -160,7 +160,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
       if (performance.now() >= until) {
         throw new HearsayError('ERR_HEARSAY_TIMEOUT', `not converged after ${timeoutMs} ms: ${differs}`)
       }
-      await sleep(LOOK_MS)
+      await sleep(POLL_INTERVAL_MS)
     }
   }
 

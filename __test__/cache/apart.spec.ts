@@ -97,7 +97,7 @@ test('a member that stood still while it greeted the others greets them once mor
   })
   while (!steps.includes('hello hanging')) await new Promise(setImmediate)
   // `a` may have taken this member for dead since it answered.
-  peers.greetAnew()
+  peers.restartHandshakes()
   goOn()
   await peers.settled
   const first = ['hello a', 'hello hanging']

@@ -364,15 +364,15 @@ test.serial('a value that is handed over is refused if a delete has not reached 
   })
   const cases: [string, (drops: DropLog) => void, readonly Stamp[] | undefined, boolean][] = [
     ['no delete', () => {}, undefined, false],
-    ['another key', (drops) => drops.note(drop('y'), 0, by('a', 1)), [], false],
-    ['heard', (drops) => drops.note(drop('x'), 0, by('a', 1)), [by('a', 1)], false],
-    ['heard a later one', (drops) => drops.note(drop('x'), 0, by('a', 1)), [by('a', 2)], false],
-    ['heard an earlier one only', (drops) => drops.note(drop('x'), 0, by('a', 2)), [by('a', 1)], true],
-    ['heard that of another member', (drops) => drops.note(drop('x'), 0, by('b', 1)), [by('a', 1)], true],
-    ['from an earlier release', (drops) => drops.note(drop('x'), 0, by('a', 1)), undefined, true],
-    ['a delete of an earlier release', (drops) => drops.note(drop('x'), 0), [by('a', 1)], true],
-    ['a tag', (drops) => drops.note({ keys: [], tags: ['t'], all: false }, 0, by('a', 1)), [], true],
-    ['all', (drops) => drops.note({ keys: [], tags: [], all: true }, 0, by('a', 1)), [], true],
+    ['another key', (drops) => drops.record(drop('y'), 0, by('a', 1)), [], false],
+    ['heard', (drops) => drops.record(drop('x'), 0, by('a', 1)), [by('a', 1)], false],
+    ['heard a later one', (drops) => drops.record(drop('x'), 0, by('a', 1)), [by('a', 2)], false],
+    ['heard an earlier one only', (drops) => drops.record(drop('x'), 0, by('a', 2)), [by('a', 1)], true],
+    ['heard that of another member', (drops) => drops.record(drop('x'), 0, by('b', 1)), [by('a', 1)], true],
+    ['from an earlier release', (drops) => drops.record(drop('x'), 0, by('a', 1)), undefined, true],
+    ['a delete of an earlier release', (drops) => drops.record(drop('x'), 0), [by('a', 1)], true],
+    ['a tag', (drops) => drops.record({ keys: [], tags: ['t'], all: false }, 0, by('a', 1)), [], true],
+    ['all', (drops) => drops.record({ keys: [], tags: [], all: true }, 0, by('a', 1)), [], true],
   ]
   for (const [what, note, after, expected] of cases) {
     const drops = new DropLog()
@@ -381,9 +381,9 @@ test.serial('a value that is handed over is refused if a delete has not reached 
     t.false(drops.mayBeOld(put(after), 15_001), `${what}, long ago`)
   }
   const drops = new DropLog()
-  drops.note(drop('x'), 0, by('a', 2))
-  drops.note(drop('x'), 1, by('b', 7))
-  drops.note(drop('x'), 2, by('a', 1))
+  drops.record(drop('x'), 0, by('a', 2))
+  drops.record(drop('x'), 1, by('b', 7))
+  drops.record(drop('x'), 2, by('a', 1))
   drops.sweep(30_001)
   t.deepEqual(
     drops.before('x', []),

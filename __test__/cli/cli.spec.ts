@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { Given } from '../../ts/cli/args.js'
+import { Args } from '../../ts/cli/args.js'
 import { GROUPS } from '../../ts/cli/groups.js'
 import { readValue } from '../../ts/cli/state.js'
 import { Cluster } from '../../ts/index.js'
@@ -163,7 +163,7 @@ test('kv: set, get, list, watch, delete', async (t) => {
 })
 
 test('a text that would print differently as a number stays text', async (t) => {
-  const given = new Given({})
+  const given = new Args({})
   for (const text of ['1a2b3c4', '12345e6', '9007199254740993', '1.10', '-0', '007', '1e999'])
     t.is(readValue(text, given), text)
   const same = { '42': 42, '-1.5': -1.5, '"7"': '7', '{"id":"9007199254740993"}': { id: '9007199254740993' } }

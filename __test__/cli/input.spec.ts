@@ -3,7 +3,7 @@ import { mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { Given } from '../../ts/cli/args.js'
+import { Args } from '../../ts/cli/args.js'
 import { readKeys } from '../../ts/cli/keys-file.js'
 import { readValue } from '../../ts/cli/state.js'
 import { Cluster } from '../../ts/index.js'
@@ -15,10 +15,9 @@ test('a value that has lost its quotes in the shell is refused, unless it is to 
   const at = (...args: string[]) => hearsay(args, { HEARSAY_HTTP: url })
   // What bash makes of {"on":true}, ["a"] and {"on": true}.
   const broken = ['{on:true}', '[a]', '{on: true}', '{"a":1', '[{"a":1},', '{}x}']
-  for (const text of broken)
-    t.throws(() => readValue(text, new Given({})), { message: /single quotes/ }, text)
+  for (const text of broken) t.throws(() => readValue(text, new Args({})), { message: /single quotes/ }, text)
   for (const text of ['[maintenance] back at noon', '{draft', 'a {b}', '', '"a'])
-    t.is(readValue(text, new Given({})), text)
+    t.is(readValue(text, new Args({})), text)
   const refused = await at('kv', 'set', 'flag', '{on:true}')
   t.is(refused.code, 2)
   t.regex(refused.stderr, /the value is no JSON: \{on:true\}\n.*'\{"on":true\}'.*--string/)

@@ -78,7 +78,7 @@ test('a full log of deletes evicts without iterating', (t) => {
   const log = new DropLog()
   const keys = Array.from({ length: 101_000 }, (_, n) => `k${n}`)
   t.is(
-    iterators(() => log.note({ keys, tags: [], all: false }, 5)),
+    iterators(() => log.record({ keys, tags: [], all: false }, 5)),
     0,
   )
   t.true(log.isAfter(4, 'never deleted', []))

@@ -57,7 +57,7 @@ test('a function whose process stood still too long rejects, though no event has
 
 test('a call rejects whose member leaves or stops between the grant and its result', async (t) => {
   const why = new Error('ended')
-  for (const end of [(locks: Locks) => locks.standDown(why, 1_000), (locks: Locks) => locks.end(why)]) {
+  for (const end of [(locks: Locks) => locks.stepDown(why, 1_000), (locks: Locks) => locks.end(why)]) {
     const { addon, locks } = locksAlone()
     const asked = locks.acquire('', 'key', {})
     locks.deliver({ type: 'lockGranted', request: addon.last, token: 1 })

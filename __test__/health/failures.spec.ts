@@ -6,9 +6,9 @@ const failureCount = (failures: Failures, wanted: FailureKind): number =>
 
 test('failures are counted by kind and name, with the last error', (t) => {
   const [failures, other] = [new Failures(), new Failures()]
-  failures.note('leader', 'report', new Error('first'))
-  failures.note('leader', 'report', new Error('second'))
-  failures.note('responder', 'report', 'no error object')
+  failures.record('leader', 'report', new Error('first'))
+  failures.record('leader', 'report', new Error('second'))
+  failures.record('responder', 'report', 'no error object')
   const shown = failures.all().map(({ kind, name, count, lastError }) => ({
     kind,
     name,
@@ -27,7 +27,7 @@ test('failures are counted by kind and name, with the last error', (t) => {
 test('the table of names has a maximum, and no failure is lost from the count', (t) => {
   const failures = new Failures()
   for (let turn = 0; turn < 2; turn++) {
-    for (let i = 0; i < 1_000; i++) failures.note('leader', `task ${i}`, new Error(`error ${i}`))
+    for (let i = 0; i < 1_000; i++) failures.record('leader', `task ${i}`, new Error(`error ${i}`))
   }
   t.is(failureCount(failures, 'leader'), 2_000)
   t.is(failureCount(failures, 'responder'), 0)
@@ -39,6 +39,6 @@ test('the table of names has a maximum, and no failure is lost from the count', 
 test('an error that has no text is counted too', (t) => {
   const failures = new Failures()
   const error = Object.create(null)
-  failures.note('responder', 'topic', error)
+  failures.record('responder', 'topic', error)
   t.is(failureCount(failures, 'responder'), 1)
 })

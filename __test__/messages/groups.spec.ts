@@ -2,8 +2,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { MemberEvent } from '../../ts/addon/packed.js'
 import { HearsayError } from '../../ts/common/errors.js'
+import { Semaphore } from '../../ts/common/semaphore.js'
 import type { Cluster, Member } from '../../ts/index.js'
-import { type Ask, Groups, Places } from '../../ts/messages/balancer.js'
+import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { seeded } from '../support/seeded.js'
 
@@ -23,39 +24,39 @@ function world(seed: number, count: number, options: { places: number; deaths: n
   const random = seeded(seed)
   const members = Array.from({ length: count }, (_, n) => member(`m${n}`, { zone: n % 2 === 0 ? 'a' : 'b' }))
   const places = new Map(
-    members.map(({ name }) => [name, new Places({ concurrency: options.places, queueMax: 0 })]),
+    members.map(({ name }) => [name, new Semaphore({ concurrency: options.places, queueMax: 0 })]),
   )
   const runs = new Map<number, string[]>()
   const counts = { asked: 0, refused: 0 }
   let deaths = options.deaths
-  const anyone = new Groups({
+  const anyone = new LoadBalancer({
     name: 'm0',
     members: () => members.map((one) => ({ ...one })),
     load: (name) => places.get(name)?.load ?? 0,
     random,
   })
   const ask =
-    (request: number): Ask =>
+    (request: number): SendRequest =>
     async (name) => {
       counts.asked++
       await sleep(random())
-      const place = places.get(name) as Places
+      const place = places.get(name) as Semaphore
       if (members.every((one) => one.name !== name))
         throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'dead')
-      if ((await place.enter()) !== true) {
+      if ((await place.acquire()) !== true) {
         counts.refused++
         throw new HearsayError('ERR_HEARSAY_BUSY', 'full')
       }
       runs.set(request, [...(runs.get(request) ?? []), name])
       await sleep(1 + random())
-      place.leave()
+      place.release()
       if (deaths > 0 && random() < 0.05) {
         deaths--
         members.splice(
           members.findIndex((one) => one.name === name),
           1,
         )
-        anyone.notice({ type: 'memberDied' } as MemberEvent)
+        anyone.handleMemberEvent({ type: 'memberDied' } as MemberEvent)
         throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'died', { mayHaveRun: true })
       }
       return name
@@ -70,7 +71,7 @@ test('200 callers share 16 places: every request runs once, and few are refused'
     const caller = async (): Promise<void> => {
       while (next < 1_500) {
         const request = next++
-        await anyone.ask({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(request))
+        await anyone.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(request))
       }
     }
     await Promise.all(Array.from({ length: 200 }, caller))
@@ -82,21 +83,21 @@ test('200 callers share 16 places: every request runs once, and few are refused'
 
 test('while all are full, requests run in the order of the calls, whatever refuses them first', async (t) => {
   const members = [member('m0'), member('m1')]
-  const places = new Map(members.map(({ name }) => [name, new Places({ concurrency: 1, queueMax: 0 })]))
+  const places = new Map(members.map(({ name }) => [name, new Semaphore({ concurrency: 1, queueMax: 0 })]))
   const runs: number[] = []
   const finish: (() => void)[] = []
   const refused = new Set<number>()
-  const anyone = new Groups({
+  const anyone = new LoadBalancer({
     name: 'm0',
     members: () => members,
     load: (name) => places.get(name)?.load ?? 0,
     random: seeded(7),
   })
   const ask =
-    (request: number): Ask =>
+    (request: number): SendRequest =>
     async (name) => {
-      const place = places.get(name) as Places
-      if ((await place.enter()) !== true) {
+      const place = places.get(name) as Semaphore
+      if ((await place.acquire()) !== true) {
         // At first one member refuses much later than the other, and each later request sooner than the one before.
         if (!refused.has(request)) await sleep(name === 'm0' ? 1 : 2 * (40 - request))
         refused.add(request)
@@ -104,11 +105,11 @@ test('while all are full, requests run in the order of the calls, whatever refus
       }
       runs.push(request)
       await new Promise<void>((resolve) => finish.push(resolve))
-      place.leave()
+      place.release()
       return name
     }
   const all = Array.from({ length: 40 }, (_, n) =>
-    anyone.ask({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(n)),
+    anyone.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(n)),
   )
   while (refused.size < 38) await sleep(1)
   for (let n = 0; n < all.length; n++) {
@@ -125,7 +126,7 @@ test('members die: only what is idempotent runs again, and an error says whether
     const outcomes = await Promise.all(
       Array.from({ length: 300 }, (_, request) => {
         const idempotent = request % 2 === 0
-        const asked = anyone.ask({ tags: {} }, 't', { timeoutMs: 60_000, idempotent }, ask(request))
+        const asked = anyone.request({ tags: {} }, 't', { timeoutMs: 60_000, idempotent }, ask(request))
         return asked.then(
           () => 'answered',
           (error: HearsayError) => `${error.code} ${error.mayHaveRun}`,
@@ -170,21 +171,21 @@ test('requests that wait for a place do not run any more once the cluster has en
 test('a request that is refused while the cluster ends waits for nobody', async (t) => {
   const { anyone } = world(1, 1, { places: 1, deaths: 0 })
   const stopped = new HearsayError('ERR_HEARSAY_STOPPED', 'the cluster has ended')
-  const ask: Ask = async () => {
+  const ask: SendRequest = async () => {
     anyone.end(stopped)
     throw new HearsayError('ERR_HEARSAY_BUSY', 'full')
   }
-  await t.throwsAsync(anyone.ask({ tags: {} }, 't', { timeoutMs: 60_000 }, ask), { is: stopped })
+  await t.throwsAsync(anyone.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask), { is: stopped })
 })
 
 test('near members first, as long as one of them has room', async (t) => {
   const { anyone, ask } = world(5, 6, { places: 2, deaths: 0 })
   const near = await Promise.all(
-    Array.from({ length: 3 }, (_, n) => anyone.ask({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
+    Array.from({ length: 3 }, (_, n) => anyone.request({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
   )
   t.true(near.every((name) => ['m0', 'm2', 'm4'].includes(name as string)))
   const many = await Promise.all(
-    Array.from({ length: 60 }, (_, n) => anyone.ask({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
+    Array.from({ length: 60 }, (_, n) => anyone.request({ tags: {} }, 't', { prefer: 'near' }, ask(n))),
   )
   t.true(many.some((name) => ['m1', 'm3', 'm5'].includes(name as string)))
 })

@@ -1,10 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
+import { Status } from '../../ts/addon/codes.js'
 import type { MemberEvent } from '../../ts/addon/packed.js'
 import { cache } from '../../ts/cache/index.js'
 import { codeOf, deferred } from '../../ts/common/errors.js'
 import { Cluster, type HearsayError } from '../../ts/index.js'
-import { Requests, Status } from '../../ts/messages/requests.js'
+import { Requests } from '../../ts/messages/requests.js'
 import type { NativeCluster } from '../../ts/native.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 
@@ -219,11 +220,11 @@ test('the requests of others at this member count when any one of a group is cho
   const requests = new Requests({
     native: () => native,
     name: 'a',
-    flushOne: () => {},
+    flushBatched: () => {},
     respond: async () => ({ status: Status.ok, bytes: Buffer.alloc(0), load: 5 }),
-    refuse: () => t.fail() as never,
+    unsendableReply: () => t.fail() as never,
   })
-  await requests.ask('a', 't', Buffer.alloc(0), 60_000, undefined)
+  await requests.send('a', 't', Buffer.alloc(0), 60_000, undefined)
   t.is(requests.load('a'), 5)
   requests.end()
 })
@@ -233,14 +234,14 @@ test('a member that has left is forgotten with its last request', async (t) => {
   const requests = new Requests({
     native: () => native,
     name: 'a',
-    flushOne: () => {},
+    flushBatched: () => {},
     respond: () => t.fail() as never,
-    refuse: () => t.fail() as never,
+    unsendableReply: () => t.fail() as never,
   })
-  const asked = requests.ask('b', 't', Buffer.alloc(0), 60_000, undefined)
-  requests.notice({ type: 'memberLeft', member: { name: 'b' } } as MemberEvent)
+  const asked = requests.send('b', 't', Buffer.alloc(0), 60_000, undefined)
+  requests.handleMemberEvent({ type: 'memberLeft', member: { name: 'b' } } as MemberEvent)
   t.is(requests.load('b'), 1)
-  requests.answered({ number: 7, status: Status.ok, load: 5, bytes: Buffer.from('x') })
+  requests.handleAnswer({ id: 7, status: Status.ok, load: 5, bytes: Buffer.from('x') })
   t.is((await asked).status, Status.ok)
   t.is(requests.load('b'), 0)
   requests.end()

@@ -3,7 +3,7 @@ import test from 'ava'
 import type { MemberEvent } from '../../ts/addon/packed.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import type { Member } from '../../ts/index.js'
-import { type Ask, Groups } from '../../ts/messages/balancer.js'
+import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
 import { seeded } from '../support/seeded.js'
 
 const member = (name: string): Member => ({
@@ -19,15 +19,15 @@ const member = (name: string): Member => ({
 
 test('a member that lets requests run out of time is passed over, and gets some again when it answers', async (t) => {
   const members = ['a', 'b', 'c'].map(member)
-  const groups = new Groups({ name: 'a', members: () => members, load: () => 0, random: seeded(1) })
+  const groups = new LoadBalancer({ name: 'a', members: () => members, load: () => 0, random: seeded(1) })
   let isBlocked = true
-  const ask: Ask = async (name, timeoutMs) => {
+  const ask: SendRequest = async (name, timeoutMs) => {
     if (name !== 'c' || !isBlocked) return name
     await sleep(timeoutMs)
     throw new HearsayError('ERR_HEARSAY_TIMEOUT', 'no answer', { mayHaveRun: true })
   }
   const request = (): Promise<unknown> =>
-    groups.ask({ tags: {} }, 'work', { timeoutMs: 20 }, ask).catch(() => 'late')
+    groups.request({ tags: {} }, 'work', { timeoutMs: 20 }, ask).catch(() => 'late')
   const answers: unknown[] = []
   for (let n = 0; n < 500; n++) answers.push(await request())
   const late = answers.filter((answer) => answer === 'late').length
@@ -41,7 +41,7 @@ test('a member that lets requests run out of time is passed over, and gets some 
 
   // If nobody answers, all are asked all the same.
   members.splice(0, 2)
-  groups.notice({ type: 'memberLeft' } as MemberEvent)
+  groups.handleMemberEvent({ type: 'memberLeft' } as MemberEvent)
   isBlocked = true
   t.deepEqual([await request(), await request()], ['late', 'late'])
 })

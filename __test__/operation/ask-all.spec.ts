@@ -1,6 +1,6 @@
 import test from 'ava'
 import { HearsayError } from '../../ts/common/errors.js'
-import { askAll } from '../../ts/operation/operator/ask.js'
+import { queryAll } from '../../ts/operation/operator/ask.js'
 
 test('the problem of a member is told without its name', async (t) => {
   const error = (message: string) => new HearsayError('ERR_HEARSAY_NO_ANSWER', message)
@@ -12,7 +12,7 @@ test('the problem of a member is told without its name', async (t) => {
     },
   }
   const told: unknown[] = []
-  for await (const answer of askAll(cluster as never, { ask: 'locks' }, 5)) told.push(answer)
+  for await (const answer of queryAll(cluster as never, { ask: 'locks' }, 5)) told.push(answer)
   t.deepEqual(told, [
     { from: 'a', problem: 'left or died before it answered' },
     { from: 'b', problem: 'no answer of b within 5 ms' },

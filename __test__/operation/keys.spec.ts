@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type HearsayError } from '../../ts/index.js'
-import { OPERATOR_TOPIC } from '../../ts/messages/router.js'
+import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
 import { createTestCluster } from '../../ts/testing.js'

@@ -3,9 +3,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { malformedIn } from '../../ts/common/malformed.js'
 import { Cluster } from '../../ts/index.js'
-import { OPERATOR_TOPIC } from '../../ts/messages/router.js'
+import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
 import type { Operated } from '../../ts/operation/operated.js'
-import { askAll, askLocks } from '../../ts/operation/operator/ask.js'
+import { queryAll, queryLocks } from '../../ts/operation/operator/ask.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { report } from '../../ts/operation/operator/report.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
@@ -75,12 +75,12 @@ test('a malformed answer to an operator is counted, and its member is listed as 
   for (const value of values) {
     const cluster = answering(value)
     t.like(await listKeys(cluster), { complete: false, of: 1, missing: [{ reason: problem }] })
-    t.like(await askLocks(cluster, 1_000), { more: 0, silent: [{ problem }] })
-    for await (const answer of askAll(cluster, { ask: 'report' }, 1_000)) t.like(answer, { problem })
+    t.like(await queryLocks(cluster, 1_000), { more: 0, silent: [{ problem }] })
+    for await (const answer of queryAll(cluster, { ask: 'report' }, 1_000)) t.like(answer, { problem })
   }
   t.is(malformedIn(a), values.length * 3)
   t.is(
-    (await askLocks(answering({ held: [{ ...lock, later: 1 }], more: 0, later: 1 }), 1_000)).locks.length,
+    (await queryLocks(answering({ held: [{ ...lock, later: 1 }], more: 0, later: 1 }), 1_000)).locks.length,
     1,
   )
 })

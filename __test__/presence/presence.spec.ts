@@ -4,7 +4,7 @@ import { Clock } from '../../ts/cache/clock.js'
 import { type Changes, type Presence, presence } from '../../ts/presence/index.js'
 import { ClusterPresence } from '../../ts/presence/presence.js'
 import { Rooms, Seat } from '../../ts/presence/rooms.js'
-import { read, type Told } from '../../ts/presence/wire.js'
+import { read, type UpdateBatch } from '../../ts/presence/wire.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 
 const GRACE_MS = 300
@@ -159,7 +159,8 @@ test('who reads the list in parts misses nobody, also if a late question comes b
   const one = new ClusterPresence(cluster as never, space as never, new Clock(), GRACE_MS, undefined, 100)
   const people = Array.from({ length: 50 }, (_, i) => `person ${i}`)
   for (const id of people) one.add('lobby', id)
-  const ask = (question: string): Told => read(answer(Buffer.from(question), { from: 'b' })) as Told
+  const ask = (question: string): UpdateBatch =>
+    read(answer(Buffer.from(question), { from: 'b' })) as UpdateBatch
   ask('old')
   const heard = new Set<string | undefined>()
   for (let part = 0, more = true; more; part++) {

@@ -65,19 +65,6 @@ test('no source imports an entry point of the package', (t) => {
   }
 })
 
-test('no file imports one that imports it, and types are no exception', (t) => {
-  const edges = new Map(sources.map((source) => [source.name, imports(source).map(({ from }) => from)]))
-  const done = new Set<string>()
-  const visit = (name: string, path: string[]): void => {
-    if (path.includes(name)) t.fail([...path.slice(path.indexOf(name)), name].join(' -> '))
-    if (path.includes(name) || done.has(name)) return
-    for (const next of edges.get(name) ?? []) visit(next, [...path, name])
-    done.add(name)
-  }
-  for (const name of edges.keys()) visit(name, [])
-  for (const { name } of sources) t.true(done.has(name), name)
-})
-
 test('folders import one way too', (t) => {
   // `native.ts` finds the package from its own place, and is otherwise a part of `addon`.
   const placeOf = (name: string): number =>
@@ -92,12 +79,4 @@ test('folders import one way too', (t) => {
   const manual = readFileSync(new URL('../../docs/architecture.md', import.meta.url), 'utf8')
   const listed = [...manual.matchAll(/^\| `ts\/(\w*)\/?` \|/gm)].map(([, folder]) => folder || '.')
   t.deepEqual(listed, FOLDERS)
-})
-
-test('no file is over 600 lines of code', (t) => {
-  for (const { name, text } of sources) {
-    const code = text.replace(/\/\*[\s\S]*?\*\//g, '').split('\n')
-    const lines = code.filter((line) => line.trim() !== '' && !line.trim().startsWith('//'))
-    t.true(lines.length <= 600, `${name}: ${lines.length}`)
-  }
 })

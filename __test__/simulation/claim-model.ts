@@ -169,7 +169,7 @@ export class Member implements ClaimsHost {
   }
 
   /** A message takes up to 20 ms each way. Who asks a member that is gone hears of it when it leaves the view. */
-  ask = (name: string, asked: ClaimRequest, timeoutMs: number): Promise<Verdict> =>
+  request = (name: string, asked: ClaimRequest, timeoutMs: number): Promise<Verdict> =>
     this.#silent.until(name, this.#send(name, asked, timeoutMs))
 
   #send = (name: string, asked: ClaimRequest, timeoutMs: number): Promise<Verdict> =>

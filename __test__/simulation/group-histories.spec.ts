@@ -1,6 +1,6 @@
 import '../support/virtual-time.js'
 import test from 'ava'
-import { Groups } from '../../ts/messages/balancer.js'
+import { LoadBalancer } from '../../ts/messages/balancer.js'
 import { seeds } from '../support/seeded.js'
 import { history } from './group-model.js'
 
@@ -23,12 +23,14 @@ for (const changes of [false, true]) {
 }
 
 test.serial('a refused request must keep its place', async (t) => {
-  const { ask } = Groups.prototype
-  t.teardown(() => Object.assign(Groups.prototype, { ask }))
+  const { request } = LoadBalancer.prototype
+  t.teardown(() => Object.assign(LoadBalancer.prototype, { request }))
   // After its first refusal a request goes to the end of the line, as a new call does.
-  Groups.prototype.ask = function (this: Groups, who, topic, options, send) {
+  LoadBalancer.prototype.request = function (this: LoadBalancer, who, topic, options, send) {
     const once: typeof send = (...to) => send(...to).catch(() => Promise.reject(new Error('refused')))
-    return ask.call(this, who, topic, options, once).catch(() => ask.call(this, who, topic, options, send))
+    return request
+      .call(this, who, topic, options, once)
+      .catch(() => request.call(this, who, topic, options, send))
   }
   const wrong: string[] = []
   for (let seed = 1; seed <= 5; seed++) wrong.push(...(await history(seed, {})).wrong)

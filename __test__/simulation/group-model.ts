@@ -2,8 +2,9 @@
 import '../support/virtual-time.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import type { Member } from '../../ts/common/member.js'
+import { Semaphore } from '../../ts/common/semaphore.js'
 import { sleep } from '../../ts/common/timers.js'
-import { type Ask, Groups, Places } from '../../ts/messages/balancer.js'
+import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
 import { Loop } from '../support/virtual-time.js'
 
 /** What was wrong in a history, and how many requests were refused in it. */
@@ -21,17 +22,17 @@ export interface Verdict {
 export async function history(seed: number, { changes = false }): Promise<Verdict> {
   const loop = new Loop(seed)
   const verdict: Verdict = { wrong: [], refused: 0 }
-  const workers = new Map<string, { places: Places; awayMs: number; respondsAt: number }>()
+  const workers = new Map<string, { places: Semaphore; awayMs: number; respondsAt: number }>()
   let started = 0
   const start = (): void => {
     workers.set(`m${started++}`, {
-      places: new Places({ concurrency: loop.choose([1, 1, 3]), queueMax: loop.choose([0, 0, 2]) }),
+      places: new Semaphore({ concurrency: loop.choose([1, 1, 3]), queueMax: loop.choose([0, 0, 2]) }),
       awayMs: loop.choose([0.2, 5, 60]),
       respondsAt: changes ? loop.time + loop.upTo(300) : 0,
     })
   }
   for (let n = loop.upTo(4); n >= 0; n--) start()
-  const groups = new Groups({
+  const groups = new LoadBalancer({
     name: 'caller',
     members: () => [...workers.keys()].map((name) => ({ name, liveness: 'alive', tags: {} }) as Member),
     load: (name) => workers.get(name)?.places.load ?? 0,
@@ -60,7 +61,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
       })
     })
   const send =
-    (request: number): Ask =>
+    (request: number): SendRequest =>
     async (name) => {
       waiting.delete(request)
       underWay.add(request)
@@ -73,11 +74,11 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
         refusal = new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'left')
       else if (loop.time < worker.respondsAt)
         refusal = new HearsayError('ERR_HEARSAY_NO_ANSWER', 'no responder')
-      else if (!(await worker.places.enter())) refusal = new HearsayError('ERR_HEARSAY_BUSY', 'full')
+      else if (!(await worker.places.acquire())) refusal = new HearsayError('ERR_HEARSAY_BUSY', 'full')
       else {
         runs.push(request)
         await sleep(loop.upTo(workMs))
-        worker.places.leave()
+        worker.places.release()
       }
       await sleep(loop.upTo(worker?.awayMs ?? 0))
       await arrival()
@@ -97,7 +98,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
     open.add(request)
     waiting.add(request)
     const options = { timeoutMs: 60_000, signal: caller.signal }
-    const error = await groups.ask({ tags: {} }, 'work', options, send(request)).then(
+    const error = await groups.request({ tags: {} }, 'work', options, send(request)).then(
       () => undefined,
       (error: Error) => error,
     )

@@ -1,35 +1,35 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { Line } from '../../ts/coordination/lock-queue.js'
+import { LockQueue } from '../../ts/coordination/lock-queue.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 
 test('a few hundred requests are asked at a time, in their order, and the next ones when these are answered', async (t) => {
-  const line = new Line()
+  const line = new LockQueue()
   const asked: number[] = []
   const ask = (number: number) => () => {
     asked.push(number)
     return number
   }
   const far = performance.now() + 600_000
-  const leave = Array.from({ length: 2_000 }, (_, i) => line.enter(ask(i), far))
+  const leave = Array.from({ length: 2_000 }, (_, i) => line.enqueue(ask(i), far))
   const first = asked.length
   t.true(first > 0 && first < 1_000)
   t.is(line.size, 2_000 - first)
   leave[first]?.()
-  for (let i = 0; i < 10; i++) line.leave(i)
+  for (let i = 0; i < 10; i++) line.complete(i)
   t.deepEqual(
     asked,
     [...Array(first + 11).keys()].filter((i) => i !== first),
   )
 
   // One that is about to give up does not wait for its turn. Those that nobody answers make room.
-  line.enter(ask(5_000), performance.now())
+  line.enqueue(ask(5_000), performance.now())
   while (asked.at(-1) !== 1_999) await sleep(10)
   t.is(asked.length, 2_000)
   t.true(asked.indexOf(5_000) < asked.indexOf(1_999))
 
-  for (let i = 0; i < 1_000; i++) line.enter(ask(i), far)
+  for (let i = 0; i < 1_000; i++) line.enqueue(ask(i), far)
   line.end()
   t.is(line.size, 0)
 })

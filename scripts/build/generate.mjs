@@ -1,5 +1,5 @@
-// Writes what TypeScript and the manual share with Rust from the Rust source, where it is declared: options, events and counters.
-import { readFileSync, writeFileSync } from 'node:fs'
+// Writes what TypeScript and the manual share with Rust from the Rust source, where it is declared: options, events, counters and status codes.
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { flat, linked, optionChecks, optionTables, optionTypes } from './generate-options.mjs'
 import { ROOT } from './tools.mjs'
@@ -121,6 +121,32 @@ export interface Counters {\n${types.join('')}}\n
 export const GAUGES: ReadonlySet<string> = new Set([\n${gauges.join('')}])\n`
 }
 
+/** Statuses of requests and flags of the inbox, from the documented `u8` constants of the addon and of the message protocol. */
+function codes() {
+  const [addon, exchange] = ['crates/addon/src/codes.rs', 'crates/messages/src/exchange']
+  const files = readdirSync(join(ROOT, exchange)).filter((name) => name.endsWith('.rs'))
+  const source = [addon, ...files.map((name) => `${exchange}/${name}`)].map(read).join('')
+  const constants = (text, write) => {
+    const found = [...text.matchAll(/\/\/\/ (.*)\n *pub const (\w+): u8 = (\d+);/g)]
+    if (found.length === 0 || found.length !== text.match(/ const /g)?.length)
+      throw new Error(
+        `${addon}, ${exchange}: each code must be a \`pub const\` of type u8 with a one-line comment`,
+      )
+    return found.map(([, doc, name, value]) => write(doc, name, value)).join('')
+  }
+  const body = (module) => new RegExp(`^pub mod ${module} \\{\\n(.*?)^\\}`, 'ms').exec(source)?.[1] ?? ''
+  const single = (doc, name, value) => `/** ${doc} */\nexport const ${name} = ${value}\n`
+  const field = (doc, name, value) => `  /** ${doc} */\n  ${camel(name.toLowerCase())}: ${value},\n`
+  return `// Written by scripts/build/generate.mjs from ${addon} and \`status\` in ${exchange}.\n
+/** The status of an answer, as the responding member sends it. */
+export const Status = {\n${constants(body('status'), field)}} as const\n
+/** The status that the addon reports for a request without an answer. */
+export const LocalStatus = {\n${constants(body('local_status'), field)}} as const\n
+${constants(read(addon).replace(/^pub mod .*?^\}/gms, ''), single)}
+// Flags of a record in the inbox.\n
+${constants(body('flag'), single)}`
+}
+
 /** How the table of events names arguments, by their names or their types. It lists the fields of others. */
 const ARGUMENTS = {
   self: 'this member',
@@ -153,6 +179,7 @@ function eventTable(text) {
 const files = {
   'ts/addon/events.ts': events,
   'ts/addon/counters.ts': counters,
+  'ts/addon/codes.ts': codes,
   'ts/options/options.ts': optionTypes,
   'ts/options/check.ts': optionChecks,
   'docs/options.md': optionTables,

@@ -33,7 +33,7 @@ export interface RawMessage {
   bytes: Buffer
 }
 
-/** An answer to a query, not decoded yet. `crates/addon/src/events.rs` describes `status`. */
+/** An answer to a query, not decoded yet. `ts/messages/replies.ts` interprets `status`. */
 export interface RawAnswer {
   from: string
   status: number
@@ -52,7 +52,7 @@ export interface Finding {
 }
 
 const LIVENESS: readonly Liveness[] = ['alive', 'alive', 'suspect', 'dead', 'left']
-const NOTE_LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn']
+const LOG_LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn']
 const CHANGES: readonly RawChange['type'][] = ['set', 'delete', 'expire']
 
 /** Reads little-endian fields one after another; strings and byte strings have a u32 length before them. */
@@ -125,7 +125,7 @@ export class Reader {
   }
 
   level(): LogLevel {
-    return NOTE_LEVELS[this.byte()] ?? 'info'
+    return LOG_LEVELS[this.byte()] ?? 'info'
   }
 
   json(): object {

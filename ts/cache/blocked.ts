@@ -3,13 +3,13 @@ import type { Namespace } from '../namespace.js'
 
 /** The topic of the order to forget all values and to greet all members anew. */
 export const ANEW_TOPIC = 'anew'
-/** Time a member that lives has to confirm that its process has the order. */
-const SEND_MS = 5_000
+/** How long a live member has to acknowledge that its process received the command. */
+const SEND_TIMEOUT_MS = 5_000
 /**
- * A member that answers nothing for so long after its process has the order has stood still. It must be longer than the pause after which a
- * cache forgets its values by itself.
+ * A member that answers nothing for this long after it received the command is paused. Must exceed the pause after which a cache clears
+ * itself.
  */
-const STILL_MS = 2_500
+const PAUSE_THRESHOLD_MS = 2_500
 
 /**
  * Finds the members whose event loops are blocked. They live and answer nothing, so a delete would never end. As they also give no values,
@@ -17,14 +17,14 @@ const STILL_MS = 2_500
  */
 export class BlockedMembers {
   readonly #space: Namespace
-  /** Asks a member whether it answers. Rejects as `cluster.request`. */
-  readonly #ask: (name: string, timeoutMs: number) => Promise<unknown>
+  /** Checks that a member answers. Rejects as `cluster.request` does. */
+  readonly #probe: (name: string, timeoutMs: number) => Promise<unknown>
   readonly #examined = new Map<string, Promise<boolean>>()
   readonly #blocked = new Set<string>()
 
-  constructor(space: Namespace, ask: (name: string, timeoutMs: number) => Promise<unknown>) {
+  constructor(space: Namespace, probe: (name: string, timeoutMs: number) => Promise<unknown>) {
     this.#space = space
-    this.#ask = ask
+    this.#probe = probe
   }
 
   has(name: string): boolean {
@@ -35,12 +35,12 @@ export class BlockedMembers {
   examine(name: string): Promise<boolean> {
     let isBlocked = this.#examined.get(name)
     if (isBlocked === undefined) {
-      isBlocked = this.#standsStill(name).then((standsStill) => {
+      isBlocked = this.#isPaused(name).then((isPaused) => {
         // It may have greeted this member meanwhile.
         if (this.#examined.get(name) !== isBlocked) return false
-        if (standsStill) this.#blocked.add(name)
+        if (isPaused) this.#blocked.add(name)
         else this.#examined.delete(name)
-        return standsStill
+        return isPaused
       })
       this.#examined.set(name, isBlocked)
     }
@@ -53,14 +53,14 @@ export class BlockedMembers {
     this.#blocked.delete(name)
   }
 
-  async #standsStill(name: string): Promise<boolean> {
+  async #isPaused(name: string): Promise<boolean> {
     try {
-      await this.#space.send(name, ANEW_TOPIC, new Uint8Array(), { timeoutMs: SEND_MS })
+      await this.#space.send(name, ANEW_TOPIC, new Uint8Array(), { timeoutMs: SEND_TIMEOUT_MS })
     } catch {
       // It cannot be reached, and will be dead soon; or this member has ended.
       return false
     }
-    return this.#ask(name, STILL_MS).then(
+    return this.#probe(name, PAUSE_THRESHOLD_MS).then(
       () => false,
       (error) => codeOf(error) === 'ERR_HEARSAY_TIMEOUT',
     )

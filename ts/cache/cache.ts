@@ -22,7 +22,7 @@ import { HandOver } from './handover.js'
 import { Lists } from './lists.js'
 import { Memory } from './memory.js'
 import { Owner } from './owner.js'
-import { AGAIN_MS, Peers, TOPIC } from './peers.js'
+import { Peers, RESEND_DELAY_MS, TOPIC } from './peers.js'
 import type { Cache, CacheCluster, CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 import {
   isTooLong,
@@ -34,15 +34,15 @@ import {
   toBytes,
 } from './wire.js'
 
-/** How often this process checks whether it has hung, and looks for lost loads. */
-const TICK_MS = 250
+/** How often this process checks whether it was paused, and expires abandoned loads. */
+const TICK_INTERVAL_MS = 250
 /**
- * After a longer pause this process may have been declared dead, and others may no longer tell it of deletes. The failure detector takes
- * longer than this to declare a hanging process dead.
+ * After a longer pause this process may have been declared dead and missed invalidations. The failure detector needs longer than this to
+ * declare a paused process dead.
  */
-const PAUSE_MS = 2_000
-/** How long a `get` waits until all members know of this one, and members that came back have told what they deleted. */
-const SURE_MS = 1_000
+const PAUSE_THRESHOLD_MS = 2_000
+/** How long a `get` waits until all members know this one, and returning members have reported their deletes. */
+const SYNC_TIMEOUT_MS = 1_000
 /** How often the values of one member are listed from the beginning if it has forgotten how far the list had come. */
 const LIST_TRIES = 3
 
@@ -92,14 +92,14 @@ export class ClusterCache implements Cache<unknown>, Attached {
     const inbound = new Inbound(space)
     this.#inbound = inbound
     this.#ends.push(
-      inbound.respond(TOPIC, isAnything, (asked, { from }) => {
+      inbound.respond(TOPIC, isAnything, (question, { from }) => {
         const reply = this.#answer(
           from,
-          inbound.decode(() => readQuestion(asked)),
+          inbound.decode(() => readQuestion(question)),
         )
         return reply instanceof Promise ? reply.then(toBytes) : toBytes(reply)
       }),
-      inbound.subscribe(ANEW_TOPIC, isAnything, () => this.#peers.greetAnew()),
+      inbound.subscribe(ANEW_TOPIC, isAnything, () => this.#peers.restartHandshakes()),
       attach(cluster, this),
     )
     this.#peers = new Peers(cluster, space, clock, {
@@ -125,7 +125,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
       this.#owner.sweep(now)
       this.#memory.drops.sweep(now)
     }
-    this.#ends.push(clock.every(TICK_MS, tick))
+    this.#ends.push(clock.every(TICK_INTERVAL_MS, tick))
   }
 
   get(key: string, options?: GetOptions<unknown>): Promise<unknown> {
@@ -144,7 +144,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
     if (this.#isClosed) return this.#read(await this.#finder.alone(key, load))
     this.#awake(this.#clock.now())
     // If this member is still not sure after the wait, the value may be old, and nothing is kept: that is better than no answer.
-    if (!this.#peers.isSure) await this.#clock.within(this.#peers.sure(), SURE_MS)
+    if (!this.#peers.isSure) await this.#clock.within(this.#peers.sure(), SYNC_TIMEOUT_MS)
     const now = this.#clock.now()
     if (this.#limits.minMembers > 1 && this.#cluster.size < this.#limits.minMembers) {
       return this.#read(await this.#finder.alone(key, load))
@@ -217,7 +217,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
         try {
           reply = await (name === this.#peers.me
             ? this.#lists.next(token, prefix)
-            : this.#peers.ask(name, question, this.#limits.timeoutMs))
+            : this.#peers.request(name, question, this.#limits.timeoutMs))
         } catch (error) {
           // What a member held is lost with it.
           if (!this.#peers.runs.has(name) || codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER') break
@@ -289,32 +289,32 @@ export class ClusterCache implements Cache<unknown>, Attached {
     return this.#handOver.leave(timeoutMs)
   }
 
-  #answer(from: string, asked: Question): Reply | Promise<Reply> {
+  #answer(from: string, question: Question): Reply | Promise<Reply> {
     const now = this.#clock.now()
     this.#awake(now)
-    if (asked.ask !== 'hello') this.#peers.heard(from)
-    switch (asked.ask) {
+    if (question.ask !== 'hello') this.#peers.markResponsive(from)
+    switch (question.ask) {
       case 'get':
-        return this.#peers.isStranger(from) ? { is: 'again' } : this.#owner.give(asked)
+        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.serve(question)
       case 'peek':
-        return this.#peers.isStranger(from) ? { is: 'again' } : this.#owner.peek(asked.key)
+        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.peek(question.key)
       case 'loading':
-        this.#owner.heard(asked.token)
+        this.#owner.renew(question.token)
         break
       case 'loaded': {
-        const { text, leftMs, staleMs, tags } = asked
-        this.#owner.ended(asked.token, { is: 'value', text, leftMs, staleMs, tags })
+        const { text, leftMs, staleMs, tags } = question
+        this.#owner.ended(question.token, { is: 'value', text, leftMs, staleMs, tags })
         break
       }
       case 'failed':
-        this.#owner.ended(asked.token, { is: 'failed', message: asked.message })
+        this.#owner.ended(question.token, { is: 'failed', message: question.message })
         break
       case 'tooLong':
-        this.#owner.ended(asked.token, { is: 'tooLong' })
+        this.#owner.ended(question.token, { is: 'tooLong' })
         break
       case 'drop': {
-        const { drop, isFirst, run, batch } = asked
-        const puts = this.#peers.noteStamp(from, asked) ? asked.puts : []
+        const { drop, isFirst, run, batch } = question
+        const puts = this.#peers.recordStamp(from, question) ? question.puts : []
         if (isFirst) {
           const by = batch === undefined ? undefined : { run, number: batch }
           const gaveMs = Math.floor(Math.min(this.#memory.drop(drop, puts, now, by), Number.MAX_SAFE_INTEGER))
@@ -324,31 +324,31 @@ export class ClusterCache implements Cache<unknown>, Attached {
         break
       }
       case 'missed':
-        this.#peers.noteStamp(from, asked)
-        this.#memory.drop(asked.drop, [], now)
-        this.#memory.healsUntil = now + AGAIN_MS
-        if (asked.isLast) return this.#peers.returned(from)
+        this.#peers.recordStamp(from, question)
+        this.#memory.drop(question.drop, [], now)
+        this.#memory.healsUntil = now + RESEND_DELAY_MS
+        if (question.isLast) return this.#peers.returned(from)
         break
       case 'list':
-        return this.#lists.next(asked.token, asked.prefix)
+        return this.#lists.next(question.token, question.prefix)
       case 'take':
         // A member that leaves keeps them too, and passes them on if it still can: earlier releases do not read the answer.
-        this.#owner.take(asked.puts)
+        this.#owner.take(question.puts)
         if (this.#handOver.isLeaving) return { is: 'leaving' }
         if (!this.#memory.isOpen) return { is: 'again' }
         break
       case 'hello':
-        return this.#peers.greeted(from, asked)
+        return this.#peers.handleHello(from, question)
       case 'here':
-        this.#peers.arrived(from, asked.run)
+        this.#peers.arrived(from, question.run)
         break
     }
     return { is: 'done' }
   }
 
   #awake(now: number): void {
-    const stoodStill = now - this.#tickedAt > PAUSE_MS
+    const stoodStill = now - this.#tickedAt > PAUSE_THRESHOLD_MS
     this.#tickedAt = now
-    if (stoodStill) this.#peers.greetAnew()
+    if (stoodStill) this.#peers.restartHandshakes()
   }
 }

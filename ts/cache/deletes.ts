@@ -4,8 +4,8 @@ import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { type Drop, type Put, parts, type Question } from './wire.js'
 
-/** How long deletes wait for earlier ones that are under way, at most. Those that wait are then sent together. */
-const GATHER_MS = 5
+/** Maximum time that deletes wait for earlier ones in flight. The waiting ones are then sent as one batch. */
+const BATCH_DELAY_MS = 5
 
 /** Deletes that are sent together, and the new values that follow them. */
 export class Batch {
@@ -69,8 +69,8 @@ export class Deletes {
     )
     if (done === true) return batch
     const names = [...new Set([...batch.silent, ...this.#peers.unmet])].sort().join(', ')
-    const who = names === '' ? 'members that this one does not know yet' : names
-    const text = `${who} may still give the old value after ${timeoutMs} ms, and will be told until they answer`
+    const missing = names === '' ? 'members that this one does not know yet' : names
+    const text = `${missing} may still give the old value after ${timeoutMs} ms, and will be told until they answer`
     throw new HearsayError('ERR_HEARSAY_TIMEOUT', text)
   }
 
@@ -94,14 +94,14 @@ export class Deletes {
   #gather(): Batch {
     const batch = new Batch()
     this.#waiting = batch
-    batch.done = Promise.race([this.#before, this.#clock.pause(GATHER_MS)]).then(async () => {
+    batch.done = Promise.race([this.#before, this.#clock.pause(BATCH_DELAY_MS)]).then(async () => {
       // Until this member has greeted all others, it does not know whom to tell. If it stood still meanwhile, it greets them anew.
       // The look at the list of members comes last, as deletes may be added to the batch until then.
-      let greeted: Promise<void>
+      let handshakes: Promise<void>
       do {
-        greeted = this.#peers.settled
-        await greeted
-      } while (greeted !== this.#peers.catchUp())
+        handshakes = this.#peers.settled
+        await handshakes
+      } while (handshakes !== this.#peers.catchUp())
       this.#waiting = undefined
       if (!this.#peers.isSettled) throw stoppedError()
       const rounds = this.#rounds(batch)
@@ -118,7 +118,7 @@ export class Deletes {
     const began = now()
     // Whether a member may have copied an old value during the first round: only if some member gave one away after the round began.
     let wasCopied = false
-    const hear = (gaveMs: number): void => {
+    const recordShared = (gaveMs: number): void => {
       wasCopied ||= gaveMs <= now() - began + 1
     }
     const putsOf = new Map<string, Put[]>()
@@ -129,35 +129,38 @@ export class Deletes {
       else puts.push(put)
     }
     const by = this.#peers.stamp()
-    hear(this.#memory.drop(drop, putsOf.get(this.#peers.me) ?? [], now(), by))
+    recordShared(this.#memory.drop(drop, putsOf.get(this.#peers.me) ?? [], now(), by))
     const first = { ask: 'drop' as const, isFirst: true, batch: by.number }
-    const told = new Set<string>()
+    const notified = new Set<string>()
     await this.#all(async (name, run) => {
-      told.add(run)
-      const gave = await this.#tell(batch, name, run, first, drop, putsOf.get(name) ?? [])
-      for (const gaveMs of gave) hear(gaveMs)
+      notified.add(run)
+      const gave = await this.#notify(batch, name, run, first, drop, putsOf.get(name) ?? [])
+      for (const gaveMs of gave) recordShared(gaveMs)
     })
     if (!wasCopied) return
     this.#memory.dropCopies(drop)
     await this.#all(async (name, run) => {
       // A member that came after the first round hears of the delete now.
-      await this.#tell(batch, name, run, { ...first, isFirst: !told.has(run) }, drop, [])
+      await this.#notify(batch, name, run, { ...first, isFirst: !notified.has(run) }, drop, [])
     })
   }
 
   /** Calls `tell` for every member with this cache, those that appear meanwhile included. */
-  async #all(tell: (name: string, run: string) => Promise<void>): Promise<void> {
-    const told = new Set<string>()
+  async #all(notify: (name: string, run: string) => Promise<void>): Promise<void> {
+    const notified = new Set<string>()
     for (;;) {
-      const next = [...this.#peers.runs].filter(([, run]) => !told.has(run))
+      const next = [...this.#peers.runs].filter(([, run]) => !notified.has(run))
       if (next.length === 0) return
-      for (const [, run] of next) told.add(run)
-      await Promise.all(next.map(([name, run]) => tell(name, run)))
+      for (const [, run] of next) notified.add(run)
+      await Promise.all(next.map(([name, run]) => notify(name, run)))
     }
   }
 
-  /** Tells a member of deletes. Resolves with how many milliseconds ago it last gave one of the values to another, for each part of the message. */
-  async #tell(
+  /**
+   * Sends deletes to a member. For each part of the message, resolves with how many milliseconds ago that member last shared one of the
+   * values.
+   */
+  async #notify(
     batch: Batch,
     name: string,
     run: string,
@@ -169,13 +172,13 @@ export class Deletes {
     const gave: number[] = []
     for (const part of parts(drop, puts)) {
       const question = { ...round, ...part, ...this.#peers.stamp() }
-      let reply = await this.#peers.tell(name, run, question).catch((error) => {
+      let reply = await this.#peers.notify(name, run, question).catch((error) => {
         if (codeOf(error) !== 'ERR_HEARSAY_VALUE') throw error
         return null
       })
       // The new value is longer than a message may be here.
       if (reply === null) for (const { key } of part.puts) batch.lost.add(key)
-      if (reply === null) reply = await this.#peers.tell(name, run, { ...question, puts: [] })
+      if (reply === null) reply = await this.#peers.notify(name, run, { ...question, puts: [] })
       // A member that is gone may have given an old value to another one before it ended.
       gave.push(reply?.is === 'done' ? (reply.gaveMs ?? 0) : 0)
     }

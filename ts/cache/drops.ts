@@ -4,74 +4,73 @@ import type { Drop, Put, Stamp } from './wire.js'
 /** Keys and tags remembered at most. */
 const DROPS_MAX = 100_000
 /**
- * The longest time until all members have heard of a delete; meanwhile some still hold the old value. So a copy of something that was
- * deleted within this time is not passed on.
+ * Upper bound on the time that a delete takes to reach all members. A copy of a value that was deleted within this window is not shared.
  */
-const GUARD_MS = 15_000
-/** How long it is remembered which deletes this member has heard of. Another one may have heard of them `GUARD_MS` later. */
-const HEARD_MS = 2 * GUARD_MS
+const GUARD_WINDOW_MS = 15_000
+/** How long received deletes are remembered. Another member may receive them `GUARD_WINDOW_MS` later. */
+const HISTORY_TTL_MS = 2 * GUARD_WINDOW_MS
 
 /** Stands for all values, as `k` and a key stand for one. */
 const ALL = 'a'
 
-/** A delete that this member has heard of, and when. */
-interface Heard extends Stamp {
+/** A delete that this member has received, and when. */
+interface SeenDrop extends Stamp {
   at: number
 }
 
-const NONE: readonly Heard[] = []
+const NONE: readonly SeenDrop[] = []
 
 /** What this member has been told to forget, and when. */
 export class DropLog {
   /** `k` and a key, `t` and a tag, or `ALL`, with the time; the latest last. */
   readonly #at = new BoundedMap<string, number>(DROPS_MAX, {
     evicted: (at, what) => {
-      this.#heard.delete(what)
+      this.#seen.delete(what)
       this.#completeFrom = at
     },
   })
-  /** For what was deleted in the last `HEARD_MS`, the newest delete of each member that deleted it; the latest last. */
-  readonly #heard = new BoundedMap<string, readonly Heard[]>(DROPS_MAX)
+  /** For everything deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of arrival. */
+  readonly #seen = new BoundedMap<string, readonly SeenDrop[]>(DROPS_MAX)
   /** Deletes up to this time may be missing here, as there were too many. */
   #completeFrom = Number.NEGATIVE_INFINITY
 
-  /** `by`: which delete it is, if its sender says so. */
-  note({ keys, tags, all }: Drop, now: number, by?: Stamp): void {
+  /** `by` identifies the delete, if its sender stamped it. */
+  record({ keys, tags, all }: Drop, now: number, by?: Stamp): void {
     // A delete without a stamp is newer than all that another member can name.
-    const heard = [{ run: by?.run ?? '', number: by?.number ?? Number.POSITIVE_INFINITY, at: now }] as const
-    if (all) this.#note(ALL, heard)
-    for (const key of keys) this.#note(`k${key}`, heard)
-    for (const tag of tags) this.#note(`t${tag}`, heard)
+    const seen = [{ run: by?.run ?? '', number: by?.number ?? Number.POSITIVE_INFINITY, at: now }] as const
+    if (all) this.#recordOne(ALL, seen)
+    for (const key of keys) this.#recordOne(`k${key}`, seen)
+    for (const tag of tags) this.#recordOne(`t${tag}`, seen)
   }
 
   /** Forgets which deletes were heard long ago. */
   sweep(now: number): void {
-    this.#heard.deleteWhile((heard) => (heard.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HEARD_MS)
+    this.#seen.deleteWhile((seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS)
   }
 
-  #note(what: string, heard: readonly [Heard]): void {
-    const [{ run, number, at }] = heard
+  #recordOne(what: string, seen: readonly [SeenDrop]): void {
+    const [{ run, number, at }] = seen
     this.#at.set(what, at)
-    const before = this.#heard.get(what)
-    if (before === undefined) this.#heard.set(what, heard)
+    const before = this.#seen.get(what)
+    if (before === undefined) this.#seen.set(what, seen)
     else {
       // An earlier delete of a member may arrive after a later one.
       const last = before.find((other) => other.run === run)?.number ?? 0
-      const others = before.filter((other) => other.run !== run && other.at > at - HEARD_MS)
-      this.#heard.set(what, [...others, { run, number: Math.max(last, number), at }])
+      const others = before.filter((other) => other.run !== run && other.at > at - HISTORY_TTL_MS)
+      this.#seen.set(what, [...others, { run, number: Math.max(last, number), at }])
     }
   }
 
-  #heardOf(key: string, tags: readonly string[]): Heard[] {
+  #seenFor(key: string, tags: readonly string[]): SeenDrop[] {
     // This runs for each value of a hand-over, where `flatMap` is too slow.
-    const heard = [...(this.#heard.get(ALL) ?? NONE), ...(this.#heard.get(`k${key}`) ?? NONE)]
-    for (const tag of tags) heard.push(...(this.#heard.get(`t${tag}`) ?? NONE))
-    return heard
+    const seen = [...(this.#seen.get(ALL) ?? NONE), ...(this.#seen.get(`k${key}`) ?? NONE)]
+    for (const tag of tags) seen.push(...(this.#seen.get(`t${tag}`) ?? NONE))
+    return seen
   }
 
   /** The recent deletes that a value of this member has come after: all that have reached this member. */
   before(key: string, tags: readonly string[]): Stamp[] {
-    return this.#heardOf(key, tags)
+    return this.#seenFor(key, tags)
       .filter(({ run }) => run !== '')
       .map(({ run, number }) => ({ run, number }))
   }
@@ -82,15 +81,15 @@ export class DropLog {
    */
   mayBeOld({ key, tags, after = [] }: Put, now: number): boolean {
     if (!this.isRecent(key, tags, now)) return false
-    if (this.#completeFrom > now - GUARD_MS) return true
-    return this.#heardOf(key, tags).some(
+    if (this.#completeFrom > now - GUARD_WINDOW_MS) return true
+    return this.#seenFor(key, tags).some(
       ({ run, number }) => !after.some((known) => known.run === run && known.number >= number),
     )
   }
 
   /** Whether the key or one of the tags was deleted so recently that members may still hold the old value. */
   isRecent(key: string, tags: readonly string[], now: number): boolean {
-    return this.isAfter(now - GUARD_MS, key, tags)
+    return this.isAfter(now - GUARD_WINDOW_MS, key, tags)
   }
 
   /** Whether the key or one of the tags was deleted after this time, as far as is known. */
@@ -100,9 +99,9 @@ export class DropLog {
     return isAfter(ALL) || isAfter(`k${key}`) || tags.some((tag) => isAfter(`t${tag}`))
   }
 
-  /** What was deleted after `from`, or in the `GUARD_MS` before it; everything, if that is no longer known. */
+  /** What was deleted after `from`, or in the `GUARD_WINDOW_MS` before it; everything, if that is no longer known. */
   since(from: number): Drop {
-    const since = from - GUARD_MS
+    const since = from - GUARD_WINDOW_MS
     const allAt = this.#at.get(ALL) ?? Number.NEGATIVE_INFINITY
     if (allAt > since || this.#completeFrom > since) return { keys: [], tags: [], all: true }
     const drop = { keys: [] as string[], tags: [] as string[], all: false }

@@ -11,12 +11,12 @@ import type { Load, Loading } from './types.js'
 import type { Question, Reply, Value } from './wire.js'
 
 /**
- * An owner that is silent for longer is passed over. Members know of a killed process much sooner, so this is for one that hangs; with a
- * shorter time, values would be loaded again whenever the servers are busy.
+ * An owner that does not answer in this time is skipped. Killed processes are detected much sooner, so this covers hanging ones. A shorter
+ * timeout would reload values whenever servers are busy.
  */
-const ASK_MS = 1_500
-/** How often a member that loads a value tells the owner that it still does: well within `LOST_MS` of the owner. */
-const BEAT_MS = 300
+const OWNER_TIMEOUT_MS = 1_500
+/** How often a loading member renews its load with the owner: well within the owner's `LOAD_LEASE_MS`. */
+const HEARTBEAT_INTERVAL_MS = 300
 /** How many questions to owners may fail before this member loads the value without them. */
 const TRIES = 4
 
@@ -104,7 +104,9 @@ export class Finder {
         const question = { ask: 'get' as const, key, canLoad: load !== undefined, token }
         let reply: Reply
         try {
-          reply = await (isOwn ? this.#owner.give(question) : this.#peers.ask(owner, question, ASK_MS))
+          reply = await (isOwn
+            ? this.#owner.serve(question)
+            : this.#peers.request(owner, question, OWNER_TIMEOUT_MS))
         } catch (error) {
           failures++
           token = undefined
@@ -154,27 +156,27 @@ export class Finder {
     load: Load<unknown>,
   ): Promise<string | undefined> {
     const isOwn = owner === this.#peers.me
-    const tell = async (question: Question): Promise<void> => {
+    const notifyOwner = async (question: Question): Promise<void> => {
       try {
-        await this.#peers.ask(owner, question, ASK_MS)
+        await this.#peers.request(owner, question, OWNER_TIMEOUT_MS)
       } catch (error) {
         if (codeOf(error) !== 'ERR_HEARSAY_VALUE') return
-        await this.#peers.ask(owner, { ask: 'tooLong', key, token }, ASK_MS).catch(() => {})
+        await this.#peers.request(owner, { ask: 'tooLong', key, token }, OWNER_TIMEOUT_MS).catch(() => {})
       }
     }
-    const endBeat = this.#clock.every(BEAT_MS, () => {
-      if (isOwn) this.#owner.heard(token)
-      else void tell({ ask: 'loading', token })
+    const endBeat = this.#clock.every(HEARTBEAT_INTERVAL_MS, () => {
+      if (isOwn) this.#owner.renew(token)
+      else void notifyOwner({ ask: 'loading', token })
     })
     try {
       const value = await this.#load(key, load, isOwn)
       if (isOwn) this.#owner.ended(token, { is: 'value', ...value })
-      else void tell({ ask: 'loaded', key, token, ...value })
+      else void notifyOwner({ ask: 'loaded', key, token, ...value })
       return value.text
     } catch (error) {
       const message = messageOf(error)
       if (isOwn) this.#owner.ended(token, { is: 'failed', message })
-      else void tell({ ask: 'failed', key, token, message })
+      else void notifyOwner({ ask: 'failed', key, token, message })
       throw error
     } finally {
       endBeat()

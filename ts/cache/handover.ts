@@ -8,14 +8,14 @@ import { type Drop, PART_BYTES, type Put, parts, putBytes } from './wire.js'
 
 /** Messages with values that are under way at a time when this member leaves. */
 const PARCELS = 8
-/** How many values are looked at without a pause for those that a member that came owns now. */
-const LOOK_MAX = 1_000
-/** How long a member has to take a message with values. It must be shorter than the time for which that member refuses deleted ones. */
-const GIVE_MS = 10_000
-/** How long a member that leaves waits for those that are about to keep values, if others could take them. */
-const PATIENCE_MS = 1_000
-/** How often it looks meanwhile whether they do. */
-const POLL_MS = 5
+/** How many values are scanned without yielding, when searching for those that a new member owns. */
+const SCAN_BATCH = 1_000
+/** Timeout of one message with values. Must be shorter than the time for which the receiver rejects deleted values. */
+const TRANSFER_TIMEOUT_MS = 10_000
+/** How long a leaving member waits for members that are still opening the cache, if others could take the values. */
+const SETTLE_TIMEOUT_MS = 1_000
+/** How often it checks on them. */
+const POLL_INTERVAL_MS = 5
 /** The second pass is for what was written during the first. With more, constant writes would hold a member up. */
 const PASSES = 2
 
@@ -40,7 +40,7 @@ export class HandOver {
   /** Lets the cache forget its values if this process has stood still. */
   readonly #awake: () => void
   /** Values that need no further message. */
-  readonly #given = new WeakSet<Entry>()
+  readonly #transferred = new WeakSet<Entry>()
   /** Members that leave too, are gone or hang. */
   readonly #passedOver = new Set<string>()
   /** Members that have refused values because they greet the others anew. */
@@ -58,7 +58,7 @@ export class HandOver {
   arrived(name: string): void {
     this.#arrivals++
     this.#closed.delete(name)
-    if (!this.isLeaving) void this.#giveShare(name)
+    if (!this.isLeaving) void this.#transferShare(name)
   }
 
   /** Sends all values to their next owners, and waits for no answer. */
@@ -75,7 +75,7 @@ export class HandOver {
     if (this.#memory.own.size === 0) return
     const release = this.#clock.hold()
     try {
-      await this.#giveAll(timeoutMs)
+      await this.#transferAll(timeoutMs)
     } catch {
       // This member has ended meanwhile.
     } finally {
@@ -83,26 +83,26 @@ export class HandOver {
     }
   }
 
-  async #giveAll(timeoutMs: number): Promise<void> {
+  async #transferAll(timeoutMs: number): Promise<void> {
     const began = this.#clock.now()
     const end = began + timeoutMs
-    const patientUntil = began + Math.min(PATIENCE_MS, timeoutMs / 2)
+    const patientUntil = began + Math.min(SETTLE_TIMEOUT_MS, timeoutMs / 2)
     // The greeting of a member that has just opened the cache may still be on its way.
     this.#peers.meetAll()
     for (let passes = 0; passes < PASSES && this.#memory.own.size > 0 && this.#clock.now() < end; ) {
       const isComing = this.#isOneComing()
       // A greeting that arrived after this member has left would let the other one forget its values.
-      const isPatient = this.#clock.now() < patientUntil && (isComing || this.#peers.isGreeting)
+      const isPatient = this.#clock.now() < patientUntil && (isComing || this.#peers.hasPendingHandshakes)
       const isNeeded = isComing && this.#peers.nextOwner('', this.#unwilling()) === undefined
       const mustWait = !this.#peers.isSure || isPatient || isNeeded
       if (!mustWait && (await this.#pass(end))) passes++
-      else await this.#clock.pause(POLL_MS)
+      else await this.#clock.pause(POLL_INTERVAL_MS)
     }
   }
 
   /** Whether a member has the cache, and keeps no values yet. */
   #isOneComing(): boolean {
-    const isComing = (name: string): boolean => this.#closed.has(name) || !this.#peers.isPlaced(name)
+    const isComing = (name: string): boolean => this.#closed.has(name) || !this.#peers.isOnRing(name)
     return [...this.#peers.runs.keys()].some((name) => isComing(name) && !this.#passedOver.has(name))
   }
 
@@ -119,7 +119,7 @@ export class HandOver {
       for (let share = shares.find(isOpen); share !== undefined; share = shares.find(isOpen)) {
         const left = end - this.#clock.now()
         if (left < 1) return
-        if (!(await this.#send(share, Math.min(Math.ceil(left), GIVE_MS)))) areTaken = false
+        if (!(await this.#send(share, Math.min(Math.ceil(left), TRANSFER_TIMEOUT_MS)))) areTaken = false
       }
     }
     await Promise.all(Array.from({ length: PARCELS }, send))
@@ -133,7 +133,7 @@ export class HandOver {
     const none = (): string[] => []
     for (const wasRead of [true, false]) {
       for (const [key, entry] of this.#memory.own.entries()) {
-        if (entry.wasRead !== wasRead || this.#given.has(entry)) continue
+        if (entry.wasRead !== wasRead || this.#transferred.has(entry)) continue
         const owner = this.#peers.nextOwner(key, unwilling)
         if (owner === undefined) return []
         getOrMake(byOwner, owner, none).push(key)
@@ -167,7 +167,7 @@ export class HandOver {
     }
     if (puts.length === 0) return true
     const isDone = await this.#offer(owner, puts, timeoutMs)
-    if (isDone) for (const entry of sent) this.#given.add(entry)
+    if (isDone) for (const entry of sent) this.#transferred.add(entry)
     return isDone
   }
 
@@ -175,7 +175,7 @@ export class HandOver {
   async #offer(owner: string, puts: readonly Put[], timeoutMs: number): Promise<boolean> {
     const arrivals = this.#arrivals
     try {
-      const { is } = await this.#peers.ask(owner, { ask: 'take', puts }, timeoutMs)
+      const { is } = await this.#peers.request(owner, { ask: 'take', puts }, timeoutMs)
       if (is === 'done') return true
       if (is !== 'again') this.#passedOver.add(owner)
       // The news that it keeps values may have overtaken its answer.
@@ -196,12 +196,9 @@ export class HandOver {
     return { key, ...value, after: this.#memory.drops.before(key, value.tags) }
   }
 
-  /**
-   * Gives a member that came the values of the keys that it owns now. It also asks for them, but only for a while, and nobody may read them
-   * meanwhile.
-   */
-  async #giveShare(name: string): Promise<void> {
-    let looked = 0
+  /** Sends a new member the values that it now owns. It also fetches them on demand, but only for a limited time. */
+  async #transferShare(name: string): Promise<void> {
+    let scanned = 0
     let puts: Put[] = []
     try {
       for (const [key, entry] of this.#memory.own.entries()) {
@@ -209,21 +206,21 @@ export class HandOver {
           const put = this.#putOf(key, entry, this.#clock.now())
           if (put !== undefined) puts.push(put)
         }
-        if (++looked % LOOK_MAX > 0) continue
-        await this.#give(name, puts)
+        if (++scanned % SCAN_BATCH > 0) continue
+        await this.#transfer(name, puts)
         puts = []
         await this.#clock.pause(1)
       }
-      await this.#give(name, puts)
+      await this.#transfer(name, puts)
     } catch {
       // It is gone or hangs, or this member has ended: the values stay here, and the new owner may ask for them.
     }
   }
 
-  async #give(name: string, all: readonly Put[]): Promise<void> {
+  async #transfer(name: string, all: readonly Put[]): Promise<void> {
     if (all.length === 0) return
     for (const { puts } of parts(NOTHING, all)) {
-      await this.#peers.ask(name, { ask: 'take', puts }, GIVE_MS)
+      await this.#peers.request(name, { ask: 'take', puts }, TRANSFER_TIMEOUT_MS)
     }
   }
 }

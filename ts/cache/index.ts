@@ -77,10 +77,10 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
 type Options = CacheOptions & { load?: Load<unknown> }
 
 /** The name of an option that is not the same in both; undefined if none were given, or all are the same. */
-function differing(given: Options, opened: Options): string | undefined {
-  const names = Object.keys(given) as (keyof Options)[]
+function differing(requested: Options, opened: Options): string | undefined {
+  const names = Object.keys(requested) as (keyof Options)[]
   if (names.length === 0) return undefined
   return [...names, ...(Object.keys(opened) as (keyof Options)[])].find(
-    (name) => given[name] !== opened[name],
+    (name) => requested[name] !== opened[name],
   )
 }

@@ -5,8 +5,8 @@ import { epochMs, queueMicrotask } from '../common/timers.js'
 import { isHash, nameOf } from './names.js'
 import type { Cache } from './types.js'
 
-/** The time to live of a value that was given none: a year, so that it stays until it has to make room. */
-const LASTING_MS = 31_536_000_000
+/** TTL of a value that has none: a year, so that it stays until it is evicted. */
+const DEFAULT_TTL_MS = 31_536_000_000
 /** Keyv 5 gives milliseconds from now, keyv 6 the time at which the value ends: a number above this can only be a date. */
 const DATE_FROM = 1e11
 
@@ -99,13 +99,13 @@ export class KeyvStore extends EventEmitter {
 
   /** Stores a value on the member that owns its key. */
   async set(key: string, value: unknown, time?: number): Promise<boolean> {
-    const left = time === undefined ? LASTING_MS : time > DATE_FROM ? time - epochMs() : time
+    const left = time === undefined ? DEFAULT_TTL_MS : time > DATE_FROM ? time - epochMs() : time
     const full = this.#full(key)
     // The value has ended already.
     if (left <= 0) await this.#cache.delete(full)
     else {
       const tags = this.namespace ? [nameOf(this.namespace)] : []
-      await this.#cache.set(full, value, { ttlMs: Math.min(Math.ceil(left), LASTING_MS), tags })
+      await this.#cache.set(full, value, { ttlMs: Math.min(Math.ceil(left), DEFAULT_TTL_MS), tags })
     }
     return true
   }

@@ -7,8 +7,8 @@ import type { Drop, Put, Stamp, Value } from './wire.js'
 export class OwnedLoad extends Flight {
   readonly key: string
   readonly token: number
-  /** When the process that loads was last heard. */
-  heardAt: number
+  /** When the loading process last renewed the load. */
+  renewedAt: number
   hasEnded = false
   endedAt: number = Number.POSITIVE_INFINITY
 
@@ -16,7 +16,7 @@ export class OwnedLoad extends Flight {
     super()
     this.key = key
     this.token = token
-    this.heardAt = now
+    this.renewedAt = now
   }
 }
 
@@ -74,7 +74,7 @@ export class Memory {
     const gaveAt = this.#gaveAt(drop, now)
     for (const store of [this.own, this.copies]) forget(store, drop)
     for (const flights of [this.fetches, this.running, this.loads]) flights.mark(drop)
-    this.drops.note(drop, now, by)
+    this.drops.record(drop, now, by)
     if (this.isOpen) for (const put of puts) this.own.set(put.key, put, now)
     return now - gaveAt
   }

@@ -41,15 +41,15 @@ const SHARED = Symbol.for('hearsay.next')
 const NEXT = ['16.0.0', '17.0.0'] as const
 /** Tags and entries of which is remembered when they were revalidated and asked for. */
 const REMEMBERED_MAX = 100_000
-const FOLDER = 'next/dist/server/lib/incremental-cache'
-const place = globalThis as { [SHARED]?: SharedTags }
-const madeTags = (): SharedTags => (place[SHARED] ??= new SharedTags())
+const DIRECTORY = 'next/dist/server/lib/incremental-cache'
+const globals = globalThis as { [SHARED]?: SharedTags }
+const madeTags = (): SharedTags => (globals[SHARED] ??= new SharedTags())
 
 /** The tags that this process shares. The first call starts a member, if the environment describes one; a build starts none. */
 export function sharedTags(Handler: OwnCacheHandlerClass, context: object): SharedTags {
   const tags = tagsOfProcess()
-  if (!tags.isTold) {
-    tags.isTold = true
+  if (!tags.isPublishing) {
+    tags.isPublishing = true
     // This handler outlives the request, so it gets none of the request's data.
     const lasting = new Handler({ ...context, _requestHeaders: {}, revalidatedTags: [] })
     tags.applyBy(async (tag, durations, at) => lasting.revalidateTag?.([tag], durations, at))
@@ -59,7 +59,7 @@ export function sharedTags(Handler: OwnCacheHandlerClass, context: object): Shar
 
 /** The tags that this process shares with others, if it has a cluster. */
 export function tagsOfProcess(): SharedTags {
-  if (place[SHARED] !== undefined) return place[SHARED]
+  if (globals[SHARED] !== undefined) return globals[SHARED]
   checkVersion('next', 'next', NEXT)
   const tags = madeTags()
   const options = isBuild() ? undefined : environmentOptions()
@@ -83,10 +83,10 @@ export function shareStatic(
     const lasting = new Handler({ revalidatedTags: [] })
     tags.applyBy((tag, durations, at) => lasting.revalidateTag([tag], durations, at))
   }
-  if (!tags.isKept && tags.cluster === undefined) setCluster(cluster)
+  if (!tags.ownsMember && tags.cluster === undefined) setCluster(cluster)
   // The cache handler of hearsay tells the others by itself.
   return async (names, durations) => {
-    if (!tags.isTold) await tags.tell(names, durations)
+    if (!tags.isPublishing) await tags.publish(names, durations)
   }
 }
 
@@ -100,13 +100,13 @@ export function setCluster(cluster: Cluster): void {
 
 /** The cluster over which tags are shared. */
 export function getCluster(): Cluster | undefined {
-  return place[SHARED]?.cluster
+  return globals[SHARED]?.cluster
 }
 
 /** The cache that Next.js uses if none is configured: memory and the files of the build. */
 export function fileSystemCache(): NextCacheHandlerClass {
   checkVersion('next', 'next', NEXT)
-  const path = `${FOLDER}/file-system-cache`
+  const path = `${DIRECTORY}/file-system-cache`
   let cause: unknown
   // Where packages are linked, as in a workspace, only the application's folder leads to Next.js.
   for (const from of [import.meta.url, join(process.cwd(), 'package.json')]) {
@@ -114,7 +114,7 @@ export function fileSystemCache(): NextCacheHandlerClass {
       const require = createRequire(from)
       const found = require(path).default
       if (typeof found?.prototype?.revalidateTag !== 'function') continue
-      return dated(found, require(`${FOLDER}/tags-manifest.external`).tagsManifest)
+      return dated(found, require(`${DIRECTORY}/tags-manifest.external`).tagsManifest)
     } catch (error) {
       cause ??= error
     }
@@ -130,8 +130,8 @@ export interface Dates {
   expired?: number
 }
 
-/** An entry of the cache of Next.js, as far as it is looked at here. */
-interface Kept {
+/** The fields of a Next.js cache entry that are read here. */
+interface NextEntry {
   lastModified?: number
   value?: unknown
 }
@@ -156,22 +156,22 @@ export function dated(
   /** When tags were revalidated here, by `performance.now()`. */
   const revalidated = new BoundedMap<string, number>(REMEMBERED_MAX)
   /** When entries were asked for last. For one that is old: when it was first asked for, as it is rendered anew since then. */
-  const asked = new BoundedMap<string, { at: number; isOld: boolean }>(REMEMBERED_MAX)
+  const lookups = new BoundedMap<string, { at: number; isOld: boolean }>(REMEMBERED_MAX)
 
   return class extends Cache {
     override async get(key: string, context: object): Promise<unknown> {
       const at = performance.now()
-      const found = (await super.get(key, context)) as Kept | null | undefined
+      const found = (await super.get(key, context)) as NextEntry | null | undefined
       const since = found?.lastModified ?? 0
       const isOld =
         !found || tagsOf(found.value, context).some((tag) => (manifest?.get(tag)?.stale ?? 0) > since)
-      if (!isOld || !asked.get(key)?.isOld) asked.set(key, { at, isOld })
+      if (!isOld || !lookups.get(key)?.isOld) lookups.set(key, { at, isOld })
       return found
     }
 
     override async set(key: string, data: unknown, context: object): Promise<void> {
-      const began = asked.get(key)?.at ?? performance.now()
-      asked.delete(key)
+      const began = lookups.get(key)?.at ?? performance.now()
+      lookups.delete(key)
       if (tagsOf(data, context).some((tag) => (revalidated.get(tag) ?? 0) > began)) return
       await super.set(key, data, context)
     }

@@ -14,11 +14,11 @@ const PREFIX = 'tags/'
 /** Longer tags are named by their hash: a key has 512 bytes at most. */
 const NAME_BYTES_MAX = 400
 /** How long a tag is remembered for instances that start later. */
-const REMEMBERED_MS = 30 * 86_400_000
-/** A cluster that could not start, or has ended, is tried again after this. */
-const AGAIN_MS = 5_000
-/** Pages wait for a handler that applies the revalidations of others for this long at most. */
-const APPLIED_MS = 1_000
+const TAG_TTL_MS = 30 * 86_400_000
+/** Delay before restarting a cluster that failed to start or has stopped. */
+const RESTART_DELAY_MS = 5_000
+/** How long pages wait for a handler that applies revalidations from other instances. */
+const APPLY_TIMEOUT_MS = 1_000
 /** Tags that wait for the cluster's start; beyond it the oldest are forgotten. */
 const WAITING_MAX = 10_000
 
@@ -80,10 +80,10 @@ export class SharedTags {
   /** The cluster over which tags are shared at present. */
   cluster: Cluster | undefined
   #leaving = false
-  /** Whether this process keeps a member of its own for the tags. */
-  isKept = false
-  /** Whether the cache handler of Next.js tells the others of what is revalidated here. */
-  isTold = false
+  /** Whether this process runs its own member for the tags. */
+  ownsMember = false
+  /** Whether the Next.js cache handler publishes local revalidations. */
+  isPublishing = false
   readonly #by = randomUUID()
   readonly #waiting = new BoundedMap<string, Revalidated>(WAITING_MAX)
 
@@ -107,7 +107,7 @@ export class SharedTags {
   /** Sets the function that applies the revalidations of others, also those that have come already. */
   applyBy(apply: Revalidate): void {
     this.#apply = apply
-    if (this.cluster !== undefined) this.#hearAll(this.cluster)
+    if (this.cluster !== undefined) this.#receiveAll(this.cluster)
   }
 
   /**
@@ -115,7 +115,7 @@ export class SharedTags {
    * of the process.
    */
   keep(start: () => Promise<Cluster>): void {
-    this.isKept = true
+    this.ownsMember = true
     const run = async (): Promise<void> => {
       let cluster: Cluster | undefined
       try {
@@ -128,7 +128,7 @@ export class SharedTags {
         // This member may still run, and another one is started later.
         if (!this.#leaving) await cluster?.stop()
       }
-      if (!this.#leaving) after(AGAIN_MS, run).unref()
+      if (!this.#leaving) after(RESTART_DELAY_MS, run).unref()
     }
     for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => this.#leave(signal))
     void run()
@@ -140,29 +140,34 @@ export class SharedTags {
     const changes = stateOf(cluster).watch(PREFIX)
     this.cluster = cluster
     try {
-      this.#hearAll(cluster)
+      this.#receiveAll(cluster)
       this.settle()
       const waiting = [...this.#waiting.values()]
       this.#waiting.clear()
       for (const revalidated of waiting) write(cluster, revalidated)
       for await (const { type, value } of changes)
-        if (type === 'set' && inbound.accepts(value, isRevalidated)) void this.#hear(value, true)
+        if (type === 'set' && inbound.accepts(value, isRevalidated)) void this.#receive(value, true)
     } finally {
       void changes.return?.()
       if (this.cluster === cluster) this.cluster = undefined
     }
   }
 
-  /** Tells the other members of revalidated tags. Resolves when all that are alive know of them, or after half a second. */
-  async tell(tags: readonly string[], durations: Durations | undefined): Promise<void> {
+  /** Publishes revalidated tags. Resolves when all live members have them, or after half a second. */
+  async publish(tags: readonly string[], durations: Durations | undefined): Promise<void> {
     const [by, at] = [this.#by, epochMs()]
-    const told = tags.map((tag) => ({ by, tag, at, ...(durations === undefined ? {} : { durations }) }))
+    const revalidations = tags.map((tag) => ({
+      by,
+      tag,
+      at,
+      ...(durations === undefined ? {} : { durations }),
+    }))
     const cluster = this.cluster
     if (cluster === undefined) {
-      for (const revalidated of told) this.#waiting.set(revalidated.tag, revalidated)
+      for (const revalidated of revalidations) this.#waiting.set(revalidated.tag, revalidated)
       return
     }
-    const spreading = told.map((revalidated) => {
+    const spreading = revalidations.map((revalidated) => {
       const { key, version } = write(cluster, revalidated)
       return spreadToAll(cluster, stateOf(cluster), key, version)
     })
@@ -183,14 +188,14 @@ export class SharedTags {
     process.kill(process.pid, signal)
   }
 
-  #hearAll(cluster: Cluster): void {
+  #receiveAll(cluster: Cluster): void {
     const all = new Inbound(spaceOf(cluster)).entries(PREFIX, isRevalidated)
-    const applied = Promise.all(all.map(([, value]) => this.#hear(value, false)))
-    this.#applied = Promise.race([applied, sleep(APPLIED_MS, { ref: false })])
+    const applied = Promise.all(all.map(([, value]) => this.#receive(value, false)))
+    this.#applied = Promise.race([applied, sleep(APPLY_TIMEOUT_MS, { ref: false })])
   }
 
-  /** `isNew`: it was revalidated a moment ago. Then the clock of this process says when, as it has also dated the pages that are kept here. */
-  async #hear(value: unknown, isNew: boolean): Promise<void> {
+  /** `isNew`: the tag was just revalidated. It is then dated by the local clock, like the pages cached here. */
+  async #receive(value: unknown, isNew: boolean): Promise<void> {
     const revalidated = read(value)
     if (revalidated === undefined || revalidated.by === this.#by) return
     const { tag, durations, at } = revalidated
@@ -205,6 +210,6 @@ export class SharedTags {
 
 function write(cluster: Cluster, revalidated: Revalidated): { key: string; version: string } {
   const key = keyOf(revalidated.tag)
-  const { version } = stateOf(cluster).set(key, revalidated, { ttlMs: REMEMBERED_MS })
+  const { version } = stateOf(cluster).set(key, revalidated, { ttlMs: TAG_TTL_MS })
   return { key, version }
 }

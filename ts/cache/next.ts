@@ -11,11 +11,11 @@ import type { Cache, CacheCluster } from './types.js'
 
 const SECOND = 1_000
 /** Tags and entries live for 30 days at most. */
-const LASTING_MS = 30 * 86_400 * SECOND
+const TTL_MAX_MS = 30 * 86_400 * SECOND
 /** Topic by which an instance asks another one for the time by its clock. */
 const CLOCK = 'clock'
 /** How long a revalidation waits for the clocks of other instances. */
-const ANSWER_MS = 500
+const CLOCK_TIMEOUT_MS = 500
 
 /** An entry of `'use cache'`. `timestamp` is in milliseconds since 1970; the other times are seconds from then on. */
 export interface NextEntry {
@@ -73,15 +73,15 @@ interface Opened extends NextCacheParts {
   inbound: Inbound
   /** The present time by the clock that is ahead of all others, as entries are dated by the instances that rendered them. */
   latestClock(): Promise<number>
-  /** Tells the other instances of tags, for their static pages. */
-  tell(tags: readonly string[], durations: { expire?: number | undefined } | undefined): Promise<void>
+  /** Publishes revalidated tags to the other instances, for their static pages. */
+  publish(tags: readonly string[], durations: { expire?: number | undefined } | undefined): Promise<void>
 }
 
 const hasEnded = (cluster: CacheCluster): boolean => attempt(() => cluster.size) === undefined
 
-async function openedOf(given: NextCacheParts | undefined): Promise<Opened | undefined> {
-  if (given === undefined) return undefined
-  const { cluster, pages } = given
+async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | undefined> {
+  if (parts === undefined) return undefined
+  const { cluster, pages } = parts
   // Next.js ends the process as soon as it has answered the last request. The pages of this instance then go to the others.
   process.once('exit', () => leaveNow(cluster))
   const tags = cluster.namespace('next-use-cache', { codec: 'json' })
@@ -91,18 +91,18 @@ async function openedOf(given: NextCacheParts | undefined): Promise<Opened | und
   const latestClock = async (): Promise<number> => {
     const others = cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== cluster.self.name)
     const clocks = others.map(({ name }) =>
-      inbound.request(name, CLOCK, null, isNumber, { timeoutMs: ANSWER_MS }).catch(() => 0),
+      inbound.request(name, CLOCK, null, isNumber, { timeoutMs: CLOCK_TIMEOUT_MS }).catch(() => 0),
     )
     return Math.max(epochMs(), ...(await Promise.all(clocks)))
   }
-  let tell: Opened['tell'] = async () => {}
+  let publish: Opened['publish'] = async () => {}
   try {
     const { shareStatic } = await import('./next-static.js')
-    tell = shareStatic(cluster as Cluster)
+    publish = shareStatic(cluster as Cluster)
   } catch {
     // Outside of Next.js there are no static pages.
   }
-  return { cluster, pages, tags, inbound, latestClock, tell }
+  return { cluster, pages, tags, inbound, latestClock, publish }
 }
 
 /**
@@ -183,16 +183,16 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
         return { ...entry, body: Buffer.concat(pieces).toString('latin1') }
       }
       const keep = async (stored: Stored): Promise<void> => {
-        const ttlMs = Math.ceil(Math.min(stored.expire * SECOND, LASTING_MS))
+        const ttlMs = Math.ceil(Math.min(stored.expire * SECOND, TTL_MAX_MS))
         await (await parts())?.pages.set(nameOf(key), stored, { ttlMs })
       }
       // Next.js shows the error of a render itself.
       const rendered = render().catch(() => undefined)
       rendering.set(key, rendered)
       const stored = await rendered
-      const kept = stored === undefined ? Promise.resolve() : keep(stored)
+      const saved = stored === undefined ? Promise.resolve() : keep(stored)
       // Not awaited: until this method has ended, Next.js gives the entry to all who ask, even if its tags are revalidated meanwhile.
-      void kept
+      void saved
         .catch((error) => {
           // What could not be kept is rendered again.
           if (isWarned || codeOf(error) !== 'ERR_HEARSAY_VALUE') return
@@ -230,13 +230,13 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
           const { state } = held.tags
           const name = nameOf(tag)
           const next: Tag = { ...held.inbound.get(name, isTag), ...time }
-          const { version } = state.set(name, next, { ttlMs: LASTING_MS })
+          const { version } = state.set(name, next, { ttlMs: TTL_MAX_MS })
           return spreadToAll(held.cluster, state, name, version)
         })
         updating.delete(tags)
         await Promise.all(spreading)
         // Only now: the others render their static pages anew as soon as they hear of it.
-        await held.tell(tags, durations)
+        await held.publish(tags, durations)
       } finally {
         updating.delete(tags)
       }

@@ -5,14 +5,14 @@ import type { Peers } from './peers.js'
 import { asValue, type Entry } from './store.js'
 import { isTooLong, type Put, type Question, type Reply } from './wire.js'
 
-/** How long an answer is held back while the value is being loaded. */
-const HOLD_MS = 200
-/** How long the process that loads may be silent before another one may load. */
-export const LOST_MS = 1_200
-/** Time the former owner of a key has to hand its value over; then the value is loaded. */
-const FORMER_MS = 100
+/** How long an answer is delayed while the value is being loaded. */
+const LONG_POLL_MS = 200
+/** How long the loading process may be silent before another one may load. */
+export const LOAD_LEASE_MS = 1_200
+/** How long the former owner of a key has to hand its value over before the value is loaded. */
+const FORMER_OWNER_TIMEOUT_MS = 100
 /** How long the result of a load is kept for members that still wait for it. */
-const OUTCOME_MS = 2_000
+const OUTCOME_TTL_MS = 2_000
 
 /** What this member does for the keys that it owns: it holds their values, and lets one process at a time load a missing one. */
 export class Owner {
@@ -39,13 +39,13 @@ export class Owner {
     this.#isNewUntil = this.#clock.now() + ttlMs
   }
 
-  /** Answers a member that asks for a value. Never passes the question on: two members that take each other for the owner would wait for ever. */
-  give({ key, canLoad, token }: Question & { ask: 'get' }): Reply | Promise<Reply> {
+  /** Answers a member's request for a value. Never forwards it: two members that consider each other the owner would deadlock. */
+  serve({ key, canLoad, token }: Question & { ask: 'get' }): Reply | Promise<Reply> {
     const load = token === undefined ? undefined : this.#byToken.get(token)
     if (load !== undefined) return this.#progress(load)
     const now = this.#clock.now()
     const entry = this.#held(key, now)
-    if (entry !== undefined && now < entry.freshUntil) return given(entry, now)
+    if (entry !== undefined && now < entry.freshUntil) return replyWith(entry, now)
     return this.#bring(key, canLoad, entry, now)
   }
 
@@ -65,7 +65,7 @@ export class Owner {
       const old = entry === undefined ? {} : asValue(entry, now)
       return { is: 'load', token: begun.token, ...old }
     }
-    if (entry !== undefined) return given(entry, now)
+    if (entry !== undefined) return replyWith(entry, now)
     if (running === undefined) return { is: 'value', leftMs: 0, staleMs: 0, tags: [] }
     return this.#progress(running)
   }
@@ -75,13 +75,13 @@ export class Owner {
     const now = this.#clock.now()
     const entry = this.#held(key, now)
     if (entry === undefined || now >= entry.freshUntil) return { is: 'again' }
-    return given(entry, now)
+    return replyWith(entry, now)
   }
 
-  /** The process that has this token still loads. */
-  heard(token: number): void {
+  /** Renews the load with this token. */
+  renew(token: number): void {
     const load = this.#byToken.get(token)
-    if (load !== undefined) load.heardAt = this.#clock.now()
+    if (load !== undefined) load.renewedAt = this.#clock.now()
   }
 
   /** A load has ended. */
@@ -107,7 +107,7 @@ export class Owner {
   /** Ends loads whose processes are gone and for which nobody asks. */
   sweep(now: number): void {
     for (const load of this.#byToken.values()) {
-      if (!load.hasEnded && now - load.heardAt > 2 * LOST_MS) this.#giveUp(load)
+      if (!load.hasEnded && now - load.renewedAt > 2 * LOAD_LEASE_MS) this.#abandon(load)
     }
   }
 
@@ -121,8 +121,8 @@ export class Owner {
 
   #running(key: string, now: number): OwnedLoad | undefined {
     const load = this.#memory.loads.open(key)
-    if (load === undefined || now - load.heardAt <= LOST_MS) return load
-    this.#giveUp(load)
+    if (load === undefined || now - load.renewedAt <= LOAD_LEASE_MS) return load
+    this.#abandon(load)
     return undefined
   }
 
@@ -133,15 +133,15 @@ export class Owner {
     return load
   }
 
-  /** Waits up to `HOLD_MS` for the result of a load, and answers `wait` if the load then still goes on. */
+  /** Waits up to `LONG_POLL_MS` for the result of a load, and answers `wait` if the load then still goes on. */
   async #progress(load: OwnedLoad): Promise<Reply> {
     this.waits++
     const outcome = this.#outcomes.get(load) ?? deferred<Reply>()
     this.#outcomes.set(load, outcome)
-    const reply = await this.#clock.within(outcome.promise, HOLD_MS)
+    const reply = await this.#clock.within(outcome.promise, LONG_POLL_MS)
     if (reply !== undefined) return this.#passOn(load, reply)
-    if (this.#clock.now() - load.heardAt <= LOST_MS) return { is: 'wait', token: load.token }
-    this.#giveUp(load)
+    if (this.#clock.now() - load.renewedAt <= LOAD_LEASE_MS) return { is: 'wait', token: load.token }
+    this.#abandon(load)
     return { is: 'again' }
   }
 
@@ -149,11 +149,11 @@ export class Owner {
   #passOn({ key, endedAt }: OwnedLoad, reply: Reply): Reply {
     if (reply.is !== 'value') return reply
     if (this.#memory.drops.isAfter(endedAt, key, reply.tags)) return { is: 'again' }
-    this.#memory.own.give(key, this.#clock.now())
+    this.#memory.own.markShared(key, this.#clock.now())
     return reply
   }
 
-  #giveUp(load: OwnedLoad): void {
+  #abandon(load: OwnedLoad): void {
     load.isDropped = true
     this.#settle(load, { is: 'again' })
   }
@@ -166,7 +166,7 @@ export class Owner {
     const outcome = this.#outcomes.get(load)
     outcome?.resolve(reply)
     if (outcome === undefined) this.#byToken.delete(load.token)
-    else this.#clock.after(OUTCOME_MS, () => this.#byToken.delete(load.token))
+    else this.#clock.after(OUTCOME_TTL_MS, () => this.#byToken.delete(load.token))
   }
 
   /** Asks the former owner of a key for its value, which saves a load, as long as this member is a new owner. */
@@ -178,17 +178,19 @@ export class Owner {
     if (former === undefined) return undefined
     // Others that ask meanwhile wait for the same answer.
     const load = this.#begin(key)
-    const reply = await this.#peers.ask(former, { ask: 'peek', key }, FORMER_MS).catch(() => undefined)
+    const reply = await this.#peers
+      .request(former, { ask: 'peek', key }, FORMER_OWNER_TIMEOUT_MS)
+      .catch(() => undefined)
     const isGood =
       reply?.is === 'value' && !load.isDropped && !drops.isRecent(key, reply.tags, this.#clock.now())
     this.ended(load.token, isGood ? reply : { is: 'again' })
     if (!isGood) return undefined
-    this.#memory.own.give(key, this.#clock.now())
+    this.#memory.own.markShared(key, this.#clock.now())
     return reply
   }
 }
 
-function given(entry: Entry, now: number): Reply {
+function replyWith(entry: Entry, now: number): Reply {
   if (isTooLong(entry.text)) return { is: 'tooLong' }
   entry.gaveAt = now
   return { is: 'value', ...asValue(entry, now) }

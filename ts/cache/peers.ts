@@ -22,39 +22,33 @@ import {
 
 /** The topic of all questions. */
 export const TOPIC = 'ask'
-/** How long a member has to answer what it is told. Then it is told again. */
-const ANSWER_MS = 1_500
-/** After so many questions in a row without an answer this member finds out whether the event loop of the other one is blocked. */
+/** Timeout of one attempt to notify a member. */
+const NOTIFY_TIMEOUT_MS = 1_500
+/** After this many consecutive timeouts, this member checks whether the other one's event loop is blocked. */
 const LATE_MAX = 2
 /**
- * After this time every member has noticed that others came back. Then these hear again what was deleted, as they may have copied an old
- * value meanwhile from a member that did not know of the delete yet.
+ * By this time every member has noticed that a partition healed. Deletes are then resent, because returning members may have copied a stale
+ * value from a member that had not received the delete yet.
  */
-export const AGAIN_MS = 1_500
-/**
- * After this time a member that came back takes values of keys that it was told to forget, and gets those that were written on this side and
- * belong to it.
- */
-const GIVE_MS = 20_000
-/** Time a member that came back has to say what was deleted at its side; then this member forgets all its values. */
-const BACK_MS = 1_000
-/** Members that do not know each other yet are asked again after this time, and then each time after twice as long. */
-const APART_MS = 5
-/** How long a new member waits at most until all others know each other. */
-const APART_MAX_MS = 3_000
-/**
- * So often this member looks for one that has greeted it, or that another one has named. Messages may arrive a little before it sees their
- * sender, or after that one has ended.
- */
+export const RESEND_DELAY_MS = 1_500
+/** After this time a returning member accepts values for invalidated keys again, and is sent the values that it owns. */
+const TRANSFER_DELAY_MS = 20_000
+/** How long a returning member has to report its deletes. After that this member clears its cache. */
+const RETURN_TIMEOUT_MS = 1_000
+/** First delay before the handshake is repeated with members that do not know each other yet. It doubles each time. */
+const HANDSHAKE_BACKOFF_MS = 5
+/** How long a new member waits until all others know each other. */
+const HANDSHAKE_TIMEOUT_MS = 3_000
+/** How often an unknown member is looked up. Its messages can arrive shortly before its member record, or after it has exited. */
 const UNKNOWN_MAX = 100
-/** Dead members remembered, so that they can be told what they have missed. */
+/** How many dead members are remembered, so that they can be sent the deletes that they missed. */
 const DEAD_MAX = 1_024
-/** Runs of members whose last stamp is remembered. */
-const HEARD_MAX = 4_096
+/** For how many process instances the last stamp is remembered. */
+const STAMPS_MAX = 4_096
 
 /** A question of which the answer says only that the member answers: no load has this token. */
 const NOTHING: Question = { ask: 'loading', token: 0 }
-const NOBODY: ReadonlySet<string> = new Set()
+const NO_MEMBERS: ReadonlySet<string> = new Set()
 
 /** What {@link Peers} needs of its cache. */
 export interface PeersHost {
@@ -72,25 +66,23 @@ export interface PeersHost {
   arrived(name: string): void
 }
 
-/** What a greeted member has answered: whom it knows, and whether it keeps values. */
-interface Greeted {
+/** A member's handshake reply: the members that it knows, and whether it caches values. */
+interface Handshake {
   names: ReadonlySet<string>
   isSettled: boolean
 }
 
 /**
- * The members that have this cache. A new one greets all the others before it keeps a value, takes a place on the ring or deletes, so that
- * each knows whom to tell of a delete.
- *
- * Some may have begun apart, and still have values that were deleted on the other side. When such members meet, they forget their values, and
- * the one that knew fewer others begins anew. A new member that knows both waits until they have met, as it could get an old value from one of them.
+ * The members that have this cache. A new one completes a handshake with all others before it caches a value, joins the ring or deletes, so
+ * that every member knows where to send invalidations. Members that started apart may hold values that the other side deleted: when they
+ * meet, both clear their caches, and the one that knew fewer members starts over. A new member that knows both waits until they have met.
  */
 export class Peers {
   /** The other members with this cache, by name, with the id of their run. */
   readonly runs: Map<string, string> = new Map()
   /** The name of this member. */
   readonly me: string
-  /** Resolves when this member has greeted all others that it sees, or has ended. Replaced when others come. */
+  /** Resolves when the handshakes with all visible members are complete, or this member has stopped. Replaced when members join. */
   settled: Promise<void>
   isSettled = false
   readonly #cluster: CacheCluster
@@ -119,19 +111,19 @@ export class Peers {
    * those that have not met this member yet.
    */
   #mustClear = false
-  /** This member stood still while it greeted the others, and has to greet them once more. */
+  /** Set if this member was paused during its handshakes, and must repeat them. */
   #mustRepeat = false
-  /** Members that this one is greeting, or will greet next. */
-  readonly #strangers = new Set<string>()
-  /** The living members that this one has taken note of, with or without this cache, by name, with the id of their run. */
+  /** Members whose handshake is in progress or due. */
+  readonly #pendingHandshakes = new Set<string>()
+  /** The live members seen so far, with or without this cache: name to process instance id. */
   readonly #noticed: Map<string, string>
   /** The list of members as `catchUp` saw it last, packed; undefined if an event has changed `#noticed` since. */
   #listed: Buffer | undefined
   readonly #ends: (() => void)[] = []
   #hasEnded = false
   #number = 0
-  /** The largest number that each run of a member has sent. */
-  readonly #heard = new BoundedMap<string, number>(HEARD_MAX)
+  /** The highest stamp number received from each process instance. */
+  readonly #lastStamps = new BoundedMap<string, number>(STAMPS_MAX)
 
   constructor(cluster: CacheCluster, space: Namespace, clock: Clock, host: PeersHost) {
     this.#cluster = cluster
@@ -140,7 +132,7 @@ export class Peers {
     this.#clock = clock
     this.#host = host
     this.me = cluster.self.name
-    this.#blocked = new BlockedMembers(space, (name, timeoutMs) => this.ask(name, NOTHING, timeoutMs))
+    this.#blocked = new BlockedMembers(space, (name, timeoutMs) => this.request(name, NOTHING, timeoutMs))
     this.#noticed = new Map(cluster.members().map(({ name, id }) => [name, id]))
     this.#on('memberDied', ({ name, id }) => {
       this.#noticed.delete(name)
@@ -156,7 +148,7 @@ export class Peers {
     })
     this.#on('memberJoined', ({ name, id }) => this.#joined(name, id))
     this.#on('memberRevived', ({ name, id }) => void this.#back(name, id))
-    this.settled = this.#greet()
+    this.settled = this.#startHandshakes()
   }
 
   /**
@@ -194,30 +186,30 @@ export class Peers {
   sure(): Promise<void> {
     return new Promise((resolve) => {
       this.#unsure.push(resolve)
-      this.#look()
+      this.#wakeIfSure()
     })
   }
 
-  #look(): void {
+  #wakeIfSure(): void {
     if (this.isSure) for (const resolve of this.#unsure.splice(0)) resolve()
   }
 
-  /** Whether a greeting of this member is not answered yet. */
-  get isGreeting(): boolean {
-    return this.#strangers.size > 0
+  /** Whether a handshake of this member is unanswered. */
+  get hasPendingHandshakes(): boolean {
+    return this.#pendingHandshakes.size > 0
   }
 
-  /** The members that this one has not greeted yet. */
+  /** The members without a completed handshake. */
   get unmet(): string[] {
-    return [...this.#strangers].filter((name) => !this.runs.has(name))
+    return [...this.#pendingHandshakes].filter((name) => !this.runs.has(name))
   }
 
   /**
-   * Whether this member gives no values to another one yet: both may have begun alone, and then this one must first forget what was deleted
-   * on the other side.
+   * Whether values must not be served to a member yet. Both may have started alone, and then this one must first drop what the other side
+   * deleted.
    */
-  isStranger(name: string): boolean {
-    return this.isSettled && this.#strangers.has(name) && !this.runs.has(name)
+  awaitsHandshake(name: string): boolean {
+    return this.isSettled && this.#pendingHandshakes.has(name) && !this.runs.has(name)
   }
 
   /** The stamp of the next message that deletes or sets values. */
@@ -226,18 +218,18 @@ export class Peers {
   }
 
   /**
-   * Notes the stamp of a message that has come. Returns false if its sender has sent a newer one before: then the message was under way for
-   * long, perhaps during a partition, and what it sets may have been deleted meanwhile.
+   * Records the stamp of a received message. Returns false if a newer one arrived first: the message was delayed, perhaps by a partition,
+   * and its values may have been deleted since.
    */
-  noteStamp(name: string, { run, number }: Stamp): boolean {
-    const last = this.#heard.get(run) ?? 0
+  recordStamp(name: string, { run, number }: Stamp): boolean {
+    const last = this.#lastStamps.get(run) ?? 0
     if (number <= last) return false
-    this.#heard.set(run, number)
+    this.#lastStamps.set(run, number)
     return this.runs.get(name) === run
   }
 
-  /** Asks a member. Rejects as `cluster.request`. */
-  async ask(name: string, question: Question, timeoutMs: number): Promise<Reply> {
+  /** Sends a request to a member. Rejects as `cluster.request` does. */
+  async request(name: string, question: Question, timeoutMs: number): Promise<Reply> {
     const reply = await this.#space.request(name, TOPIC, toBytes(question), { timeoutMs })
     return this.#inbound.decode(() => readReply(reply))
   }
@@ -250,7 +242,7 @@ export class Peers {
   }
 
   /** The owner of a key if this member were not there, nor those in `without`. */
-  nextOwner(key: string, without: ReadonlySet<string> = NOBODY): string | undefined {
+  nextOwner(key: string, without: ReadonlySet<string> = NO_MEMBERS): string | undefined {
     for (const name of this.#ring.owners(key, 2 + without.size)) {
       if (name !== this.me && !without.has(name)) return name
     }
@@ -258,11 +250,11 @@ export class Peers {
   }
 
   /** Whether a member owns a share of the keys. */
-  isPlaced(name: string): boolean {
+  isOnRing(name: string): boolean {
     return this.#ring.has(name)
   }
 
-  /** Greets all members of which it is not known that they have this cache. */
+  /** Starts a handshake with every member that is not known to have this cache. */
   meetAll(): void {
     for (const { name } of this.#cluster.members()) this.#meet(name)
   }
@@ -281,21 +273,23 @@ export class Peers {
     const run = this.runs.get(name)
     if (run === undefined || this.#doubted.has(name)) return
     this.#doubted.add(name)
-    void this.#tell(name, run, NOTHING).then(() => this.#doubted.delete(name))
+    void this.#tryNotify(name, run, NOTHING).then(() => this.#doubted.delete(name))
   }
 
-  /** Forgets all values, and greets all members again: not all of them may tell this one of deletes until then. */
-  greetAnew(): void {
+  /** Clears the cache and repeats all handshakes. Until they complete, some members may not send invalidations here. */
+  restartHandshakes(): void {
     this.#host.closed()
     this.#mustRepeat = true
     if (!this.isSettled) return
     this.isSettled = false
     this.#before = this.runs.size
-    this.settled = this.#greet()
+    this.settled = this.#startHandshakes()
   }
 
-  /** A member asks this one something. If it was left out, it has not stood still, and does not know that it must greet this one. */
-  heard(name: string): void {
+  /**
+   * Called for each request from a member. If it was excluded as blocked, it was not paused, so it will not repeat the handshake by itself.
+   */
+  markResponsive(name: string): void {
     if (!this.#blocked.has(name)) return
     this.#blocked.forget(name)
     this.#meet(name)
@@ -309,11 +303,11 @@ export class Peers {
     this.#returning.delete(name)
     this.#elders.delete(name)
     this.#ring.remove(name)
-    this.#look()
+    this.#wakeIfSure()
   }
 
-  /** A member greets this one. */
-  greeted(name: string, { run, isSettled, others }: Question & { ask: 'hello' }): Reply {
+  /** Answers a member's handshake. */
+  handleHello(name: string, { run, isSettled, others }: Question & { ask: 'hello' }): Reply {
     const isNew = this.runs.get(name) !== run
     const reply = { is: 'known' as const, names: [...this.runs.keys()], ...this.#introduction() }
     this.#know(name, run)
@@ -324,7 +318,7 @@ export class Peers {
   /** A member keeps values from now on. */
   arrived(name: string, run: string): void {
     this.#know(name, run)
-    this.#place(name)
+    this.#addToRing(name)
     this.#host.arrived(name)
   }
 
@@ -341,16 +335,16 @@ export class Peers {
     if (isNew && this.isSettled) {
       if (others > 0 && others >= this.runs.size - 1) {
         this.#mustClear = true
-        this.greetAnew()
+        this.restartHandshakes()
       } else this.#host.forgetAll()
     }
-    this.#place(name)
+    this.#addToRing(name)
   }
 
   /** A member has said what was deleted while it was away. */
   returned(name: string): Reply {
     const wasLost = this.#returning.delete(name) || this.#dead.has(name)
-    this.#look()
+    this.#wakeIfSure()
     return { is: wasLost ? 'done' : 'neverLost' }
   }
 
@@ -378,33 +372,33 @@ export class Peers {
     this.#blocked.forget(name)
   }
 
-  #place(name: string): void {
+  #addToRing(name: string): void {
     if (!this.#ring.has(name)) this.#ring.add({ name })
   }
 
-  #greet(): Promise<void> {
-    return this.#greetAll().catch((error) => {
+  #startHandshakes(): Promise<void> {
+    return this.#handshakeAll().catch((error) => {
       // The cluster has ended meanwhile. Calls that wait reject by themselves.
       if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
     })
   }
 
-  async #greetAll(): Promise<void> {
+  async #handshakeAll(): Promise<void> {
     await untilReady(this.#cluster)
-    const greeted = new Map<string, Greeted | undefined>()
+    const handshakes = new Map<string, Handshake | undefined>()
     const apart = new Set<string>()
     const disputed = new Set<string>()
     this.#mustRepeat = true
-    for (let waitedMs = 0, pauseMs = APART_MS; !this.#hasEnded; ) {
+    for (let waitedMs = 0, pauseMs = HANDSHAKE_BACKOFF_MS; !this.#hasEnded; ) {
       if (this.#mustRepeat) {
         this.#mustRepeat = false
-        greeted.clear()
+        handshakes.clear()
         // Some have greeted this member before it sees them.
         const names = [...this.#cluster.members().map(({ name }) => name), ...this.runs.keys()]
-        for (const name of names) if (name !== this.me) this.#strangers.add(name)
+        for (const name of names) if (name !== this.me) this.#pendingHandshakes.add(name)
       }
-      if (this.#strangers.size === 0) {
-        if (apart.size === 0 || waitedMs >= APART_MAX_MS) {
+      if (this.#pendingHandshakes.size === 0) {
+        if (apart.size === 0 || waitedMs >= HANDSHAKE_TIMEOUT_MS) {
           if (!this.#mustClear) break
           this.#mustClear = false
           await this.#host.clearAll()
@@ -412,18 +406,20 @@ export class Peers {
         }
         await this.#clock.pause(pauseMs)
         waitedMs += pauseMs
-        pauseMs = Math.min(2 * pauseMs, APART_MAX_MS - waitedMs)
-        for (const name of apart) if (this.runs.has(name)) this.#strangers.add(name)
+        pauseMs = Math.min(2 * pauseMs, HANDSHAKE_TIMEOUT_MS - waitedMs)
+        for (const name of apart) if (this.runs.has(name)) this.#pendingHandshakes.add(name)
       }
       apart.clear()
-      for (const name of disputed) this.#strangers.add(name)
+      for (const name of disputed) this.#pendingHandshakes.add(name)
       disputed.clear()
       // Each member names those that it knows, so that two that join at once learn of each other.
-      await Promise.all([...this.#strangers].map((name) => this.#greetOne(name, greeted, apart)))
-      for (const [witness, reply] of greeted) {
+      await Promise.all(
+        [...this.#pendingHandshakes].map((name) => this.#handshakeWith(name, handshakes, apart)),
+      )
+      for (const [witness, reply] of handshakes) {
         for (const name of reply?.names ?? []) {
           if (name === this.me) continue
-          if (!greeted.has(name)) this.#strangers.add(name)
+          if (!handshakes.has(name)) this.#pendingHandshakes.add(name)
           else if (this.runs.has(witness) && this.#isLost(name)) {
             // The news of its death may be old, and then the witness would read values there that this member has deleted. Both are asked
             // again, until the one is back or the other has lost it too.
@@ -434,31 +430,31 @@ export class Peers {
       }
     }
     if (this.#hasEnded) return
-    for (const [name, reply] of greeted) if (reply?.isSettled && this.runs.has(name)) this.#place(name)
+    for (const [name, reply] of handshakes) if (reply?.isSettled && this.runs.has(name)) this.#addToRing(name)
     this.isSettled = true
     this.#before = undefined
     this.#host.opened()
-    this.#place(this.me)
-    this.#look()
+    this.#addToRing(this.me)
+    this.#wakeIfSure()
     const run = this.#cluster.self.id
-    for (const [name, theirs] of this.runs) void this.#tell(name, theirs, { ask: 'here', run })
+    for (const [name, theirs] of this.runs) void this.#tryNotify(name, theirs, { ask: 'here', run })
   }
 
   /**
-   * Greets a member, and finds out which others do not know it yet. Until they do, neither is asked for values. `apart` gets the one of them
-   * that knows fewer, which will be the first to know the other one.
+   * Completes a handshake, and finds the members that do not know this peer yet. Until they do, neither serves values. `apart` gets the one
+   * of each pair that knows fewer members, which will learn of the other first.
    */
-  async #greetOne(
+  async #handshakeWith(
     name: string,
-    greeted: Map<string, Greeted | undefined>,
+    handshakes: Map<string, Handshake | undefined>,
     apart: Set<string>,
   ): Promise<void> {
     const reply = await this.#hello(name)
-    this.#strangers.delete(name)
+    this.#pendingHandshakes.delete(name)
     const one = reply && { names: new Set(reply.names), isSettled: reply.isSettled }
-    greeted.set(name, one)
+    handshakes.set(name, one)
     if (one === undefined) return
-    for (const [otherName, other] of greeted) {
+    for (const [otherName, other] of handshakes) {
       if (other === undefined || other === one || !this.runs.has(otherName)) continue
       if (!(one.isSettled || other.isSettled) || one.names.has(otherName) || other.names.has(name)) continue
       this.#ring.remove(name)
@@ -472,7 +468,7 @@ export class Peers {
     return !this.runs.has(name) && this.#cluster.member(name)?.liveness === 'dead'
   }
 
-  /** Greets a member until it has answered; undefined if it has no such cache, is gone or its event loop is blocked. */
+  /** Retries a handshake until it is answered. Undefined if the member has no such cache, is gone or has a blocked event loop. */
   async #hello(name: string): Promise<(Reply & { is: 'known' }) | undefined> {
     for (let [turn, late] = [0, 0]; !this.#hasEnded && !this.#blocked.has(name); turn++) {
       try {
@@ -482,7 +478,7 @@ export class Peers {
           continue
         }
         if (member === undefined || member.liveness === 'dead' || member.liveness === 'left') return undefined
-        const reply = await this.ask(name, { ask: 'hello', ...this.#introduction() }, 1_000)
+        const reply = await this.request(name, { ask: 'hello', ...this.#introduction() }, 1_000)
         if (reply.is !== 'known') return undefined
         // If it has greeted this one meanwhile, nothing is left to forget.
         const isNew = this.runs.get(name) !== reply.run
@@ -503,22 +499,22 @@ export class Peers {
   }
 
   /**
-   * Greets a member that has not greeted this one: both may have begun alone, and have met only now. Deletes wait for it, as they would
-   * otherwise leave it out.
+   * Starts a handshake with a member that has not sent one: both may have started alone. Deletes wait for it, so that they include that
+   * member.
    */
   #meet(name: string): void {
-    if (this.#hasEnded || name === this.me || this.runs.has(name) || this.#strangers.has(name)) return
-    this.#strangers.add(name)
+    if (this.#hasEnded || name === this.me || this.runs.has(name) || this.#pendingHandshakes.has(name)) return
+    this.#pendingHandshakes.add(name)
     // While this member greets all others, it comes to this one as well.
     if (!this.isSettled) return
-    const greeting = this.#hello(name).then((reply) => {
-      this.#strangers.delete(name)
+    const handshake = this.#hello(name).then((reply) => {
+      this.#pendingHandshakes.delete(name)
       for (const other of reply?.names ?? []) this.#meet(other)
     })
-    this.settled = Promise.all([this.settled, greeting]).then(() => {})
+    this.settled = Promise.all([this.settled, handshake]).then(() => {})
   }
 
-  /** A member that was cut off hears what was deleted here, and says what was deleted there. Until then nothing is served from memory. */
+  /** Exchanges missed deletes with a member that returns from a partition. Until then nothing is served from memory. */
   async #back(name: string, run: string): Promise<void> {
     this.#noticed.set(name, run)
     this.#blocked.forget(name)
@@ -530,13 +526,13 @@ export class Peers {
     }
     this.#know(name, run)
     this.#returning.add(name)
-    this.#clock.after(BACK_MS, () => {
+    this.#clock.after(RETURN_TIMEOUT_MS, () => {
       if (this.#returning.delete(name)) this.#host.forgetAll()
-      this.#look()
+      this.#wakeIfSure()
     })
     const missed = [...parts(this.#host.deletedSince(died.at))]
     for (const [i, { drop }] of missed.entries()) {
-      const reply = await this.#tell(name, run, {
+      const reply = await this.#tryNotify(name, run, {
         ask: 'missed',
         drop,
         isLast: i === missed.length - 1,
@@ -544,25 +540,25 @@ export class Peers {
       })
       if (reply?.is === 'neverLost') this.#returning.delete(name)
     }
-    this.#look()
-    if (this.runs.get(name) === run) this.#place(name)
-    this.#clock.after(AGAIN_MS, () => {
+    this.#wakeIfSure()
+    if (this.runs.get(name) === run) this.#addToRing(name)
+    this.#clock.after(RESEND_DELAY_MS, () => {
       for (const { drop } of missed)
-        void this.#tell(name, run, { ask: 'drop', drop, puts: [], isFirst: false, ...this.stamp() })
+        void this.#tryNotify(name, run, { ask: 'drop', drop, puts: [], isFirst: false, ...this.stamp() })
     })
-    this.#clock.after(GIVE_MS, () => {
+    this.#clock.after(TRANSFER_DELAY_MS, () => {
       if (this.runs.get(name) === run) this.#host.arrived(name)
     })
   }
 
   /**
-   * Tells a member until it has answered; undefined if it is gone or its event loop is blocked. Rejects with `ERR_HEARSAY_STOPPED` if this
-   * member has ended, which says nothing about the other one, and if the message is too long.
+   * Retries a request until the member answers. Undefined if it is gone or has a blocked event loop. Rejects if the message is too long, or
+   * with `ERR_HEARSAY_STOPPED` if this member has stopped.
    */
-  async tell(name: string, run: string, question: Question): Promise<Reply | undefined> {
+  async notify(name: string, run: string, question: Question): Promise<Reply | undefined> {
     for (let [late, unknown] = [0, 0]; this.runs.get(name) === run; ) {
       try {
-        return await this.ask(name, question, ANSWER_MS)
+        return await this.request(name, question, NOTIFY_TIMEOUT_MS)
       } catch (error) {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_STOPPED' || code === 'ERR_HEARSAY_VALUE') throw error
@@ -579,7 +575,7 @@ export class Peers {
     return undefined
   }
 
-  #tell(name: string, run: string, question: Question): Promise<Reply | undefined> {
-    return this.tell(name, run, question).catch(() => undefined)
+  #tryNotify(name: string, run: string, question: Question): Promise<Reply | undefined> {
+    return this.notify(name, run, question).catch(() => undefined)
   }
 }

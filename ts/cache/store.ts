@@ -82,8 +82,8 @@ export class Store {
     return this.#entries[Symbol.iterator]()
   }
 
-  /** A value of this key is given to another member, also one that is not kept here. */
-  give(key: string, now: number): void {
+  /** Records that a value of this key was sent to another member, even if it is not cached here. */
+  markShared(key: string, now: number): void {
     const entry = this.#entries.get(key)
     if (entry === undefined) this.gaveAt = now
     else entry.gaveAt = now

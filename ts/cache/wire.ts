@@ -164,9 +164,9 @@ const REPLIES: Readonly<Record<Reply['is'], readonly string[]>> = {
 
 function fits(value: unknown, fields: readonly string[]): boolean {
   if (typeof value !== 'object' || value === null) return false
-  const given = value as Readonly<Record<string, unknown>>
-  const isRight = (name: string): boolean => TYPES[name]?.(given[name]) === true
-  return fields.every(isRight) && NEWER.every((name) => given[name] === undefined || isRight(name))
+  const record = value as Readonly<Record<string, unknown>>
+  const isRight = (name: string): boolean => TYPES[name]?.(record[name]) === true
+  return fields.every(isRight) && NEWER.every((name) => record[name] === undefined || isRight(name))
 }
 
 // The two messages of a read are by far the most frequent, and have no JSON beside the value. They begin with `GET` or

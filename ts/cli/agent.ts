@@ -4,7 +4,7 @@ import { LEVELS, type Logger, withMessages } from '../common/log.js'
 import { isLoopbackHost } from '../operation/http/access.js'
 import { keyringOf } from '../operation/operator/keyring.js'
 import type { ClusterOptions } from '../options/options.js'
-import { addressOf, type Given, UsageError } from './args.js'
+import { type Args, addressOf, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
 import { isOpen, readKeys, writeKeys } from './keys-file.js'
 import { logLine } from './members.js'
@@ -12,39 +12,39 @@ import { paint } from './text.js'
 import { httpAddress, ignoredVariables, tokenIn } from './variables.js'
 
 /** A logger that prints the lines from `--log-level` on. */
-function logger(given: Given, colour: boolean, tell: Context['tell']): Logger {
-  const name = given.text('log-level') ?? 'info'
+function logger(args: Args, colour: boolean, output: Context['output']): Logger {
+  const name = args.text('log-level') ?? 'info'
   const least = LEVELS.indexOf(name)
   if (least < 0) throw new UsageError(`--log-level must be one of ${LEVELS.join(', ')}, got '${name}'`)
-  const write = (level: string) => (given: object, message: string) => {
-    const { cluster, self, err, ...others } = given as Record<string, unknown>
+  const write = (level: string) => (args: object, message: string) => {
+    const { cluster, self, err, ...others } = args as Record<string, unknown>
     const fields = withMessages(err === undefined ? others : { ...others, error: err })
     const line = { at: Date.now(), level, message, fields }
     // Programs that collect the lines of several agents tell them apart by these. Of the agent itself a few lines have neither.
     const by = self === undefined ? {} : { cluster, self }
-    tell({ ...line, fields: { ...by, ...fields } }, logLine(line, colour))
+    output({ ...line, fields: { ...by, ...fields } }, logLine(line, colour))
   }
   return Object.fromEntries(LEVELS.slice(least).map((level) => [level, write(level)]))
 }
 
-function optionsOf(given: Given, keys: string[] | undefined): ClusterOptions {
-  const storage = given.text('storage')
+function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
+  const storage = args.text('storage')
   return {
-    name: given.text('name'),
-    cluster: given.text('cluster'),
-    bind: given.text('bind') ?? '127.0.0.1:7946',
-    advertise: given.text('advertise'),
-    seeds: given.texts('join'),
-    tags: Object.fromEntries(given.pairs('tag')),
+    name: args.text('name'),
+    cluster: args.text('cluster'),
+    bind: args.text('bind') ?? '127.0.0.1:7946',
+    advertise: args.text('advertise'),
+    seeds: args.texts('join'),
+    tags: Object.fromEntries(args.pairs('tag')),
     // Not named without the option: health would ask for the variable that holds them.
     ...(keys === undefined ? {} : { keys }),
-    profile: given.text('profile') as ClusterOptions['profile'],
+    profile: args.text('profile') as ClusterOptions['profile'],
     storage: storage === undefined ? undefined : { path: storage },
   }
 }
 
-/** After this time the keys are written again if the file could not be written. */
-const SAVE_AGAIN_MS = 5_000
+/** Delay before a failed write of the keys file is retried. */
+const SAVE_RETRY_DELAY_MS = 5_000
 
 /** Whether the lines of a keys file are exactly these keys. */
 function areSame(lines: readonly string[], keys: readonly Uint8Array[]): boolean {
@@ -74,7 +74,7 @@ function followKeys(cluster: Cluster, path: string, first: readonly string[], lo
       keyring.unsaved = `${path} cannot be written: ${messageOf(error)}`
       if (unsaved === undefined)
         log.error?.({ file: path, error }, 'the keys have changed, but the file could not be written')
-      again = setTimeout(save, SAVE_AGAIN_MS).unref()
+      again = setTimeout(save, SAVE_RETRY_DELAY_MS).unref()
     }
   }
   keyring.onChange = save
@@ -191,8 +191,8 @@ const agent: Command = {
     http: { value: 'HOST:PORT', help: 'where it serves HTTP; default HEARSAY_HTTP or 127.0.0.1:7947' },
     'log-level': { value: 'LEVEL', help: 'least important lines: debug, info (default), warn, error' },
   },
-  async run({ given, colour, tell }) {
-    const url = httpAddress(given)
+  async run({ args, colour, output }) {
+    const url = httpAddress(args)
     const http = addressOf(url.replace(/^http:\/\//, '').replace(/\/$/, ''), 'http')
     const [token, readToken] = [tokenIn('HEARSAY_TOKEN'), tokenIn('HEARSAY_READ_TOKEN')]
     // Not named if both are unset: health would report a variable that is missing by mistake.
@@ -202,21 +202,21 @@ const agent: Command = {
     if (tokens === undefined && !isLoopbackHost(http.host))
       throw new UsageError(`other machines reach ${http.host}: set HEARSAY_TOKEN, which they then need`)
     // The first line of the output is to be the address of the page, so the log of the start is held back until then.
-    const held: Parameters<typeof tell>[] = []
+    const held: Parameters<typeof output>[] = []
     let isStarting = true
-    const log = logger(given, colour, (...line) => {
+    const log = logger(args, colour, (...line) => {
       if (isStarting) held.push(line)
-      else tell(...line)
+      else output(...line)
     })
-    const keysFile = given.text('keys-file')
+    const keysFile = args.text('keys-file')
     const leaving = new Leaving(log, keysFile)
-    const tags = given.pairs('tag').map(([name]) => name)
+    const tags = args.pairs('tag').map(([name]) => name)
     for (const tag of new Set(tags.filter((name, at) => tags.indexOf(name) !== at)))
       log.warn?.({ tag }, 'this tag was given more than once: the last value counts')
-    for (const ignored of ignoredVariables(given))
+    for (const ignored of ignoredVariables(args))
       log.warn?.(ignored, 'the agent does not read this variable: use the flag')
     const keys = keysFile === undefined ? undefined : readKeys(keysFile)
-    const cluster = await Cluster.start({ ...optionsOf(given, keys), logger: log })
+    const cluster = await Cluster.start({ ...optionsOf(args, keys), logger: log })
     try {
       if (keysFile !== undefined) followKeys(cluster, keysFile, keys ?? [], log)
       leaving.take(cluster)
@@ -226,12 +226,12 @@ const agent: Command = {
       if (listening === undefined) return
       const { url } = listening
       const { name, address } = cluster.self
-      tell(
+      output(
         { url, name, address, pid: process.pid },
         `${paint(url, 'strong', colour)} member ${name} at ${address}\n`,
       )
       isStarting = false
-      for (const line of held) tell(...line)
+      for (const line of held) output(...line)
       await untilEnded(cluster, leaving, log)
     } finally {
       await cluster.leave()

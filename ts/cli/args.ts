@@ -13,8 +13,8 @@ export function didYouMean(name: string, known: readonly string[], before = ''):
 /** The command has run, but the result is no success, such as an unhealthy member. The exit code is 1. */
 export class Failed extends Error {}
 
-/** The options that the user gave, by name. */
-export class Given {
+/** The parsed command-line options, by name. */
+export class Args {
   readonly #values: Readonly<Record<string, unknown>>
 
   constructor(values: Readonly<Record<string, unknown>>) {

@@ -28,7 +28,7 @@ const DATAGRAM_BYTES = 1_232 + 48
 /** Size of the receive buffer that a member asks the system for. */
 const BUFFER_BYTES = 4 << 20
 /** How long a seed has to accept a connection. */
-const CONNECT_MS = 2_000
+const CONNECT_TIMEOUT_MS = 2_000
 
 const codeOf = (error: unknown): string => (error as { code?: string }).code ?? String(error)
 
@@ -37,7 +37,7 @@ type RunningMember = Pick<Member, 'name' | 'address'> & { readonly metrics: Metr
 /** What the running member at `--http` says of itself; undefined if none answers. */
 async function memberAt(client: Client): Promise<RunningMember | undefined> {
   try {
-    return await client.ask<RunningMember>('v1/info', { signal: AbortSignal.timeout(2_000) })
+    return await client.request<RunningMember>('v1/info', { signal: AbortSignal.timeout(2_000) })
   } catch {
     return undefined
   }
@@ -129,12 +129,12 @@ async function checkSeed(seed: Address): Promise<Finding> {
   const from = await outward({ ...seed, host: resolved.address }, resolved.family).catch(() => 'nowhere')
   const route = `${resolved.address}, reached from ${from}`
   const socket = connect({ host: resolved.address, port: seed.port })
-  const limit = AbortSignal.timeout(CONNECT_MS)
+  const limit = AbortSignal.timeout(CONNECT_TIMEOUT_MS)
   try {
     await once(socket, 'connect', { signal: limit })
     return ok(`${route}, takes TCP connections`)
   } catch (error) {
-    const why = limit.aborted ? `no connection within ${CONNECT_MS} ms` : codeOf(error)
+    const why = limit.aborted ? `no connection within ${CONNECT_TIMEOUT_MS} ms` : codeOf(error)
     const advice = 'start the member there, or open the port for TCP and UDP in both directions'
     return fail(`${route}: ${why}`, advice)
   } finally {

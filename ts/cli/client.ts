@@ -39,7 +39,7 @@ const STREAM = { everyMs: 15_000, times: 3 } as const
 function watchSilence(
   { everyMs, times }: { readonly everyMs: number; readonly times: number },
   silent: AbortController,
-  ask?: (heard: () => void) => void,
+  probe?: (heard: () => void) => void,
 ): { heard(): void; end(): void } {
   let ticks = 0
   const heard = (): void => {
@@ -48,7 +48,7 @@ function watchSilence(
   const timer = setInterval(() => {
     ticks++
     if (ticks > times) silent.abort()
-    else ask?.(heard)
+    else probe?.(heard)
   }, everyMs)
   return { heard, end: () => clearInterval(timer) }
 }
@@ -77,8 +77,8 @@ export class Client {
     return this.#base.href
   }
 
-  /** The error for a member that accepts connections and does nothing else. */
-  #standsStill(method = 'GET'): Error {
+  /** The error for a member that accepts connections but does not respond. */
+  #unresponsiveError(method = 'GET'): Error {
     const what = 'its process stands still, or its event loop is blocked'
     const later = method === 'GET' ? '' : '; it may still do what it was asked, once it goes on'
     return new Error(`the member at ${this.#base.href} does not answer: ${what}${later}`)
@@ -112,7 +112,7 @@ export class Client {
       })
     } catch (error) {
       if (signal.aborted) throw error
-      if (silent.signal.aborted) throw this.#standsStill(options.method)
+      if (silent.signal.aborted) throw this.#unresponsiveError(options.method)
       const cause = error instanceof Error ? (error.cause as { code?: string } | undefined) : undefined
       throw new Error(
         `no member answers at ${this.#base.href} (${cause?.code ?? messageOf(error)}); start one with 'hearsay agent' or cluster.listen(), or name another with --http`,
@@ -140,8 +140,10 @@ export class Client {
     throw new ErrorAnswer(response.status, error?.code ?? `HTTP_${response.status}`, message + hint)
   }
 
-  /** Resolves with the JSON of an answer. Rejects with an {@link ErrorAnswer}, or with an error that says why nobody answered. */
-  async ask<T>(path: string, options: RequestOptions = {}): Promise<T> {
+  /**
+   * Resolves with the JSON of the response. Rejects with an {@link ErrorAnswer}, or with an error that explains why there was no response.
+   */
+  async request<T>(path: string, options: RequestOptions = {}): Promise<T> {
     return (await (await this.#fetch(path, options, new AbortController())).json()) as T
   }
 
@@ -153,7 +155,7 @@ export class Client {
     try {
       yield* eventsIn(body ?? [], watch.heard)
     } catch (error) {
-      if (silent.signal.aborted) throw this.#standsStill()
+      if (silent.signal.aborted) throw this.#unresponsiveError()
       if (!(error instanceof TypeError)) throw error
       // A member also closes the stream of a client that is far behind.
       const why = 'its process has ended, or the output of this command was read too slowly'

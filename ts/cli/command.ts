@@ -1,6 +1,6 @@
 import { parseArgs } from 'node:util'
 import { messageOf } from '../common/errors.js'
-import { didYouMean, Given, UsageError } from './args.js'
+import { Args, didYouMean, UsageError } from './args.js'
 import type { Client } from './client.js'
 
 /** An option of a command: how it is written, and what it does. */
@@ -14,7 +14,7 @@ export interface OptionSpec {
 
 /** What a command gets when it runs. */
 export interface Context {
-  readonly given: Given
+  readonly args: Args
   /** Arguments of the command, without its name and its options. */
   readonly words: readonly string[]
   /** Whether the output is to be JSON. */
@@ -27,8 +27,8 @@ export interface Context {
   print(text: string): void
   /** Writes one JSON value on a line of its own. */
   printJson(value: unknown): void
-  /** Writes the value if the output is to be JSON, else the text. */
-  tell(value: unknown, text: string): void
+  /** Prints `value` as JSON with `--json`, and `text` otherwise. */
+  output(value: unknown, text: string): void
   /** Aborted by Ctrl-C. */
   readonly signal: AbortSignal
 }
@@ -59,7 +59,7 @@ export const COMMON: Readonly<Record<string, OptionSpec>> = {
 }
 
 /** Reads the arguments of a command. Throws a `UsageError`. */
-export function parse(command: Command, args: readonly string[]): { given: Given; words: string[] } {
+export function parse(command: Command, argv: readonly string[]): { given: Args; words: string[] } {
   const { name: commandName, usage = '', arguments: [min, max] = [0, 0] } = command
   const specs = { ...COMMON, ...command.options }
   const options = Object.fromEntries(
@@ -69,7 +69,7 @@ export function parse(command: Command, args: readonly string[]): { given: Given
   )
   let parsed: { values: Record<string, unknown>; positionals: string[] }
   try {
-    parsed = parseArgs({ args: [...args], options, allowPositionals: true })
+    parsed = parseArgs({ args: [...argv], options, allowPositionals: true })
   } catch (error) {
     const message = messageOf(error).replace(/\. To specify.*$/s, '')
     const [, name] = /^Unknown option '--([^']+)'/.exec(message) ?? []
@@ -86,5 +86,5 @@ export function parse(command: Command, args: readonly string[]): { given: Given
         : `${commandName} does not take '${words[max]}'`,
     )
   }
-  return { given: new Given(values), words }
+  return { given: new Args(values), words }
 }

@@ -17,7 +17,7 @@ const join: Command = {
   async run({ client, words: seeds, json, print, printJson }) {
     const wrong = seeds.find((seed) => !/^.+:\d{1,5}$/.test(seed))
     if (wrong !== undefined) throw new UsageError(`a member to join by is HOST:PORT, got '${wrong}'`)
-    const joined = await client.ask<Joined>('v1/join', { method: 'POST', body: { seeds } })
+    const joined = await client.request<Joined>('v1/join', { method: 'POST', body: { seeds } })
     const { members, failed } = joined
     if (json) printJson(joined)
     const silent = failed.map(({ seed }) => plain(seed)).join(', ')
@@ -32,9 +32,9 @@ const join: Command = {
 const leave: Command = {
   name: 'leave',
   summary: 'makes the member leave the cluster and end',
-  async run({ client, tell }) {
-    const answer = await client.ask<{ name: string }>('v1/leave', { method: 'POST' })
-    tell(answer, `${plain(answer.name)} leaves\n`)
+  async run({ client, output }) {
+    const answer = await client.request<{ name: string }>('v1/leave', { method: 'POST' })
+    output(answer, `${plain(answer.name)} leaves\n`)
   },
 }
 
@@ -45,9 +45,9 @@ const forceLeave: Command = {
   details:
     'It no longer counts as dead, and nobody tries to reach it. If it lives after all, it comes back by itself.',
   arguments: [1, 1],
-  async run({ client, words: [name = ''], tell }) {
-    const answer = await client.ask(pathTo('v1/force-leave/', name), { method: 'POST' })
-    tell(answer, `${plain(name)} counts as left\n`)
+  async run({ client, words: [name = ''], output }) {
+    const answer = await client.request(pathTo('v1/force-leave/', name), { method: 'POST' })
+    output(answer, `${plain(name)} counts as left\n`)
   },
 }
 

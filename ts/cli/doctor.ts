@@ -29,9 +29,9 @@ const doctor: Command = {
     bind: { value: 'HOST:PORT', help: 'where a member is to be bound; default 127.0.0.1:7946' },
     join: { multiple: true, value: 'HOST:PORT', help: 'a seed that must be reachable; may be repeated' },
   },
-  async run({ given, client, json, colour, print, printJson }) {
-    const bind = addressOf(given.text('bind') ?? '127.0.0.1:7946', 'bind')
-    const seeds = given.texts('join').map((seed) => addressOf(seed, 'join'))
+  async run({ args, client, json, colour, print, printJson }) {
+    const bind = addressOf(args.text('bind') ?? '127.0.0.1:7946', 'bind')
+    const seeds = args.texts('join').map((seed) => addressOf(seed, 'join'))
     const checks: Check[] = [['native binary', checkBinary], ...checksOf(bind, seeds, client)]
     const findings: (Finding & { check: string })[] = []
     for (const [check, run] of checks) {
@@ -53,9 +53,9 @@ const versionCommand: Command = {
   name: 'version',
   summary: 'prints the versions of hearsay and Node.js',
   local: true,
-  async run({ tell }) {
+  async run({ output }) {
     const versions = { version: version(), node: process.version, platform: PLATFORM }
-    tell(versions, `hearsay ${version()}, Node.js ${process.version}, ${PLATFORM}\n`)
+    output(versions, `hearsay ${version()}, Node.js ${process.version}, ${PLATFORM}\n`)
   },
 }
 

@@ -26,7 +26,7 @@ function idOf(text: string): string {
 /** Makes a change on all members, and prints which of them have made it. `done` is printed if all have. */
 async function changeKeys(context: Context, body: object, done: string): Promise<void> {
   const { client } = context
-  const round = await client.ask<KeyRound>('v1/keys', { method: 'POST', body })
+  const round = await client.request<KeyRound>('v1/keys', { method: 'POST', body })
   printRound(context, round, done)
 }
 
@@ -54,7 +54,7 @@ const list: Command = {
   name: 'keys list',
   summary: 'lists the keys of the whole cluster by id, and how many members have each',
   async run(context) {
-    printRound(context, await context.client.ask<KeyRound>('v1/keys'), '')
+    printRound(context, await context.client.request<KeyRound>('v1/keys'), '')
   },
 }
 
@@ -78,7 +78,7 @@ const round = (change: 'use' | 'remove', summary: string, done: string): Command
   options: { force: { help: 'also if that cuts off members that missed the round before' } },
   arguments: [1, 1],
   async run(context) {
-    const body = { change, id: idOf(context.words[0] ?? ''), force: context.given.flag('force') }
+    const body = { change, id: idOf(context.words[0] ?? ''), force: context.args.flag('force') }
     await changeKeys(context, body, done)
   },
 })
@@ -99,9 +99,9 @@ const keygen: Command = {
   name: 'keygen',
   summary: 'prints a new encryption key, for the option keys or for --keys-file',
   local: true,
-  async run({ tell }) {
+  async run({ output }) {
     const key = randomBytes(32)
-    tell({ key: key.toString('base64'), id: keyId(key) }, `${key.toString('base64')}\n`)
+    output({ key: key.toString('base64'), id: keyId(key) }, `${key.toString('base64')}\n`)
   },
 }
 

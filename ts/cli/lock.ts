@@ -5,8 +5,8 @@ import { Cluster } from '../cluster.js'
 import { codeOf, messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import type { Held } from '../coordination/lock.js'
-import type { askLocks } from '../operation/operator/ask.js'
-import { durationOf, Failed, type Given } from './args.js'
+import type { queryLocks } from '../operation/operator/ask.js'
+import { type Args, durationOf, Failed } from './args.js'
 import { ErrorAnswer, pathTo } from './client.js'
 import type { Command, Context } from './command.js'
 import { readKeys } from './keys-file.js'
@@ -14,16 +14,16 @@ import { paint, table } from './text.js'
 import { ignoredVariables } from './variables.js'
 
 /** When the lock is lost, the command gets SIGTERM, and after this time SIGKILL. */
-const KILL_AFTER_MS = 5_000
+const KILL_DELAY_MS = 5_000
 /** Longest time to wait for the lock, in seconds. */
 const WAIT_MAX_S = 2_147_483
 /** Shortest and longest time to join the cluster, in seconds; in between, `--wait` counts. */
-const JOIN_S = [5, 30] as const
+const JOIN_TIMEOUT_S = [5, 30] as const
 /** How many members known to the agent are used as seeds. */
 const SEEDS_MAX = 8
 
-/** How long the agent is asked at a time whether it can be granted locks. */
-const ASK_S = 10
+/** Timeout of one request that checks whether the agent can be granted locks. */
+const POLL_TIMEOUT_S = 10
 
 /**
  * Waits until the agent can be granted locks itself, for `wait` seconds at most and for one question at least. If it waits for its seeds or is
@@ -31,10 +31,10 @@ const ASK_S = 10
  */
 async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, wait: number): Promise<void> {
   const end = Date.now() + wait * 1_000
-  for (let isTold = false; ; ) {
-    const timeoutMs = Math.min(Math.max(end - Date.now(), 1), ASK_S * 1_000)
+  for (let isReported = false; ; ) {
+    const timeoutMs = Math.min(Math.max(end - Date.now(), 1), POLL_TIMEOUT_S * 1_000)
     try {
-      await client.ask(pathTo('v1/locks/ready/', key), {
+      await client.request(pathTo('v1/locks/ready/', key), {
         query: [['timeoutMs', String(Math.ceil(timeoutMs))]],
       })
       return
@@ -43,19 +43,19 @@ async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, w
       if (error instanceof ErrorAnswer && error.status === 404) return
       const isShort = error instanceof ErrorAnswer && error.code === 'ERR_HEARSAY_NO_QUORUM'
       if (!isShort || signal.aborted || Date.now() >= end) throw error
-      if (!isTold) process.stderr.write(`hearsay: still waiting: ${plain(error.message)}\n`)
-      isTold = true
+      if (!isReported) process.stderr.write(`hearsay: still waiting: ${plain(error.message)}\n`)
+      isReported = true
     }
   }
 }
 
 /** The seeds given by `--join`, or else members that the agent at `--http` knows, once it can be granted locks. */
 async function seedsOf(context: Context, wait: number): Promise<string[]> {
-  const { given, client } = context
-  const seeds = given.texts('join')
+  const { args, client } = context
+  const seeds = args.texts('join')
   if (seeds.length > 0) return seeds
   await untilAgentLocks(context, wait)
-  const { members } = await client.ask<{ members: { address: string }[] }>('v1/members')
+  const { members } = await client.request<{ members: { address: string }[] }>('v1/members')
   return members.slice(0, SEEDS_MAX).map(({ address }) => address)
 }
 
@@ -75,7 +75,7 @@ async function follow(child: ChildProcess, held: Held): Promise<number> {
   const endCommand = (): void => {
     process.stderr.write(`hearsay: the lock '${plain(held.key)}' was lost, so the command is ended\n`)
     child.kill('SIGTERM')
-    setTimeout(() => child.kill('SIGKILL'), KILL_AFTER_MS).unref()
+    setTimeout(() => child.kill('SIGKILL'), KILL_DELAY_MS).unref()
   }
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
   for (const signal of signals) process.on(signal, passOn)
@@ -90,12 +90,12 @@ async function follow(child: ChildProcess, held: Held): Promise<number> {
 }
 
 /** The value of `--wait` in seconds. */
-function waitOf(given: Given): number {
-  const text = given.text('wait') ?? ''
+function waitOf(args: Args): number {
+  const text = args.text('wait') ?? ''
   const hasUnit = Number.isNaN(Number(text))
   return hasUnit
     ? durationOf(text, 'wait', 0, WAIT_MAX_S * 1_000) / 1_000
-    : given.number('wait', WAIT_MAX_S, 0, WAIT_MAX_S)
+    : args.number('wait', WAIT_MAX_S, 0, WAIT_MAX_S)
 }
 
 const lock: Command = {
@@ -118,12 +118,12 @@ const lock: Command = {
   },
   arguments: [2, 4_096],
   async run(context) {
-    const { given, words } = context
-    const [key = '', file = '', ...args] = words
-    const wait = waitOf(given)
+    const { args, words } = context
+    const [key = '', file = '', ...commandArgs] = words
+    const wait = waitOf(args)
     const seeds = await seedsOf(context, wait)
-    const keysFile = given.text('keys-file')
-    const joinS = Math.min(Math.max(wait, JOIN_S[0]), JOIN_S[1])
+    const keysFile = args.text('keys-file')
+    const joinS = Math.min(Math.max(wait, JOIN_TIMEOUT_S[0]), JOIN_TIMEOUT_S[1])
     let isWaiting = true
     const ended = new AbortController()
     for (const name of ['SIGTERM', 'SIGHUP'] as const)
@@ -133,8 +133,8 @@ const lock: Command = {
       })
     const signal = AbortSignal.any([context.signal, ended.signal])
     const cluster = await Cluster.start({
-      cluster: given.text('cluster'),
-      bind: given.text('bind') ?? bindFor(seeds),
+      cluster: args.text('cluster'),
+      bind: args.text('bind') ?? bindFor(seeds),
       seeds,
       // Not named without the option: health would ask for the variable that holds them.
       ...(keysFile === undefined ? {} : { keys: readKeys(keysFile) }),
@@ -143,7 +143,7 @@ const lock: Command = {
     try {
       await cluster.ready({ members: 2, timeoutMs: Math.ceil(joinS * 1_000), signal }).catch((error) => {
         if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
-        const ignored = ignoredVariables(given).filter(
+        const ignored = ignoredVariables(args).filter(
           ({ flag }) => flag === '--keys-file' || flag === '--cluster',
         )
         const unread = ignored.map(({ variable }) => `; ${variable} is not read`).join('')
@@ -153,7 +153,7 @@ const lock: Command = {
       const held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })
       isWaiting = false
       const env = { ...process.env, HEARSAY_LOCK_TOKEN: String(held.token) }
-      const child = spawn(file, args, { stdio: 'inherit', env })
+      const child = spawn(file, commandArgs, { stdio: 'inherit', env })
       const failed = once(child, 'error').then(([error]) => {
         throw new Failed(`${file} could not be started: ${messageOf(error)}`)
       })
@@ -178,7 +178,7 @@ const locks: Command = {
   summary: 'lists the locks that are held, and who leads which task',
   details: 'Each member is asked for its own. One that does not answer is named at the end.',
   async run({ client, json, colour, print, printJson }) {
-    const { locks, more, silent } = await client.ask<Awaited<ReturnType<typeof askLocks>>>('v1/locks')
+    const { locks, more, silent } = await client.request<Awaited<ReturnType<typeof queryLocks>>>('v1/locks')
     if (json) return printJson({ locks, more, silent })
     const rows = locks.map(({ key, namespace, leads, holder, token, heldMs }) => [
       plain(key),

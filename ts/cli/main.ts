@@ -82,24 +82,24 @@ async function familyHelp(word: string): Promise<string | undefined> {
 }
 
 /** Finds the command that the arguments begin with. `rest` are the arguments behind its name. */
-async function find(args: readonly string[]): Promise<{ command: Command; rest: readonly string[] }> {
+async function find(argv: readonly string[]): Promise<{ command: Command; rest: readonly string[] }> {
   const commands = await allCommands()
-  const [first = '', second] = args
-  const two = args.slice(0, 2).join(' ')
+  const [first = '', second] = argv
+  const two = argv.slice(0, 2).join(' ')
   const command = commands.find(({ name }) => name === two) ?? commands.find(({ name }) => name === first)
-  if (command !== undefined) return { command, rest: args.slice(command.name.split(' ').length) }
+  if (command !== undefined) return { command, rest: argv.slice(command.name.split(' ').length) }
   const names = commands.map(({ name }) => name)
   const family = names.filter((name) => name.startsWith(`${first} `))
   if (family.length > 0 && (second === undefined || second.startsWith('-')))
     throw new UsageError(`hearsay ${first} needs one of: ${family.join(', ')}`)
-  const given = family.length > 0 ? two : first
-  const known = Object.hasOwn(FOREIGN_NAMES, given) ? FOREIGN_NAMES[given] : undefined
+  const typed = family.length > 0 ? two : first
+  const known = Object.hasOwn(FOREIGN_NAMES, typed) ? FOREIGN_NAMES[typed] : undefined
   const firstWords = [...new Set(names.flatMap((name) => [name, name.split(' ')[0] ?? '']))]
   const hint =
     known === undefined
-      ? didYouMean(given, family.length > 0 ? family : firstWords)
+      ? didYouMean(typed, family.length > 0 ? family : firstWords)
       : `; did you mean '${known}'?`
-  throw new UsageError(`there is no command '${given}'${hint}`)
+  throw new UsageError(`there is no command '${typed}'${hint}`)
 }
 
 /** A signal that the first Ctrl-C aborts. Without a call of this function, the system ends the process at Ctrl-C. */
@@ -110,37 +110,37 @@ function interrupt(): AbortSignal {
 }
 
 /** The options of every command may also stand before it, as with similar tools. */
-function splitLeading(args: readonly string[]): [options: readonly string[], rest: readonly string[]] {
-  const [, name = '', hasValue] = /^--(http|json)(?:$|(=))/.exec(args[0] ?? '') ?? []
-  if (name === '') return [[], args]
+function splitLeading(argv: readonly string[]): [options: readonly string[], rest: readonly string[]] {
+  const [, name = '', hasValue] = /^--(http|json)(?:$|(=))/.exec(argv[0] ?? '') ?? []
+  if (name === '') return [[], argv]
   const count = COMMON[name]?.value === undefined || hasValue ? 1 : 2
-  const [more, rest] = splitLeading(args.slice(count))
-  return [[...args.slice(0, count), ...more], rest]
+  const [more, rest] = splitLeading(argv.slice(count))
+  return [[...argv.slice(0, count), ...more], rest]
 }
 
 const VERSION: readonly string[] = ['--version', '-v', '-V']
 
 const isHelp = (word: string | undefined): boolean => word === '--help' || word === '-h'
 
-async function run(given: readonly string[]): Promise<void> {
-  const [leading, all] = splitLeading(given)
+async function run(args: readonly string[]): Promise<void> {
+  const [leading, all] = splitLeading(args)
   const print = (text: string): void => void process.stdout.write(text)
   // `help kv set` is `kv set --help`.
-  const args = all[0] === 'help' && all.length > 1 ? [...all.slice(1), '--help'] : all
-  if (args.length === 0 || args[0] === 'help' || isHelp(args[0])) {
+  const argv = all[0] === 'help' && all.length > 1 ? [...all.slice(1), '--help'] : all
+  if (argv.length === 0 || argv[0] === 'help' || isHelp(argv[0])) {
     print(await help())
-    if (args.length === 0) process.exitCode = 2
+    if (argv.length === 0) process.exitCode = 2
     return
   }
-  const family = isHelp(args[1]) ? await familyHelp(args[0] ?? '') : undefined
+  const family = isHelp(argv[1]) ? await familyHelp(argv[0] ?? '') : undefined
   if (family !== undefined) return print(family)
-  const { command, rest } = await find(VERSION.includes(args[0] ?? '') ? ['version', ...args.slice(1)] : args)
+  const { command, rest } = await find(VERSION.includes(argv[0] ?? '') ? ['version', ...argv.slice(1)] : argv)
   commandName = command.name
   const { given: options, words } = parse(command, [...leading, ...rest])
   if (options.flag('help')) return print(helpOf(command))
   let signal: AbortSignal | undefined
   const context: Context = {
-    given: options,
+    args: options,
     words,
     json: options.flag('json'),
     colour: colour && !options.flag('json'),
@@ -151,7 +151,7 @@ async function run(given: readonly string[]): Promise<void> {
     ),
     print,
     printJson: (value) => print(`${plainJson(value)}\n`),
-    tell: (value, text) => (context.json ? context.printJson(value) : print(text)),
+    output: (value, text) => (context.json ? context.printJson(value) : print(text)),
     get signal() {
       signal ??= interrupt()
       return signal

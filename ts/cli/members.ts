@@ -33,8 +33,8 @@ const FILTERS = {
 } as const
 
 /** A function that tells whether a member has the tags that `--tag` asks for. */
-function matcher({ given }: Context): (member: Shown) => boolean {
-  const tags = given.pairs('tag').map(([key, pattern]) => {
+function matcher({ args }: Context): (member: Shown) => boolean {
+  const tags = args.pairs('tag').map(([key, pattern]) => {
     try {
       return [key, new RegExp(`^(?:${pattern})$`, 'u')] as const
     } catch (error) {
@@ -49,20 +49,20 @@ function matcher({ given }: Context): (member: Shown) => boolean {
 
 /** Asks the running member for the members that the options select. */
 async function selectMembers(context: Context): Promise<Shown[]> {
-  const given = context.given.texts('status')
-  const wrong = given.find((status) => !STATUSES.includes(status))
+  const args = context.args.texts('status')
+  const wrong = args.find((status) => !STATUSES.includes(status))
   if (wrong !== undefined)
     throw new UsageError(`--status must be one of ${STATUSES.join(', ')}, got '${wrong}'`)
-  const expanded = given.includes('all') ? ['alive', 'suspect', 'dead', 'left'] : given
+  const expanded = args.includes('all') ? ['alive', 'suspect', 'dead', 'left'] : args
   const wanted = expanded.length === 0 ? ['alive', 'suspect', 'dead'] : expanded
   const matches = matcher(context)
   const query = wanted.map((status) => ['status', status] as const)
-  const { members } = await context.client.ask<{ members: Shown[] }>('v1/members', { query })
+  const { members } = await context.client.request<{ members: Shown[] }>('v1/members', { query })
   return members.filter(matches)
 }
 
-function render(members: readonly Shown[], { given, colour }: Context): string {
-  const detailed = given.flag('detailed')
+function render(members: readonly Shown[], { args, colour }: Context): string {
+  const detailed = args.flag('detailed')
   // Members of older versions do not say it.
   const dated = members.some(({ goneAt }) => goneAt !== undefined)
   const headings = [
@@ -109,7 +109,7 @@ const members: Command = {
   details: COLUMNS_HELP,
   async run(context) {
     const found = await selectMembers(context)
-    context.tell(found, render(found, context))
+    context.output(found, render(found, context))
     // Not on stdout, which may be the input of another program.
     if (!context.json) process.stderr.write(adviceFor(found))
   },
@@ -148,7 +148,7 @@ const watch: Command = {
         if (context.json) context.printJson({ type, members: (data.members as Shown[]).filter(matches) })
         else context.print(render(await selectMembers(context), context))
       } else if (matches(data.member as Shown)) {
-        context.tell(data, `${new Date().toISOString()} ${type} ${plain((data.member as Shown).name)}\n`)
+        context.output(data, `${new Date().toISOString()} ${type} ${plain((data.member as Shown).name)}\n`)
       }
     }
     throw new Failed('the member has ended')
@@ -158,15 +158,15 @@ const watch: Command = {
 const health: Command = {
   name: 'health',
   summary: 'says whether the member works without a problem, and what to do if not; exit code 1 then',
-  async run({ client, colour, tell }) {
-    const found = await client.ask<Health>('v1/health')
+  async run({ client, colour, output }) {
+    const found = await client.request<Health>('v1/health')
     let text = found.healthy ? paint('healthy', 'good', colour) : paint('not healthy', 'bad', colour)
     text += found.ready ? '\n' : ', and not ready: it has not joined, or lacks the state\n'
     for (const { code, severity, message, remedy } of found.problems) {
       text += `${paint(code, severity === 'error' ? 'bad' : 'warn', colour)}: ${plain(message)}\n`
       text += `  ${paint(plain(remedy), 'soft', colour)}\n`
     }
-    tell(found, text)
+    output(found, text)
     if (!found.healthy) throw new Failed('')
   },
 }
@@ -186,7 +186,7 @@ const info: Command = {
   name: 'info',
   summary: 'shows figures of the member',
   async run(context) {
-    const found = await context.client.ask<Info>('v1/info')
+    const found = await context.client.request<Info>('v1/info')
     if (context.json) return context.printJson(found)
     const { metrics } = found
     const { members: seen = {}, traffic = {}, store = {}, clock = {}, detector = {} } = metrics
@@ -255,13 +255,13 @@ const monitor: Command = {
     },
   },
   async run(context) {
-    const least = LEVELS.indexOf(context.given.text('log-level') ?? 'debug')
+    const least = LEVELS.indexOf(context.args.text('log-level') ?? 'debug')
     if (least < 0) throw new UsageError(`--log-level must be one of ${LEVELS.join(', ')}`)
     const stream = context.client.stream('v1/events', { query: [['log', '']] })
     for await (const { type, data } of stream) {
       // Events are not printed, because each has a line in the log.
       if (type !== 'log' || LEVELS.indexOf(String(data.level)) < least) continue
-      context.tell(data, logLine(data as unknown as Parameters<typeof logLine>[0], context.colour))
+      context.output(data, logLine(data as unknown as Parameters<typeof logLine>[0], context.colour))
     }
     throw new Failed('the member has ended')
   },

@@ -1,5 +1,5 @@
 import { plain } from '../common/plain.js'
-import type { Reached } from '../messages/router.js'
+import type { Reached } from '../messages/publisher.js'
 import { durationOf, Failed } from './args.js'
 import { pathTo } from './client.js'
 import type { Command, Context } from './command.js'
@@ -11,12 +11,12 @@ const TIMEOUT = { timeout: { value: 'TIME', help: 'how long to wait; default 5s'
 /** Longest time for which a member lets a request wait. */
 const TIMEOUT_MAX_MS = 600_000
 
-const timeoutOf = (given: Context['given']): number =>
-  durationOf(given.text('timeout') ?? '5s', 'timeout', 1, TIMEOUT_MAX_MS)
+const timeoutOf = (args: Context['args']): number =>
+  durationOf(args.text('timeout') ?? '5s', 'timeout', 1, TIMEOUT_MAX_MS)
 
 /** The option `--tag` in the query string. */
-const tagQuery = (given: Context['given']): [string, string][] =>
-  given.pairs('tag').map(([key, value]) => ['tag', `${key}=${value}`])
+const tagQuery = (args: Context['args']): [string, string][] =>
+  args.pairs('tag').map(([key, value]) => ['tag', `${key}=${value}`])
 
 const event: Command = {
   name: 'event',
@@ -25,13 +25,13 @@ const event: Command = {
   details: 'The payload is JSON, or else text; - reads stdin; default null.',
   options: { ...TIMEOUT, ...VALUE },
   arguments: [1, 2],
-  async run({ client, words: [topic = '', payload = 'null'], given, tell }) {
-    const timeoutMs = timeoutOf(given)
-    const body = { value: readValue(payload, given) }
+  async run({ client, words: [topic = '', payload = 'null'], args, output }) {
+    const timeoutMs = timeoutOf(args)
+    const body = { value: readValue(payload, args) }
     const options = { method: 'POST', body, query: [['timeoutMs', String(timeoutMs)]] } as const
-    const sent = await client.ask<{ reached: Reached }>(pathTo('v1/broadcast/', topic), options)
+    const sent = await client.request<{ reached: Reached }>(pathTo('v1/broadcast/', topic), options)
     const { members, of } = sent.reached
-    tell(sent, `${members} of ${of} members have it\n`)
+    output(sent, `${members} of ${of} members have it\n`)
     if (members < of) throw new Failed('')
   },
 }
@@ -48,12 +48,12 @@ const query: Command = {
     ...VALUE,
   },
   arguments: [1, 2],
-  async run({ client, words: [topic = '', payload = 'null'], given, colour, tell }) {
-    const timeoutMs = timeoutOf(given)
-    const member = given.text('member')
-    const query: [string, string][] = [['timeoutMs', String(timeoutMs)], ...tagQuery(given)]
+  async run({ client, words: [topic = '', payload = 'null'], args, colour, output }) {
+    const timeoutMs = timeoutOf(args)
+    const member = args.text('member')
+    const query: [string, string][] = [['timeoutMs', String(timeoutMs)], ...tagQuery(args)]
     if (member !== undefined) query.push(['member', member])
-    const body = { value: readValue(payload, given) }
+    const body = { value: readValue(payload, args) }
     const answers = client.stream(pathTo('v1/query/', topic), { method: 'POST', body, query })
     let [answered, failed] = [0, 0]
     let isWhole = false
@@ -66,7 +66,7 @@ const query: Command = {
       const text = error
         ? paint(plain(error.message), 'bad', colour)
         : show(data.value ?? data.base64 ?? null)
-      tell(data, `${paint(`${show(data.from)}:`, 'strong', colour)} ${text}\n`)
+      output(data, `${paint(`${show(data.from)}:`, 'strong', colour)} ${text}\n`)
     }
     if (!isWhole) throw new Failed('the member that was asked has ended, so answers may be missing')
     if (answered + failed === 0) throw new Failed(`no member responds to '${plain(topic)}'`)
@@ -87,16 +87,16 @@ const ring: Command = {
     tag: { multiple: true, value: 'KEY=VALUE', help: 'as the filter of the ring; may be repeated' },
   },
   arguments: [1, 1],
-  async run({ client, words: [key = ''], given, json, colour, print, printJson }) {
-    const weight = given.text('weight-tag')
+  async run({ client, words: [key = ''], args, json, colour, print, printJson }) {
+    const weight = args.text('weight-tag')
     const query: [string, string][] = [
-      ['owners', String(given.whole('owners', 3, 1, 1_000))],
-      ['virtualNodes', String(given.whole('virtual-nodes', 100, 1, 65_536))],
-      ...tagQuery(given),
+      ['owners', String(args.whole('owners', 3, 1, 1_000))],
+      ['virtualNodes', String(args.whole('virtual-nodes', 100, 1, 65_536))],
+      ...tagQuery(args),
     ]
     if (weight !== undefined) query.push(['weightTag', weight])
-    if (given.flag('zone-aware')) query.push(['zoneAware', ''])
-    const found = await client.ask<{ owners: string[] }>(pathTo('v1/ring/', key), { query })
+    if (args.flag('zone-aware')) query.push(['zoneAware', ''])
+    const found = await client.request<{ owners: string[] }>(pathTo('v1/ring/', key), { query })
     if (json) return printJson(found)
     if (found.owners.length === 0) throw new Failed('no member is in this ring')
     const rows = found.owners.map((name, at) => [String(at + 1), plain(name)])

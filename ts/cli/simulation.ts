@@ -98,20 +98,20 @@ const command: Command = {
   },
   arguments: [0, 1],
   async run(context) {
-    const { given, words, json, printJson, signal } = context
+    const { args, words, json, printJson, signal } = context
     const kind = (words[0] ?? 'crash') as SimulationKind
     if (!KINDS.includes(kind))
       throw new UsageError(`the scenario must be one of ${KINDS.join(', ')}, got '${kind}'`)
-    const sizes = (given.text('members') ?? '10,100').split(',').map(Number)
+    const sizes = (args.text('members') ?? '10,100').split(',').map(Number)
     if (sizes.some((size) => !Number.isInteger(size) || size < 2 || size > 2_000)) {
       throw new UsageError('--members must be whole numbers in 2..2000, with commas between them')
     }
-    const delay = given.text('delay')
+    const delay = args.text('delay')
     const options = {
-      loss: given.number('loss', 0, 0, 0.95),
-      seed: given.whole('seed', 1, 0, Number.MAX_SAFE_INTEGER),
-      ...(delay === undefined ? {} : { delayMs: given.number('delay', 0, 0, 10_000) }),
-      config: settings(given.text('config')),
+      loss: args.number('loss', 0, 0, 0.95),
+      seed: args.whole('seed', 1, 0, Number.MAX_SAFE_INTEGER),
+      ...(delay === undefined ? {} : { delayMs: args.number('delay', 0, 0, 10_000) }),
+      config: settings(args.text('config')),
     }
     const runs: Simulation[] = []
     for (const members of sizes) {

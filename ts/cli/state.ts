@@ -10,9 +10,9 @@ import { paint, show } from './text.js'
  * The value of an argument: its JSON if it is valid JSON, else the text itself. `-` reads the text from stdin. A number stays text if it
  * would be printed differently: a commit such as `12345e6`, a version such as `1.10`, an id of 17 digits.
  */
-export function readValue(text: string, given: Context['given']): unknown {
+export function readValue(text: string, args: Context['args']): unknown {
   const read = text === '-' ? readInput() : text
-  if (given.flag('string')) return read
+  if (args.flag('string')) return read
   let value: unknown
   try {
     value = JSON.parse(read)
@@ -58,12 +58,12 @@ const get: Command = {
   summary: 'prints the value of a key as JSON; exit code 1 if it has none',
   options: { raw: { help: 'print a text without quotes, as a script needs it' } },
   arguments: [1, 1],
-  async run({ client, words: [key = ''], given, tell }) {
-    const entry = await client.ask<Entry>(pathTo('v1/state/', key))
+  async run({ client, words: [key = ''], args, output }) {
+    const entry = await client.request<Entry>(pathTo('v1/state/', key))
     const { value } = entry
-    if (!given.flag('raw') || typeof value !== 'string') return tell(entry, `${valueText(entry)}\n`)
+    if (!args.flag('raw') || typeof value !== 'string') return output(entry, `${valueText(entry)}\n`)
     // A script needs the exact text, which a terminal must not get.
-    tell(entry, `${process.stdout.isTTY ? plainLines(value) : value}\n`)
+    output(entry, `${process.stdout.isTTY ? plainLines(value) : value}\n`)
   },
 }
 
@@ -81,16 +81,16 @@ const put: Command = {
     ...VALUE,
   },
   arguments: [2, 2],
-  async run({ client, words: [key = '', text = ''], given, tell }) {
-    const ttl = given.text('ttl')
-    const ephemeral = given.flag('ephemeral')
+  async run({ client, words: [key = '', text = ''], args, output }) {
+    const ttl = args.text('ttl')
+    const ephemeral = args.flag('ephemeral')
     if (ephemeral && ttl !== undefined) throw new UsageError('--ephemeral and --ttl cannot be given together')
     const body = {
-      value: readValue(text, given),
+      value: readValue(text, args),
       ...(ttl === undefined ? {} : { ttlMs: durationOf(ttl, 'ttl', 1, TTL_MAX_MS) }),
       ...(ephemeral ? { ephemeral } : {}),
     }
-    tell(await client.ask(pathTo('v1/state/', key), { method: 'PUT', body }), `set ${plain(key)}\n`)
+    output(await client.request(pathTo('v1/state/', key), { method: 'PUT', body }), `set ${plain(key)}\n`)
   },
 }
 
@@ -101,11 +101,11 @@ const setDefault: Command = {
   details: 'The value is read as that of hearsay kv set.',
   options: VALUE,
   arguments: [2, 2],
-  async run({ client, words: [key = '', text = ''], given, tell }) {
-    const body = { value: readValue(text, given) }
+  async run({ client, words: [key = '', text = ''], args, output }) {
+    const body = { value: readValue(text, args) }
     const path = pathTo('v1/default/', key)
-    const answer = await client.ask<{ written: boolean }>(path, { method: 'PUT', body })
-    tell(answer, answer.written ? `set ${plain(key)}\n` : `${plain(key)} keeps its value\n`)
+    const answer = await client.request<{ written: boolean }>(path, { method: 'PUT', body })
+    output(answer, answer.written ? `set ${plain(key)}\n` : `${plain(key)} keeps its value\n`)
   },
 }
 
@@ -115,7 +115,7 @@ const remove: Command = {
   summary: 'deletes a key; exit code 1 if it was not there',
   arguments: [1, 1],
   async run({ client, words: [key = ''], json, print, printJson }) {
-    const done = await client.ask<{ deleted: boolean }>(pathTo('v1/state/', key), { method: 'DELETE' })
+    const done = await client.request<{ deleted: boolean }>(pathTo('v1/state/', key), { method: 'DELETE' })
     if (json) printJson(done)
     else if (done.deleted) print(`deleted ${plain(key)}\n`)
     if (!done.deleted) throw new Failed(json ? '' : `${plain(key)} was not there`)
@@ -138,7 +138,7 @@ const list: Command = {
         ['countMax', '1'],
         ...(last === undefined ? [] : [['after', last]]),
       ] as [string, string][]
-      const page = await client.ask<{ keys: string[]; more: boolean }>('v1/state', { query })
+      const page = await client.request<{ keys: string[]; more: boolean }>('v1/state', { query })
       if (json) all.push(...page.keys)
       else {
         for (const key of page.keys) print(`${plain(key)}\n`)
@@ -155,11 +155,11 @@ const watch: Command = {
   usage: '[PREFIX]',
   summary: 'prints changes of keys that begin with a prefix, until Ctrl-C',
   arguments: [0, 1],
-  async run({ client, words: [prefix = ''], colour, tell }) {
+  async run({ client, words: [prefix = ''], colour, output }) {
     for await (const { type, data } of client.stream(pathTo('v1/watch/', prefix))) {
       const [tone, value] =
         type === 'set' ? (['good', ` ${valueText(data)}`] as const) : (['warn', ''] as const)
-      tell(data, `${paint(type.padEnd(6), tone, colour)} ${show(data.key)}${value}\n`)
+      output(data, `${paint(type.padEnd(6), tone, colour)} ${show(data.key)}${value}\n`)
     }
     throw new Failed('the member has ended')
   },

@@ -1,10 +1,10 @@
 // The environment variables of the command line.
 import { variable } from '../options/environment.js'
-import { type Given, UsageError } from './args.js'
+import { type Args, UsageError } from './args.js'
 
 /** Where the member serves HTTP: `--http`, else `HEARSAY_HTTP`, else the default. */
-export const httpAddress = (given: Given): string =>
-  given.text('http') ?? variable('HEARSAY_HTTP') ?? '127.0.0.1:7947'
+export const httpAddress = (args: Args): string =>
+  args.text('http') ?? variable('HEARSAY_HTTP') ?? '127.0.0.1:7947'
 
 /** The token in a variable; undefined if it is unset. Errors name the variable and never show the token. */
 export function tokenIn(name: 'HEARSAY_TOKEN' | 'HEARSAY_READ_TOKEN'): string | undefined {
@@ -27,11 +27,11 @@ const FLAGS: Readonly<Record<string, string>> = {
 }
 
 /** The variables that are set, are not read, and whose flag is missing. */
-export function ignoredVariables(given: Given): { variable: string; flag: string }[] {
+export function ignoredVariables(args: Args): { variable: string; flag: string }[] {
   return Object.entries(FLAGS)
     .filter(
       ([name, flag]) => variable(name) !== undefined && !(flag === 'keys-file' && variable(name) === 'none'),
     )
-    .filter(([, flag]) => given.text(flag) === undefined && given.texts(flag).length === 0)
+    .filter(([, flag]) => args.text(flag) === undefined && args.texts(flag).length === 0)
     .map(([name, flag]) => ({ variable: name, flag: `--${flag}` }))
 }

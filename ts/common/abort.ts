@@ -21,7 +21,7 @@ export function onAbort(signal: AbortSignal | undefined, callback: () => void): 
   signal.addEventListener('abort', listener, { once: true })
 }
 
-/** Takes back {@link onAbort}. */
+/** Removes a callback that {@link onAbort} added. */
 export function offAbort(signal: AbortSignal | undefined, callback: () => void): void {
   const entry = signal && aborts.get(signal)
   if (entry === undefined || !entry.callbacks.delete(callback) || entry.callbacks.size > 0) return
@@ -30,13 +30,16 @@ export function offAbort(signal: AbortSignal | undefined, callback: () => void):
 }
 
 /**
- * A controller that is aborted with `signal` too, until `unlink` is called. `AbortSignal.any` would keep something of each controller for as
- * long as the signal lives.
+ * Returns a controller that is also aborted by `signal`, until `unlink` is called. `AbortSignal.any` would leak memory for each controller
+ * while the signal lives.
  */
-export function linkedTo(signal: AbortSignal | undefined): { ending: AbortController; unlink: () => void } {
-  const ending = new AbortController()
-  const abort = (): void => ending.abort(signal?.reason)
+export function linkedTo(signal: AbortSignal | undefined): {
+  controller: AbortController
+  unlink: () => void
+} {
+  const controller = new AbortController()
+  const abort = (): void => controller.abort(signal?.reason)
   if (signal?.aborted) abort()
   else onAbort(signal, abort)
-  return { ending, unlink: () => offAbort(signal, abort) }
+  return { controller, unlink: () => offAbort(signal, abort) }
 }

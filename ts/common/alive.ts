@@ -13,7 +13,7 @@ export function beginWait(): void {
   else timer.ref()
 }
 
-/** Takes back one {@link beginWait}. */
+/** Undoes one {@link beginWait}. */
 export function endWait(): void {
   if (--waiting === 0) timer?.unref()
 }

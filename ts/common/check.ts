@@ -61,9 +61,9 @@ export function warnOnce(subject: string, text: () => string): void {
 }
 
 /** Warns once if a call that takes no options has been given some. The call leaves them out: an error would end programs that run with them. */
-export function noOptions(call: string, given: unknown): void {
-  if (typeof given !== 'object' || given === null) return
-  warnOnce(call, () => `${call} takes no options, and leaves out ${show(given)}`)
+export function noOptions(call: string, options: unknown): void {
+  if (typeof options !== 'object' || options === null) return
+  warnOnce(call, () => `${call} takes no options, and leaves out ${show(options)}`)
 }
 
 /** Takes only the values that `accepts` returns true for. The error for another one says what it `must` be. */
@@ -151,11 +151,11 @@ const LISTED_MAX = 10
 /** What to write in place of an unknown option. `prefix` comes before the known names. */
 function instead(name: string, known: readonly string[], prefix: string): string {
   const best = nearest(name, known)
-  const [given, near] = [name.toLowerCase(), best.toLowerCase()]
+  const [typed, near] = [name.toLowerCase(), best.toLowerCase()]
   const resembles =
-    given.includes(near) ||
-    near.includes(given) ||
-    distance(given, near) * 2 <= Math.max(given.length, near.length)
+    typed.includes(near) ||
+    near.includes(typed) ||
+    distance(typed, near) * 2 <= Math.max(typed.length, near.length)
   if (resembles || known.length > LISTED_MAX) return `did you mean ${prefix}${best}?`
   return `there ${known.length === 1 ? 'is' : 'are'} ${known.map((one) => prefix + one).join(', ')}`
 }

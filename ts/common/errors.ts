@@ -158,7 +158,7 @@ export function callAddon<N, T>(native: N, act: (native: N) => T): T {
   }
 }
 
-/** What a call returns; undefined if it throws, as calls of a cluster and its addon do once it has ended. */
+/** Returns the result of `call`, or undefined if it throws. Calls on a cluster or its addon throw once it has stopped. */
 export function attempt<T>(call: () => T): T | undefined {
   try {
     return call()
@@ -167,7 +167,7 @@ export function attempt<T>(call: () => T): T | undefined {
   }
 }
 
-/** Throws what a function of the user's has thrown where nobody catches it, as any listener of Node.js does; the caller goes on. */
+/** Rethrows an error of user code as an uncaught exception, as Node.js does for listeners, without interrupting the caller. */
 export function throwLater(error: unknown): void {
   queueMicrotask(() => {
     throw error
@@ -189,8 +189,8 @@ export function throwIfAborted(signal: AbortSignal | undefined): void {
 }
 
 /**
- * The same error with the stack of the code that runs now. An error that is made in a timer or an event has no function of the user in its
- * stack; made again after an `await`, it has each function that waits for it.
+ * Copies an error with the current stack. An error created in a timer or event has no user frames; recreated after an `await`, it has the
+ * whole async call chain.
  */
 export function retraced(error: unknown): unknown {
   let same: Error
@@ -203,7 +203,7 @@ export function retraced(error: unknown): unknown {
   return same
 }
 
-/** Waits for `promise`. An error gets the stack of the code that waits. */
+/** Awaits `promise`, and gives its error the stack of the awaiting code. */
 export async function traced<T>(promise: Promise<T>): Promise<T> {
   try {
     return await promise
@@ -228,10 +228,7 @@ export function deferred<T>(): Deferred<T> {
   return { promise, ...(settle as Omit<Deferred<T>, 'promise'>) }
 }
 
-/**
- * Waits for `promise`, at most `ms` milliseconds; then rejects with `ERR_HEARSAY_TIMEOUT`. What the promise stands for goes on, and its
- * outcome is ignored.
- */
+/** Awaits `promise` for at most `ms` milliseconds, then rejects with `ERR_HEARSAY_TIMEOUT`. The underlying work continues. */
 export async function within<T>(promise: Promise<T>, ms: number | undefined, missing: string): Promise<T> {
   if (ms === undefined) return promise
   const settled = new AbortController()
@@ -245,10 +242,7 @@ export async function within<T>(promise: Promise<T>, ms: number | undefined, mis
   }
 }
 
-/**
- * Waits for `promise`; rejects with an {@link AbortError} if the signal is aborted before. What the promise stands for then goes on, and
- * its outcome is ignored.
- */
+/** Awaits `promise`, or rejects with an {@link AbortError} if the signal is aborted first. The underlying work continues. */
 export async function untilAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (signal === undefined) return promise
   let abort = (): void => {}

@@ -45,8 +45,8 @@ export const tags: Check<Record<string, string>> = (value, path) => {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     throw wrong(path, 'an object of strings', value)
   let bytes = 0
-  const given = Object.entries(value).filter(([, text]) => text !== undefined)
-  for (const [key, text] of given) {
+  const defined = Object.entries(value).filter(([, text]) => text !== undefined)
+  for (const [key, text] of defined) {
     const tagPath = `${path}.${key}`
     if (!fitsUtf8(text, 255)) throw wrong(tagPath, 'a string of at most 255 bytes', text)
     if (key === '' || !fitsUtf8(key, 255)) throw wrong(tagPath, 'named by 1..255 bytes', key)
@@ -57,7 +57,7 @@ export const tags: Check<Record<string, string>> = (value, path) => {
     throw new HearsayError('ERR_HEARSAY_TAGS', text)
   }
   // Assigning one property after the other would go wrong for a tag named `__proto__`.
-  return Object.fromEntries(given) as Record<string, string>
+  return Object.fromEntries(defined) as Record<string, string>
 }
 
 const ALL = ['alive', 'suspect', 'dead', 'left'] as const

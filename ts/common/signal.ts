@@ -3,10 +3,10 @@
  * waited for a timer may run before any event, and would otherwise go on for a while with what it no longer has. `look` aborts the controller
  * if that is due.
  */
-export function honest(controller: AbortController, look: () => void): AbortSignal {
+export function honest(controller: AbortController, refresh: () => void): AbortSignal {
   const { signal } = controller
   const isAborted = (): boolean => {
-    look()
+    refresh()
     return Reflect.get(AbortSignal.prototype, 'aborted', signal)
   }
   return Object.defineProperties(signal, {

@@ -10,15 +10,15 @@ export type Supported = readonly [from: string, below: string]
 export function versionFrom(file: string, library: string): string | undefined {
   try {
     // Does not resolve the library's package.json, as many libraries do not export it.
-    let folder = dirname(createRequire(file).resolve(library))
-    while (folder !== dirname(folder)) {
+    let directory = dirname(createRequire(file).resolve(library))
+    while (directory !== dirname(directory)) {
       try {
-        const { name, version } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
+        const { name, version } = JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'))
         if (name === library) return String(version)
       } catch {
         // The file lies further up.
       }
-      folder = dirname(folder)
+      directory = dirname(directory)
     }
   } catch {
     // Not installed, or only for `import`.
@@ -42,8 +42,8 @@ const isBelow = (version: string, other: string): boolean =>
 export function checkVersion(entry: string, library: string, supported: Supported): void {
   if (checked.has(library)) return
   // The application may use another copy of the library than hearsay finds from its own folder: one supported copy is enough.
-  const places = [import.meta.url, join(process.cwd(), 'package.json')]
-  const found = places.map((file) => versionFrom(file, library)).filter((version) => version !== undefined)
+  const origins = [import.meta.url, join(process.cwd(), 'package.json')]
+  const found = origins.map((file) => versionFrom(file, library)).filter((version) => version !== undefined)
   const warning = judge(entry, library, supported, found)
   checked.add(library)
   if (warning !== undefined)

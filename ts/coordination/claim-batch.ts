@@ -7,7 +7,7 @@ import type { ClaimRequest, Verdict } from './claim.js'
 const BATCH_MAX = 256
 
 interface Question {
-  asked: ClaimRequest
+  request: ClaimRequest
   settle(answer: Promise<Verdict>): void
 }
 
@@ -23,19 +23,19 @@ interface Batch {
  * once.
  */
 export class ClaimBatcher {
-  readonly #request: (member: string, asked: unknown, timeoutMs: number) => Promise<unknown>
+  readonly #request: (member: string, request: unknown, timeoutMs: number) => Promise<unknown>
   readonly #batches = new Map<string, Batch>()
 
-  constructor(request: (member: string, asked: unknown, timeoutMs: number) => Promise<unknown>) {
+  constructor(request: (member: string, request: unknown, timeoutMs: number) => Promise<unknown>) {
     this.#request = request
   }
 
-  /** Asks a member at the end of this turn of the event loop. Rejects as `request` does. */
-  ask(member: string, asked: ClaimRequest, timeoutMs: number): Promise<Verdict> {
+  /** Sends a request at the end of this turn of the event loop. Rejects as `cluster.request` does. */
+  request(member: string, request: ClaimRequest, timeoutMs: number): Promise<Verdict> {
     const key = `${timeoutMs} ${member}`
     if (this.#batches.size === 0) setImmediate(() => this.flush())
     const batch = getOrMake(this.#batches, key, () => ({ member, timeoutMs, questions: [] }))
-    return new Promise((settle) => batch.questions.push({ asked, settle }))
+    return new Promise((settle) => batch.questions.push({ request, settle }))
   }
 
   /** Sends the questions that wait for the end of this turn. */
@@ -50,8 +50,8 @@ export class ClaimBatcher {
 
   /** Asks in one request, or in several if `limits.valueBytesMax` is too small for that. */
   #send(member: string, questions: readonly Question[], timeoutMs: number): void {
-    const asked = questions.map((question) => question.asked)
-    const answers = this.#request(member, asked, timeoutMs) as Promise<Verdict[]>
+    const request = questions.map((question) => question.request)
+    const answers = this.#request(member, request, timeoutMs) as Promise<Verdict[]>
     const settleAll = (): void => {
       for (const [i, { settle }] of questions.entries()) settle(answers.then((all) => all[i] ?? 'later'))
     }

@@ -26,12 +26,12 @@ const claimOptions = object({
 /** Topic of the requests that members send each other about claims. */
 const TOPIC = 'claim'
 /** Defaults of `ttlMs` and `timeoutMs`. */
-const TTL_MS = 3_600_000
-const WAIT_MS = 30_000
-/** How long it is remembered who lives. After a blocked event loop goes on, its events about members come only after what it does first. */
-const VIEW_MS = 250
-/** How long a member that does not answer is asked whether it does, before it is asked anew. For so long the question holds the process. */
-const PROBE_MS = 5_000
+const DEFAULT_TTL_MS = 3_600_000
+const DEFAULT_TIMEOUT_MS = 30_000
+/** How long the list of live members is cached. When a blocked event loop resumes, other work runs before the member events arrive. */
+const MEMBERS_TTL_MS = 250
+/** Timeout of one probe of a silent member. A pending probe keeps the process alive. */
+const PROBE_TIMEOUT_MS = 5_000
 
 /** Options of `claim`. */
 export interface ClaimOptions extends WaitOptions {
@@ -66,18 +66,18 @@ export class Claiming {
   constructor(parts: ClaimParts) {
     this.#parts = parts
     this.#inbound = new Inbound(parts.namespace)
-    this.#batcher = new ClaimBatcher((member, asked, timeoutMs) =>
-      this.#inbound.request(member, TOPIC, asked, listOf(isVerdict), { timeoutMs }),
+    this.#batcher = new ClaimBatcher((member, request, timeoutMs) =>
+      this.#inbound.request(member, TOPIC, request, listOf(isVerdict), { timeoutMs }),
     )
     this.#claims = new Claims(hostOf(parts, this.#inbound, this.#batcher))
   }
 
   /** Answers the requests of other members about claims. */
   serve(): void {
-    const answer = (asked: unknown): Promise<Verdict> | Verdict =>
-      this.#inbound.accepts(asked, isClaimRequest) ? this.#claims.answer(asked) : 'later'
-    this.#inbound.respond(TOPIC, isAnything, (asked) =>
-      Array.isArray(asked) ? Promise.all(asked.map(answer)) : answer(asked),
+    const answer = (request: unknown): Promise<Verdict> | Verdict =>
+      this.#inbound.accepts(request, isClaimRequest) ? this.#claims.answer(request) : 'later'
+    this.#inbound.respond(TOPIC, isAnything, (request) =>
+      Array.isArray(request) ? Promise.all(request.map(answer)) : answer(request),
     )
   }
 
@@ -90,7 +90,7 @@ export class Claiming {
   /** See `Cluster.claim`; `space` is the name of a namespace, or empty. */
   async claim(space: string, key: string, options?: ClaimOptions): Promise<boolean> {
     const checked = claimOptions(options ?? {}, 'claim')
-    const { ttlMs = TTL_MS, minMembers = 1, timeoutMs = WAIT_MS, signal } = checked
+    const { ttlMs = DEFAULT_TTL_MS, minMembers = 1, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checked
     checkKey(key, 'claim')
     throwIfAborted(signal)
     beginWait()
@@ -111,10 +111,10 @@ function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): Cla
   let ring: ClusterRing | undefined
   /** The living members, the oldest first. */
   let known: { members: readonly Member[]; at: number } | undefined
-  const living = (): readonly Member[] => {
+  const liveMembers = (): readonly Member[] => {
     const at = performance.now()
-    if (known === undefined || at - known.at >= VIEW_MS) {
-      const members = readMembers(parts.native().members()).filter(isLiving)
+    if (known === undefined || at - known.at >= MEMBERS_TTL_MS) {
+      const members = readMembers(parts.native().members()).filter(isLive)
       members.sort((a, b) => a.generation - b.generation || (a.name < b.name ? -1 : 1))
       known = { members, at }
       ring?.update(members)
@@ -124,7 +124,7 @@ function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): Cla
   const later = (ms: number, act: () => void): (() => void) => after(ms, () => attempt(act)).unref().cancel
   const nothing = { ask: 'wants', key: '', id: `${name} /0` } satisfies ClaimRequest
   const probe = (member: string): Promise<boolean> =>
-    namespace.request(member, TOPIC, nothing, { timeoutMs: PROBE_MS }).then(
+    namespace.request(member, TOPIC, nothing, { timeoutMs: PROBE_TIMEOUT_MS }).then(
       () => true,
       (error) => codeOf(error) !== 'ERR_HEARSAY_TIMEOUT',
     )
@@ -138,21 +138,21 @@ function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): Cla
     size: () => parts.native().living() - silent.size,
     owners(key, count) {
       ring ??= parts.ring()
-      living()
+      liveMembers()
       if (silent.size === 0) return ring.owners(key, count)
       const owners = ring.owners(key, count + silent.size)
       return owners.filter((owner) => !silent.has(owner)).slice(0, count)
     },
-    oldest: () => living().find((member) => !silent.has(member.name))?.name,
+    oldest: () => liveMembers().find((member) => !silent.has(member.name))?.name,
     fate(name) {
       const member = readMember(parts.native().member(name))
-      if (member !== undefined && isLiving(member)) return silent.has(name) ? 'dead' : undefined
+      if (member !== undefined && isLive(member)) return silent.has(name) ? 'dead' : undefined
       return member?.liveness === 'left' ? 'left' : 'dead'
     },
-    ask(member, asked, timeoutMs, signal) {
-      if (asked.ask !== 'claim') return silent.until(member, batcher.ask(member, asked, timeoutMs))
+    request(member, request, timeoutMs, signal) {
+      if (request.ask !== 'claim') return silent.until(member, batcher.request(member, request, timeoutMs))
       // A claim is answered only when other members have agreed, and would hold up the answers to the rest of a batch.
-      const answer = inbound.request(member, TOPIC, asked, isVerdict, { timeoutMs, signal })
+      const answer = inbound.request(member, TOPIC, request, isVerdict, { timeoutMs, signal })
       return silent.until(member, answer)
     },
     silent: () => silent.size,
@@ -171,7 +171,7 @@ const isVerdict = either(
   recordOf<Exclude<Verdict, string>>({ code: isString, message: isString }),
 )
 
-const isLiving = ({ liveness }: Member): boolean => liveness === 'alive' || liveness === 'suspect'
+const isLive = ({ liveness }: Member): boolean => liveness === 'alive' || liveness === 'suspect'
 
 /** Whether the payload of a request has the form of a {@link ClaimRequest}. */
 function isClaimRequest(value: unknown): value is ClaimRequest {

@@ -9,41 +9,35 @@ import {
   throwIfAborted,
   untilAborted,
 } from '../common/errors.js'
-import { Places } from '../messages/balancer.js'
+import { Semaphore } from '../common/semaphore.js'
 
 /** Members of the ring that must agree to a claim: the owner of its key, and those to which the key belongs next. */
 const OWNERS = 3
-/** Pause before a claim is tried again. It doubles up to the second value. */
-const AGAIN_MS = 20
-const AGAIN_MAX_MS = 500
-/** How often a member that has just started looks whether it has met the others. */
-const MEET_MS = 50
-/** Longest wait for the answer to one request. Then a claim is tried again. */
-const ANSWER_MS = 20_000
-/** How long the owner of a key waits until an earlier claim of the key is settled. It looks after 5, 10, 20 ms and so on. */
-const TURN_MS = 300
-/**
- * Time after which a member that has agreed to a claim may agree to another one, unless the first was granted, or this member still decides
- * it.
- */
-const AGREED_MS = 2_000
-/**
- * Time after which the claiming member is asked about a granted claim that is not in the shared state. Each pause before the next question
- * is twice as long.
- */
-const ASK_MS = 500
-/** How long a claiming member waits until another member has written the claim too. */
-const KEEP_MS = 2_000
-/** How long it waits if all others are blocked: the state reaches them without their event loops. */
-const SPREAD_MS = 500
+/** First delay before a claim is retried. It doubles up to the maximum. */
+const RETRY_DELAY_MS = 20
+const RETRY_DELAY_MAX_MS = 500
+/** How often a member that has just started checks whether it has met the others. */
+const JOIN_POLL_INTERVAL_MS = 50
+/** Timeout of one request, after which the claim is retried. */
+const REQUEST_TIMEOUT_MS = 20_000
+/** How long the owner of a key waits for an earlier claim of the key to settle. It polls after 5, 10, 20 ms and so on. */
+const CONFLICT_TIMEOUT_MS = 300
+/** After this time a member may vote for another claim, unless the first was granted or this member is still deciding it. */
+const VOTE_TTL_MS = 2_000
+/** Delay before the claiming member is queried about a granted claim that is not in the shared state. It doubles for each query. */
+const SETTLE_DELAY_MS = 500
+/** How long a claiming member waits for another member to write the claim too. */
+const BACKUP_TIMEOUT_MS = 2_000
+/** How long it waits instead if all others are blocked: the state replicates without their event loops. */
+const REPLICATION_DELAY_MS = 500
 /**
  * Claims of one member that are decided at a time. If thousands were, each step of all of them would come before the next step of the first
  * one. On a busy machine that takes longer than an agreement holds, so none would be decided, or longer than members wait for an answer, so
  * that each would decide alone.
  */
 const DECIDED_MAX = 128
-/** Claims that a member has agreed to and that are not settled, at most; more are refused. */
-const NOTES_MAX = 65_536
+/** Maximum number of unsettled votes; further claims are rejected. */
+const VOTES_MAX = 65_536
 
 /**
  * Requests about the claim of a key. The claiming member sends `claim` and `release` to the owner of the key, which sends `agree`, `grant`
@@ -93,8 +87,8 @@ export interface ClaimsHost {
   oldest(): string | undefined
   /** How a member ended: an unknown one counts as dead, and one that answers nothing; undefined if it is alive or suspect. */
   fate(member: string): 'left' | 'dead' | undefined
-  /** Asks a member; rejects if it dies, leaves or does not answer, or the signal is aborted. */
-  ask(member: string, asked: ClaimRequest, timeoutMs: number, signal?: AbortSignal): Promise<Verdict>
+  /** Sends a request. Rejects if the member dies, leaves or times out, or if the signal is aborted. */
+  request(member: string, request: ClaimRequest, timeoutMs: number, signal?: AbortSignal): Promise<Verdict>
   /** How many members live and answer nothing. */
   silent(): number
   /** Another member leaves this one out, perhaps because it answers nothing. */
@@ -121,26 +115,26 @@ function isLater(id: string, other: string): boolean {
 
 function lateError(key: string): HearsayError {
   // The name of a namespace and U+0000 come before the key that the user gave.
-  const given = key.slice(key.indexOf('\0') + 1)
-  return new HearsayError('ERR_HEARSAY_TIMEOUT', `the claim of '${given}' was not decided in time`)
+  const shortKey = key.slice(key.indexOf('\0') + 1)
+  return new HearsayError('ERR_HEARSAY_TIMEOUT', `the claim of '${shortKey}' was not decided in time`)
 }
 
-/** A claim that this member has agreed to, and that is not in the shared state yet. */
-interface Note {
+/** This member's vote for a claim that is not in the shared state yet. */
+interface Vote {
   id: string
-  at: number
+  votedAt: number
   /**
    * The lifetime of the claim, once all members have agreed to it. From then on no other claim gets the key, unless the claiming member no
    * longer wants it.
    */
   ttlMs: number | undefined
-  /** Whether the claiming member has restarted since it may have been told that it has the key. */
+  /** Whether the claiming member has restarted after it may have received the grant. */
   isLost: boolean
   /** When the claiming member was first seen to have left. */
   leftAt?: number
 }
 
-/** A call of `claim` by this process that is under way. */
+/** A `claim` call of this process that is in progress. */
 interface Pending {
   key: string
   minMembers: number
@@ -150,26 +144,26 @@ interface Pending {
   /** Whether it has had its turn, and others may know of it. */
   hasBegun: boolean
   hasKey: boolean
-  /** Ends the call, without the key unless it has it. */
-  ending: AbortController
+  /** Aborts the call. It keeps the key only if it already has it. */
+  controller: AbortController
 }
 
 /**
- * Claims of keys. The owner of a key on the hash ring asks the others that decide twice: whether they agree to a claim, and whether they
- * still do, after which they agree to no other. The claiming member writes the claim to the shared state when it hears that it is granted.
+ * Decides claims in two phases. The key's owner on the hash ring first collects votes from the other deciding members, then has them
+ * commit, after which they vote for no other claim. The claiming member writes a granted claim to the shared state.
  */
 export class Claims {
   readonly #host: ClaimsHost
-  readonly #notes = new Map<string, Note>()
+  readonly #votes = new Map<string, Vote>()
   /** Calls of this process under way, by the part of their ids that all attempts share. */
   readonly #pending = new Map<string, Pending>()
   /** Tells the calls of this run from those of an earlier one under the same name. */
   readonly #run: string = crypto.randomUUID()
   /** The last attempts that have ended. What others still say of them comes too late. */
-  readonly #over = new BoundedMap<string, true>(NOTES_MAX)
+  readonly #over = new BoundedMap<string, true>(VOTES_MAX)
   /** Members that are asked in a decision under way, by the attempt. Later the ring may name others. */
   readonly #deciding = new Map<string, ReadonlySet<string>>()
-  readonly #places = new Places({ concurrency: DECIDED_MAX, queueMax: Number.POSITIVE_INFINITY })
+  readonly #semaphore = new Semaphore({ concurrency: DECIDED_MAX, queueMax: Number.POSITIVE_INFINITY })
   #calls = 0
   #hasLeft = false
 
@@ -181,10 +175,10 @@ export class Claims {
   async claim(key: string, { ttlMs, minMembers, timeoutMs, signal }: ClaimCall): Promise<boolean> {
     if (this.#hasLeft) throw stoppedError()
     const host = this.#host
-    const until = host.now() + timeoutMs
+    const deadline = host.now() + timeoutMs
     const call = `${host.name} ${this.#run}.${this.#calls++}`
     throwIfAborted(signal)
-    const { ending, unlink } = linkedTo(signal)
+    const { controller, unlink } = linkedTo(signal)
     const pending: Pending = {
       key,
       minMembers,
@@ -192,70 +186,77 @@ export class Claims {
       owner: undefined,
       hasBegun: false,
       hasKey: false,
-      ending,
+      controller,
     }
     this.#pending.set(call, pending)
     try {
       // Members that start together may form several clusters for a moment, each with owners of its own.
       while (!host.hasMet()) {
         if (host.read(key) !== undefined) return false
-        if (host.now() >= until) throw lateError(key)
-        await untilAborted(host.wait(Math.min(MEET_MS, until - host.now())), ending.signal)
+        if (host.now() >= deadline) throw lateError(key)
+        await untilAborted(
+          host.wait(Math.min(JOIN_POLL_INTERVAL_MS, deadline - host.now())),
+          controller.signal,
+        )
       }
-      await this.#turn(key, Math.max(0, until - host.now()), ending.signal)
+      await this.#acquire(key, Math.max(0, deadline - host.now()), controller.signal)
       pending.hasBegun = true
-      let pause = AGAIN_MS
+      let pause = RETRY_DELAY_MS
       // How long the others hold the key for an attempt. It must outlast the decision, even if the claim itself is shorter.
-      let holdMs = Math.max(ttlMs, ASK_MS)
+      let holdMs = Math.max(ttlMs, SETTLE_DELAY_MS)
       for (let attempt = 1; ; attempt++) {
         const held = host.read(key)
         if ((held !== undefined && splitId(held).call !== call) || host.size() < minMembers) return false
-        const left = Math.ceil(until - host.now())
-        if (left <= 0) throw lateError(key)
-        const asked = host.now()
+        const remainingMs = Math.ceil(deadline - host.now())
+        if (remainingMs <= 0) throw lateError(key)
+        const sentAt = host.now()
         pending.id = `${call}/${attempt}`
         pending.owner = host.owners(key, 1)[0]
-        const wanted = { ttlMs: holdMs, members: minMembers, withinMs: Math.min(left, ANSWER_MS) }
-        const verdict = await untilAborted(this.#attempt(pending, wanted, signal), ending.signal)
-        throwIfAborted(ending.signal)
+        const wanted = {
+          ttlMs: holdMs,
+          members: minMembers,
+          withinMs: Math.min(remainingMs, REQUEST_TIMEOUT_MS),
+        }
+        const verdict = await untilAborted(this.#attempt(pending, wanted, signal), controller.signal)
+        throwIfAborted(controller.signal)
         if (typeof verdict === 'object') {
           throw fromNative(Object.assign(new Error(verdict.message), { code: verdict.code }))
         }
         if (verdict === 'no') return false
         // This process may have hung meanwhile: then the others may hold the key no more, and another call may have it.
-        const tookMs = host.now() - asked
+        const tookMs = host.now() - sentAt
         if (verdict === 'yes' && tookMs < holdMs && this.#isFree(key, pending.id)) {
           host.write(key, pending.id, ttlMs)
           pending.hasKey = true
-          await untilAborted(this.#keep(key, pending.id, ttlMs), ending.signal).catch(() => {})
+          await untilAborted(this.#keep(key, pending.id, ttlMs), controller.signal).catch(() => {})
           return true
         }
-        if (verdict === 'yes') holdMs = Math.max(holdMs, Math.min(Math.ceil(2 * tookMs), ANSWER_MS))
-        await untilAborted(host.wait(Math.min(pause, left)), ending.signal)
-        pause = Math.min(pause * 2, AGAIN_MAX_MS)
+        if (verdict === 'yes') holdMs = Math.max(holdMs, Math.min(Math.ceil(2 * tookMs), REQUEST_TIMEOUT_MS))
+        await untilAborted(host.wait(Math.min(pause, remainingMs)), controller.signal)
+        pause = Math.min(pause * 2, RETRY_DELAY_MAX_MS)
       }
     } catch (error) {
       if (this.#hasLeft) throw stoppedError()
       if (pending.hasBegun) this.#release(pending)
       throw error
     } finally {
-      if (pending.hasBegun) this.#places.leave()
+      if (pending.hasBegun) this.#semaphore.release()
       this.#pending.delete(call)
       unlink()
     }
   }
 
-  /** Resolves when a claim of this process is to be decided. Its place must be given back after that. */
-  async #turn(key: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
-    const entered = this.#places.enter()
-    if (entered === true) return
+  /** Waits for a permit to decide a claim. The caller must release it. */
+  async #acquire(key: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
+    const acquired = this.#semaphore.acquire()
+    if (acquired === true) return
     const late = deferred<never>()
     const cancel = this.#host.later(timeoutMs, () => late.reject(lateError(key)))
     try {
-      await untilAborted(Promise.race([entered, late.promise]), signal)
+      await untilAborted(Promise.race([acquired, late.promise]), signal)
     } catch (error) {
       // Its turn comes all the same, and goes to the next one.
-      void Promise.resolve(entered).then(() => this.#places.leave())
+      void Promise.resolve(acquired).then(() => this.#semaphore.release())
       throw error
     } finally {
       cancel()
@@ -268,48 +269,49 @@ export class Claims {
     this.#hasLeft = true
     for (const pending of this.#pending.values()) {
       if (pending.hasBegun && !pending.hasKey) this.#release(pending)
-      pending.ending.abort()
+      pending.controller.abort()
     }
-    for (const [key, { id, at, ttlMs }] of this.#notes) {
+    for (const [key, { id, votedAt: at, ttlMs }] of this.#votes) {
       if (ttlMs === undefined || host.read(key) !== undefined) continue
       const grant = { ask: 'grant', key, id, ttlMs, ageMs: Math.floor(host.now() - at) } as const
       for (const other of host.owners(key, OWNERS + 1)) {
-        if (other !== host.name) void this.#ask(other, grant, ANSWER_MS)
+        if (other !== host.name) void this.#tryRequest(other, grant, REQUEST_TIMEOUT_MS)
       }
     }
   }
 
   /** Answers a request of another member. */
-  async answer(asked: ClaimRequest): Promise<Verdict> {
-    switch (asked.ask) {
+  async answer(request: ClaimRequest): Promise<Verdict> {
+    switch (request.ask) {
       case 'claim':
-        return this.#decide(asked)
+        return this.#decide(request)
       case 'agree': {
-        const mine = this.#host.owners(asked.key, OWNERS)
+        const mine = this.#host.owners(request.key, OWNERS)
         const isSame =
-          mine.length === asked.owners.length && mine.every((owner, i) => owner === asked.owners[i])
-        if (isSame) return this.#agree(asked.key, asked.id)
+          mine.length === request.owners.length && mine.every((owner, i) => owner === request.owners[i])
+        if (isSame) return this.#agree(request.key, request.id)
         for (const owner of mine) {
-          if (owner !== this.#host.name && !asked.owners.includes(owner)) this.#host.doubt(owner)
+          if (owner !== this.#host.name && !request.owners.includes(owner)) this.#host.doubt(owner)
         }
         return 'later'
       }
       case 'grant':
         // A member that leaves tells others of a claim to which they may not have agreed.
-        if (asked.ifAgreed !== true) this.#agree(asked.key, asked.id)
-        return this.#grant(asked.key, asked.id, asked.ttlMs, asked.ageMs)
+        if (request.ifAgreed !== true) this.#agree(request.key, request.id)
+        return this.#grant(request.key, request.id, request.ttlMs, request.ageMs)
       case 'release':
-        this.#undo(asked.key, asked.id, this.#agreeing(asked.key, OWNERS))
+        this.#undo(request.key, request.id, this.#agreeing(request.key, OWNERS))
         return 'yes'
       case 'forget':
-        this.#forget(asked.key, asked.id)
+        this.#forget(request.key, request.id)
         return 'yes'
       case 'keep':
-        if (this.#host.read(asked.key) === undefined) this.#host.write(asked.key, asked.id, asked.ttlMs)
-        this.#forget(asked.key, asked.id)
+        if (this.#host.read(request.key) === undefined)
+          this.#host.write(request.key, request.id, request.ttlMs)
+        this.#forget(request.key, request.id)
         return 'yes'
       case 'wants':
-        return this.#wants(asked.key, asked.id)
+        return this.#wants(request.key, request.id)
       default:
         return 'later'
     }
@@ -325,15 +327,15 @@ export class Claims {
     if (owner === undefined) return 'later'
     const claim = { ask: 'claim', key, id, ...wanted } as const
     if (owner === this.#host.name) return this.#decide(claim)
-    const verdict = await this.#ask(owner, claim, wanted.withinMs, signal)
+    const verdict = await this.#tryRequest(owner, claim, wanted.withinMs, signal)
     if (verdict === undefined && pending.id === id) this.#release(pending)
     return verdict ?? 'later'
   }
 
-  /** The answer of another member; undefined if it has gone or does not answer in time. */
-  async #ask(...question: Parameters<ClaimsHost['ask']>): Promise<Verdict | undefined> {
+  /** Another member's verdict; undefined if that member is gone or times out. */
+  async #tryRequest(...question: Parameters<ClaimsHost['request']>): Promise<Verdict | undefined> {
     try {
-      return await this.#host.ask(...question)
+      return await this.#host.request(...question)
     } catch (error) {
       return codeOf(error) === TOO_LONG.code ? TOO_LONG : undefined
     }
@@ -363,7 +365,7 @@ export class Claims {
       if (owner === undefined || host.size() < members) return 'later'
       if (host.fate(splitId(id).member) !== undefined || this.#over.has(id)) return 'later'
       verdict = this.#agree(key, id)
-      if (verdict !== 'later' || pause > TURN_MS) break
+      if (verdict !== 'later' || pause > CONFLICT_TIMEOUT_MS) break
       await host.wait(pause)
     }
     if (verdict !== 'yes') return verdict
@@ -374,14 +376,16 @@ export class Claims {
       return 'later'
     }
     this.#deciding.set(id, others)
-    const askOthers = async (asked: ClaimRequest): Promise<Verdict> => {
-      const answers = await Promise.all([...others].map((other) => this.#ask(other, asked, withinMs)))
+    const requestAll = async (request: ClaimRequest): Promise<Verdict> => {
+      const answers = await Promise.all(
+        [...others].map((other) => this.#tryRequest(other, request, withinMs)),
+      )
       const against = answers.filter((answer) => answer !== 'yes')
       return against.find((answer) => answer !== 'later') ?? (against.length > 0 ? 'later' : 'yes')
     }
-    verdict = await askOthers({ ask: 'agree', key, id, owners: host.owners(key, OWNERS) })
+    verdict = await requestAll({ ask: 'agree', key, id, owners: host.owners(key, OWNERS) })
     if (verdict === 'yes') verdict = this.#grant(key, id, ttlMs)
-    if (verdict === 'yes') verdict = await askOthers({ ask: 'grant', key, id, ttlMs, ifAgreed: true })
+    if (verdict === 'yes') verdict = await requestAll({ ask: 'grant', key, id, ttlMs, ifAgreed: true })
     this.#deciding.delete(id)
     // The claiming member may have left meanwhile, and nobody can ask it any more.
     if (this.#over.has(id)) verdict = 'later'
@@ -395,72 +399,71 @@ export class Claims {
     const held = host.read(key)
     if (held !== undefined && !isLater(held, id)) return held === id ? 'yes' : 'no'
     if (this.#over.has(id)) return 'later'
-    const before = this.#notes.get(key)
+    const before = this.#votes.get(key)
     if (before?.id === id) return 'yes'
     if (before !== undefined && !isLater(before.id, id)) {
       const fate = host.fate(splitId(before.id).member)
       // The claiming member may have been told that it has the key before it crashed.
       if (before.isLost || (before.ttlMs !== undefined && fate === 'dead')) return 'no'
       if (before.ttlMs !== undefined && !this.#isAbandoned(before)) return 'later'
-      const isOpen = host.now() - before.at < AGREED_MS || this.#deciding.has(before.id)
+      const isOpen = host.now() - before.votedAt < VOTE_TTL_MS || this.#deciding.has(before.id)
       if (before.ttlMs === undefined && fate === undefined && isOpen) return 'later'
     }
-    if (before === undefined && this.#notes.size >= NOTES_MAX) {
-      return { code: 'ERR_HEARSAY_BUSY', message: `too many claims at once: at most ${NOTES_MAX}` }
+    if (before === undefined && this.#votes.size >= VOTES_MAX) {
+      return { code: 'ERR_HEARSAY_BUSY', message: `too many claims at once: at most ${VOTES_MAX}` }
     }
-    const note: Note = { id, at: host.now(), ttlMs: undefined, isLost: false }
-    this.#notes.set(key, note)
+    const vote: Vote = { id, votedAt: host.now(), ttlMs: undefined, isLost: false }
+    this.#votes.set(key, vote)
     // On a busy machine the answers come late. Until another claim has taken its place, this one can still be granted.
-    host.later(ANSWER_MS, () => {
-      if (note.ttlMs === undefined && this.#notes.get(key) === note) this.#notes.delete(key)
+    host.later(REQUEST_TIMEOUT_MS, () => {
+      if (vote.ttlMs === undefined && this.#votes.get(key) === vote) this.#votes.delete(key)
     })
     return 'yes'
   }
 
   /** Holds a key for a claim to which all have agreed, if this member still does. `ageMs`: for how long a member that leaves has held it. */
   #grant(key: string, id: string, ttlMs: number, ageMs?: number): Verdict {
-    const note = this.#notes.get(key)
-    if (note?.id !== id) return this.#host.read(key) === id ? 'yes' : 'later'
-    if (note.ttlMs === undefined) {
-      if (ageMs !== undefined) note.at = this.#host.now() - ageMs
-      this.#settleAfter(ASK_MS, key, note)
+    const vote = this.#votes.get(key)
+    if (vote?.id !== id) return this.#host.read(key) === id ? 'yes' : 'later'
+    if (vote.ttlMs === undefined) {
+      if (ageMs !== undefined) vote.votedAt = this.#host.now() - ageMs
+      this.#settleAfter(SETTLE_DELAY_MS, key, vote)
     }
-    note.ttlMs = ttlMs
+    vote.ttlMs = ttlMs
     return 'yes'
   }
 
   /** Whether the claiming member has left so long ago that the state would hold the claim by now, had it been told of the grant. */
-  #isAbandoned(note: Note): boolean {
+  #isAbandoned(vote: Vote): boolean {
     const host = this.#host
-    if (!note.isLost && host.fate(splitId(note.id).member) === 'left') note.leftAt ??= host.now()
-    return note.leftAt !== undefined && host.now() - note.leftAt >= KEEP_MS
+    if (!vote.isLost && host.fate(splitId(vote.id).member) === 'left') vote.leftAt ??= host.now()
+    return vote.leftAt !== undefined && host.now() - vote.leftAt >= BACKUP_TIMEOUT_MS
   }
 
-  #settleAfter(ms: number, key: string, note: Note): void {
+  #settleAfter(ms: number, key: string, vote: Vote): void {
     // If it fails, this member has stopped.
-    this.#host.later(ms, () => void this.#settle(key, note, ms).catch(() => {}))
+    this.#host.later(ms, () => void this.#settle(key, vote, ms).catch(() => {}))
   }
 
-  /**
-   * Asks the claiming member what became of a granted claim that is not in the shared state, until that is known or the claim's lifetime is
-   * over.
-   */
-  async #settle(key: string, note: Note, pause: number): Promise<void> {
+  /** Queries the claiming member about a granted claim that is not in the shared state, until the outcome is known or the claim expires. */
+  async #settle(key: string, vote: Vote, pause: number): Promise<void> {
     const host = this.#host
-    if (this.#notes.get(key) !== note) return
-    const { member } = splitId(note.id)
+    if (this.#votes.get(key) !== vote) return
+    const { member } = splitId(vote.id)
     const held = host.read(key)
-    const isKnown = held !== undefined && !isLater(held, note.id)
-    const endsAt = note.at + (note.ttlMs ?? 0)
+    const isKnown = held !== undefined && !isLater(held, vote.id)
+    const endsAt = vote.votedAt + (vote.ttlMs ?? 0)
     let isOver = isKnown || host.now() > endsAt
-    if (!isOver && !note.isLost && note.leftAt === undefined && host.fate(member) === undefined) {
-      const asked = { ask: 'wants', key, id: note.id } as const
-      const verdict = await (member === host.name ? this.answer(asked) : this.#ask(member, asked, ANSWER_MS))
+    if (!isOver && !vote.isLost && vote.leftAt === undefined && host.fate(member) === undefined) {
+      const request = { ask: 'wants', key, id: vote.id } as const
+      const verdict = await (member === host.name
+        ? this.answer(request)
+        : this.#tryRequest(member, request, REQUEST_TIMEOUT_MS))
       isOver = verdict === 'no'
-      note.isLost = verdict === 'yes'
+      vote.isLost = verdict === 'yes'
     }
-    if (isOver || this.#isAbandoned(note)) this.#forget(key, note.id)
-    else this.#settleAfter(Math.min(pause * 2, Math.max(0, endsAt - host.now()) + 1), key, note)
+    if (isOver || this.#isAbandoned(vote)) this.#forget(key, vote.id)
+    else this.#settleAfter(Math.min(pause * 2, Math.max(0, endsAt - host.now()) + 1), key, vote)
   }
 
   /**
@@ -480,8 +483,10 @@ export class Claims {
   async #keep(key: string, id: string, ttlMs: number): Promise<void> {
     const keep = { ask: 'keep', key, id, ttlMs } as const
     const others = [...this.#agreeing(key, OWNERS)].slice(0, 2)
-    if (others.length === 0 && this.#host.silent() > 0) await this.#host.wait(SPREAD_MS)
-    await Promise.any(others.map((other) => this.#host.ask(other, keep, KEEP_MS))).catch(() => {})
+    if (others.length === 0 && this.#host.silent() > 0) await this.#host.wait(REPLICATION_DELAY_MS)
+    await Promise.any(others.map((other) => this.#host.request(other, keep, BACKUP_TIMEOUT_MS))).catch(
+      () => {},
+    )
   }
 
   /** Whether no other call has the key. After a partition another one may have got it too. */
@@ -491,23 +496,23 @@ export class Claims {
   }
 
   #forget(key: string, id: string): void {
-    if (this.#notes.get(key)?.id === id) this.#notes.delete(key)
+    if (this.#votes.get(key)?.id === id) this.#votes.delete(key)
     this.#over.set(id, true)
   }
 
   /** An attempt has failed. Its id is not used again, so it does not matter when the others hear of it. */
   #undo(key: string, id: string, others: ReadonlySet<string>): void {
     this.#forget(key, id)
-    for (const other of others) void this.#ask(other, { ask: 'forget', key, id }, ANSWER_MS)
+    for (const other of others) void this.#tryRequest(other, { ask: 'forget', key, id }, REQUEST_TIMEOUT_MS)
   }
 
-  /** Gives up an attempt for which nobody waits any more, and tells all members that may have agreed to it. */
+  /** Abandons an attempt, and notifies all members that may have voted for it. */
   #release({ key, id, owner, minMembers }: Pending): void {
     const others = this.#agreeing(key, minMembers)
     for (const other of this.#deciding.get(id) ?? []) others.add(other)
     if (owner !== undefined && owner !== this.#host.name) {
       others.delete(owner)
-      void this.#ask(owner, { ask: 'release', key, id }, ANSWER_MS)
+      void this.#tryRequest(owner, { ask: 'release', key, id }, REQUEST_TIMEOUT_MS)
     }
     this.#undo(key, id, others)
   }

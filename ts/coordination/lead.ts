@@ -11,10 +11,10 @@ import type { StepDown } from './observer.js'
 
 const leadOptions = object({ filter: object({ tags }), signal }, IN_FILTER)
 
-/** A task that has ended or failed is taken up again after this, so that others get their turn. */
-const AGAIN_MS = 1_000
-/** How often a member looks whether it still has the tags that leaders need. */
-const TAGS_MS = 500
+/** Delay before this member is a candidate again after its task returned or failed, so that others get a turn. */
+const RESTART_DELAY_MS = 1_000
+/** How often a member checks that it still has the tags that leaders need. */
+const TAG_CHECK_INTERVAL_MS = 500
 
 /** Options of `lead`. */
 export interface LeadOptions {
@@ -59,7 +59,7 @@ export function lead(
   if (typeof work !== 'function') {
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a leader needs a function, got ${show(work)}`)
   }
-  const { ending: stopping, unlink } = linkedTo(signal)
+  const { controller: stopping, unlink } = linkedTo(signal)
   /** The lock of the task, while this member leads. */
   let leading: Held | undefined
 
@@ -80,13 +80,13 @@ export function lead(
       candidacy?.steppedDown(reason)
       ending.abort(why)
     }
-    const standDown = (): void => end(stopping.signal.reason, 'stopped')
+    const stepDown = (): void => end(stopping.signal.reason, 'stopped')
     const lose = (): void => end(held?.signal.reason, whyEnded(held))
     const check = (): void => {
       if (!fits()) end(noLonger(name), 'tags-changed')
     }
-    const look = filter?.tags && setInterval(check, TAGS_MS).unref()
-    onAbort(stopping.signal, standDown)
+    const tagCheck = filter?.tags && setInterval(check, TAG_CHECK_INTERVAL_MS).unref()
+    onAbort(stopping.signal, stepDown)
     try {
       const wait = { timeoutMs: DELAY_MAX_MS, signal }
       const lock = await host.locks.acquire(`${LEAD_SPACE}${space}`, name, wait, true)
@@ -115,8 +115,8 @@ export function lead(
       if (!(signal.aborted && isAbort(error))) throw error
     } finally {
       leading = undefined
-      clearInterval(look)
-      offAbort(stopping.signal, standDown)
+      clearInterval(tagCheck)
+      offAbort(stopping.signal, stepDown)
       offAbort(held?.signal, lose)
       await held?.release()
     }
@@ -131,7 +131,7 @@ export function lead(
         if (stopping.signal.aborted || code === 'ERR_HEARSAY_STOPPED') return
         if (code !== 'ERR_HEARSAY_LOCK_LOST') host.failed(name, error)
       }
-      await sleep(AGAIN_MS, { ref: false, signal: stopping.signal }).catch(() => {})
+      await sleep(RESTART_DELAY_MS, { ref: false, signal: stopping.signal }).catch(() => {})
     }
   }
 

@@ -1,80 +1,78 @@
 import { clearInterval, performance, setInterval } from '../common/timers.js'
 
-/**
- * Requests for locks that wait for their first answer, at most. More at once would hold up the messages by which the member that grants locks
- * keeps that role.
- */
-const ASKED_MAX = 256
-/** A request without an answer for this long waits for somebody who has the lock, and makes room for others. */
-const ANSWER_MS = 50
-/** How often a line looks for such requests. */
-const LOOK_MS = 25
+/** Maximum number of lock requests without a first answer. More would delay the messages by which the lock coordinator keeps its role. */
+const IN_FLIGHT_MAX = 256
+/** A request that is unanswered for this long is waiting for a holder, and no longer counts as in flight. */
+const CONTENDED_AFTER_MS = 50
+/** How often the queue checks for such requests. */
+const SWEEP_INTERVAL_MS = 25
 
-interface Waiting {
-  ask(): number | undefined
-  /** When the call gives up. It asks shortly before, whoever else waits, to learn why it gets no lock. */
-  until: number
+interface QueuedCall {
+  send(): number | undefined
+  /** When the call times out. Shortly before, it is sent regardless of the queue, to learn why it gets no lock. */
+  deadline: number
 }
 
-/** The order in which a member asks for locks, of which a program may want thousands in one turn of the event loop. */
-export class Line {
-  /** When each request was made that may not have been answered yet, the oldest first. */
-  readonly #asked = new Map<number, number>()
-  readonly #waiting = new Set<Waiting>()
-  #looking: NodeJS.Timeout | undefined
+/** Paces this member's lock requests, of which a program may make thousands in one turn of the event loop. */
+export class LockQueue {
+  /** When each possibly unanswered request was sent, oldest first. */
+  readonly #inFlight = new Map<number, number>()
+  readonly #queued = new Set<QueuedCall>()
+  #sweepTimer: NodeJS.Timeout | undefined
 
-  /** How many calls wait for their turn. */
+  /** Number of queued calls. */
   get size(): number {
-    return this.#waiting.size
+    return this.#queued.size
   }
 
   /**
-   * Calls `ask` when it is its turn, at once if few others ask. It returns the number of its request, or undefined if it made none. The
-   * returned function takes it out of the line.
+   * Calls `send` when there is capacity, possibly immediately. `send` returns the id of its request, or undefined if it made none. The
+   * returned function cancels the queued call.
    */
-  enter(ask: () => number | undefined, until: number): () => void {
-    const waiting = { ask, until }
-    this.#waiting.add(waiting)
+  enqueue(send: () => number | undefined, deadline: number): () => void {
+    const call = { send, deadline }
+    this.#queued.add(call)
     this.#advance()
-    return () => void this.#waiting.delete(waiting)
+    return () => void this.#queued.delete(call)
   }
 
-  /** The request was answered or given up. */
-  leave(request: number): void {
-    if (this.#asked.delete(request)) this.#advance()
+  /** Called when a request was answered or cancelled. */
+  complete(request: number): void {
+    if (this.#inFlight.delete(request)) this.#advance()
   }
 
-  /** Lets everybody ask at once, because all will be refused. */
+  /** Sends all queued calls immediately, because all of them will be rejected. */
   end(): void {
-    for (const waiting of this.#waiting) this.#ask(waiting)
-    clearInterval(this.#looking)
-    this.#looking = undefined
+    for (const call of this.#queued) this.#send(call)
+    clearInterval(this.#sweepTimer)
+    this.#sweepTimer = undefined
   }
 
-  #ask(waiting: Waiting): void {
-    this.#waiting.delete(waiting)
-    const request = waiting.ask()
-    if (request !== undefined) this.#asked.set(request, performance.now())
+  #send(call: QueuedCall): void {
+    this.#queued.delete(call)
+    const request = call.send()
+    if (request !== undefined) this.#inFlight.set(request, performance.now())
   }
 
   #advance(): void {
-    for (const waiting of this.#waiting) {
-      if (this.#asked.size >= ASKED_MAX) break
-      this.#ask(waiting)
+    for (const call of this.#queued) {
+      if (this.#inFlight.size >= IN_FLIGHT_MAX) break
+      this.#send(call)
     }
-    if (this.#waiting.size > 0) this.#looking ??= setInterval(() => this.#look(), LOOK_MS).unref()
+    if (this.#queued.size > 0)
+      this.#sweepTimer ??= setInterval(() => this.#sweep(), SWEEP_INTERVAL_MS).unref()
   }
 
-  #look(): void {
+  #sweep(): void {
     const now = performance.now()
-    for (const [request, at] of this.#asked) {
-      if (now < at + ANSWER_MS) break
-      this.#asked.delete(request)
+    for (const [request, sentAt] of this.#inFlight) {
+      if (now < sentAt + CONTENDED_AFTER_MS) break
+      this.#inFlight.delete(request)
     }
-    for (const waiting of this.#waiting) if (waiting.until <= now + ANSWER_MS) this.#ask(waiting)
+    for (const call of this.#queued) if (call.deadline <= now + CONTENDED_AFTER_MS) this.#send(call)
     this.#advance()
-    if (this.#waiting.size > 0) return
-    clearInterval(this.#looking)
-    this.#looking = undefined
+    if (this.#queued.size > 0) return
+    clearInterval(this.#sweepTimer)
+    this.#sweepTimer = undefined
   }
 }

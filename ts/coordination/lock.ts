@@ -19,15 +19,15 @@ import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '..
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
 import { type KeyLock, keyLockLost } from '../state/round.js'
-import { Line } from './lock-queue.js'
+import { LockQueue } from './lock-queue.js'
 import type { LockObserver } from './observer.js'
 
 /** Longest key in bytes. */
 const KEY_BYTES_MAX = 256
 /** Default of `timeoutMs`. */
-const WAIT_MS = 30_000
+const DEFAULT_TIMEOUT_MS = 30_000
 /** How long a call with a `timeoutMs` of 0 waits for the first answer. */
-const SEARCH_MS = 5_000
+const TRY_LOCK_TIMEOUT_MS = 5_000
 /** Locks that a member holds and waits for, at most. The addon has the same limit. */
 const REQUESTS_MAX = 65_536
 
@@ -110,7 +110,7 @@ class Holding implements Held {
   readonly #space: string
   readonly #since = performance.now()
   readonly #controller = new AbortController()
-  readonly signal: AbortSignal = honest(this.#controller, () => this.#look())
+  readonly signal: AbortSignal = honest(this.#controller, () => this.#checkLease())
   #ended = false
   /** For a lock of `state.update`: its round's wait for the addon. */
   step: Deferred<void> | undefined
@@ -160,8 +160,8 @@ class Holding implements Held {
     return this.release()
   }
 
-  /** Notices a loss of which no event has told yet. */
-  #look(): void {
+  /** Detects a lost lock before its event arrives. */
+  #checkLease(): void {
     if (!this.#ended && !this.#locks.holds(this.#request)) this.expire()
   }
 
@@ -198,7 +198,7 @@ export class Locks {
   readonly #held = new Map<number, Holding>()
   /** The requests of those that have a function that runs. */
   readonly #working = new Set<number>()
-  readonly #line = new Line()
+  readonly #queue = new LockQueue()
   /** Ends the wait of `standDown`. */
   #resting: AbortController | undefined
   #attending: NodeJS.Timeout | undefined
@@ -279,12 +279,12 @@ export class Locks {
   }
 
   /**
-   * This member is about to leave: nobody here gets a lock any more, and the signals of all are aborted. Resolves when the functions that run
-   * under locks have settled, so that they do not overlap with those of the next holders, or after `timeoutMs`.
+   * Prepares to leave: grants no more locks here, and aborts the signals of all held ones. Resolves when the functions that run under locks
+   * have settled, so that they do not overlap with the next holders, or after `timeoutMs`.
    */
-  async standDown(why: Error, timeoutMs: number): Promise<void> {
+  async stepDown(why: Error, timeoutMs: number): Promise<void> {
     this.#ended ??= why
-    this.#line.end()
+    this.#queue.end()
     for (const [request, { reject }] of [...this.#pending]) {
       reject(why)
       this.release(request)
@@ -317,22 +317,26 @@ export class Locks {
     hasWork: boolean = isBackground,
   ): Promise<Held> {
     checkKey(key)
-    const { timeoutMs = WAIT_MS, signal } = wait
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = wait
     throwIfAborted(signal)
     if (this.#ended !== undefined) throw stoppedError(this.#ended)
     // With the length in front, no characters of a key make it that of another space.
     const full = `${space.length}\0${space}${key}`
-    if (this.#line.size + this.#pending.size + this.#held.size >= REQUESTS_MAX) {
+    if (this.#queue.size + this.#pending.size + this.#held.size >= REQUESTS_MAX) {
       const message = `at most ${REQUESTS_MAX} locks and requests for them at once`
       throw new HearsayError('ERR_HEARSAY_BUSY', message)
     }
-    const until = performance.now() + (timeoutMs === 0 ? SEARCH_MS : timeoutMs)
+    const deadline = performance.now() + (timeoutMs === 0 ? TRY_LOCK_TIMEOUT_MS : timeoutMs)
     if (!isBackground) beginWait()
     try {
       for (;;) {
-        const leftMs = Math.max(1, Math.ceil(until - performance.now()))
+        const leftMs = Math.max(1, Math.ceil(deadline - performance.now()))
         if (!this.#host.isWhole()) await this.#host.whole(leftMs, signal)
-        const held = await this.#request({ space, key, hasWork }, full, { timeoutMs, until, signal })
+        const held = await this.#request({ space, key, hasWork }, full, {
+          timeoutMs,
+          deadline,
+          signal,
+        })
         // It may have been out of sight of the others when it asked, and have met them since.
         if (this.#ended === undefined && this.#host.isWhole()) return held
         await held.release()
@@ -348,16 +352,16 @@ export class Locks {
   async #request(
     wanted: Pick<Pending, 'space' | 'key' | 'hasWork'>,
     full: string,
-    { timeoutMs, until, signal }: { timeoutMs: number; until: number; signal: AbortSignal | undefined },
+    { timeoutMs, deadline, signal }: { timeoutMs: number; deadline: number; signal: AbortSignal | undefined },
   ): Promise<Holding> {
     let request: number | undefined
     let abort = (): void => {}
     try {
       const held = await new Promise<Holding>((resolve, reject) => {
-        const ask = (): number | undefined => {
+        const send = (): number | undefined => {
           try {
             if (this.#ended !== undefined) throw stoppedError(this.#ended)
-            const leftMs = timeoutMs === 0 ? 0 : Math.max(1, Math.ceil(until - performance.now()))
+            const leftMs = timeoutMs === 0 ? 0 : Math.max(1, Math.ceil(deadline - performance.now()))
             request = callAddon(this.#host.native(), (native) => native.lock(full, leftMs))
             this.#pending.set(request, { ...wanted, resolve, reject })
           } catch (error) {
@@ -365,7 +369,7 @@ export class Locks {
           }
           return request
         }
-        const leave = this.#line.enter(ask, until)
+        const leave = this.#queue.enqueue(send, deadline)
         abort = () => {
           reject(new AbortError(signal?.reason))
           leave()
@@ -379,7 +383,7 @@ export class Locks {
     } finally {
       if (request !== undefined) {
         this.#pending.delete(request)
-        this.#line.leave(request)
+        this.#queue.complete(request)
       }
       offAbort(signal, abort)
     }
@@ -436,7 +440,7 @@ export class Locks {
   /** Ends all locks and all waiting calls, as this member leaves or has stopped, before anybody else can get the locks. */
   end(why: Error): void {
     this.#ended ??= why
-    this.#line.end()
+    this.#queue.end()
     for (const { reject } of this.#pending.values()) reject(why)
     this.#pending.clear()
     this.#resting?.abort()
@@ -458,9 +462,9 @@ export class Locks {
   /** Tells the engine as often as it wants that the event loop turns. Otherwise it gives the locks back after `locks.blockedMaxMs`. */
   #attend(): void {
     if (this.#attending !== undefined) return
-    const tell = (): number | undefined => attempt(() => this.#host.native().attendLocks())
-    const everyMs = tell()
-    if (everyMs !== undefined) this.#attending = setInterval(tell, everyMs).unref()
+    const heartbeat = (): number | undefined => attempt(() => this.#host.native().attendLocks())
+    const everyMs = heartbeat()
+    if (everyMs !== undefined) this.#attending = setInterval(heartbeat, everyMs).unref()
   }
 }
 

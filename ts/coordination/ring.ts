@@ -208,8 +208,8 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
   /** The place of a member on the ring. Only a zone-aware ring gets its zone, so that no other ring changes with it. */
   #entry({ name, tags, zone }: Member): RingEntry {
     const { weightTag, zoneAware } = this.#options
-    const given = weightTag === undefined ? undefined : tags[weightTag]
-    const weight = given === undefined || given.trim() === '' ? 1 : Number(given)
+    const tag = weightTag === undefined ? undefined : tags[weightTag]
+    const weight = tag === undefined || tag.trim() === '' ? 1 : Number(tag)
     return {
       name,
       weight: weight > 0 && weight <= 1_000 ? weight : 1,

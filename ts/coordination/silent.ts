@@ -1,30 +1,30 @@
 import { getOrMake } from '../common/maps.js'
 
-/** How often this member looks who has not answered. */
-const LOOK_MS = 500
-/** So often it must have looked in vain before a member is left out. A process that has stood still itself has looked only once meanwhile. */
-const LOOKS = 6
+/** How often unanswered probes are checked. */
+const CHECK_INTERVAL_MS = 500
+/** A member is excluded after this many checks without an answer. Counting checks, not time, means that a local pause counts only once. */
+const MISSED_CHECKS_MAX = 6
 
 interface Watched {
-  /** Each gives up a request that waits for an answer of this member. */
+  /** Callbacks that reject the requests which wait for this member. */
   waiting: Set<() => void>
-  /** How often this member has looked since it first asked whether the other one answers at all; undefined if that one answers. */
-  looks: number | undefined
-  /** Whether that question is under way. */
-  isAsked: boolean
+  /** Number of checks since the first unanswered probe; undefined while the member answers. */
+  missedChecks: number | undefined
+  /** Whether a probe is in flight. */
+  isProbing: boolean
 }
 
 /**
- * Members that live, and answer nothing: mostly their event loops are blocked. Each member finds out for itself, by a request that costs the
- * other one nothing, whom to leave out of decisions, until that one answers.
+ * Tracks live members that do not answer, usually because their event loops are blocked. Each member probes them itself, and excludes them
+ * from decisions until they answer.
  */
 export class SilentMembers {
   readonly #watched = new Map<string, Watched>()
   readonly #silent = new Set<string>()
-  /** Asks a member whether it answers. Resolves to false if it has not answered in time, and to true if it has, or has gone. */
+  /** Resolves to false if the member did not answer in time, and to true if it answered or is gone. */
   readonly #probe: (member: string) => Promise<boolean>
   readonly #later: (ms: number, act: () => void) => void
-  #isLooking = false
+  #isCheckScheduled = false
 
   /** `later` does something after so many milliseconds, and keeps no process alive. */
   constructor(probe: (member: string) => Promise<boolean>, later: (ms: number, act: () => void) => void) {
@@ -43,60 +43,60 @@ export class SilentMembers {
   /** The answer of a member to a request; rejects if the member turns out to be silent. */
   async until<T>(member: string, answer: Promise<T>): Promise<T> {
     const { waiting } = this.#watch(member)
-    let giveUp = (): void => {}
+    let abandon = (): void => {}
     const silence = new Promise<never>((_, reject) => {
-      giveUp = () => reject(new Error(`${member} answers nothing`))
+      abandon = () => reject(new Error(`${member} answers nothing`))
     })
-    waiting.add(giveUp)
+    waiting.add(abandon)
     try {
       return await Promise.race([answer, silence])
     } finally {
-      waiting.delete(giveUp)
+      waiting.delete(abandon)
     }
   }
 
-  /** Finds out whether a member answers, because another one leaves it out. */
+  /** Probes a member because another member excludes it. */
   doubt(member: string): void {
     const watched = this.#watch(member)
-    if (!watched.isAsked) this.#ask(member, watched)
+    if (!watched.isProbing) this.#startProbe(member, watched)
   }
 
   #watch(member: string): Watched {
-    const begin = (): Watched => ({ waiting: new Set(), looks: undefined, isAsked: false })
+    const begin = (): Watched => ({ waiting: new Set(), missedChecks: undefined, isProbing: false })
     const watched = getOrMake(this.#watched, member, begin)
-    this.#lookLater()
+    this.#scheduleCheck()
     return watched
   }
 
-  #lookLater(): void {
-    if (this.#isLooking || this.#watched.size === 0) return
-    this.#isLooking = true
-    this.#later(LOOK_MS, () => {
-      this.#isLooking = false
-      this.#look()
-      this.#lookLater()
+  #scheduleCheck(): void {
+    if (this.#isCheckScheduled || this.#watched.size === 0) return
+    this.#isCheckScheduled = true
+    this.#later(CHECK_INTERVAL_MS, () => {
+      this.#isCheckScheduled = false
+      this.#check()
+      this.#scheduleCheck()
     })
   }
 
-  #look(): void {
+  #check(): void {
     for (const [member, watched] of this.#watched) {
-      if (watched.looks !== undefined && ++watched.looks >= LOOKS) {
+      if (watched.missedChecks !== undefined && ++watched.missedChecks >= MISSED_CHECKS_MAX) {
         this.#silent.add(member)
-        for (const giveUp of watched.waiting) giveUp()
+        for (const abandon of watched.waiting) abandon()
       }
-      if (watched.isAsked) continue
-      if (watched.looks !== undefined || watched.waiting.size > 0) this.#ask(member, watched)
+      if (watched.isProbing) continue
+      if (watched.missedChecks !== undefined || watched.waiting.size > 0) this.#startProbe(member, watched)
       else this.#watched.delete(member)
     }
   }
 
-  #ask(member: string, watched: Watched): void {
-    watched.looks ??= 0
-    watched.isAsked = true
+  #startProbe(member: string, watched: Watched): void {
+    watched.missedChecks ??= 0
+    watched.isProbing = true
     void this.#probe(member).then((isOver) => {
-      watched.isAsked = false
+      watched.isProbing = false
       if (!isOver) return
-      watched.looks = undefined
+      watched.missedChecks = undefined
       this.#silent.delete(member)
     })
   }

@@ -5,13 +5,13 @@ import { clearTimeout, performance, setTimeout } from '../common/timers.js'
 // it is idle, `monitorEventLoopDelay` of Node.js does the same with a native timer, which costs a fifth.
 
 /** The event loop counts as blocked if a timer fires more than this late. */
-const BLOCKED_MS = 100
+const BLOCKED_THRESHOLD_MS = 100
 /** Time between two calls of `measure` while the loop is busy. */
-const PERIOD_MS = 250
+const BUSY_INTERVAL_MS = 250
 /** Period of the native timer. */
-const IDLE_PERIOD_MS = 1_000
+const IDLE_RESOLUTION_MS = 1_000
 /** Time between two calls of `measure` while the loop is idle. */
-const IDLE_MEASURE_MS = 10_000
+const IDLE_INTERVAL_MS = 10_000
 /** The loop is idle if it runs code for a smaller share of the time. */
 const IDLE_SHARE = 0.1
 
@@ -30,7 +30,7 @@ let blocked = 0
 /** The longest interval of the native timer since the last reset, if it shows that the loop was blocked; else 0. */
 function longestIntervalMs(): number {
   const longest = (intervals?.max ?? 0) / 1e6
-  return longest > IDLE_PERIOD_MS + BLOCKED_MS ? longest : 0
+  return longest > IDLE_RESOLUTION_MS + BLOCKED_THRESHOLD_MS ? longest : 0
 }
 
 /** Adds the time for which the loop was blocked since the last call, and chooses when to measure next. */
@@ -42,17 +42,18 @@ function measure(): void {
   const worked = active - activeBefore
   const longest = longestIntervalMs()
   if (isIdle) blocked += Math.min(worked, longest)
-  if (!isIdle && passed > PERIOD_MS + BLOCKED_MS) blocked += passed - PERIOD_MS
+  if (!isIdle && passed > BUSY_INTERVAL_MS + BLOCKED_THRESHOLD_MS) blocked += passed - BUSY_INTERVAL_MS
   if (longest > 0) {
     intervals?.reset()
     isIdle = false
   }
   // The histogram lacks the first interval after the start and after a reset, and the loop is only taken for idle once it has one.
-  if (passed >= PERIOD_MS) isIdle = (intervals?.count ?? 0) > 0 && active > 0 && worked < passed * IDLE_SHARE
+  if (passed >= BUSY_INTERVAL_MS)
+    isIdle = (intervals?.count ?? 0) > 0 && active > 0 && worked < passed * IDLE_SHARE
   measuredAt = now
   activeBefore = active
   clearTimeout(timer)
-  timer = setTimeout(measure, isIdle ? IDLE_MEASURE_MS : PERIOD_MS).unref()
+  timer = setTimeout(measure, isIdle ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS).unref()
 }
 
 /** Watches the event loop of this thread until the returned function is called. It never keeps the process running. */
@@ -68,7 +69,7 @@ export function watchLoop(): () => void {
 
 function begin(): void {
   try {
-    intervals ??= monitorEventLoopDelay({ resolution: IDLE_PERIOD_MS })
+    intervals ??= monitorEventLoopDelay({ resolution: IDLE_RESOLUTION_MS })
     intervals.enable()
   } catch {
     // Some runtimes do not have it.

@@ -5,10 +5,10 @@ import { epochMs, performance } from '../common/timers.js'
 const NAMES_MAX = 256
 /** Longest text of an error that is kept, in characters. */
 const TEXT_MAX = 200
-/** The time that `lately` looks back. */
-const WITHIN_MS = 300_000
-/** Least time between two counts that are kept, so that there are never more than 31. */
-const KEEP_EACH_MS = 10_000
+/** The window that `recent` covers. */
+const WINDOW_MS = 300_000
+/** Minimum time between two samples of the counts, so that there are never more than 31. */
+const SAMPLE_INTERVAL_MS = 10_000
 /** From so many failures within that time on, a function fails again and again. A responder also throws to refuse a wrong request. */
 const LEAST = { leader: 3, responder: 30 } as const
 
@@ -33,8 +33,7 @@ type ByName = Map<string, Failure>
 const keyOf = ({ kind, name }: Failure): string => `${kind} ${name}`
 
 /**
- * How often functions of the user's failed that a cluster called. It calls them again, so without a count nobody would notice one that always
- * fails.
+ * Counts errors thrown by leader tasks and responders. The cluster calls them again, so one that always fails would otherwise go unnoticed.
  */
 export class Failures {
   readonly #names: Readonly<Record<FailureKind, ByName>> = { leader: new Map(), responder: new Map() }
@@ -42,7 +41,7 @@ export class Failures {
   readonly #before: { at: number; counts: ReadonlyMap<string, number> }[] = []
 
   /** Counts a failure. */
-  note(kind: FailureKind, name: string, error: unknown): void {
+  record(kind: FailureKind, name: string, error: unknown): void {
     const names = this.#names[kind]
     add(names, { kind, name, count: 1, lastAt: epochMs(), lastError: messageOf(error).slice(0, TEXT_MAX) })
     if (names.size <= NAMES_MAX) return
@@ -70,18 +69,18 @@ export class Failures {
 
   /**
    * What fails again and again, the latest failure first, each with the number of its failures within the last minutes. To be called every
-   * {@link KEEP_EACH_MS} at least, so that earlier counts are known.
+   * {@link SAMPLE_INTERVAL_MS} at least, so that earlier counts are known.
    */
-  lately(): (Failure & { lately: number })[] {
+  recent(): (Failure & { lately: number })[] {
     const at = performance.now()
     const all = this.all()
     const last = this.#before.at(-1)
-    if (last === undefined ? all.length > 0 : at - last.at >= KEEP_EACH_MS)
+    if (last === undefined ? all.length > 0 : at - last.at >= SAMPLE_INTERVAL_MS)
       this.#before.push({ at, counts: new Map(all.map((one) => [keyOf(one), one.count])) })
     // The newest count from before the period, or the oldest one within it.
-    while (this.#before.length > 1 && at - (this.#before[1]?.at ?? at) >= WITHIN_MS) this.#before.shift()
+    while (this.#before.length > 1 && at - (this.#before[1]?.at ?? at) >= WINDOW_MS) this.#before.shift()
     const first = this.#before[0]
-    const isOld = first !== undefined && at - first.at >= WITHIN_MS
+    const isOld = first !== undefined && at - first.at >= WINDOW_MS
     return all
       .map((one) => ({ ...one, lately: one.count - (isOld ? (first.counts.get(keyOf(one)) ?? 0) : 0) }))
       .filter(({ kind, lately }) => lately >= LEAST[kind])

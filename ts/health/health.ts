@@ -21,12 +21,12 @@ export interface SeedTrouble {
 /** Most failing leaders and responders that are named. */
 const FAILING_MAX = 8
 
-/** How often the addon is asked for problems. It reports them by itself, but not that its own thread is stuck. */
-const UPDATE_MS = 10_000
-/** How long after a failure of the user's functions, or after the process has stood still, is looked what is wrong. */
-const SOON_MS = 1_000
-/** The process may have stood still if a check is this late. */
-const LATE_MS = 100
+/** How often the addon is polled for problems. It reports them itself, except when its own thread is stuck. */
+const POLL_INTERVAL_MS = 10_000
+/** Delay of the check that follows a failure in user code or a pause of the process. */
+const RECHECK_DELAY_MS = 1_000
+/** A check that is this late indicates that the process was paused. */
+const PAUSE_THRESHOLD_MS = 100
 
 /** Every code a {@link Problem} can carry; the manual's page on health has a table of them. */
 export type ProblemCode =
@@ -354,14 +354,14 @@ export class HealthWatch {
     this.#failures = failures
     this.#unprotected = unprotectedOf(cluster)
     this.#unprotected.onChange = () => this.update()
-    let due = performance.now() + UPDATE_MS
+    let due = performance.now() + POLL_INTERVAL_MS
     this.#timer = setInterval(() => {
       const late = performance.now() - due
-      due = performance.now() + UPDATE_MS
+      due = performance.now() + POLL_INTERVAL_MS
       // After a pause of the machine or by Ctrl-Z the native thread has to run and to hear others first, or it would seem stuck and cut off.
-      if (late > LATE_MS) this.checkSoon()
+      if (late > PAUSE_THRESHOLD_MS) this.checkSoon()
       else this.update()
-    }, UPDATE_MS).unref()
+    }, POLL_INTERVAL_MS).unref()
   }
 
   now(): Health {
@@ -390,7 +390,7 @@ export class HealthWatch {
     const unprotected = this.#unprotected.describe()
     if (unprotected !== undefined)
       problems.push(problem({ ...NOTHING, code: 'http-unprotected', detail: unprotected }))
-    for (const { kind, name, lately, lastAt, lastError } of this.#failures.lately().slice(0, FAILING_MAX)) {
+    for (const { kind, name, lately, lastAt, lastError } of this.#failures.recent().slice(0, FAILING_MAX)) {
       const detail = `the ${kind} of '${name}' fails again and again: ${lastError}`
       const found = { ...NOTHING, code: 'work-failing', detail, facts: { failures: lately } }
       const evidence = { kind, name, failures: lately, lastAt, lastError }
@@ -402,7 +402,7 @@ export class HealthWatch {
 
   /** Looks what is wrong in a moment: the addon does not know that a function of the user's has failed. */
   checkSoon(): void {
-    this.#soon ??= after(SOON_MS, () => {
+    this.#soon ??= after(RECHECK_DELAY_MS, () => {
       this.#soon = undefined
       this.update()
     }).unref()

@@ -58,7 +58,7 @@ const REVOCATION = 'revoked-sessions-before-'
 /** better-auth accepts a DPoP proof if `increment` returns 1 for a key with this prefix, so that count must be exact. */
 const PROOF = 'dpop-proof:'
 /** How long a write waits for the other servers. */
-const WRITE_MS = 500
+const WRITE_TIMEOUT_MS = 500
 const TTL_MAX_MS = 31_536_000_000_000
 
 const check = object({ name: text, quota: checkQuota, timeoutMs: integer(1, 60_000), keysMax: integer(1) })
@@ -98,10 +98,10 @@ export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions 
   async function setSession(id: string, value: string, ttlMs: number): Promise<void> {
     const session: Session = { cookie: { expires: epochMs() + ttlMs }, text: value }
     try {
-      await sessions.set(id, session, ttlMs, WRITE_MS)
+      await sessions.set(id, session, ttlMs, WRITE_TIMEOUT_MS)
     } catch (error) {
       // The stored copy has the user's previous role, which must not stay in force.
-      if (sessions.get(id) !== undefined) await sessions.destroy(id, WRITE_MS)
+      if (sessions.get(id) !== undefined) await sessions.destroy(id, WRITE_TIMEOUT_MS)
       throw error
     }
   }
@@ -137,7 +137,7 @@ export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions 
       const id = hashOf(key)
       if (state.delete(VALUE + id)) await spreadToAll(cluster, state, VALUE + id)
       // The key may be that of a session which has not replicated yet. This does not keep other values from being written again.
-      else await sessions.destroy(id, WRITE_MS)
+      else await sessions.destroy(id, WRITE_TIMEOUT_MS)
     },
 
     async getAndDelete(key) {

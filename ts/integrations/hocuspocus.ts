@@ -43,13 +43,13 @@ const UNSTORED = { source: 'local', skipStoreHooks: true } as const
 const UNSTORED_3 = '__hocuspocus__redis__origin__'
 const isForeign = (origin: unknown): boolean => [ORIGIN, UNSTORED, UNSTORED_3].includes(origin as never)
 /** The longest time that a store holds the lock of its document, and that it waits for it. */
-const STORE_MS = 30_000
+const STORE_TIMEOUT_MS = 30_000
 const LOCK_BYTES_MAX = 256
 /** Bytes of messages that are queued while a document is read from the database. Beyond that they are applied immediately. */
 const QUEUED_BYTES_MAX = 64 * 1_048_576
 /** The pause between two fetches for gaps doubles from the first value to the second, as long as the document has a gap. */
-const GAP_MS = 500
-const GAP_MS_MAX = 30_000
+const GAP_BACKOFF_MS = 500
+const GAP_BACKOFF_MAX_MS = 30_000
 
 const isPayload = either(isBuffer, isPart)
 
@@ -175,8 +175,8 @@ export class HearsayDocuments implements Extension {
         const bytes = isBuffer(payload) ? payload : parts.add(payload)
         if (bytes !== undefined && from !== own) void this.#take(open, bytes, from)
       }),
-      this.#inbound.respond(topicOf(this.#space, STATE + open.name), isBuffer, async (asked, { from }) => {
-        if (from !== own) await this.#take(open, asked, from)
+      this.#inbound.respond(topicOf(this.#space, STATE + open.name), isBuffer, async (message, { from }) => {
+        if (from !== own) await this.#take(open, message, from)
         return true
       }),
     )
@@ -192,14 +192,14 @@ export class HearsayDocuments implements Extension {
       open.context = context ?? open.context
       const message = this.#message(name).createSyncMessage().writeUpdate(update).toUint8Array()
       // The others answer a fetch by asking for what they lack, and replies may have any size.
-      if (!this.#say(open.topic, withContext(message, context))) void this.#fetch(open)
+      if (!this.#publish(open.topic, withContext(message, context))) void this.#fetch(open)
     }
     const moved = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
       // Version 3 gives no origin to what came from other servers.
       if (isForeign(origin) || origin === undefined) return
       const clients = [added, updated, removed].flatMap((some) => some ?? [])
       const message = this.#message(name).createAwarenessUpdateMessage(document.awareness, clients)
-      this.#say(open.topic, message.toUint8Array())
+      this.#publish(open.topic, message.toUint8Array())
     }
     document.on('update', changed)
     document.awareness.on('update', moved)
@@ -264,7 +264,7 @@ export class HearsayDocuments implements Extension {
     gap.timer?.cancel()
     gap.timer = after(Math.max(0, gap.nextAt - performance.now()), () => {
       if (gap.missing !== '') {
-        gap.pauseMs = Math.min(2 * gap.pauseMs || GAP_MS, GAP_MS_MAX)
+        gap.pauseMs = Math.min(2 * gap.pauseMs || GAP_BACKOFF_MS, GAP_BACKOFF_MAX_MS)
         gap.nextAt = performance.now() + gap.pauseMs
       }
       void this.#fetch(open)
@@ -332,7 +332,10 @@ export class HearsayDocuments implements Extension {
     documentName: name,
     payload,
   }: beforeBroadcastStatelessPayload): Promise<void> {
-    this.#say(topicOf(this.#space, name), this.#message(name).writeBroadcastStateless(payload).toUint8Array())
+    this.#publish(
+      topicOf(this.#space, name),
+      this.#message(name).writeBroadcastStateless(payload).toUint8Array(),
+    )
   }
 
   /**
@@ -352,12 +355,12 @@ export class HearsayDocuments implements Extension {
     // Hocuspocus skips `afterStoreDocument` after an error, so an earlier store may still hold the lock.
     await this.#release(name)
     const key = nameOf(name, LOCK_BYTES_MAX)
-    const held = await this.#space.lock(key, { timeoutMs: STORE_MS }).catch(() => undefined)
+    const held = await this.#space.lock(key, { timeoutMs: STORE_TIMEOUT_MS }).catch(() => undefined)
     if (held === undefined) return
     const release = (): void => {
       if (this.#locks.get(name)?.held === held) void this.#release(name)
     }
-    this.#locks.set(name, { held, timer: after(STORE_MS, release).unref() })
+    this.#locks.set(name, { held, timer: after(STORE_TIMEOUT_MS, release).unref() })
     // Early releases of version 3 have no mutex.
     if (document.saveMutex?.isLocked()) void document.saveMutex.waitForUnlock().then(release)
   }
@@ -406,7 +409,7 @@ export class HearsayDocuments implements Extension {
   }
 
   /** Broadcasts a message. Returns false if it is too large even for parts, the broadcast queue is full, or the cluster has stopped. */
-  #say(topic: string, message: Uint8Array): boolean {
+  #publish(topic: string, message: Uint8Array): boolean {
     const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
     try {
       this.#space.broadcast(topic, bytes)

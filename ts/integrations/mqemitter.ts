@@ -11,11 +11,11 @@ import { attempt } from '../common/errors.js'
 import { isBuffer, isRecord, isString, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { Inbound } from '../messages/inbound.js'
-import type { Sent } from '../messages/router.js'
+import type { Sent } from '../messages/publisher.js'
 import type { Namespace } from '../namespace.js'
 import { broadcastParts, isPart, isTooLarge, Parts } from './common/parts.js'
 import { values } from './common/values.js'
-import { copied, hearsRetained } from './mqtt/persistence.js'
+import { copied, retainedListeners } from './mqtt/persistence.js'
 
 export { HearsayPersistence, type PersistenceOptions } from './mqtt/persistence.js'
 
@@ -77,20 +77,21 @@ export class HearsayEmitter extends Local {
     this.#space = checkedCluster(cluster).namespace(name, { codec: values })
     const inbound = new Inbound(this.#space)
     const parts = new Parts()
-    const hear = (message: Message): void => {
+    const receive = (message: Message): void => {
       if (this.#isDeep(message)) return
-      if (message.retain === true && isPayload(message.payload)) hearsRetained.get(this)?.(message as never)
+      if (message.retain === true && isPayload(message.payload))
+        retainedListeners.get(this)?.(message as never)
       super.emit(message)
     }
     this.#ends = [
       inbound.subscribe(TOPIC, tupleOf<[string, Message]>(isString, isMessage), ([from, message]) => {
-        if (from !== this.#id) hear(message)
+        if (from !== this.#id) receive(message)
       }),
       inbound.subscribe(PARTS, isPart, (part) => {
         const whole = part[0] === this.#id ? undefined : parts.add(part)
         if (whole === undefined) return
         const message = attempt(() => values.decode(whole))
-        if (inbound.accepts(message, isMessage)) hear(message)
+        if (inbound.accepts(message, isMessage)) receive(message)
       }),
     ]
   }

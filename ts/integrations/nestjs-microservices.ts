@@ -17,8 +17,9 @@ import { type AnyCluster, checkedCluster } from '../any-cluster.js'
 import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { after, performance, setImmediate, sleep, type Timer } from '../common/timers.js'
-import type { AnyOptions, RespondOptions } from '../messages/balancer.js'
+import type { AnyOptions } from '../messages/balancer.js'
 import { Inbound } from '../messages/inbound.js'
+import type { RespondOptions } from '../messages/responders.js'
 import type { Namespace } from '../namespace.js'
 import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
@@ -32,11 +33,11 @@ const EVENT = 'event '
 const NEXT = 'next'
 const END = 'end'
 /** How long a server waits for the next value before it answers without one; then the client asks again. */
-const HOLD_MS = 10_000
+const LONG_POLL_MS = 10_000
 /** The same for the first value. It is short, because a client can end an observable only after this answer. */
-const HOLD_FIRST_MS = 250
+const FIRST_POLL_MS = 250
 /** An observable is ended this long after the last answer to its client. */
-const FORGOTTEN_MS = 30_000
+const IDLE_TIMEOUT_MS = 30_000
 /** What a client hears that waits for values of such an observable. */
 const GONE = 'the service has ended this observable'
 /** Values that wait for a client at most. */
@@ -168,7 +169,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
         else this.#respond(pattern)
       }
       const ends = [
-        this.#inbound.respond(NEXT, isCount, (stream) => this.#next(stream, HOLD_MS)),
+        this.#inbound.respond(NEXT, isCount, (stream) => this.#next(stream, LONG_POLL_MS)),
         this.#inbound.subscribe(END, isCount, (stream) => this.#forget(stream)),
       ]
       this.#endStreams = () => {
@@ -204,7 +205,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   }
 
   #subscribe(pattern: string): void {
-    const hear = async ({ data, metadata }: Call, { from }: { from: string }): Promise<void> => {
+    const receive = async ({ data, metadata }: Call, { from }: { from: string }): Promise<void> => {
       this.#active++
       try {
         await this.handleEvent(pattern, { pattern, data }, new HearsayContext([pattern, from, metadata]))
@@ -214,7 +215,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
         this.#settle()
       }
     }
-    this.#ends.push(this.#inbound.subscribe(topicOf(this.#space, EVENT + pattern), isCall, hear))
+    this.#ends.push(this.#inbound.subscribe(topicOf(this.#space, EVENT + pattern), isCall, receive))
   }
 
   #respond(pattern: string): void {
@@ -228,7 +229,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
         throw error
       }
       this.#streams.set(++this.#last, outbox)
-      return this.#next(this.#last, HOLD_FIRST_MS)
+      return this.#next(this.#last, FIRST_POLL_MS)
     }
     this.#ends.push(
       this.#inbound.respond(topicOf(this.#space, MESSAGE + pattern), isCall, answer, this.#options),
@@ -263,7 +264,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       if (this.#streams.delete(stream)) this.#settle()
       return { packet }
     }
-    outbox.timer = after(FORGOTTEN_MS, () => this.#forget(stream)).unref()
+    outbox.timer = after(IDLE_TIMEOUT_MS, () => this.#forget(stream)).unref()
     return { packet, more: [this.#cluster.self.name, stream] }
   }
 
@@ -317,13 +318,13 @@ export class HearsayClient extends ClientProxy {
   /** Called by NestJS. */
   protected override publish(call: ReadPacket, callback: (packet: WritePacket) => void): () => void {
     const ending = new AbortController()
-    this.#ask(call, callback, ending.signal).catch((err) => {
+    this.#request(call, callback, ending.signal).catch((err) => {
       if (!ending.signal.aborted) callback({ err, isDisposed: true })
     })
     return () => ending.abort()
   }
 
-  async #ask(
+  async #request(
     { pattern, data, metadata }: ReadPacket,
     callback: (packet: WritePacket) => void,
     signal: AbortSignal,
@@ -347,7 +348,7 @@ export class HearsayClient extends ClientProxy {
       try {
         signal.throwIfAborted()
         reply = await this.#inbound.request(server, NEXT, stream, isReply, {
-          timeoutMs: Math.min(leftMs, 2 * HOLD_MS),
+          timeoutMs: Math.min(leftMs, 2 * LONG_POLL_MS),
           signal,
         })
       } catch (error) {

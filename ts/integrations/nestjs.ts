@@ -10,7 +10,7 @@ import type { ClosableServer } from '../operation/shutdown.js'
 import type { ClusterOptions } from '../options/options.js'
 
 /** The longest time that an application takes to close its servers. */
-const CLOSE_MS = 3_600_000
+const CLOSE_TIMEOUT_MS = 3_600_000
 
 /** Options of {@link HearsayModule}, beside those of its cluster. */
 export interface HearsayModuleOptions {
@@ -45,7 +45,7 @@ function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost): obj
         // With it, connections that are kept alive end with an answer, and not under a request.
         const http: ClosableServer | undefined = host?.httpAdapter?.getHttpServer?.()
         const server = [{ close }, ...(typeof http?.close === 'function' ? [http] : [])]
-        ended = cluster.shutdown({ server, delayMs, timeoutMs: CLOSE_MS })
+        ended = cluster.shutdown({ server, delayMs, timeoutMs: CLOSE_TIMEOUT_MS })
         // If the application has called `shutdown` itself, that one counts.
         ended.then(resolve, reject)
       })
@@ -73,7 +73,8 @@ export class HearsayModule {
     useFactory,
     delayMs = 5_000,
   }: ClusterOptionsFactory): DynamicModule {
-    const start = async (...given: unknown[]): Promise<Cluster> => Cluster.start(await useFactory(...given))
+    const start = async (...injected: unknown[]): Promise<Cluster> =>
+      Cluster.start(await useFactory(...injected))
     const leave = (cluster: Cluster, host?: HttpAdapterHost): object => leaving(cluster, delayMs, host)
     const host = { token: HttpAdapterHost, optional: true }
     return {

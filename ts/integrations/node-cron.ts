@@ -13,7 +13,7 @@ import { checkVersion } from '../common/supported.js'
 import type { Held } from '../coordination/lock.js'
 
 /** How long a run is remembered at least, so that a server whose clock is behind by less does not run the task again. */
-const REMEMBERED_MS = 3_600_000
+const CLAIM_TTL_MS = 3_600_000
 /** Characters of the time at the end of a key, with the colon before it. */
 const TIME_LENGTH = ':2026-01-31T00:00:00.000Z'.length
 
@@ -63,7 +63,7 @@ export function runCoordinator<S extends SchemaShape>(
     async shouldRun(key, ttlMs) {
       const isMember = isRunning(cluster)
       try {
-        const isMine = await runs.claim(key, { ...options, ttlMs: Math.max(ttlMs, REMEMBERED_MS) })
+        const isMine = await runs.claim(key, { ...options, ttlMs: Math.max(ttlMs, CLAIM_TTL_MS) })
         return isMine && (!noOverlap || (await lock(key)))
       } catch (error) {
         // This server leaves, and another one runs the task.

@@ -23,7 +23,7 @@ import { getOrMake } from '../common/maps.js'
 import { either, isList, oneOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { clearInterval, performance, setInterval } from '../common/timers.js'
-import type { Sent } from '../messages/router.js'
+import type { Sent } from '../messages/publisher.js'
 import { isTooLarge } from './common/parts.js'
 import { shared } from './common/shared.js'
 import { Answers } from './socket-io/answers.js'
@@ -49,13 +49,13 @@ const TOPIC_MAX = 128
 /** Prefix of the topic for what servers leave behind when they close; the topic of their namespace follows. */
 const ESTATE = 'estate '
 /** How long a server that closes waits for others to take over its sessions. */
-const ESTATE_MS = 1_000
+const HANDOVER_TIMEOUT_MS = 1_000
 /** How long packets go to all servers after a member has come: its servers may be unknown here, and may need them. */
-const UNKNOWN_MS = 2_000
+const JOIN_GRACE_MS = 2_000
 /** Packets for several rooms that are remembered of each server, to leave out copies: such a packet may come once for each room. */
 const COPIES_MAX = 10_000
 /** While requests are open: how often to look for servers that are silent. */
-const SILENCE_MS = 1_000
+const SILENCE_CHECK_INTERVAL_MS = 1_000
 /** Clients that a part of an answer describes at most. */
 const SOCKETS_EACH = 200
 
@@ -89,7 +89,7 @@ export interface AdapterOptions {
 }
 
 /** Where another server runs. */
-interface Place {
+interface RemoteServer {
   from: string
   /** The id of its member's run. */
   run: string | undefined
@@ -132,7 +132,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #topic: string
   readonly #ends: (() => void)[]
   /** Other servers by their uid. */
-  readonly #servers = new Map<string, Place>()
+  readonly #servers = new Map<string, RemoteServer>()
   readonly #answers = new Answers()
   readonly #requestsMs: number
   readonly #silentMs: number
@@ -196,7 +196,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   async #leave(): Promise<void> {
     try {
       const sent = this.#recovery?.leave().flatMap((part) => this.#bequeath(part))
-      await sent?.at(-1)?.reached({ timeoutMs: ESTATE_MS })
+      await sent?.at(-1)?.reached({ timeoutMs: HANDOVER_TIMEOUT_MS })
     } catch (error) {
       this.#failed(error)
     }
@@ -223,22 +223,22 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** The other servers that live; a silent one may be back later. */
   #others(): string[] {
     const since = performance.now() - this.#silentMs
-    const living: string[] = []
+    const live: string[] = []
     for (const [uid, { at, from }] of this.#servers) {
-      if (at >= since || this.#hub.heardAt(from) >= since) living.push(uid)
+      if (at >= since || this.#hub.lastSeenAt(from) >= since) live.push(uid)
       else this.#answers.gone(uid)
     }
-    return living
+    return live
   }
 
-  /** While requests are open, servers that fall silent are found. */
-  #look(): void {
+  /** Detects servers that fall silent while requests are open. */
+  #watchSilence(): void {
     this.#looking ??= setInterval(() => {
       this.#others()
       if (this.#answers.size > 0) return
       clearInterval(this.#looking)
       this.#looking = undefined
-    }, SILENCE_MS).unref()
+    }, SILENCE_CHECK_INTERVAL_MS).unref()
   }
 
   override async serverCount(): Promise<number> {
@@ -256,7 +256,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         if (error) reject(error)
         else resolve(own.concat(sockets))
       })
-      this.#look()
+      this.#watchSilence()
       // Members of the last release answer in several parts only if `inParts` is there.
       const data = { opts: encoded(opts), requestId, inParts: true }
       this.publish({ type: MessageType.FETCH_SOCKETS, data })
@@ -282,7 +282,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
     const requestId = randomUUID()
     this.#answers.request(requestId, others, this.#requestsMs, (error, answers) => ack(error, answers))
-    this.#look()
+    this.#watchSilence()
     this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: packet.slice(0, -1) } })
   }
 
@@ -307,19 +307,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     ack: (answer: unknown) => void,
   ): void {
     const others = this.#others()
-    let heard = ack
+    let onAnswer = ack
     if (opts.flags?.local) {
       // Socket.IO waits for a number from each server that `serverCount` counts.
       for (const _ of others) count(0)
     } else if (others.length > 0) {
       const requestId = randomUUID()
       const flags: { timeout?: number; expectSingleResponse?: boolean } = opts.flags ?? {}
-      const asked = { answer: ack, settled: count, single: flags.expectSingleResponse === true }
-      heard = this.#answers.open(requestId, others, flags.timeout ?? 0, asked)
-      this.#look()
+      const handlers = { answer: ack, settled: count, single: flags.expectSingleResponse === true }
+      onAnswer = this.#answers.open(requestId, others, flags.timeout ?? 0, handlers)
+      this.#watchSilence()
       this.publish({ type: MessageType.BROADCAST, data: { packet, requestId, opts: encoded(opts) } })
     }
-    super.broadcastWithAck(packet, locally(opts), count, heard)
+    super.broadcastWithAck(packet, locally(opts), count, onAnswer)
   }
 
   /** How the hub introduces this adapter to other members. */
@@ -329,12 +329,12 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   /** Another member, `from`, has said that it runs the server `uid`. */
   meet(uid: string, from: string, takes: Takes): void {
-    if (uid !== this.uid) this.#place(uid, from).takes = takes
+    if (uid !== this.uid) this.#remoteServer(uid, from).takes = takes
   }
 
   /** Sends all packets to all servers for a while, as there may be some that are not known yet. */
   expect(): void {
-    this.#unknownUntil = performance.now() + UNKNOWN_MS
+    this.#unknownUntil = performance.now() + JOIN_GRACE_MS
   }
 
   /** Takes an answer that came for a server of this process, if that is this one. */
@@ -368,14 +368,14 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const none = null as never
     const wanted = wantedOf(pid, offset)
     if (wanted === undefined) return none
-    const broken = this.giveAway(wanted) ?? (await this.#fetch(wanted))
+    const broken = this.handOver(wanted) ?? (await this.#fetch(wanted))
     if (broken === undefined) return none
     if (wanted.server !== this.uid) this.#recovery?.arrive(wanted, broken)
     return this.#recovery?.restore(broken) ?? none
   }
 
   /** Gives a session to another server, to which its client has come back; undefined if it is not here. */
-  giveAway(wanted: Wanted): Broken | undefined {
+  handOver(wanted: Wanted): Broken | undefined {
     const found = this.#recovery?.take(wanted)
     if (found !== undefined || !this.#recovery?.mayHave(wanted)) return found
     // A busy server may hear of the new connection first. Only the client knows `pid`, so its old connection is over.
@@ -511,7 +511,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#forgetServer(uid)
       return
     }
-    const server = this.#place(uid, from)
+    const server = this.#remoteServer(uid, from)
     if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
       server.takes = message.takes
       if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.introduce(from, [this])
@@ -530,8 +530,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
   }
 
-  #place(uid: string, from: string): Place {
-    const begin = (): Place => ({
+  #remoteServer(uid: string, from: string): RemoteServer {
+    const begin = (): RemoteServer => ({
       from,
       run: this.#hub.idOf(from),
       at: 0,

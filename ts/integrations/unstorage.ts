@@ -27,8 +27,8 @@ import {
   toStored,
 } from './unstorage/long-keys.js'
 
-/** The lifetime of an item in a cache that was given none: a year, so that it stays until it has to make room. */
-const LASTING_MS = 31_536_000_000
+/** TTL of a cached item that has none: a year, so that it stays until it is evicted. */
+const DEFAULT_TTL_MS = 31_536_000_000
 /** The longest TTL in the shared state. */
 const TTL_MAX_MS = 31_536_000_000_000
 /** The longest key of the shared state in bytes, its namespace included, and of a cache in characters. */
@@ -36,7 +36,7 @@ const STATE_KEY_MAX = 512
 const CACHE_KEY_MAX = 1_024
 
 /** How long `clear` waits until all servers have deleted the items. */
-const CLEAR_MS = 500
+const CLEAR_TIMEOUT_MS = 500
 /** Items for which it waits at a time. */
 const TOGETHER = 200
 
@@ -114,12 +114,12 @@ interface Items {
 const toMs = (ttl: number, maxMs: number): number => Math.min(Math.ceil(ttl * 1_000), maxMs)
 
 function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
-  const { cluster: given, name = 'unstorage', quota } = options
+  const { cluster: provided, name = 'unstorage', quota } = options
   const keyBytesMax = STATE_KEY_MAX - Buffer.byteLength(`${SPACES}${name}\0`)
   const nameOf = (key: string): string => (fitsUtf8(key, keyBytesMax) ? key : shortened(key))
   const watchers = new Set<AbortController>()
   let limited: AnyCluster | undefined
-  const cluster = async (): Promise<AnyCluster> => checkedCluster(await (given ?? ownCluster()))
+  const cluster = async (): Promise<AnyCluster> => checkedCluster(await (provided ?? ownCluster()))
   const open = async (): Promise<Items> => {
     const member = await cluster()
     await untilWhole(member)
@@ -155,7 +155,7 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
       const { state } = items
       const all = keysIn(items, base).map(nameOf)
       for (const key of all) state.delete(key)
-      const end = performance.now() + CLEAR_MS
+      const end = performance.now() + CLEAR_TIMEOUT_MS
       for (let from = 0; from < all.length && performance.now() < end; from += TOGETHER) {
         await Promise.all(all.slice(from, from + TOGETHER).map((key) => spreadToAll(members, state, key)))
       }
@@ -164,7 +164,7 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
       const end = new AbortController()
       watchers.add(end)
       // The callback's errors are caught inside: this one only says that the watch was stopped.
-      tell(await open(), callback, end.signal).catch(() => {})
+      reportChanges(await open(), callback, end.signal).catch(() => {})
       return () => {
         watchers.delete(end)
         end.abort()
@@ -178,7 +178,7 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
 }
 
 /** Reports changes until the cluster stops or the signal is aborted. What the callback throws becomes an uncaught exception. */
-async function tell(
+async function reportChanges(
   { state, inbound }: Items,
   callback: Parameters<HearsayDriver['watch']>[0],
   signal: AbortSignal,
@@ -224,7 +224,7 @@ function overCache(cache: Cache<unknown>, options: DriverOptions): Omit<HearsayD
     setItem(key, value, { ttl = options.ttl } = {}) {
       const stored = nameOf(key)
       return cache.set(stored, toStored(stored, key, value), {
-        ttlMs: ttl ? toMs(ttl, LASTING_MS) : LASTING_MS,
+        ttlMs: ttl ? toMs(ttl, DEFAULT_TTL_MS) : DEFAULT_TTL_MS,
       })
     },
     removeItem: (key) => cache.delete(nameOf(key)),

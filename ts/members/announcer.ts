@@ -13,10 +13,10 @@ import { type ClusterEvent, type ClusterEvents, EVENTS, type Lagged, toClusterEv
 const EVENTS_MAX = 1_024
 
 /**
- * A silent seed is printed to stderr only if it is so for this long. When a whole service is started, the first members are alone for some
- * seconds, and no line would say that this is over. After the same time a lone member is ready.
+ * An unresponsive seed is reported on stderr only after this time. When a whole service starts, the first members are alone for a few
+ * seconds. A lone member becomes ready after the same time.
  */
-const SEED_PATIENCE_MS = 10_000
+const SEED_WARNING_DELAY_MS = 10_000
 
 /** Warnings that are printed to stderr too: without a logger nobody else would say them. */
 const PRINTED: ReadonlySet<ProblemCode> = new Set([
@@ -132,7 +132,7 @@ export class Announcer {
     const alarm = (): void => this.#log.alarm(message, remedy)
     if (code === 'seed-silent' || code === 'seed-unresolved') {
       this.#seedAlarms.get(code)?.cancel()
-      this.#seedAlarms.set(code, after(SEED_PATIENCE_MS, alarm).unref())
+      this.#seedAlarms.set(code, after(SEED_WARNING_DELAY_MS, alarm).unref())
     } else alarm()
   }
 

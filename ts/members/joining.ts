@@ -5,29 +5,27 @@ import { SEEDS_MAX, type SeedFunction, seed, seedList } from '../options/check.j
 import type { SeedFailed } from './events.js'
 
 /** While this member is alone, the pause between two calls of the seed function doubles from the first value to the second. */
-const ALONE_FIRST_MS = 1_000
-const ALONE_LAST_MS = 30_000
+const ALONE_INTERVAL_MIN_MS = 1_000
+const ALONE_INTERVAL_MAX_MS = 30_000
 /**
  * Pause between two calls while there are other members. In large clusters it is longer, so that all together make four calls a second at
  * most.
  */
-const EVERY_MS = 10_000
-const PER_MEMBER_MS = 250
-/** Least time between the end of a member and the next call of the function. */
-const SOON_MS = 1_000
+const DISCOVERY_INTERVAL_MS = 10_000
+const INTERVAL_PER_MEMBER_MS = 250
+/** Minimum time between a member's departure and the next call of the function. */
+const REDISCOVERY_DELAY_MS = 1_000
 /** If the function has not answered after this time, it is called once more. Its first answer is still used. */
-const CALL_AGAIN_MS = 60_000
-/**
- * While the function keeps failing, the event `seedFailed` comes at the first failure, and again after this time, which doubles each time.
- */
-const TELL_AGAIN_MS = 30_000
+const DISCOVERY_TIMEOUT_MS = 60_000
+/** While the function keeps failing, `seedFailed` is emitted at the first failure and again after this time, which doubles each time. */
+const REPORT_BACKOFF_MS = 30_000
 
 /** What {@link Joining} needs of its cluster. */
 export interface JoinHost {
   /**
    * Begins a join through `seeds`. The addon also goes on asking `kept`, but does not wait for them. Throws once the cluster has stopped.
    */
-  begin(seeds: string[], kept: string[]): void
+  begin(seeds: string[], retained: string[]): void
   /** Throws once the cluster is leaving or stopping. */
   check(): void
   /** Number of living members, this one included; undefined if this one does not run. */
@@ -41,8 +39,8 @@ export interface JoinHost {
   seeds: readonly string[]
 }
 
-/** How much later than it should the end of a join may be told. On a busy machine it comes late, and what has failed is told before it. */
-const PATIENCE_MS = 5_000
+/** How late the addon may report the end of a join. On a busy machine the report is delayed, and failures are reported before it. */
+const JOIN_GRACE_MS = 5_000
 
 /** Runs the joins of a member one after another, and calls the seed function if the option `seeds` is one. */
 export class Joining {
@@ -54,7 +52,7 @@ export class Joining {
   #timer: NodeJS.Timeout | undefined
   /** When the seed function is called next. */
   #due = Number.POSITIVE_INFINITY
-  #alonePause = ALONE_FIRST_MS
+  #alonePause = ALONE_INTERVAL_MIN_MS
   /** Seeds of the option `seeds`, or the latest ones that its function returned. */
   #optionSeeds: readonly string[]
   /** Seeds of the latest call of `Cluster.join`. */
@@ -71,7 +69,7 @@ export class Joining {
   #calledAt = 0
   #trouble: Omit<SeedTrouble, 'alone'> | undefined
   /** From when on another failure emits `seedFailed`, and the pause after that event. */
-  #nextReport = { at: Number.NEGATIVE_INFINITY, gap: TELL_AGAIN_MS }
+  #nextReport = { at: Number.NEGATIVE_INFINITY, gap: REPORT_BACKOFF_MS }
 
   constructor(host: JoinHost) {
     this.#host = host
@@ -94,7 +92,7 @@ export class Joining {
   async wait(): Promise<void> {
     const end = new AbortController()
     this.#waiting.push(end)
-    await sleep(this.#host.joinTimeoutMs + PATIENCE_MS, { signal: end.signal }).catch(() => {})
+    await sleep(this.#host.joinTimeoutMs + JOIN_GRACE_MS, { signal: end.signal }).catch(() => {})
     this.#waiting = this.#waiting.filter((other) => other !== end)
   }
 
@@ -117,18 +115,18 @@ export class Joining {
     this.#host.check()
     const end = this.wait()
     const unique = [...new Set(seeds)]
-    const kept = [...new Set(others)].filter((seed) => !unique.includes(seed))
+    const retained = [...new Set(others)].filter((seed) => !unique.includes(seed))
     this.#begun = true
-    this.#host.begin(unique, kept.slice(0, SEEDS_MAX - unique.length))
+    this.#host.begin(unique, retained.slice(0, SEEDS_MAX - unique.length))
     await end
     this.#host.check()
   }
 
   /**
-   * Calls the user's function and joins through the seeds that it returns. If it returns none, this member is the first of its cluster. If
-   * it fails, it is called again soon. Resolves after `joinTimeoutMs` at the latest, but an answer that comes later is still used.
+   * Calls the user's seed function and joins through the result. With no seeds, this member bootstraps the cluster. A failed call is
+   * retried soon. Resolves within `joinTimeoutMs`, but a later result is still used.
    */
-  async ask(seeds: SeedFunction): Promise<void> {
+  async discover(seeds: SeedFunction): Promise<void> {
     const { joinTimeoutMs } = this.#host
     const call = ++this.#calls
     this.#calledAt = performance.now()
@@ -193,8 +191,8 @@ export class Joining {
     if (wrong !== undefined && list.length === 0) throw wrong
     if (wrong !== undefined) this.#failed(wrong)
     else {
-      this.#nextReport = { at: Number.NEGATIVE_INFINITY, gap: TELL_AGAIN_MS }
-      this.#note(list.length === 0 ? { code: 'seeds-empty', detail: '' } : undefined)
+      this.#nextReport = { at: Number.NEGATIVE_INFINITY, gap: REPORT_BACKOFF_MS }
+      this.#setTrouble(list.length === 0 ? { code: 'seeds-empty', detail: '' } : undefined)
     }
     return list
   }
@@ -206,14 +204,14 @@ export class Joining {
     return { ...this.#trouble, alone }
   }
 
-  #note(trouble: Omit<SeedTrouble, 'alone'> | undefined): void {
+  #setTrouble(trouble: Omit<SeedTrouble, 'alone'> | undefined): void {
     const isSame = trouble?.code === this.#trouble?.code
     this.#trouble = trouble
     if (!isSame) this.#host.troubled()
   }
 
   #failed(cause: unknown): void {
-    this.#note({ code: 'seeds-failing', detail: messageOf(cause) })
+    this.#setTrouble({ code: 'seeds-failing', detail: messageOf(cause) })
     const now = performance.now()
     if (now < this.#nextReport.at) return
     this.#nextReport = { at: now + this.#nextReport.gap, gap: this.#nextReport.gap * 2 }
@@ -230,15 +228,16 @@ export class Joining {
 
   /** Calls the function soon after a member has died or left, as its successor may have another address. */
   departed(): void {
-    if (this.#seedFunction !== undefined) this.#schedule(SOON_MS + (Math.random() * this.#pause()) / 4)
+    if (this.#seedFunction !== undefined)
+      this.#schedule(REDISCOVERY_DELAY_MS + (Math.random() * this.#pause()) / 4)
   }
 
   /** Milliseconds until the next regular call of the function. */
   #pause(): number {
     const size = this.#host.size() ?? 1
     if (size === 1) return this.#alonePause
-    this.#alonePause = ALONE_FIRST_MS
-    return Math.max(EVERY_MS, size * PER_MEMBER_MS) * (0.9 + Math.random() / 5)
+    this.#alonePause = ALONE_INTERVAL_MIN_MS
+    return Math.max(DISCOVERY_INTERVAL_MS, size * INTERVAL_PER_MEMBER_MS) * (0.9 + Math.random() / 5)
   }
 
   /** Calls the function after `afterMs`, unless a call is due sooner. */
@@ -254,10 +253,11 @@ export class Joining {
     const seeds = this.#seedFunction
     const size = this.#host.size()
     if (seeds === undefined || size === undefined) return
-    const isUnderWay = this.#answered < this.#calls && performance.now() < this.#calledAt + CALL_AGAIN_MS
+    const isUnderWay =
+      this.#answered < this.#calls && performance.now() < this.#calledAt + DISCOVERY_TIMEOUT_MS
     // This throws only if the cluster stops meanwhile.
-    if (!isUnderWay) await this.ask(seeds).catch(() => {})
-    if (size === 1) this.#alonePause = Math.min(this.#alonePause * 2, ALONE_LAST_MS)
+    if (!isUnderWay) await this.discover(seeds).catch(() => {})
+    if (size === 1) this.#alonePause = Math.min(this.#alonePause * 2, ALONE_INTERVAL_MAX_MS)
     this.#due = Number.POSITIVE_INFINITY
     if (this.#seedFunction !== undefined) this.#schedule(this.#pause())
   }

@@ -3,7 +3,7 @@ import type { Log } from '../common/log.js'
 import { after } from '../common/timers.js'
 
 /** Processes that start together can be separate clusters for a moment. They have merged within this time. */
-const MERGE_MS = 5_000
+const MERGE_GRACE_MS = 5_000
 
 /** Writes the events of the addon that concern only the log. Ignores all others. `isApart`: no live member has this address. */
 export function logEvent(log: Log, event: NativeEvent, isApart: (address: string) => boolean): void {
@@ -11,7 +11,7 @@ export function logEvent(log: Log, event: NativeEvent, isApart: (address: string
     case 'otherCluster': {
       const { address, member } = event
       const text = 'a member of another cluster is at this address: kept apart'
-      after(MERGE_MS, () => isApart(address) && log.write('warn', { address, member }, text)).unref()
+      after(MERGE_GRACE_MS, () => isApart(address) && log.write('warn', { address, member }, text)).unref()
       break
     }
     case 'writesUnconfirmed': {

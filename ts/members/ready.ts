@@ -1,8 +1,8 @@
 import { type Deferred, deferred, HearsayError, untilAborted } from '../common/errors.js'
 import { after, clearInterval, setInterval } from '../common/timers.js'
 
-/** How often waits check their goal. Most goals are reached by an event, but none tells that a member is ready again after it was not. */
-const CHECK_MS = 250
+/** How often waits check their condition. Events cover most changes, but none reports that a member is ready again. */
+const POLL_INTERVAL_MS = 250
 
 /** What {@link Waiters} need of their cluster. */
 export interface WaitHost {
@@ -49,7 +49,7 @@ export class Waiters {
     const timer = after(goal.timeoutMs, () => {
       waiter.reject(new HearsayError('ERR_HEARSAY_TIMEOUT', this.#missing(goal)))
     })
-    if (this.#waiters.size === 0) this.#checks = setInterval(() => this.check(), CHECK_MS).unref()
+    if (this.#waiters.size === 0) this.#checks = setInterval(() => this.check(), POLL_INTERVAL_MS).unref()
     this.#waiters.add(waiter)
     try {
       await untilAborted(waiter.promise, goal.signal)

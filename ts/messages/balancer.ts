@@ -1,6 +1,7 @@
 import type { MemberEvent } from '../addon/packed.js'
+import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { linkedTo, offAbort, onAbort } from '../common/abort.js'
-import { boolean, integer, object, oneOf } from '../common/check.js'
+import { boolean, object, oneOf } from '../common/check.js'
 import { AbortError, attempt, fromNative, HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { hasTags, type Member, tags } from '../common/member.js'
@@ -23,61 +24,51 @@ export interface AnyOptions extends WaitOptions {
   idempotent?: boolean | undefined
 }
 
-/** How many requests a responder takes. */
-export interface RespondOptions {
-  /** Requests that run at a time, 1 to 65,536; default: no limit of its own. */
-  concurrency?: number | undefined
-  /** Requests that wait while so many run, up to 65,536; more are refused at once. Default: as many as `concurrency`. */
-  queueMax?: number | undefined
-}
-
-/** How often members that were full are tried again, with more requests each time until one is refused. */
-const LOOK_MS = 20
-/** A member that has no responder, or that is gone, is not asked for a random time between these. */
-const ABSENT_MS = [200, 400] as const
+/** How often the in-flight limits of members that were busy are raised. The step doubles until a request is rejected again. */
+const RAMP_INTERVAL_MS = 20
+/** Range of the random backoff for a member that has no responder or is gone. */
+const ABSENT_BACKOFF_MS = [200, 400] as const
 /**
- * A member that has let a request run out of time, perhaps because its event loop is blocked, gets no others for so long, unless all members
- * have. Then one request tries it, and the time doubles with each that fails, up to the second value.
+ * First and longest backoff after a request to a member timed out, perhaps because its event loop is blocked. The member is skipped unless
+ * all are backing off. Afterwards one request probes it, and each failure doubles the backoff.
  */
-const SILENT_MS = [1_000, 30_000] as const
-/** The last part of the time of a request, in which it is no longer sent if it had to wait: it would hardly be answered. */
-const TOO_LATE = 0.1
-/** How old the list of members may be; most changes are events, which renew it at once. */
-const MEMBERS_MS = 200
-/** Requests that wait here for a member at most. */
+const TIMEOUT_BACKOFF_MS = [1_000, 30_000] as const
+/** A queued request is not sent in this last fraction of its timeout, because the answer would probably be too late. */
+const DEADLINE_MARGIN = 0.1
+/** Maximum age of the cached member list. Most changes also invalidate it through an event. */
+const MEMBERS_TTL_MS = 200
+/** Maximum number of queued requests. */
 const WAITING_MAX = 65_536
-/** Groups without requests that are remembered. */
+/** Idle groups are evicted above this number. */
 const GROUPS_MAX = 4_096
 
-/** Errors after which a request goes to another member, if it is certain that it has not run or if it may run again. */
-const MOVES: ReadonlySet<string> = new Set([
+/** Errors after which a request fails over to another member, if it certainly has not run or is idempotent. */
+const RETRYABLE: ReadonlySet<string> = new Set([
   'ERR_HEARSAY_BUSY',
   'ERR_HEARSAY_NO_ANSWER',
   'ERR_HEARSAY_UNKNOWN_MEMBER',
   'ERR_HEARSAY_TIMEOUT',
 ])
-/** The reason with which a request to a suspected member is aborted, to go to another one. */
-const MOVED = Symbol('moved')
+/** Abort reason of a request to a suspected member that is to be retried elsewhere. */
+const FAILOVER = Symbol('moved')
 
 const checkAny = object({ tags })
 const checkOptions = object({ timeoutMs, signal, prefer: oneOf('near'), idempotent: boolean })
-const checkRespond = object({ concurrency: integer(1, 65_536), queueMax: integer(0, 65_536) })
 
-/** Checks the options of `respond`. */
-export function checkRespondOptions(options: unknown): { concurrency?: number; queueMax?: number } {
-  return checkRespond(options ?? {}, 'respond')
-}
+/** Sends the request to one member; rejects as `request` does. */
+export type SendRequest = (
+  member: string,
+  timeoutMs: number,
+  signal: AbortSignal | undefined,
+) => Promise<unknown>
 
-/** Asks this member; rejects as `request` does. */
-export type Ask = (member: string, timeoutMs: number, signal: AbortSignal | undefined) => Promise<unknown>
-
-/** What asking any member needs of its cluster. */
-export interface GroupsHost {
+/** What {@link LoadBalancer} needs from its cluster. */
+export interface BalancerHost {
   /** The name of this member. */
   name: string
   /** All members; throws `ERR_HEARSAY_STOPPED`. */
   members(): Member[]
-  /** How many requests a member has, as far as is known here. */
+  /** The estimated number of requests at a member. */
   load(member: string): number
   /** A random number from 0 to 1. */
   random(): number
@@ -86,115 +77,126 @@ export interface GroupsHost {
 interface Candidate {
   name: string
   near: boolean
-  /** It is not asked before this time, by `performance.now()`. */
-  from: number
-  /** Requests of this group that it has, and how many it takes at most: as many as it had when it refused one. */
-  open: number
-  room: number
-  /** By how much `room` grows when the member is tried again. */
+  /** It gets no requests before this time, by `performance.now()`. */
+  availableAt: number
+  /** Number of this group's requests in flight to it. */
+  inFlight: number
+  /** Limit for `inFlight`: the number that it held when it last rejected a request. */
+  limit: number
+  /** The next increase of `limit`. */
   growth: number
-  /** How long it is passed over since a request to it has run out of time, and until when; 0: it answers. */
-  silentMs: number
-  silentUntil: number
+  /** Current backoff after timeouts, and when it expires. 0 while the member answers. */
+  backoffMs: number
+  backoffUntil: number
 }
 
-/** How a request waits for a member. */
+/** A request that needs a member. */
 interface Wait {
-  /** Its place in the order of the calls. */
-  place: number
+  /** Its position in call order. */
+  sequence: number
   near: boolean
-  until: number
+  deadline: number
   signal: AbortSignal | undefined
   mayHaveRun: boolean
 }
 
-interface Waiter extends Pick<Wait, 'place' | 'near' | 'until'> {
-  /** Ends the wait: with a member, with an error, or with undefined as its time is over. */
+interface Waiter extends Pick<Wait, 'sequence' | 'near' | 'deadline'> {
+  /** Completes the wait with a member, with an error, or with undefined on timeout. */
   settle(outcome: Candidate | Error | undefined): void
 }
 
-/** Members with the same tags that are asked about the same topic. */
+/** The members that match one tag selector, for one topic. */
 interface Group {
   tags: readonly [string, string][]
   candidates: Candidate[]
-  /** The number of the list of members from which the candidates were taken. */
-  read: number
+  /** The version of the member list that `candidates` was built from. */
+  membersVersion: number
   /**
-   * Requests that wait for a member, in the order of the calls. Those that were refused go first: each of them was called before all that
-   * have never been sent. Their refusals come in any order.
+   * Queued requests, in call order. Retries go first, because they are older than all requests in `waiting`. Rejections arrive in any
+   * order, so this list is sorted on insertion.
    */
-  refused: Waiter[]
+  retries: Waiter[]
   waiting: Set<Waiter>
   timer: ReturnType<typeof after> | undefined
-  /** Requests that wait or are under way. */
+  /** Number of queued and in-flight requests. */
   active: number
 }
 
 /**
- * Requests to any one member of a group. Of two random members the one with less work is asked. A member that is full refuses at once, and
- * the request then waits here until another one, or the same, has answered something and thus has room.
+ * Routes a request to one of the members that match a tag selector, by picking the less loaded of two random ones. A member at capacity
+ * rejects immediately; the request then queues here until some member has capacity again.
  */
-export class Groups {
-  readonly #host: GroupsHost
+export class LoadBalancer {
+  readonly #host: BalancerHost
   readonly #groups = new Map<string, Group>()
   #members: Member[] = []
-  #read = 0
-  #readAt = Number.NEGATIVE_INFINITY
+  #membersVersion = 0
+  #membersReadAt = Number.NEGATIVE_INFINITY
   #waiting = 0
   #calls = 0
-  /** By member: functions that end its requests which may run again elsewhere. They are called when the member is suspected. */
-  readonly #movable = new Map<string, Set<() => void>>()
-  /** The error of all requests that would have to wait once the cluster has ended. */
-  #ended: Error | undefined
+  /** By member: callbacks that abort its idempotent requests, so that they fail over when it is suspected. */
+  readonly #failovers = new Map<string, Set<() => void>>()
+  /** Set once the cluster has stopped; later requests reject with it. */
+  #stopError: Error | undefined
 
-  constructor(host: GroupsHost) {
+  constructor(host: BalancerHost) {
     this.#host = host
   }
 
-  /** Asks one member after the other until one takes it. */
-  async ask(who: AnyMember, topic: string, options: AnyOptions | undefined, ask: Ask): Promise<unknown> {
-    const { tags: wanted = {} } = checkAny(who, 'member')
-    const { timeoutMs = 5_000, signal, prefer, idempotent = false } = checkOptions(options ?? {}, 'request')
+  /** Tries one member after another until one accepts the request. */
+  async request(
+    selector: AnyMember,
+    topic: string,
+    options: AnyOptions | undefined,
+    send: SendRequest,
+  ): Promise<unknown> {
+    const { tags: wanted = {} } = checkAny(selector, 'member')
+    const {
+      timeoutMs = DEFAULT_TIMEOUT_MS,
+      signal,
+      prefer,
+      idempotent = false,
+    } = checkOptions(options ?? {}, 'request')
     const group = this.#group(wanted, topic)
-    const until = performance.now() + timeoutMs
+    const deadline = performance.now() + timeoutMs
     const wait: Wait = {
-      place: this.#calls++,
+      sequence: this.#calls++,
       near: prefer === 'near',
-      until: until - TOO_LATE * timeoutMs,
+      deadline: deadline - DEADLINE_MARGIN * timeoutMs,
       signal,
       mayHaveRun: false,
     }
-    let refusal: HearsayError | undefined
-    // Earlier refusals say nothing any more: no request of this group is under way.
-    if (group.active++ === 0) for (const one of group.candidates) one.room = Number.POSITIVE_INFINITY
+    let rejection: HearsayError | undefined
+    // The group was idle, so the limits from earlier rejections are stale.
+    if (group.active++ === 0) for (const one of group.candidates) one.limit = Number.POSITIVE_INFINITY
     try {
       for (;;) {
-        const member = await this.#turn(group, wait, refusal !== undefined)
-        if (member === undefined) throw nobody(group, timeoutMs, refusal, wait.mayHaveRun)
+        const member = await this.#acquireMember(group, wait, rejection !== undefined)
+        if (member === undefined) throw noMemberError(group, timeoutMs, rejection, wait.mayHaveRun)
         try {
-          const left = Math.max(1, Math.ceil(until - performance.now()))
-          const answer = await this.#attempt(member.name, left, signal, idempotent, ask)
-          member.silentMs = 0
+          const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
+          const answer = await this.#attempt(member.name, remainingMs, signal, idempotent, send)
+          member.backoffMs = 0
           return answer
         } catch (thrown) {
           if (thrown instanceof AbortError) throw thrown
           const error = fromNative(thrown)
-          if (error.code === 'ERR_HEARSAY_TIMEOUT') passOver(member)
-          if (!MOVES.has(error.code) || (error.mayHaveRun && !idempotent)) throw error
-          if (error.code === 'ERR_HEARSAY_TIMEOUT' && performance.now() >= until) throw error
-          refusal = error
+          if (error.code === 'ERR_HEARSAY_TIMEOUT') backOff(member)
+          if (!RETRYABLE.has(error.code) || (error.mayHaveRun && !idempotent)) throw error
+          if (error.code === 'ERR_HEARSAY_TIMEOUT' && performance.now() >= deadline) throw error
+          rejection = error
           wait.mayHaveRun ||= error.mayHaveRun
           if (error.code === 'ERR_HEARSAY_BUSY') {
-            member.room = member.open - 1
+            member.limit = member.inFlight - 1
             member.growth = 1
-            this.#lookLater(group)
+            this.#scheduleRamp(group)
           } else {
-            const [least, most] = ABSENT_MS
-            member.from = performance.now() + least + this.#host.random() * (most - least)
+            const [least, most] = ABSENT_BACKOFF_MS
+            member.availableAt = performance.now() + least + this.#host.random() * (most - least)
           }
         } finally {
-          member.open--
-          this.#serve(group)
+          member.inFlight--
+          this.#dispatchQueued(group)
         }
       }
     } finally {
@@ -207,21 +209,21 @@ export class Groups {
     timeoutMs: number,
     signal: AbortSignal | undefined,
     idempotent: boolean,
-    ask: Ask,
+    send: SendRequest,
   ): Promise<unknown> {
-    if (!idempotent) return ask(member, timeoutMs, signal)
-    const { ending, unlink } = linkedTo(signal)
-    const move = (): void => ending.abort(MOVED)
-    const movable = getOrMake(this.#movable, member, () => new Set()).add(move)
+    if (!idempotent) return send(member, timeoutMs, signal)
+    const { controller, unlink } = linkedTo(signal)
+    const failOver = (): void => controller.abort(FAILOVER)
+    const failovers = getOrMake(this.#failovers, member, () => new Set()).add(failOver)
     try {
-      return await ask(member, timeoutMs, ending.signal)
+      return await send(member, timeoutMs, controller.signal)
     } catch (error) {
-      if (ending.signal.reason !== MOVED) throw error
+      if (controller.signal.reason !== FAILOVER) throw error
       throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', `${member} is suspected`, { mayHaveRun: true })
     } finally {
       unlink()
-      movable.delete(move)
-      if (movable.size === 0) this.#movable.delete(member)
+      failovers.delete(failOver)
+      if (failovers.size === 0) this.#failovers.delete(member)
     }
   }
 
@@ -235,8 +237,8 @@ export class Groups {
       return {
         tags: sorted,
         candidates: [],
-        read: -1,
-        refused: [],
+        membersVersion: -1,
+        retries: [],
         waiting: new Set(),
         timer: undefined,
         active: 0,
@@ -244,49 +246,51 @@ export class Groups {
     })
   }
 
-  /** Candidates of the present list of members. */
+  /** The group's candidates, rebuilt if the member list has changed. */
   #candidates(group: Group, now: number): readonly Candidate[] {
-    if (now > this.#readAt + MEMBERS_MS) {
-      this.#readAt = now
-      this.#read++
-      // Without an answer the member has stopped, and `end` follows.
+    if (now > this.#membersReadAt + MEMBERS_TTL_MS) {
+      this.#membersReadAt = now
+      this.#membersVersion++
+      // The call fails only if this member has stopped, and then `end` follows.
       this.#members = attempt(() => this.#host.members()) ?? this.#members
     }
-    if (group.read === this.#read) return group.candidates
+    if (group.membersVersion === this.#membersVersion) return group.candidates
     const zone = this.#members.find(({ name }) => name === this.#host.name)?.zone
     const known = new Map(group.candidates.map((candidate) => [candidate.name, candidate]))
     const wanted = Object.fromEntries(group.tags)
     group.candidates = this.#members
       .filter((member) => member.liveness === 'alive' && hasTags(member, wanted))
-      .map(({ name, zone: its }) => {
+      .map(({ name, zone: memberZone }) => {
         const candidate = known.get(name) ?? {
           name,
           near: false,
-          from: 0,
-          open: 0,
-          room: Number.POSITIVE_INFINITY,
+          availableAt: 0,
+          inFlight: 0,
+          limit: Number.POSITIVE_INFINITY,
           growth: 1,
-          silentMs: 0,
-          silentUntil: 0,
+          backoffMs: 0,
+          backoffUntil: 0,
         }
-        candidate.near = its === zone
+        candidate.near = memberZone === zone
         return candidate
       })
-    group.read = this.#read
+    group.membersVersion = this.#membersVersion
     return group.candidates
   }
 
-  /** Of two random members that have room the one with less work. */
+  /** Picks the less loaded of two random members with free capacity. */
   #pick(group: Group, near: boolean): Candidate | undefined {
     const now = performance.now()
-    let free = this.#candidates(group, now).filter(({ from, open, room }) => from <= now && open < room)
-    const answering = free.filter(({ silentMs, silentUntil }) => silentMs === 0 || silentUntil <= now)
-    if (answering.length > 0) free = answering
-    const around = near ? free.filter((candidate) => candidate.near) : []
-    if (around.length > 0) free = around
+    let free = this.#candidates(group, now).filter(
+      ({ availableAt, inFlight, limit }) => availableAt <= now && inFlight < limit,
+    )
+    const responsive = free.filter(({ backoffMs, backoffUntil }) => backoffMs === 0 || backoffUntil <= now)
+    if (responsive.length > 0) free = responsive
+    const sameZone = near ? free.filter((candidate) => candidate.near) : []
+    if (sameZone.length > 0) free = sameZone
     const picked = this.#lessBusy(free)
-    // Only this request tries it.
-    if (picked !== undefined && picked.silentMs > 0) picked.silentUntil = now + picked.silentMs
+    // Only this request probes it.
+    if (picked !== undefined && picked.backoffMs > 0) picked.backoffUntil = now + picked.backoffMs
     return picked
   }
 
@@ -299,26 +303,26 @@ export class Groups {
     return this.#host.load(other.name) < this.#host.load(one.name) ? other : one
   }
 
-  /** The member that this request goes to when it is its turn; undefined if its time is over before. */
-  #turn(
+  /** Reserves a member for the request, queueing if none has capacity. The result is undefined if the deadline passes first. */
+  #acquireMember(
     group: Group,
-    { place, near, until, signal, mayHaveRun }: Wait,
-    isRefused: boolean,
+    { sequence, near, deadline, signal, mayHaveRun }: Wait,
+    isRetry: boolean,
   ): Promise<Candidate | undefined> | Candidate | undefined {
     if (signal?.aborted) throw new AbortError(signal.reason, mayHaveRun)
-    if (this.#ended !== undefined) throw this.#ended
-    const [first] = group.refused
-    const isFirst = isRefused
-      ? first === undefined || place < first.place
+    if (this.#stopError !== undefined) throw this.#stopError
+    const [first] = group.retries
+    const isFirst = isRetry
+      ? first === undefined || sequence < first.sequence
       : first === undefined && group.waiting.size === 0
-    // A request that was refused is not sent again when no answer could be in time.
-    const isLate = isRefused && performance.now() >= until
+    // A rejected request is not retried if its answer would be too late.
+    const isLate = isRetry && performance.now() >= deadline
     const member = isFirst && !isLate ? this.#pick(group, near) : undefined
     if (member !== undefined) {
-      member.open++
+      member.inFlight++
       return member
     }
-    if (performance.now() >= until) return undefined
+    if (performance.now() >= deadline) return undefined
     if (this.#waiting >= WAITING_MAX) {
       const message = `too many requests wait for a member: at most ${WAITING_MAX}`
       throw new HearsayError('ERR_HEARSAY_BUSY', message, { mayHaveRun })
@@ -327,147 +331,100 @@ export class Groups {
       this.#waiting++
       const settle = (outcome: Candidate | Error | undefined): void => {
         this.#waiting--
-        if (isRefused) group.refused.splice(placeIn(group.refused, place), 1)
+        if (isRetry) group.retries.splice(indexOf(group.retries, sequence), 1)
         else group.waiting.delete(waiter)
         timer.cancel()
         offAbort(signal, abort)
         if (outcome instanceof Error) reject(outcome)
         else resolve(outcome)
       }
-      const waiter: Waiter = { place, near, until, settle }
+      const waiter: Waiter = { sequence, near, deadline, settle }
       const abort = (): void => settle(new AbortError(signal?.reason, mayHaveRun))
-      const timer = after(Math.max(0, until - performance.now()), () => settle(undefined))
+      const timer = after(Math.max(0, deadline - performance.now()), () => settle(undefined))
       onAbort(signal, abort)
-      if (isRefused) group.refused.splice(placeIn(group.refused, place), 0, waiter)
+      if (isRetry) group.retries.splice(indexOf(group.retries, sequence), 0, waiter)
       else group.waiting.add(waiter)
-      this.#lookLater(group)
+      this.#scheduleRamp(group)
     })
   }
 
-  /** Sends what waits, in order, as long as members have room. */
-  #serve(group: Group): void {
+  /** Assigns members to queued requests, in order, while there is capacity. */
+  #dispatchQueued(group: Group): void {
     for (;;) {
-      const [next] = group.refused.length > 0 ? group.refused : group.waiting
+      const [next] = group.retries.length > 0 ? group.retries : group.waiting
       if (next === undefined) return
-      if (performance.now() >= next.until) {
+      if (performance.now() >= next.deadline) {
         // The event loop was busy, so its timer is late.
         next.settle(undefined)
         continue
       }
       const member = this.#pick(group, next.near)
       if (member === undefined) return
-      member.open++
+      member.inFlight++
       next.settle(member)
     }
   }
 
-  #lookLater(group: Group): void {
-    group.timer ??= after(LOOK_MS, () => {
+  #scheduleRamp(group: Group): void {
+    group.timer ??= after(RAMP_INTERVAL_MS, () => {
       group.timer = undefined
       for (const candidate of group.candidates) {
-        candidate.room += candidate.growth
+        candidate.limit += candidate.growth
         candidate.growth *= 2
       }
-      this.#serve(group)
-      // Also if nothing waits, as when others have room: a member that was full once would else get nothing until the group has a pause.
-      const isLimited = group.active > 0 && group.candidates.some(({ room }) => room < WAITING_MAX)
-      if (isLimited || group.refused.length + group.waiting.size > 0) this.#lookLater(group)
+      this.#dispatchQueued(group)
+      // Keep ramping with an empty queue too, or a member that was busy once would stay limited until the group is idle.
+      const isLimited = group.active > 0 && group.candidates.some(({ limit }) => limit < WAITING_MAX)
+      if (isLimited || group.retries.length + group.waiting.size > 0) this.#scheduleRamp(group)
     }).unref()
   }
 
-  /** Takes a change of a member: its requests that may run again go elsewhere if it is suspected. */
-  notice(event: MemberEvent): void {
-    this.#readAt = Number.NEGATIVE_INFINITY
-    if (event.type !== 'memberSuspected' || this.#movable.size === 0) return
-    for (const move of this.#movable.get(event.member.name) ?? []) move()
+  /** Invalidates the member list, and fails over the idempotent requests of a suspected member. */
+  handleMemberEvent(event: MemberEvent): void {
+    this.#membersReadAt = Number.NEGATIVE_INFINITY
+    if (event.type !== 'memberSuspected' || this.#failovers.size === 0) return
+    for (const failOver of this.#failovers.get(event.member.name) ?? []) failOver()
   }
 
-  /** The cluster has ended. */
+  /** Rejects all queued requests. */
   end(error: Error): void {
-    this.#ended = error
-    for (const { refused, waiting } of this.#groups.values()) {
-      for (const { settle } of [...refused, ...waiting]) settle(error)
+    this.#stopError = error
+    for (const { retries, waiting } of this.#groups.values()) {
+      for (const { settle } of [...retries, ...waiting]) settle(error)
     }
     this.#groups.clear()
   }
 }
 
-function passOver(member: Candidate): void {
+function backOff(member: Candidate): void {
   const now = performance.now()
-  const [least, most] = SILENT_MS
-  // Requests that ran out of time together count as one.
-  if (member.silentMs === 0 || member.silentUntil <= now)
-    member.silentMs = Math.min(member.silentMs * 2 || least, most)
-  member.silentUntil = now + member.silentMs
+  const [least, most] = TIMEOUT_BACKOFF_MS
+  // Requests that time out together count as one failure.
+  if (member.backoffMs === 0 || member.backoffUntil <= now)
+    member.backoffMs = Math.min(member.backoffMs * 2 || least, most)
+  member.backoffUntil = now + member.backoffMs
 }
 
-/** Where in this sorted list the request with this place in the order of the calls is, or would be. */
-function placeIn(waiters: readonly Waiter[], place: number): number {
+/** Binary search: the index at which the waiter with this sequence number is, or belongs. */
+function indexOf(waiters: readonly Waiter[], sequence: number): number {
   let [from, to] = [0, waiters.length]
   while (from < to) {
     const middle = (from + to) >>> 1
-    if ((waiters[middle] as Waiter).place < place) from = middle + 1
+    if ((waiters[middle] as Waiter).sequence < sequence) from = middle + 1
     else to = middle
   }
   return from
 }
 
-function nobody(
+function noMemberError(
   { tags: wanted, candidates }: Group,
   timeoutMs: number,
-  refusal: HearsayError | undefined,
+  rejection: HearsayError | undefined,
   mayHaveRun: boolean,
 ): HearsayError {
   const which = wanted.length === 0 ? 'lives' : `has the tags ${wanted.map((tag) => tag.join('=')).join(' ')}`
   const why =
-    refusal?.message ?? (candidates.length === 0 ? `no member ${which}` : 'others wait for them too')
+    rejection?.message ?? (candidates.length === 0 ? `no member ${which}` : 'others wait for them too')
   const message = `no member took the request within ${timeoutMs} ms: ${why}`
-  return new HearsayError('ERR_HEARSAY_BUSY', message, { cause: refusal, mayHaveRun })
-}
-
-/** Places for requests that run, and for those that wait for one. */
-export class Places {
-  readonly #concurrency: number
-  readonly #queueMax: number
-  #running = 0
-  readonly #queue = new Set<(enters: boolean) => void>()
-  /** The first that waits comes next. A new iterator would have to walk over all that were deleted before it. */
-  readonly #next = this.#queue.values()
-
-  constructor({ concurrency = Number.POSITIVE_INFINITY, queueMax = concurrency }: RespondOptions) {
-    this.#concurrency = concurrency
-    this.#queueMax = queueMax
-  }
-
-  /** Requests that run or wait. */
-  get load(): number {
-    return this.#running + this.#queue.size
-  }
-
-  /** Takes a place, perhaps later; false: all are taken and too many wait, or the cluster has ended meanwhile. */
-  enter(): boolean | Promise<boolean> {
-    if (this.#running < this.#concurrency) {
-      this.#running++
-      return true
-    }
-    if (this.#queue.size >= this.#queueMax) return false
-    return new Promise((resolve) => this.#queue.add(resolve))
-  }
-
-  /** Gives the place to the next request that waits, or back. */
-  leave(): void {
-    const next = this.#queue.size === 0 ? undefined : this.#next.next().value
-    if (next === undefined) {
-      this.#running--
-    } else {
-      this.#queue.delete(next)
-      next(true)
-    }
-  }
-
-  /** The cluster has ended: what waits does not run any more. */
-  end(): void {
-    for (const enter of this.#queue) enter(false)
-    this.#queue.clear()
-  }
+  return new HearsayError('ERR_HEARSAY_BUSY', message, { cause: rejection, mayHaveRun })
 }

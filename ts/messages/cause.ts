@@ -24,7 +24,7 @@ export function encodeFailure(error: unknown): { plain: Buffer; detailed: Buffer
   return { plain, detailed: Buffer.concat([head, fields, plain]) }
 }
 
-/** The error of a caller whose responder threw. Its `cause` has the name and code of the thrown error, if these arrived intact. */
+/** Builds the caller's error for a responder that threw. Its `cause` has the name and code of the original, if they arrived intact. */
 export function responderError(bytes: Buffer): HearsayError {
   const isDetailed = bytes.length >= 3 && bytes[0] === MARK
   const start = isDetailed ? 3 + bytes.readUInt16LE(1) : 0

@@ -1,20 +1,20 @@
 import { HearsayError } from '../common/errors.js'
 import type { Incoming } from './envelope.js'
 
-/** What early messages may take in all, in bytes: their payloads, and {@link MESSAGE_BYTES} for each. */
+/** Capacity of the buffer: all payloads, plus {@link MESSAGE_BYTES} for each. */
 const BYTES_MAX = 16 << 20
-/** A guess at what an object with its texts takes. */
+/** Estimated memory overhead of one message. */
 const MESSAGE_BYTES = 500
-/** Topics of hearsay's own namespaces, whose subscribers are there before the others know this member. */
+/** Topics of hearsay's own namespaces. Their subscribers exist before this member joins. */
 const OWN_TOPICS = '\0hearsay/hearsay/'
 
 /**
- * Keeps the messages that come while `Cluster.start` still waits. Others see this member by then, and may greet it, but its program has
- * had no turn to subscribe.
+ * Buffers the messages that arrive before `Cluster.start` resolves. Other members can already send to this one, but the application has not
+ * had a chance to subscribe.
  */
-export class Early {
+export class StartupBuffer {
   readonly #failed: (error: HearsayError) => void
-  #kept: Incoming[] | undefined = []
+  #buffered: Incoming[] | undefined = []
   #bytes = 0
 
   /** `failed` reports that there are too many. */
@@ -22,15 +22,18 @@ export class Early {
     this.#failed = failed
   }
 
-  /** Whether a message must wait. One that has a subscriber waits only behind others, so that all keep their order. */
-  keeps(message: Incoming, isSubscribed: boolean): boolean {
-    const kept = this.#kept
-    if (kept === undefined || (isSubscribed && kept.length === 0)) return false
+  /**
+   * Takes a message that cannot be delivered yet, and returns whether it did. A message with a subscriber is held only behind others, to
+   * preserve order.
+   */
+  hold(message: Incoming, isSubscribed: boolean): boolean {
+    const buffered = this.#buffered
+    if (buffered === undefined || (isSubscribed && buffered.length === 0)) return false
     if (message.topic.startsWith(OWN_TOPICS)) return false
     const bytes = this.#bytes + message.bytes.length + (message.context?.length ?? 0) + MESSAGE_BYTES
     if (bytes <= BYTES_MAX) {
       this.#bytes = bytes
-      kept.push(message)
+      buffered.push(message)
     } else if (this.#bytes <= BYTES_MAX) {
       this.#bytes = bytes
       const text = 'more messages came while this member started than it can keep: the later ones are lost'
@@ -39,10 +42,10 @@ export class Early {
     return true
   }
 
-  /** The messages that have waited. From now on none does. */
+  /** Returns the buffered messages, and stops buffering. */
   release(): readonly Incoming[] {
-    const kept = this.#kept ?? []
-    this.#kept = undefined
-    return kept
+    const buffered = this.#buffered ?? []
+    this.#buffered = undefined
+    return buffered
   }
 }

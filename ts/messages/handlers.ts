@@ -12,18 +12,6 @@ export interface Sender {
 /** A subscriber or a responder. */
 export type Handler = (payload: unknown, sender: Sender) => unknown
 
-/** A topic, resolved against its namespace. */
-export interface Topic {
-  /** The name by which the addon knows the topic, with the prefix of its namespace. */
-  full: string
-  /** The name that the user gave. */
-  short: string
-  namespace: string | undefined
-  codec: Codec
-  /** As in the `Space` of its namespace. */
-  undecodable?: (() => boolean) | undefined
-}
-
 /** A handler as it is stored. With an `operation`, its run is traced. */
 export type BoundHandler = (
   payload: unknown,
@@ -46,7 +34,7 @@ export function checkHandler(handler: unknown): void {
   if (typeof handler !== 'function') throw wrongArgument('the handler', 'a function', handler)
 }
 
-/** As {@link decode}, but `what` is only called after a failure: to build its text takes longer than to decode a short message. */
+/** Like {@link decode}, but calls `what` only after a failure: building the description costs more than decoding a short message. */
 export function decodeNamed(
   codec: Codec,
   what: () => string,

@@ -2,9 +2,10 @@ import { codeOf, HearsayError } from '../common/errors.js'
 import { countMalformed, expectMalformed } from '../common/malformed.js'
 import type { Shape } from '../common/shapes.js'
 import type { State, WatchOptions } from '../state/state.js'
-import type { AnyMember, AnyOptions, RespondOptions } from './balancer.js'
+import type { AnyMember, AnyOptions } from './balancer.js'
+import type { Sender } from './handlers.js'
 import type { Messaging } from './messaging.js'
-import type { Sender } from './router.js'
+import type { RespondOptions } from './responders.js'
 
 /** A namespace, as far as data arrives through it. */
 type Source = Pick<Messaging, 'subscribe' | 'respond' | 'request'> & { state: State }

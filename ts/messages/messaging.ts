@@ -14,8 +14,13 @@ import type {
 } from '../common/schema.js'
 import type { WaitOptions } from '../common/wait.js'
 import type { ClusterEvents } from '../members/events.js'
-import type { AnyMember, AnyOptions, RespondOptions } from './balancer.js'
-import type { Answers, Handler, QueryOptions, Sender, Sent, Space, Topics } from './router.js'
+import type { AnyMember, AnyOptions } from './balancer.js'
+import type { Handler, Sender } from './handlers.js'
+import type { Sent } from './publisher.js'
+import type { Answers, QueryOptions } from './queries.js'
+import type { RespondOptions } from './responders.js'
+import type { MessageRouter } from './router.js'
+import type { Space } from './topic.js'
 
 /** The calls by which members talk to each other. A cluster and its namespaces have them alike. */
 export interface Messaging<S extends SchemaShape = NoSchema> {
@@ -111,13 +116,13 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
   ): () => void
 }
 
-/** @internal What carries out the calls: the {@link Topics} of a cluster, and the namespace to whose topics the calls are limited. */
+/** @internal Where the calls go: the cluster's {@link MessageRouter}, and the namespace whose topics they use. */
 export interface MessagingTarget {
-  topics: Topics
+  router: MessageRouter
   space?: Space
 }
 
-/** Adds the calls of {@link Messaging} to a class, whose constructor then takes a function that returns what carries them out. */
+/** Mixes the methods of {@link Messaging} into a class. Each one adds tracing and delegates to the router. */
 function withMessaging(Base: new () => object): new (target: () => MessagingTarget) => object {
   return class extends Base {
     readonly #target: () => MessagingTarget
@@ -129,37 +134,37 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
 
     broadcast(topic: string, payload?: unknown, options?: unknown): Sent {
       noOptions('broadcast', options)
-      const { topics, space } = this.#target()
-      if (!topics.tracing.tracesCalls) return topics.broadcast(topic, payload, space)
-      return topics.tracing.call(topics.describe('broadcast', topic, space), (context) =>
-        topics.broadcast(topic, payload, space, context),
+      const { router, space } = this.#target()
+      if (!router.tracing.tracesCalls) return router.broadcast(topic, payload, space)
+      return router.tracing.call(router.describe('broadcast', topic, space), (context) =>
+        router.broadcast(topic, payload, space, context),
       )
     }
 
     subscribe(topic: string, handler: Handler, options?: unknown): () => void {
       noOptions('subscribe', options)
-      const { topics, space } = this.#target()
-      return topics.subscribe(topic, handler, space)
+      const { router, space } = this.#target()
+      return router.subscribe(topic, handler, space)
     }
 
     async send(member: string, topic: string, payload?: unknown, options?: WaitOptions): Promise<void> {
-      const { topics, space } = this.#target()
-      if (!topics.tracing.tracesCalls) return await topics.send(member, topic, payload, options, space)
-      await topics.tracing.call(topics.describe('send', topic, space, member), (context) =>
-        topics.send(member, topic, payload, options, space, context),
+      const { router, space } = this.#target()
+      if (!router.tracing.tracesCalls) return await router.send(member, topic, payload, options, space)
+      await router.tracing.call(router.describe('send', topic, space, member), (context) =>
+        router.send(member, topic, payload, options, space, context),
       )
     }
 
     query(topic: string, payload?: unknown, options?: QueryOptions): Answers {
-      const { topics, space } = this.#target()
-      if (!topics.tracing.tracesCalls) return topics.query(topic, payload, options, space)
+      const { router, space } = this.#target()
+      if (!router.tracing.tracesCalls) return router.query(topic, payload, options, space)
       let answers: Answers | undefined
-      const call = topics.tracing.call(topics.describe('query', topic, space), (context) => {
-        const ended = deferred<void>()
+      const call = router.tracing.call(router.describe('query', topic, space), (context) => {
+        const finished = deferred<void>()
         // If the call throws, this promise is never returned.
-        ended.promise.catch(() => {})
-        answers = topics.query(topic, payload, options, space, context, ended)
-        return ended.promise
+        finished.promise.catch(() => {})
+        answers = router.query(topic, payload, options, space, context, finished)
+        return finished.promise
       })
       // The caller reads errors from the answers.
       call.catch(() => {})
@@ -172,16 +177,16 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
       payload?: unknown,
       options?: AnyOptions,
     ): Promise<unknown> {
-      const { topics, space } = this.#target()
-      if (!topics.tracing.tracesCalls) return topics.request(member, topic, payload, options, space)
-      return topics.tracing.call(topics.describe('request', topic, space, member), (context) =>
-        topics.request(member, topic, payload, options, space, context),
+      const { router, space } = this.#target()
+      if (!router.tracing.tracesCalls) return router.request(member, topic, payload, options, space)
+      return router.tracing.call(router.describe('request', topic, space, member), (context) =>
+        router.request(member, topic, payload, options, space, context),
       )
     }
 
     respond(topic: string, responder: Handler, options?: RespondOptions): () => void {
-      const { topics, space } = this.#target()
-      return topics.respond(topic, responder, options, space)
+      const { router, space } = this.#target()
+      return router.respond(topic, responder, options, space)
     }
   }
 }

@@ -1,22 +1,17 @@
-// What the caller of a request or a query makes of a reply.
+// Turns the replies to requests and queries into values or errors.
 
+import { Status } from '../addon/codes.js'
 import type { RawAnswer } from '../addon/reader.js'
 import { fromNative, HearsayError } from '../common/errors.js'
 import { responderError } from './cause.js'
-import { decodeNamed, type Topic } from './handlers.js'
-import { type Reply, Status } from './requests.js'
+import { decodeNamed } from './handlers.js'
+import type { Reply } from './requests.js'
+import type { Topic } from './topic.js'
 
-// Answers to queries have the first three statuses of {@link Status}, and these two in place of its others.
-
-/** The answer was lost or did not come in time. The same number is in `crates/addon/src/events.rs`. */
-export const QUERY_LOST = 3
-/** The member left or died before it answered. */
+/** Status of a query answer whose member left or died first. Query answers also use `QUERY_LOST`, and `ok`, `none` and `failed` of `Status`. */
 export const QUERY_GONE = 4
 
-/**
- * The text of the error by which a query learns that the queue of a responder is full. The zero keeps it apart from what a responder
- * throws.
- */
+/** The error text that signals a full responder queue to a query. The NUL distinguishes it from errors that responders throw. */
 export const QUERY_BUSY = 'too many requests run here\0'
 
 /** What one member answered to a query, or why it did not. */
@@ -24,7 +19,7 @@ export type Answer<V = unknown> =
   | { from: string; value: V; error?: undefined }
   | { from: string; error: HearsayError; value?: undefined }
 
-/** Decodes an answer. The error of a wrong one has `mayHaveRun`, as the responder has run. */
+/** Decodes an answer. A decoding error has `mayHaveRun`, because the responder has run. */
 function decodeAnswer({ codec, short }: Topic, from: string, bytes: Uint8Array): unknown {
   try {
     const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)
@@ -35,7 +30,7 @@ function decodeAnswer({ codec, short }: Topic, from: string, bytes: Uint8Array):
   }
 }
 
-/** Turns a reply into the value with which a request resolves, or throws the error with which it rejects. */
+/** Returns the value of a reply, or throws the error that its status stands for. */
 export function readReply(member: string, topic: Topic, { status, bytes }: Reply): unknown {
   const mayHaveRun = true
   switch (status) {

@@ -1,20 +1,38 @@
+import { Status } from '../addon/codes.js'
+import { integer, object } from '../common/check.js'
 import { encodePayload } from '../common/codec.js'
 import { attempt, callAddon, HearsayError, messageOf } from '../common/errors.js'
+import type { Semaphore } from '../common/semaphore.js'
 import { sleep } from '../common/timers.js'
 import type { Tracing } from '../common/tracing.js'
 import type { NativeCluster } from '../native.js'
-import type { Places } from './balancer.js'
 import { encodeFailure } from './cause.js'
 import type { Incoming } from './envelope.js'
-import { type BoundHandler, bindHandler, decodeNamed, type Handler, type Topic } from './handlers.js'
+import { type BoundHandler, bindHandler, decodeNamed, type Handler } from './handlers.js'
 import { QUERY_BUSY } from './replies.js'
-import { type Reply, Status } from './requests.js'
+import type { Reply } from './requests.js'
+import type { Topic } from './topic.js'
 
-/** A member that has just started can call before its record arrives here. An error waits for the record: so often, for so long. */
+/** A request can arrive before the member record of a caller that has just started. An error reply polls for that record. */
 const RECORD_TRIES = 25
-const RECORD_PAUSE_MS = 20
+const RECORD_POLL_INTERVAL_MS = 20
 
-/** What {@link Responders} needs of its cluster. */
+/** How many requests a responder takes. */
+export interface RespondOptions {
+  /** Requests that run at a time, 1 to 65,536; default: no limit of its own. */
+  concurrency?: number | undefined
+  /** Requests that wait while so many run, up to 65,536; more are refused at once. Default: as many as `concurrency`. */
+  queueMax?: number | undefined
+}
+
+const checkRespond = object({ concurrency: integer(1, 65_536), queueMax: integer(0, 65_536) })
+
+/** Checks the options of `respond`. */
+export function checkRespondOptions(options: unknown): { concurrency?: number; queueMax?: number } {
+  return checkRespond(options ?? {}, 'respond')
+}
+
+/** What {@link Responders} needs from its cluster. */
 export interface RespondersHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
@@ -25,17 +43,18 @@ export interface RespondersHost {
 }
 
 interface Responder extends Topic {
-  places: Places
+  /** Enforces `concurrency` and `queueMax`. */
+  semaphore: Semaphore
   responder: BoundHandler
 }
 
-/** A reply. That for an error may have the other encoding beside `bytes`. */
-interface Answered extends Reply {
+/** A reply. An error reply may carry its alternative encoding beside `bytes`; see `cause.ts`. */
+interface ResponderReply extends Reply {
   plain?: Uint8Array
   detailed?: Uint8Array
 }
 
-/** @internal The responders of this member: runs them for requests and queries, and makes their replies. */
+/** @internal The responders of this member: runs them for requests and queries, and builds their replies. */
 export class Responders {
   readonly #host: RespondersHost
   readonly #tracing: Tracing
@@ -48,7 +67,7 @@ export class Responders {
   }
 
   /** Adds the responder of a topic; returns a function that removes it. */
-  add(topic: Topic, responder: Handler, places: Places): () => void {
+  add(topic: Topic, responder: Handler, semaphore: Semaphore): () => void {
     const { full, short } = topic
     if (this.#responders.has(full)) {
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `queries of '${short}' have a responder here already`)
@@ -59,7 +78,7 @@ export class Responders {
       const answer = responder(payload, sender)
       return isThenable(answer) ? Promise.resolve(answer) : answer
     }
-    const added = { ...topic, responder: bindHandler(promising, this.#tracing), places }
+    const added = { ...topic, responder: bindHandler(promising, this.#tracing), semaphore }
     this.#responders.set(full, added)
     return () => {
       if (this.#responders.get(full) !== added) return
@@ -69,63 +88,66 @@ export class Responders {
   }
 
   /**
-   * Runs the responder of a message's topic when it has a place free. Resolves with its answer, or with why there is none. `number` is
-   * the addon's for the request or query; undefined for a request of this member.
+   * Runs the responder of a message's topic, within its concurrency limit. Never rejects: failures become the reply's status. `ticket` is
+   * the addon's handle for the request or query, and undefined for a request from this member to itself.
    */
   async run(
     message: Incoming,
     operation: 'request' | 'query',
-    number: number | undefined,
-  ): Promise<Answered> {
+    ticket: number | undefined,
+  ): Promise<ResponderReply> {
     const { from, topic, bytes } = message
     const registered = this.#responders.get(topic)
     if (registered === undefined) return { status: Status.none, bytes: Buffer.alloc(0) }
-    const { places, codec, short, namespace, responder } = registered
-    const entered = places.enter()
-    if (entered !== true && !(await entered)) {
-      return { status: Status.busy, bytes: Buffer.alloc(0), load: places.load }
+    const { semaphore, codec, short, namespace, responder } = registered
+    const acquired = semaphore.acquire()
+    if (acquired !== true && !(await acquired)) {
+      return { status: Status.busy, bytes: Buffer.alloc(0), load: semaphore.load }
     }
-    let reply: Answered
+    let reply: ResponderReply
     try {
       const payload = decodeNamed(codec, () => `the payload of '${short}'`, bytes, registered.undecodable)
       const context = this.#tracing.accept(message.context)
       const traced = this.#tracing.tracesHandlers
         ? { operation, self: this.#host.name, namespace, topic: short, peer: from }
         : undefined
-      const answered = responder(payload, { from }, traced, context)
-      // Waiting for what is there already would take a turn of the queue of promises.
-      const answer = isThenable(answered) ? await answered : answered
+      const result = responder(payload, { from }, traced, context)
+      // Awaiting a plain value would cost a microtask.
+      const answer = isThenable(result) ? await result : result
       const encoded = encodePayload(codec, `the answer to '${short}'`, answer)
       reply = { status: Status.ok, bytes: encoded, load: 0 }
     } catch (error) {
       reply = this.#failedReply(short, error)
     }
-    places.leave()
-    reply.load = places.load
+    semaphore.release()
+    reply.load = semaphore.load
     if (reply.detailed === undefined) return reply
-    const isRead = number === undefined || (await this.#readsCauses(from, number, operation === 'query'))
-    return isRead ? { ...reply, bytes: reply.detailed, plain: reply.bytes } : reply
+    const readsCauses = ticket === undefined || (await this.#readsCauses(from, ticket, operation === 'query'))
+    return readsCauses ? { ...reply, bytes: reply.detailed, plain: reply.bytes } : reply
   }
 
   /** Whether the caller understands the name and code of an error. An older version would show them as part of the message. */
-  async #readsCauses(from: string, number: number, isQuery: boolean): Promise<boolean> {
+  async #readsCauses(from: string, ticket: number, isQuery: boolean): Promise<boolean> {
     for (let tries = 0; tries < RECORD_TRIES; tries++) {
-      const reads = attempt(() => this.#host.native().readsCauses(from, number, isQuery))
+      const reads = attempt(() => this.#host.native().readsCauses(from, ticket, isQuery))
       if (reads !== null) return reads === true
-      await sleep(RECORD_PAUSE_MS, { ref: false })
+      await sleep(RECORD_POLL_INTERVAL_MS, { ref: false })
     }
     return false
   }
 
-  /** Logs what a responder threw, and makes the reply that tells the asking member. */
-  #failedReply(topic: string, error: unknown): Answered {
+  /** Logs what a responder threw, and builds the error reply. */
+  #failedReply(topic: string, error: unknown): ResponderReply {
     attempt(() => this.#host.responderFailed(topic, error))
     const { plain, detailed } = encodeFailure(error)
     return { status: Status.failed, bytes: plain, detailed }
   }
 
-  /** The addon has rejected an answer, for example as too long. The caller must not take that for a fault of its request. */
-  refusedReply(full: string, error: unknown): Reply {
+  /**
+   * Builds the reply for an answer that the addon rejected, for example as too long. The caller must not mistake that for a fault in its
+   * request.
+   */
+  unsendableReply(full: string, error: unknown): Reply {
     const topic = this.#responders.get(full)?.short ?? full
     const message = `the answer to '${topic}' cannot be sent: ${messageOf(error)}`
     return this.#failedReply(topic, new HearsayError('ERR_HEARSAY_VALUE', message, { cause: error }))
@@ -133,7 +155,7 @@ export class Responders {
 
   /** Runs the responder for a query, and sends its answer. */
   async answerQuery(query: number, message: Incoming): Promise<void> {
-    const send = ({ status, bytes, plain }: Answered): void => {
+    const send = ({ status, bytes, plain }: ResponderReply): void => {
       try {
         this.#host.native().answer(query, status, bytes)
       } catch (error) {
@@ -150,17 +172,17 @@ export class Responders {
     try {
       send(reply)
     } catch (error) {
-      // An error here only says that the member has stopped.
+      // An error here only means that the member has stopped.
       attempt(() => {
         this.#host.native()
-        send(this.refusedReply(message.topic, error))
+        send(this.unsendableReply(message.topic, error))
       })
     }
   }
 
   /** The cluster has stopped. */
   end(): void {
-    for (const { places } of this.#responders.values()) places.end()
+    for (const { semaphore } of this.#responders.values()) semaphore.end()
     this.#responders.clear()
   }
 }

@@ -1,43 +1,27 @@
 import { Socket } from 'node:net'
 import { isMainThread } from 'node:worker_threads'
+import { ANSWER, LONG, REQUEST, SAME_CONTEXT, SAME_SENDER, SAME_TOPIC, TRACED } from '../addon/codes.js'
 import { Reader } from '../addon/reader.js'
 import { attempt, throwLater } from '../common/errors.js'
 import { nextTick, setImmediate } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Incoming } from './envelope.js'
 
-/** When so many requests and answers wait in one turn, they leave before its end. */
-const TOGETHER = 16
+/** A batch of this many requests and answers is sent immediately, not at the end of the turn. */
+const BATCH_MAX = 16
 /** Size of `streamBuffer`. */
 const READ_BYTES = 256 << 10
-/** Streams are read into this buffer. Its content is used before anything else runs, so all clusters of a thread share it. */
+/** Read buffer of the streams. It is consumed synchronously, so all clusters of a thread share it. */
 let streamBuffer: Buffer | undefined
 /** The addon copies decrypted messages into this buffer, which all clusters of a thread share too. */
 const messageBuffer = Buffer.allocUnsafeSlow(64 << 10)
 
-/** Shorter messages are decoded from a common copy. Longer ones get memory of their own, which then need not be copied again. */
+/** Shorter payloads share one copy of the buffer. Longer ones get their own, which saves a later copy. */
 const SHORT_BYTES = 4 << 10
 
-// Flags of a packed message, see `crates/addon/src/inbox.rs`.
-
-/** The sender is left out, as it is that of the message before. */
-const SAME_SENDER = 1
-/** The topic is left out, as it is that of the message before. */
-const SAME_TOPIC = 2
-/** The message is a {@link RequestMessage}. */
-const REQUEST = 4
-/** The message is an {@link AnswerMessage}. */
-const ANSWER = 8
-/** The payload is left out because it is long: `takeLong` returns it, in memory of its own. */
-const LONG = 16
-/** The message has a trace context. */
-const TRACED = 32
-/** The context is left out, as it is that of the last message that had one. */
-const SAME_CONTEXT = 64
-
 /**
- * Whether Node.js reads the streams of messages itself, which saves a change of threads for each message. On Windows, in other runtimes and
- * in worker threads the addon reads them.
+ * Whether Node.js reads the message streams itself, which saves a thread switch per message. On Windows, in other runtimes and in worker
+ * threads the addon reads them.
  */
 export const READS_STREAMS: boolean =
   process.platform !== 'win32' &&
@@ -47,62 +31,63 @@ export const READS_STREAMS: boolean =
 
 /** A request of another member. */
 export interface RequestMessage extends Incoming {
-  /** The number for the answer. */
-  run: number
+  /** The addon's handle for this request, to be passed to `answerRequest`. */
+  ticket: number
 }
 
-/** The answer to a request of this member, or the news that there is none. */
+/** The outcome of a request from this member: an answer, or the reason why there is none. */
 export interface AnswerMessage {
-  /** Number of the request. */
-  number: number
-  /** One of `Status` in `request.ts`. */
+  /** The id that the addon's `request` returned. */
+  id: number
+  /** One of `Status` or `LocalStatus`. */
   status: number
-  /** Requests that the responder still has. */
+  /** Number of requests that are running or queued at the responder. */
   load: number
   bytes: Buffer
 }
 
 type Message = Incoming | RequestMessage | AnswerMessage
 
-/** What {@link Broadcasts} needs of its cluster. */
-export interface BroadcastsHost {
+/** What {@link MessageTransport} needs from its cluster. */
+export interface TransportHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   /** Name of this member. */
   name: string
   /** Handles a broadcast of a topic that this member subscribes to. Errors that handlers throw are added to `thrown`. */
-  broadcast(message: Incoming, thrown: unknown[]): void
+  onBroadcast(message: Incoming, thrown: unknown[]): void
   /** Handles a request of another member. */
-  request(message: RequestMessage): void
+  onRequest(message: RequestMessage): void
   /** Handles an answer to a request of this member. */
-  answer(message: AnswerMessage): void
+  onAnswer(message: AnswerMessage): void
 }
 
 /**
- * Sends broadcasts, and reads the streams by which members get them. Broadcasts of one turn of the event loop are sent together at its end.
+ * Moves messages between JavaScript and the addon. Outbound, it batches the messages of one event loop turn. Inbound, it reads the TCP
+ * streams and unpacks the addon's inbox.
  */
-export class Broadcasts {
-  readonly #host: BroadcastsHost
+export class MessageTransport {
+  readonly #host: TransportHost
   readonly #streams = new Set<Socket>()
-  #flushing = false
-  /** Requests and answers that have not left yet. */
-  #waiting = 0
-  /** Broadcasts of this member that its own subscribers get in the next turn of the event loop. */
-  #own: Incoming[] = []
+  #isFlushScheduled = false
+  /** Number of requests and answers in the current batch. */
+  #unflushed = 0
+  /** Broadcasts from this member that its own subscribers get in the next turn of the event loop. */
+  #local: Incoming[] = []
   /** Sender and topic of the message that was read last. */
   #from = ''
   #topic = ''
   #context = ''
-  /** How many broadcasts of this member its own subscribers have got. */
+  /** Number of broadcasts from this member that were delivered to its own subscribers. */
   ownDelivered = 0
 
-  constructor(host: BroadcastsHost) {
+  constructor(host: TransportHost) {
     this.#host = host
   }
 
   /**
-   * Broadcasts to all others and, with `isSubscribed`, to the subscribers of this member. Returns twice the number of the message, and 1
-   * more if over 4 MB wait to be sent to the slowest member. Throws what the addon throws.
+   * Broadcasts to all other members and, if `isSubscribed`, to local subscribers. Returns the sequence number times two, plus 1 if the
+   * broadcast is backlogged. Errors of the addon pass through.
    */
   publish(
     native: NativeCluster,
@@ -114,48 +99,45 @@ export class Broadcasts {
     const published = native.publish(topic, bytes, context)
     this.flushSoon()
     if (isSubscribed) {
-      if (this.#own.length === 0) setImmediate(this.#handOwn)
-      this.#own.push({ from: this.#host.name, topic, bytes: Buffer.from(bytes), context })
+      if (this.#local.length === 0) setImmediate(this.#deliverLocal)
+      this.#local.push({ from: this.#host.name, topic, bytes: Buffer.from(bytes), context })
     }
     return published
   }
 
-  /** Sends what waits at the end of this turn of the event loop. */
+  /** Sends the current batch at the end of this turn of the event loop. */
   flushSoon(): void {
-    if (this.#flushing) return
-    this.#flushing = true
+    if (this.#isFlushScheduled) return
+    this.#isFlushScheduled = true
     nextTick(this.#flush)
   }
 
-  /**
-   * As {@link flushSoon}, for a request or an answer. Of many in one turn the first ones leave before its end, so that the other member works
-   * on them meanwhile.
-   */
-  flushOne(): void {
-    if (++this.#waiting >= TOGETHER) this.#send()
+  /** Like {@link flushSoon}, for a request or an answer. A full batch is sent immediately, so that the receiver can start working on it. */
+  flushBatched(): void {
+    if (++this.#unflushed >= BATCH_MAX) this.#send()
     this.flushSoon()
   }
 
   readonly #flush = (): void => {
-    this.#flushing = false
+    this.#isFlushScheduled = false
     this.#send()
   }
 
   #send(): void {
-    this.#waiting = 0
+    this.#unflushed = 0
     attempt(() => this.#host.native().flushMessages())
   }
 
-  readonly #handOwn = (): void => {
-    const own = this.#own
-    this.#own = []
-    this.ownDelivered += own.length
-    this.#handle(own)
+  readonly #deliverLocal = (): void => {
+    const local = this.#local
+    this.#local = []
+    this.ownDelivered += local.length
+    this.#dispatch(local)
   }
 
   /** Handles the messages of streams that the addon reads itself. */
   drain(native: NativeCluster): void {
-    this.#take(native, native.drainMessages(messageBuffer))
+    this.#drainInbox(native, native.drainMessages(messageBuffer))
   }
 
   /** Reads a stream that the addon has accepted, from its file descriptor `fd`. */
@@ -165,7 +147,7 @@ export class Broadcasts {
     const callback = (length: number): boolean => {
       const used = attempt(() => native.received(stream, buffer, length, messageBuffer)) ?? Number.NaN
       if (Number.isNaN(used)) socket.destroy()
-      else this.#take(native, used)
+      else this.#drainInbox(native, used)
       return true
     }
     const options = { fd, readable: true, writable: false, onread: { buffer, callback } }
@@ -180,25 +162,25 @@ export class Broadcasts {
     socket.resume()
   }
 
-  /** Closes the streams, and drops broadcasts that this member's own subscribers have not got yet. */
+  /** Closes the streams, and drops broadcasts that local subscribers have not received yet. */
   end(): void {
     for (const socket of this.#streams) socket.destroy()
-    this.#own = []
+    this.#local = []
   }
 
-  /** Handles the messages in `messageBuffer`, and then those that the addon still has. `first`: how many bytes of the buffer are used. */
-  #take(native: NativeCluster, first: number): void {
+  /** Dispatches the messages in `messageBuffer`, of which `first` bytes are filled, and all that remain in the addon's inbox. */
+  #drainInbox(native: NativeCluster, first: number): void {
     const messages: Message[] = []
     let used = first
     while (used > 0) {
-      this.#read(native, used, messages)
+      this.#unpack(native, used, messages)
       used = messageBuffer[0] === 1 ? native.drainMessages(messageBuffer) : 0
     }
-    if (messages.length > 0) this.#handle(messages)
+    if (messages.length > 0) this.#dispatch(messages)
   }
 
-  /** Appends the messages that `crates/addon/src/inbox.rs` has packed into `messageBuffer` to `messages`. */
-  #read(native: NativeCluster, used: number, messages: Message[]): void {
+  /** Unpacks the records in `messageBuffer` into `messages`. `crates/addon/src/inbox.rs` describes the format. */
+  #unpack(native: NativeCluster, used: number, messages: Message[]): void {
     const buffer = messageBuffer
     // One copy for all short messages, because the addon writes the next ones into the same buffer.
     let copy: Buffer | undefined
@@ -218,11 +200,11 @@ export class Broadcasts {
       if ((flags & (TRACED | SAME_CONTEXT)) === TRACED) this.#context = reader.text()
       const [from, topic] = [this.#from, this.#topic]
       if ((flags & REQUEST) !== 0) {
-        const run = reader.number()
-        messages.push({ from, topic, bytes: payload(flags, end), run })
+        const ticket = reader.number()
+        messages.push({ from, topic, bytes: payload(flags, end), ticket })
       } else if ((flags & ANSWER) !== 0) {
-        const [number, status, load] = [reader.number(), reader.byte(), reader.number()]
-        messages.push({ number, status, load, bytes: payload(flags, end) })
+        const [id, status, load] = [reader.number(), reader.byte(), reader.number()]
+        messages.push({ id, status, load, bytes: payload(flags, end) })
       } else {
         const context = (flags & TRACED) === 0 ? undefined : this.#context
         messages.push({ from, topic, bytes: payload(flags, end), context })
@@ -231,13 +213,13 @@ export class Broadcasts {
     }
   }
 
-  /** Gives messages to their handlers. Errors of these become uncaught exceptions, but only after all messages have been handled. */
-  #handle(messages: readonly Message[]): void {
+  /** Calls the handlers. Their errors become uncaught exceptions, but only after all messages have been dispatched. */
+  #dispatch(messages: readonly Message[]): void {
     const thrown: unknown[] = []
     for (const message of messages) {
-      if ('number' in message) this.#host.answer(message)
-      else if ('run' in message) this.#host.request(message)
-      else this.#host.broadcast(message, thrown)
+      if ('id' in message) this.#host.onAnswer(message)
+      else if ('ticket' in message) this.#host.onRequest(message)
+      else this.#host.onBroadcast(message, thrown)
     }
     for (const error of thrown) throwLater(error)
   }

@@ -1,18 +1,18 @@
 import { nativeOf } from '../addon/natives.js'
 import { attachedTo } from '../common/attached.js'
 
-/** The longest that the end of a process waits until its member has left, and before that for what caches hand over. */
-const LEAVE_MS = 500
+/** How long an exiting process waits for its member to leave, and before that for caches to hand over. */
+const LEAVE_TIMEOUT_MS = 500
 
 /** @internal Leaves in a process that is exiting, where promises settle no more. The member works on a thread of its own. */
 export function leaveNow(cluster: object): void {
   const nothing = new Int32Array(new SharedArrayBuffer(4))
   try {
     const native = nativeOf(cluster)
-    for (const part of attachedTo(cluster)) part.handOverNow?.(LEAVE_MS)
+    for (const part of attachedTo(cluster)) part.handOverNow?.(LEAVE_TIMEOUT_MS)
     native.flushMessages()
-    native.leave(LEAVE_MS)
-    for (let waited = 0; waited < LEAVE_MS; waited += 5) {
+    native.leave(LEAVE_TIMEOUT_MS)
+    for (let waited = 0; waited < LEAVE_TIMEOUT_MS; waited += 5) {
       // This throws once the member has left.
       native.length()
       Atomics.wait(nothing, 0, 0, 5)

@@ -44,11 +44,11 @@ const check = object({ server: servers, delayMs: integer(0, 600_000), timeoutMs:
 /** With this code a WebSocket tells a client that the server ends (RFC 6455, section 7.4.1). */
 const GOING_AWAY = 1001
 
-/** How long servers may say goodbye to their WebSockets. Some wait in turn for the HTTP server, which these keep open. */
-const GOODBYE_MS = 1_000
+/** How long servers may take to close their WebSockets. Some wait for the HTTP server, which those sockets keep open. */
+const WEBSOCKET_CLOSE_TIMEOUT_MS = 1_000
 
-/** How often idle connections of a closed server are looked for. */
-const IDLE_MS = 100
+/** How often the idle connections of a closed server are dropped. */
+const IDLE_SWEEP_INTERVAL_MS = 100
 
 /** The shutdowns that have begun, by cluster. */
 const shutdowns = new WeakMap<object, Promise<void>>()
@@ -90,14 +90,14 @@ async function close(server: ClosableServer, timeoutMs: number, goodbye: Promise
     if (server instanceof NetServer) cuts.push(cutOff(server))
   }
   await new Promise<void>((resolve) => {
-    const look = (): void => {
+    const closeIdle = (): void => {
       // A request that had begun before `endKeepAlive` leaves its connection open.
       server.closeIdleConnections?.()
       if (!mayCut || !(server instanceof NetServer && endedHttp(server))) return
       mayCut = false
       cut()
     }
-    const idle = setInterval(look, IDLE_MS)
+    const idle = setInterval(closeIdle, IDLE_SWEEP_INTERVAL_MS)
     const done = (): void => {
       clearInterval(idle)
       limit.cancel()
@@ -132,7 +132,7 @@ export function shutDown(cluster: Operated, options: ShutdownOptions): Promise<v
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
     const closing = Promise.all(others.map((closable) => close(closable, timeoutMs, Promise.resolve())))
-    const goodbye = Promise.race([closing, sleep(GOODBYE_MS, { ref: false })])
+    const goodbye = Promise.race([closing, sleep(WEBSOCKET_CLOSE_TIMEOUT_MS, { ref: false })])
     await Promise.all([closing, ...http.map((closable) => close(closable, timeoutMs, goodbye))])
     await cluster.leave()
   }

@@ -173,17 +173,17 @@ const logger: Check<Logger> = (value, path) => {
   return value as Logger
 }
 
-const folder: Check<string> = (value, path) => {
+const directory: Check<string> = (value, path) => {
   if (typeof value !== 'string' || value === '' || value.includes('\0') || !value.isWellFormed())
     throw wrong(path, 'the path of a folder', value)
   return resolve(value)
 }
 
-const storageShape = object({ path: folder })
+const storageShape = object({ path: directory })
 const storage: Check<{ path: string }> = (value, path) => {
-  const { path: given } = storageShape(value, path)
-  if (given === undefined) throw wrong(`${path}.path`, 'the path of a folder', given)
-  return { path: given }
+  const { path: checked } = storageShape(value, path)
+  if (checked === undefined) throw wrong(`${path}.path`, 'the path of a folder', checked)
+  return { path: checked }
 }
 
 /** Checks the name of a phi model. */
@@ -200,7 +200,7 @@ const cluster = object(
     keys,
     profile: oneOf('local', 'lan', 'wan'),
     gossip: object({
-      // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+      // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
       mode: oneOf('push-pull', 'push', 'pull'),
       intervalMs: integer(10, 60_000),
       fanout: integer(1, 16),
@@ -208,7 +208,7 @@ const cluster = object(
       // </gossip>
     }),
     failureDetector: object({
-      // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+      // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
       model,
       threshold: above(0),
       windowSize: integer(2, 10_000),
@@ -222,13 +222,13 @@ const cluster = object(
       // </failureDetector>
     }),
     antiEntropy: object({
-      // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+      // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
       settleMs: wholeSeconds(1_000, 60_000),
       confirmMs: integer(100, 60_000),
       // </antiEntropy>
     }),
     bandwidth: object({
-      // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+      // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
       bytesPerSecondMax: integer(10_000),
       messageBytesPerSecondMax: integer(10_000),
       // </bandwidth>
@@ -236,19 +236,19 @@ const cluster = object(
     codec,
     logger,
     storage,
-    // <top> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+    // <top> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
     forgetDeadAfterMs: integer(1_000, 31_536_000_000),
     broadcastRetentionMs: integer(1_000, 3_600_000),
     joinTimeoutMs: integer(10, 600_000),
     // </top>
     locks: object({
-      // <locks> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+      // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
       blockedMaxMs: integer(1_000, 86_400_000),
       presumeDeadAfterMs: integer(10_000, 31_536_000_000),
       // </locks>
     }),
     limits: object({
-      // <limits> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+      // <limits> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
       membersMax: integer(2, 65_535),
       keyBytesMax: integer(1, 512),
       valueBytesMax: integer(1, 16_777_216),

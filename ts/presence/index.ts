@@ -16,7 +16,7 @@ import type { Presence, PresenceCluster, PresenceOptions } from './types.js'
 export type { Changes, Person, Presence, PresenceCluster, PresenceOptions, Tab } from './types.js'
 
 const check = object({ graceMs: integer(0, 86_400_000) })
-const GRACE_MS = 5_000
+const DEFAULT_GRACE_MS = 5_000
 
 const opened = new WeakMap<PresenceCluster, { presence: Presence; graceMs: number }>()
 
@@ -28,7 +28,7 @@ export function presence<M = unknown>(cluster: PresenceCluster, options: Presenc
   const { graceMs } = check(options, '')
   const held = getOrMake(opened, checkedCluster(cluster), () => {
     const space = cluster.namespace('presence', { codec: VIEWS })
-    const grace = graceMs ?? GRACE_MS
+    const grace = graceMs ?? DEFAULT_GRACE_MS
     return { presence: new ClusterPresence(cluster, space, new Clock(), grace), graceMs: grace }
   })
   if (graceMs !== undefined && graceMs !== held.graceMs) {

@@ -10,18 +10,18 @@ import type { Namespace } from '../namespace.js'
 import { checkMeta, checkText } from './check.js'
 import { Rooms, Seat } from './rooms.js'
 import type { Changes, Person, Presence, PresenceCluster, Tab } from './types.js'
-import { MESSAGE_BYTES, Message, read, type Said, type Told } from './wire.js'
+import { MESSAGE_BYTES, Message, read, type SeatUpdate, type UpdateBatch } from './wire.js'
 
 /** Shortest time between two messages to the other servers, and between two calls of a listener. */
-const BATCH_MS = 50
+const BATCH_INTERVAL_MS = 50
 /** How long a member may take to answer. */
-const ANSWER_MS = 30_000
-/** A new server does not wait longer for one that says nothing: its event loop is blocked. */
-const SILENT_MS = 5_000
-/** Time from the first lost message to the question that makes up for all that are lost meanwhile. */
-const LAGGED_MS = 1_000
-/** A member that could not answer is asked again after {@link BATCH_MS}, then after twice as long each time, up to this. */
-const RETRY_MS_MAX = 2_000
+const REQUEST_TIMEOUT_MS = 30_000
+/** How long a new server waits for a silent one, whose event loop is probably blocked. */
+const SYNC_TIMEOUT_MS = 5_000
+/** Delay from the first lost message to the resync that covers all losses until then. */
+const RESYNC_DELAY_MS = 1_000
+/** A failed request is retried after {@link BATCH_INTERVAL_MS}, with exponential backoff up to this. */
+const RETRY_DELAY_MAX_MS = 2_000
 
 /** The tabs of a person at this server. */
 class OwnSeat extends Seat {
@@ -34,7 +34,7 @@ class OwnSeat extends Seat {
     this.id = id
   }
 
-  said(): Said {
+  toUpdate(): SeatUpdate {
     const { room, id, tabs, stamp, meta } = this
     return tabs === 0 || stamp === 0 ? [room, id, tabs, 0] : [room, id, tabs, stamp, meta]
   }
@@ -56,7 +56,7 @@ interface Question {
 /** How far a member that asks has read. */
 interface Reader {
   readonly question: string
-  readonly people: IterableIterator<Said>
+  readonly people: IterableIterator<SeatUpdate>
 }
 
 const keyOf = (room: string, id: string): string => `${room.length} ${room}${id}`
@@ -87,8 +87,8 @@ export class ClusterPresence<M> implements Presence<M> {
   #reads = 0
   #timer: Timer | undefined
   #wakesAt = Number.POSITIVE_INFINITY
-  /** When the others and the listeners were told last. */
-  #toldAt = Number.NEGATIVE_INFINITY
+  /** When other servers and listeners were last notified. */
+  #publishedAt = Number.NEGATIVE_INFINITY
   #lagged: Timer | undefined
   /** Whether all members have said who is there since this one began. */
   #isReady = false
@@ -112,16 +112,16 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#me = cluster.self.name
     this.#rooms = new Rooms(graceMs)
     this.#inbound.respond('who', isAnything, (question, { from }) => this.#answer(from, question))
-    this.#inbound.subscribe('said', isAnything, (bytes, { from }) => this.#hear(from, bytes))
+    this.#inbound.subscribe('said', isAnything, (bytes, { from }) => this.#receive(from, bytes))
     const gone = ({ name, id }: Member): void => this.#gone(name, id)
     cluster.on('memberDied', gone).on('memberLeft', gone)
     cluster.on('memberJoined', ({ name, id }) => {
       this.#forgetDead(name)
-      void this.#ask(name, id)
+      void this.#sync(name, id)
     })
-    cluster.on('memberRevived', ({ name, id }) => this.#askAgain(name, id))
+    cluster.on('memberRevived', ({ name, id }) => this.#resync(name, id))
     cluster.on('lagged', ({ source }) => {
-      if (source !== 'watch') this.#lagged ??= clock.after(LAGGED_MS, () => this.#catchUp())
+      if (source !== 'watch') this.#lagged ??= clock.after(RESYNC_DELAY_MS, () => this.#catchUp())
     })
     this.ready = this.#begin()
     // Whoever does not wait for it hears of the end of the cluster elsewhere.
@@ -187,7 +187,7 @@ export class ClusterPresence<M> implements Presence<M> {
     const now = this.#clock.now()
     const isBusy = this.#unsaid.size > 0 || this.#rooms.hasChanges
     const due = isBusy ? now : (this.#rooms.nextAt ?? Number.POSITIVE_INFINITY)
-    const at = Math.max(now, due, this.#toldAt + BATCH_MS)
+    const at = Math.max(now, due, this.#publishedAt + BATCH_INTERVAL_MS)
     if (at >= this.#wakesAt) return
     this.#timer?.cancel()
     this.#wakesAt = at
@@ -196,8 +196,8 @@ export class ClusterPresence<M> implements Presence<M> {
 
   #turn(): void {
     this.#wakesAt = Number.POSITIVE_INFINITY
-    this.#toldAt = this.#clock.now()
-    this.#say()
+    this.#publishedAt = this.#clock.now()
+    this.#publish()
     if (this.#hasEnded) return
     this.#rooms.expire(this.#clock.now())
     for (const { watch, changes } of this.#rooms.takeChanges()) {
@@ -212,15 +212,15 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#wake()
   }
 
-  /** Tells the other servers what they do not know yet. */
-  #say(): void {
+  /** Broadcasts the pending local changes. */
+  #publish(): void {
     while (this.#unsaid.size > 0) {
       const seats: OwnSeat[] = []
       try {
         const message = new Message(this.#cluster.self.id, this.#bytesMax)
         for (const seat of this.#unsaid) {
           if (message.isFull) break
-          message.add(seat.said())
+          message.add(seat.toUpdate())
           seats.push(seat)
         }
         this.#space.broadcast('said', message.bytes())
@@ -245,23 +245,23 @@ export class ClusterPresence<M> implements Presence<M> {
     process.emitWarning(text, 'HearsayWarning')
   }
 
-  #hear(from: string, bytes: unknown): void {
+  #receive(from: string, bytes: unknown): void {
     if (from === this.#me) return
-    const told = this.#read(bytes)
+    const updates = this.#read(bytes)
     // A message outlives its sender, and may come from an earlier run.
-    if (told === undefined || !this.#accept(from, told.run)) return
+    if (updates === undefined || !this.#accept(from, updates.run)) return
     const since = this.#questions.get(from)?.since
-    for (const [room, id, tabs, stamp, meta] of told.said) {
+    for (const [room, id, tabs, stamp, meta] of updates.said) {
       since?.add(keyOf(room, id))
       this.#rooms.put(this.#clock.now(), room, id, new Seat(from, tabs, stamp, meta))
     }
     this.#wake()
   }
 
-  #read(bytes: unknown): Told | undefined {
-    const told = read(bytes)
-    if (told === undefined) this.#inbound.drop()
-    return told
+  #read(bytes: unknown): UpdateBatch | undefined {
+    const updates = read(bytes)
+    if (updates === undefined) this.#inbound.drop()
+    return updates
   }
 
   /** Whether this run of a member lives here. What an earlier one has said goes. */
@@ -298,30 +298,30 @@ export class ClusterPresence<M> implements Presence<M> {
 
   async #begin(): Promise<void> {
     await untilReady(this.#cluster)
-    await Promise.all(this.#cluster.members().map(({ name, id }) => this.#hasSaid(name, id)))
+    await Promise.all(this.#cluster.members().map(({ name, id }) => this.#untilSynced(name, id)))
     // Throws if the cluster has ended meanwhile.
     this.#cluster.members()
     this.#isReady = true
   }
 
-  /** Resolves when a member has said who is there, is gone or has been silent for a while. */
-  async #hasSaid(name: string, run: string): Promise<void> {
-    const answered = this.#ask(name, run).then(() => true)
+  /** Resolves when a member has sent its presence list, is gone or has timed out. */
+  async #untilSynced(name: string, run: string): Promise<void> {
+    const answered = this.#sync(name, run).then(() => true)
     const question = this.#questions.get(name)
     let parts: number | undefined
     do parts = question?.parts
-    while ((await this.#clock.within(answered, SILENT_MS)) === undefined && question?.parts !== parts)
+    while ((await this.#clock.within(answered, SYNC_TIMEOUT_MS)) === undefined && question?.parts !== parts)
   }
 
   /** Makes up for messages and events that were lost. */
   #catchUp(): void {
     this.#lagged = undefined
     for (const [name, run] of this.#runs) if (this.#lives(name) !== run) this.#gone(name, run)
-    for (const { name, id } of attempt(() => this.#cluster.members()) ?? []) this.#askAgain(name, id)
+    for (const { name, id } of attempt(() => this.#cluster.members()) ?? []) this.#resync(name, id)
   }
 
-  /** Asks a member for all its people, unless this run of it was asked before. Resolves when it has answered or is gone. */
-  #ask(name: string, run: string): Promise<void> {
+  /** Fetches a member's whole presence list, once per process instance. Resolves when it has answered or is gone. */
+  #sync(name: string, run: string): Promise<void> {
     if (name === this.#me) return Promise.resolve()
     const known = this.#questions.get(name)
     if (known?.run === run) return known.answered
@@ -337,18 +337,18 @@ export class ClusterPresence<M> implements Presence<M> {
     return question.answered
   }
 
-  /** Asks a member of which messages were lost. A question that is under way comes to its end first: under load it never would otherwise. */
-  #askAgain(name: string, run: string): void {
+  /** Fetches the list again after lost messages. A fetch in flight finishes first: under load it otherwise never would. */
+  #resync(name: string, run: string): void {
     const known = this.#questions.get(name)
     if (known?.run === run && known.since !== undefined) known.isOutdated = true
     else {
       this.#questions.delete(name)
-      void this.#ask(name, run)
+      void this.#sync(name, run)
     }
   }
 
   async #untilAnswered(name: string, question: Question): Promise<void> {
-    let retryMs = BATCH_MS
+    let retryMs = BATCH_INTERVAL_MS
     while (this.#questions.get(name) === question) {
       question.since = new Set()
       question.isOutdated = false
@@ -359,7 +359,7 @@ export class ClusterPresence<M> implements Presence<M> {
         if (codeOf(error) === 'ERR_HEARSAY_STOPPED') break
         // It was late or busy.
         await this.#clock.pause(retryMs)
-        retryMs = Math.min(2 * retryMs, RETRY_MS_MAX)
+        retryMs = Math.min(2 * retryMs, RETRY_DELAY_MAX_MS)
         if (this.#lives(name) !== question.run && this.#questions.get(name) === question)
           this.#questions.delete(name)
       }
@@ -369,17 +369,17 @@ export class ClusterPresence<M> implements Presence<M> {
 
   /** Takes the whole list of a member in place of what was known of its people. */
   async #readList(name: string, question: Question, since: ReadonlySet<string>): Promise<void> {
-    const asked = Buffer.from(`${this.#cluster.self.id} ${++this.#reads}`)
+    const readId = Buffer.from(`${this.#cluster.self.id} ${++this.#reads}`)
     const named = new Set<Seat>()
     for (let more = true; more; ) {
-      const answer = await this.#part(name, asked)
+      const answer = await this.#part(name, readId)
       // It is gone, or another run has taken its place.
       if (this.#questions.get(name) !== question) return
       question.parts++
-      const told = answer === undefined ? undefined : this.#read(answer)
-      if (told === undefined || !this.#accept(name, told.run)) break
+      const updates = answer === undefined ? undefined : this.#read(answer)
+      if (updates === undefined || !this.#accept(name, updates.run)) break
       const now = this.#clock.now()
-      for (const [room, id, tabs, stamp, meta, leftMs] of told.said) {
+      for (const [room, id, tabs, stamp, meta, leftMs] of updates.said) {
         if (since.size > 0 && since.has(keyOf(room, id))) continue
         if (leftMs !== undefined) {
           // Later this server knows by itself whose tabs have closed.
@@ -391,7 +391,7 @@ export class ClusterPresence<M> implements Presence<M> {
         named.add(seat)
         this.#rooms.put(now, room, id, seat)
       }
-      more = told.more
+      more = updates.more
     }
     if (this.#runs.has(name)) {
       const stays = (room: string, id: string, seat: Seat): boolean =>
@@ -402,9 +402,9 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /** The next part of the list of a member; undefined if it has no presence, and so no people. */
-  async #part(name: string, asked: Uint8Array): Promise<unknown> {
+  async #part(name: string, readId: Uint8Array): Promise<unknown> {
     try {
-      return await this.#space.request(name, 'who', asked, { timeoutMs: ANSWER_MS })
+      return await this.#space.request(name, 'who', readId, { timeoutMs: REQUEST_TIMEOUT_MS })
     } catch (error) {
       if (codeOf(error) === 'ERR_HEARSAY_NO_ANSWER') return undefined
       throw error
@@ -412,8 +412,8 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /** The people at this server, and those who have just closed their last tab: a new server would show them as gone. */
-  *#people(): Generator<Said> {
-    for (const seat of this.#own) yield seat.said()
+  *#people(): Generator<SeatUpdate> {
+    for (const seat of this.#own) yield seat.toUpdate()
     for (const { room, id, seat, leftMs } of this.#rooms.awaited(this.#clock.now()))
       yield [room, id, 0, seat.stamp, seat.meta, Math.ceil(leftMs)]
   }
@@ -423,8 +423,8 @@ export class ClusterPresence<M> implements Presence<M> {
    * when it is overtaken by a late one: then the member gets some people twice, but never misses any. Whoever comes or goes meanwhile is told
    * of by `said`.
    */
-  #answer(from: string, asked: unknown): Uint8Array {
-    const question = Buffer.from(asked as Uint8Array).toString()
+  #answer(from: string, payload: unknown): Uint8Array {
+    const question = Buffer.from(payload as Uint8Array).toString()
     const known = this.#readers.get(from)
     const reader = known?.question === question ? known : { question, people: this.#people() }
     const message = new Message(this.#cluster.self.id, this.#bytesMax)

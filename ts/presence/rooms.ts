@@ -110,17 +110,17 @@ export class Rooms<M> {
   }
 
   list(room: string): Person<M>[] {
-    this.#noteRead(room)
+    this.#markRead(room)
     return Array.from(this.#rooms.get(room) ?? [], ([id, seat]) => exported(toPerson<M>(id, seat)))
   }
 
   get(room: string, id: string): Person<M> | undefined {
-    this.#noteRead(room)
+    this.#markRead(room)
     const person = this.#get(room, id)
     return person && exported(person)
   }
 
-  #noteRead(room: string): void {
+  #markRead(room: string): void {
     if (this.#watches.has(room)) this.#reads.set(room, (this.#reads.get(room) ?? 0) + 1)
   }
 
@@ -256,9 +256,9 @@ export class Rooms<M> {
 
   /** What the listeners have not heard yet. */
   takeChanges(): { watch: Watch<M>; changes: Changes<M> }[] {
-    const told = Array.from(this.#changed, (watch) => ({ watch, changes: this.#compare(watch) }))
-    for (const { watch } of told) if (watch.before.size === 0) this.#changed.delete(watch)
-    return told.filter(
+    const changed = Array.from(this.#changed, (watch) => ({ watch, changes: this.#compare(watch) }))
+    for (const { watch } of changed) if (watch.before.size === 0) this.#changed.delete(watch)
+    return changed.filter(
       ({ changes: { joined, updated, left } }) => joined.length + updated.length + left.length > 0,
     )
   }
@@ -300,10 +300,10 @@ export class Rooms<M> {
 
 /** The seats from `first` on but for that of one server, and the one that an absent person leaves. */
 function without(first: Seat, at: string): Seat | undefined {
-  let kept: Seat | undefined = first
-  while (kept !== undefined && (kept.at === at || kept.tabs === 0)) kept = kept.next
-  for (let seat = kept; seat !== undefined; seat = seat.next) {
+  let head: Seat | undefined = first
+  while (head !== undefined && (head.at === at || head.tabs === 0)) head = head.next
+  for (let seat = head; seat !== undefined; seat = seat.next) {
     while (seat.next !== undefined && seat.next.at === at) seat.next = seat.next.next
   }
-  return kept
+  return head
 }

@@ -1,10 +1,10 @@
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 
 /**
- * What a server says of one person in one room: always the whole truth about its own tabs, so a repetition does no harm. With `leftMs` it is
- * about a person without tabs anywhere, who may still come back for so long.
+ * One server's complete state for one person in one room, so applying it twice is harmless. With `leftMs`, the person has no tabs anywhere
+ * and may still return within that time.
  */
-export type Said = [
+export type SeatUpdate = [
   room: string,
   id: string,
   tabs: number,
@@ -13,15 +13,15 @@ export type Said = [
   leftMs?: number | undefined,
 ]
 
-/** Things that a server says together, and the id of the run that says them. */
-export interface Told {
+/** Updates that a server sends together, with the id of its process instance. */
+export interface UpdateBatch {
   run: string
-  said: Said[]
+  said: SeatUpdate[]
   /** Whether more follows; only in answers. */
   more: boolean
 }
 
-/** A message is full when it has so many bytes. `limits.valueBytesMax` has to allow it and one {@link Said} more, which has up to some 5,000. */
+/** A message is full when it has so many bytes. `limits.valueBytesMax` has to allow it and one {@link SeatUpdate} more, which has up to some 5,000. */
 export const MESSAGE_BYTES = 30_000
 
 /** Longest text that is unpacked: more than any message has. */
@@ -43,8 +43,8 @@ export class Message {
     return this.#bytes >= this.#bytesMax
   }
 
-  add(said: Said): void {
-    const text = `${this.#text === '' ? '' : ','}${JSON.stringify(said)}`
+  add(update: SeatUpdate): void {
+    const text = `${this.#text === '' ? '' : ','}${JSON.stringify(update)}`
     this.#text += text
     this.#bytes += Buffer.byteLength(text)
   }
@@ -66,7 +66,7 @@ function isShallow(value: unknown, depth: number): boolean {
   return depth > 0 && Object.values(value).every((field) => isShallow(field, depth - 1))
 }
 
-function isSaid(value: unknown): value is Said {
+function isSeatUpdate(value: unknown): value is SeatUpdate {
   if (!Array.isArray(value)) return false
   const [room, id, tabs, stamp, meta, leftMs = 0] = value
   return (
@@ -80,12 +80,12 @@ function isSaid(value: unknown): value is Said {
 }
 
 /** Reads a message; undefined if it is none that this release knows. */
-export function read(bytes: unknown): Told | undefined {
+export function read(bytes: unknown): UpdateBatch | undefined {
   try {
     const text = inflateRawSync(bytes as Uint8Array, { maxOutputLength: TEXT_BYTES_MAX }).toString()
-    const told = JSON.parse(text)
-    const isWhole = isText(told?.run) && Array.isArray(told.said) && told.said.every(isSaid)
-    return isWhole ? { run: told.run, said: told.said, more: told.more === true } : undefined
+    const batch = JSON.parse(text)
+    const isWhole = isText(batch?.run) && Array.isArray(batch.said) && batch.said.every(isSeatUpdate)
+    return isWhole ? { run: batch.run, said: batch.said, more: batch.more === true } : undefined
   } catch {
     return undefined
   }

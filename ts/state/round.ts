@@ -93,14 +93,14 @@ export class Round {
 
   /** Throws `ERR_HEARSAY_LOCK_LOST`, and writes nothing, unless the lock of the key and `fence` are held (`U3`). */
   write({ bytes, ttlMs }: Outcome, fence: CheckedFence | undefined): void {
-    const isKept = ttlMs === 'kept'
+    const keepsTtl = ttlMs === 'kept'
     const written = this.#call((native) =>
       native.writeUpdate(
         this.#lock.request,
         this.#key,
         bytes,
-        isKept,
-        isKept ? undefined : ttlMs,
+        keepsTtl,
+        keepsTtl ? undefined : ttlMs,
         fence?.request,
       ),
     )

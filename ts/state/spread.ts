@@ -1,3 +1,4 @@
+import type { Acknowledged } from '../addon/pending.js'
 import { object, only } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { type Wait, type WaitOptions, waitShape } from '../common/wait.js'
@@ -27,7 +28,7 @@ const spreadOptions = object({ ...waitShape, others: waitShape.members, version 
 
 /** The checked options of `state.spread`. */
 export interface Spread extends Omit<Wait, 'members'> {
-  /** Undefined: all that live. */
+  /** Undefined: all live members. */
   others: number | undefined
   version?: string
 }
@@ -36,13 +37,6 @@ export interface Spread extends Omit<Wait, 'members'> {
 export function checkSpread(options: unknown, call: string): Spread {
   const { members, others = members, ...rest } = spreadOptions(options ?? {}, call)
   return { ...rest, others }
-}
-
-/** @internal How many other members have acknowledged a version, how many were to, and some live ones that have not. */
-export interface Acknowledged {
-  count: number
-  of: number
-  missing: readonly string[]
 }
 
 /** @internal The error of a `spread` that has timed out. */

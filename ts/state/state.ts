@@ -19,8 +19,9 @@ import { Stream } from '../common/stream.js'
 import type { Telemetry } from '../common/telemetry.js'
 import { type LoopOptions, signal, timeoutMs, type WaitOptions, waitShape } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
+import type { Durability } from './durability.js'
 import { type CheckedFence, type Fence, type FenceOptions, fencedOff } from './fence.js'
-import { checkSpread, type OthersOptions, type Spread, type SpreadOptions } from './spread.js'
+import { checkSpread, type OthersOptions, type SpreadOptions } from './spread.js'
 import type { CurrentValue, UpdateOptions, Updates } from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
 
@@ -73,14 +74,11 @@ export interface StateHost {
   lagged(count: number): void
   /** Reports an error that no call can throw. */
   failed(error: HearsayError): void
-  /** Resolves when enough others hold a version of a key, or a newer one. Errors name the key as it was `given`. */
-  spread(key: string, given: string, options: Spread): Promise<void>
+  durability: Durability
   updates: Updates
   telemetry: Telemetry
   /** The number by which the addon knows a lock of this member; undefined for any other value. */
   requestOf(lock: unknown): number | undefined
-  /** Resolves when all that this member knows is on disk. */
-  flush(options: WaitOptions | undefined): Promise<void>
 }
 
 /** The shared state: a map of the whole cluster, read and written on the local replica. */
@@ -186,7 +184,7 @@ export class State<S extends SchemaShape = NoSchema> {
       return { value, bytes }
     }
     const run = (): Promise<unknown> =>
-      this.#host.updates.run(full, { given: key, apply, ttlMs, timeoutMs, signal, fence })
+      this.#host.updates.run(full, { shortKey: key, apply, ttlMs, timeoutMs, signal, fence })
     return (await this.#host.telemetry.trace('update', this.#host.space.slice(SPACES.length, -1), run)) as R
   }
 
@@ -264,7 +262,7 @@ export class State<S extends SchemaShape = NoSchema> {
     const full = this.#full(key)
     const checked = checkSpread(options, 'spread')
     const timeoutMs = checked.timeoutMs ?? this.#call((native) => native.detectionMs())
-    await this.#host.spread(full, key, { ...checked, timeoutMs })
+    await this.#host.durability.spread(full, key, { ...checked, timeoutMs })
   }
 
   /**
@@ -273,7 +271,7 @@ export class State<S extends SchemaShape = NoSchema> {
    * `timeoutMs` (5,000), `ERR_HEARSAY_STOPPED`, or an `AbortError`.
    */
   async flush(options?: WaitOptions): Promise<void> {
-    await this.#host.flush(options)
+    await this.#host.durability.flush(options)
   }
 
   #fence(lock: unknown): CheckedFence | undefined {
@@ -283,9 +281,9 @@ export class State<S extends SchemaShape = NoSchema> {
     throw wrongArgument('lock', 'the object that `lock` or `lead` of this member provided', lock)
   }
 
-  #call<T>(ask: (native: NativeCluster) => T): T {
+  #call<T>(call: (native: NativeCluster) => T): T {
     try {
-      return callAddon(this.#host.native(), ask)
+      return callAddon(this.#host.native(), call)
     } catch (error) {
       const { space } = this.#host
       // The addon counts the prefix, which the caller does not see.

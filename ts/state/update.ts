@@ -9,7 +9,7 @@ import type { CheckedFence, FenceOptions } from './fence.js'
 import type { Outcome, Round, Rounds } from './round.js'
 
 /** Default of `timeoutMs`. */
-const WAIT_MS = 30_000
+const DEFAULT_TIMEOUT_MS = 30_000
 /** Most calls of one member that have not settled. */
 const CALLS_MAX = 65_536
 /** Most keys that one member updates concurrently. Calls for other keys are queued. */
@@ -29,8 +29,8 @@ export type CurrentValue<S extends SchemaShape, K extends string> =
 
 /** @internal One call of `state.update`, with checked arguments. */
 export interface Update {
-  /** The key as the caller gave it, for errors. */
-  given: string
+  /** The key without its namespace prefix, for errors. */
+  shortKey: string
   /** Runs the caller's function on the encoded value. Returns its result, and that result encoded. */
   apply(bytes: Buffer | undefined): { value: unknown; bytes: Buffer | undefined }
   ttlMs: number | undefined
@@ -76,10 +76,10 @@ export class Updates {
 
   /** See `State.update`. `key` includes the prefix of its namespace. */
   run(key: string, update: Update): Promise<unknown> {
-    const { timeoutMs = WAIT_MS, signal } = update
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = update
     throwIfAborted(signal)
     if (this.#calls >= CALLS_MAX) {
-      const text = `'${update.given}' was not updated: ${CALLS_MAX} updates of this member are pending`
+      const text = `'${update.shortKey}' was not updated: ${CALLS_MAX} updates of this member are pending`
       throw new HearsayError('ERR_HEARSAY_BUSY', text)
     }
     const queue = this.#queues.get(key) ?? this.#open(key)
@@ -214,6 +214,6 @@ function failure(call: Call, error: unknown, mayHaveRun: boolean): HearsayError 
   const state = mayHaveRun
     ? 'The change may still take effect; do not repeat it unless it is idempotent'
     : 'Nothing was changed'
-  const text = `update of '${call.given}' failed: ${messageOf(error)}. ${state}.`
+  const text = `update of '${call.shortKey}' failed: ${messageOf(error)}. ${state}.`
   return new HearsayError(code, text, { cause: error, mayHaveRun })
 }

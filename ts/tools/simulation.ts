@@ -30,15 +30,15 @@ type Scenario = Pick<SimulationSettings, 'kind' | 'count' | 'bytes' | 'lastsMs' 
 const scenario: Check<Scenario> = (value, path) => {
   if (typeof value !== 'object' || value === null) throw wrong(path, 'an object with a kind', value)
   const name = kind((value as { kind?: unknown }).kind, `${path}.kind`)
-  const given = scenarios[name](value, path) as Record<string, number | undefined>
-  const { writes, broadcasts, queries, crashes, keys } = given
+  const checked = scenarios[name](value, path) as Record<string, number | undefined>
+  const { writes, broadcasts, queries, crashes, keys } = checked
   const defaultCount = { crash: 5, partition: 50 }[name as string] ?? 20
   return {
     kind: name,
     count: writes ?? broadcasts ?? queries ?? crashes ?? keys ?? defaultCount,
-    bytes: given.valueBytes ?? given.payloadBytes ?? 64,
-    lastsMs: given.withinMs ?? given.lastsMs ?? (name === 'join' ? 2_000 : 60_000),
-    share: given.share ?? 0.5,
+    bytes: checked.valueBytes ?? checked.payloadBytes ?? 64,
+    lastsMs: checked.withinMs ?? checked.lastsMs ?? (name === 'join' ? 2_000 : 60_000),
+    share: checked.share ?? 0.5,
   }
 }
 

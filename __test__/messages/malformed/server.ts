@@ -20,7 +20,7 @@ import { HearsayClient, HearsayServer } from '../../../ts/integrations/nestjs-mi
 import { eventTarget, HearsayEvents, resumableStream } from '../../../ts/integrations/pubsub.js'
 import { HearsayStore } from '../../../ts/integrations/rate-limit.js'
 import { createAdapter } from '../../../ts/integrations/socket-io.js'
-import { askLocks } from '../../../ts/operation/operator/ask.js'
+import { queryLocks } from '../../../ts/operation/operator/ask.js'
 import { presence } from '../../../ts/presence/index.js'
 
 export interface Everything {
@@ -146,7 +146,7 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
       await limits.resetKey(`${round} 0`)
     },
     claim: (round) => cluster.claim(`${round}`, { timeoutMs: 1_000 }),
-    operator: () => askLocks(cluster, 1_000),
+    operator: () => queryLocks(cluster, 1_000),
   }
 
   return {

@@ -4,7 +4,8 @@ import test from 'ava'
 import { encodePayload, VIEWS } from '../../../ts/common/codec.js'
 import { attempt, HearsayError } from '../../../ts/common/errors.js'
 import { Cluster } from '../../../ts/index.js'
-import type { Space, Topics } from '../../../ts/messages/router.js'
+import type { MessageRouter } from '../../../ts/messages/router.js'
+import type { Space } from '../../../ts/messages/topic.js'
 import { seeded } from '../../support/seeded.js'
 import { mutate, mutateBytes } from './mutate.js'
 import { type Everything, openEverything } from './server.js'
@@ -30,7 +31,7 @@ const clusters: Cluster[] = []
 const servers: Everything[] = []
 /** A member without integrations, which stands for another version. */
 let other: Cluster
-let raw: Topics
+let raw: MessageRouter
 let rounds = 0
 
 const spaceOf = ({ space }: Listened): string =>

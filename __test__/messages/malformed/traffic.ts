@@ -1,5 +1,6 @@
 import { HearsayError } from '../../../ts/common/errors.js'
-import { type Space, Topics } from '../../../ts/messages/router.js'
+import { MessageRouter } from '../../../ts/messages/router.js'
+import type { Space } from '../../../ts/messages/topic.js'
 import { State } from '../../../ts/state/state.js'
 
 /** A topic on which hearsay itself listens. */
@@ -24,17 +25,17 @@ export class Traffic {
   /** What responders threw other than a `HearsayError`. A responder's error ends no process, but shows a missing check. */
   readonly untyped: unknown[] = []
   /** The `Topics` of the member that started last. */
-  newest!: Topics
+  newest!: MessageRouter
   isRecording = true
 
   constructor() {
     Error.stackTraceLimit = 30
     const traffic = this
-    const { subscribe, respond } = Topics.prototype
-    Topics.prototype.subscribe = function (topic, handler, space) {
+    const { subscribe, respond } = MessageRouter.prototype
+    MessageRouter.prototype.subscribe = function (topic, handler, space) {
       return subscribe.call(this, topic, traffic.#observe('subscribe', topic, space, handler), space)
     }
-    Topics.prototype.respond = function (topic, handler, options, space) {
+    MessageRouter.prototype.respond = function (topic, handler, options, space) {
       if (space === undefined) traffic.newest = this
       return respond.call(this, topic, traffic.#observe('respond', topic, space, handler), options, space)
     }

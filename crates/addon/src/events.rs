@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use hearsay_proto::entry::Key;
 use hearsay_proto::output::{Change, Event, LockRefusal};
 
+use crate::codes::QUERY_LOST;
 use crate::convert::Packed;
 
 /// Most events that wait. Control events, such as the end of a join or stop, are taken even beyond it.
@@ -81,7 +82,7 @@ kinds! {
     24 MailEnded(number: number, delivered: flag, gone: flag) control;
     /// `query` is the number for the answer.
     25 Query(query: number, message: message) message;
-    /// The status can also be [`ANSWER_LOST`].
+    /// The status can also be [`QUERY_LOST`].
     26 Answer(query: number, answer: answer);
     /// The members that did not answer, and those that left or died before they could.
     27 QueryEnded(query: number, silent: names, gone: names) control;
@@ -114,9 +115,6 @@ kinds! {
     /// The round under this lock can read its value or, the second time, its write is confirmed.
     63 UpdateAdvanced(request: number) control;
 }
-
-/// Status of an answer whose payload was dropped because the ring was full.
-const ANSWER_LOST: u8 = 3;
 
 /// What the caller must do after it has added an event to [`EventQueue`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -304,7 +302,7 @@ impl EventQueue {
         }
         let full = inner.is_full();
         inner.lost_total += u64::from(full);
-        let (status, payload) = if full { (ANSWER_LOST, &[][..]) } else { (status, payload) };
+        let (status, payload) = if full { (QUERY_LOST, &[][..]) } else { (status, payload) };
         inner.write(Kind::Answer, |w| w.number(f64::from(query)).text(from).byte(status).bytes(payload));
         inner.wake()
     }
@@ -571,7 +569,7 @@ mod tests {
         assert_eq!(kinds[EVENTS_MAX..], [Kind::Answer as u8, Kind::QueryEnded as u8, Kind::Lagged as u8]);
         let lost = &all[all.len() - 24..];
         assert_eq!(lost, [0f64, 0.0, 12.0].map(f64::to_le_bytes).concat());
-        assert!(all.windows(8).any(|w| w == [b'1', ANSWER_LOST, 0, 0, 0, 0, 17, 0]), "without its payload");
+        assert!(all.windows(8).any(|w| w == [b'1', QUERY_LOST, 0, 0, 0, 0, 17, 0]), "without its payload");
     }
 
     #[test]

@@ -7,6 +7,7 @@
 
 mod calls;
 mod cluster;
+mod codes;
 mod convert;
 mod events;
 mod inbox;

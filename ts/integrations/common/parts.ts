@@ -1,7 +1,7 @@
 import { BoundedMap } from '../../common/bounded.js'
 import { codeOf } from '../../common/errors.js'
 import { isBuffer, isCount, isString, type Shape, tupleOf } from '../../common/shapes.js'
-import type { Sent } from '../../messages/router.js'
+import type { Sent } from '../../messages/publisher.js'
 import type { Namespace } from '../../namespace.js'
 
 /** Largest message in bytes: half of what may wait for a slow member. */

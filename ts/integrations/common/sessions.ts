@@ -14,17 +14,17 @@ const WRITTEN = 'written'
 const LIVE = '+'
 const GONE = '-'
 /** How long beyond the end of its TTL a destroyed session cannot be written again: no request lasts longer. */
-const GONE_MS = 3_600_000
+const TOMBSTONE_GRACE_MS = 3_600_000
 /** Destroyed IDs without a known session that are remembered, and how many of them each sweep looks up in the state. */
 const UNKNOWN_MAX = 10_000
 const UNKNOWN_PER_SWEEP = 500
-/** How long news of another server is kept: within this time the shared state brings the same. */
-const TOLD_MS = 10_000
-const SWEEP_MS = 1_000
-/** Characters of news that are kept at most. The oldest news is forgotten first, and comes later with the shared state. */
-const TOLD_MAX = 16_000_000
-/** How long a server that did not answer in time is not told of writes. */
-const DOUBT_MS = 1_000
+/** How long another server's change is cached. The shared state delivers the same change within this time. */
+const RECENT_TTL_MS = 10_000
+const SWEEP_INTERVAL_MS = 1_000
+/** Capacity for recent changes, in characters. The oldest are evicted first, and arrive later through the shared state. */
+const RECENT_CHARS_MAX = 16_000_000
+/** How long a server gets no changes after a timeout. */
+const PEER_BACKOFF_MS = 1_000
 /** Sessions that one message destroys at most. */
 const TOGETHER = 1_000
 const TTL_MAX_MS = 31_536_000_000_000
@@ -40,15 +40,17 @@ interface Written {
   data: Content
 }
 
-/** What a server tells the others when it has written or destroyed sessions. `unmarked`: it knew no such session, and wrote no mark. */
-type News = { gone: string[]; unmarked?: boolean } | (Written & { sid: string; ttlMs: number })
+/**
+ * What a server sends to the others after it wrote or destroyed sessions. `unmarked`: it did not know the session, and wrote no tombstone.
+ */
+type SessionChange = { gone: string[]; unmarked?: boolean } | (Written & { sid: string; ttlMs: number })
 
-interface Told {
+interface RecentWrite {
   at: number
   /** JSON of the session; undefined if it is destroyed. */
   text: string | undefined
   /** By `performance.now()`. */
-  until: number
+  expiresAt: number
 }
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
@@ -85,8 +87,10 @@ export class Sessions {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
-  /** What others wrote a moment ago, oldest first. */
-  readonly #told = new BoundedMap<string, Told>(TOLD_MAX, { weigh: (told, sid) => sizeOf(sid, told) })
+  /** Recent writes of other servers, oldest first. */
+  readonly #recent = new BoundedMap<string, RecentWrite>(RECENT_CHARS_MAX, {
+    weigh: (recent, sid) => sizeOf(sid, recent),
+  })
   /**
    * IDs that were destroyed while no session was known for them, and until when, by `performance.now()`. Any visitor can cause these, so they
    * get a mark in the shared state only if their session turns up.
@@ -99,7 +103,7 @@ export class Sessions {
     this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: 'json' })
     this.#inbound = new Inbound(this.#space)
-    this.#inbound.respond(WRITTEN, isAnything, (news) => this.#hear(news as News))
+    this.#inbound.respond(WRITTEN, isAnything, (change) => this.#apply(change as SessionChange))
     void this.#follow()
   }
 
@@ -122,7 +126,7 @@ export class Sessions {
       if (gained >= 0 && gained < left / 10 && withoutExpiry(found.data) === withoutExpiry(data)) return
     }
     const written = this.#write(sid, data, left)
-    await this.#tell({ sid, ttlMs: left, ...written }, timeoutMs)
+    await this.#notifyAll({ sid, ttlMs: left, ...written }, timeoutMs)
   }
 
   /** Makes a session last longer. Writes it only if it gains a tenth of its lifetime, as each write goes to every server. */
@@ -143,9 +147,9 @@ export class Sessions {
     if (this.#read(sid) !== undefined) return this.#end([sid], timeoutMs)
     // This checks the length of the ID.
     this.#space.state.delete(LIVE + sid)
-    const news = { gone: [sid], unmarked: true }
-    this.#hear(news)
-    await this.#tell(news, timeoutMs)
+    const change = { gone: [sid], unmarked: true }
+    this.#apply(change)
+    await this.#notifyAll(change, timeoutMs)
   }
 
   /** Ends all sessions. */
@@ -157,7 +161,7 @@ export class Sessions {
   /** The IDs of all sessions. */
   ids(): string[] {
     const ids = new Set(this.#space.state.keys({ prefix: LIVE }).map((key) => key.slice(LIVE.length)))
-    for (const sid of this.#told.keys()) if (this.#read(sid) !== undefined) ids.add(sid)
+    for (const sid of this.#recent.keys()) if (this.#read(sid) !== undefined) ids.add(sid)
     return [...ids].filter((sid) => !this.#isGone(sid))
   }
 
@@ -177,14 +181,14 @@ export class Sessions {
 
   #isGone(sid: string): boolean {
     checkKey(sid)
-    const told = this.#fresh(sid)
-    if (told !== undefined && told.text === undefined) return true
+    const recent = this.#fresh(sid)
+    if (recent !== undefined && recent.text === undefined) return true
     return this.#unknown.has(sid) || this.#space.state.has(GONE + sid)
   }
 
-  #fresh(sid: string): Told | undefined {
-    const told = this.#told.get(sid)
-    return told !== undefined && told.until > performance.now() ? told : undefined
+  #fresh(sid: string): RecentWrite | undefined {
+    const recent = this.#recent.get(sid)
+    return recent !== undefined && recent.expiresAt > performance.now() ? recent : undefined
   }
 
   #read(sid: string): Written | undefined {
@@ -194,9 +198,9 @@ export class Sessions {
   /** The newest version of a session, whether it is destroyed or not. */
   #held(sid: string): Written | undefined {
     const held = this.#inbound.get(LIVE + sid, isWritten)
-    const told = this.#fresh(sid)
-    if (told?.text === undefined || (held !== undefined && held.at >= told.at)) return held
-    return { at: told.at, data: JSON.parse(told.text) }
+    const recent = this.#fresh(sid)
+    if (recent?.text === undefined || (held !== undefined && held.at >= recent.at)) return held
+    return { at: recent.at, data: JSON.parse(recent.text) }
   }
 
   #write(sid: string, data: Content, ttlMs: number): Written {
@@ -211,7 +215,7 @@ export class Sessions {
     const held = this.#held(sid)
     const left = held === undefined ? 0 : Math.max(0, endOf(held.data, held.at, this.ttlMs) - epochMs())
     state.delete(LIVE + sid)
-    const ttlMs = Math.min(Math.ceil(left) + GONE_MS, TTL_MAX_MS)
+    const ttlMs = Math.min(Math.ceil(left) + TOMBSTONE_GRACE_MS, TTL_MAX_MS)
     beyondQuota(this.#cluster, () => state.set(GONE + sid, 1, { ttlMs }))
   }
 
@@ -235,16 +239,16 @@ export class Sessions {
         full ??= error
       }
     }
-    const news = { gone: ids }
-    this.#hear(news)
-    await this.#tell(news, timeoutMs)
+    const change = { gone: ids }
+    this.#apply(change)
+    await this.#notifyAll(change, timeoutMs)
     if (full !== undefined) throw full
   }
 
-  /** Tells all other servers. Those that do not answer get the change later, with the shared state. */
-  async #tell(news: News, timeoutMs: number): Promise<void> {
+  /** Sends a change to all other servers. Servers that do not answer get it later through the shared state. */
+  async #notifyAll(change: SessionChange, timeoutMs: number): Promise<void> {
     const now = performance.now()
-    for (const [name, until] of this.#doubted) if (until <= now) this.#doubted.delete(name)
+    for (const [name, expiresAt] of this.#doubted) if (expiresAt <= now) this.#doubted.delete(name)
     const own = this.#cluster.self.name
     const others = this.#cluster
       .members({ liveness: 'alive' })
@@ -252,52 +256,54 @@ export class Sessions {
     await Promise.all(
       others.map(async ({ name }) => {
         try {
-          await this.#space.request(name, WRITTEN, news, { timeoutMs })
+          await this.#space.request(name, WRITTEN, change, { timeoutMs })
         } catch (error) {
-          if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#doubted.set(name, performance.now() + DOUBT_MS)
+          if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT')
+            this.#doubted.set(name, performance.now() + PEER_BACKOFF_MS)
         }
       }),
     )
   }
 
-  /** Takes news, usually of another server. The answer says only that the news has come. */
-  #hear(news: News): true {
+  /** Applies a change, usually from another server. The result only acknowledges it. */
+  #apply(change: SessionChange): true {
     const now = performance.now()
-    if (isObject(news) && 'gone' in news && listOf(isString)(news.gone)) {
-      for (const sid of news.gone) {
-        if (news.unmarked === true && !this.#markIfKnown(sid)) this.#unknown.set(sid, now + GONE_MS)
-        this.#keep(sid, { at: 0, text: undefined, until: now + TOLD_MS })
+    if (isObject(change) && 'gone' in change && listOf(isString)(change.gone)) {
+      for (const sid of change.gone) {
+        if (change.unmarked === true && !this.#markIfKnown(sid))
+          this.#unknown.set(sid, now + TOMBSTONE_GRACE_MS)
+        this.#keep(sid, { at: 0, text: undefined, expiresAt: now + RECENT_TTL_MS })
       }
       return true
     }
-    const { sid, ttlMs } = (news ?? {}) as { sid?: unknown; ttlMs?: unknown }
-    if (!isWritten(news) || typeof sid !== 'string' || typeof ttlMs !== 'number') throw this.#inbound.drop()
-    const { at, data } = news
+    const { sid, ttlMs } = (change ?? {}) as { sid?: unknown; ttlMs?: unknown }
+    if (!isWritten(change) || typeof sid !== 'string' || typeof ttlMs !== 'number') throw this.#inbound.drop()
+    const { at, data } = change
     if (!this.#isGone(sid) && (this.#read(sid)?.at ?? 0) < at)
-      this.#keep(sid, { at, text: JSON.stringify(data), until: now + Math.min(ttlMs, TOLD_MS) })
+      this.#keep(sid, { at, text: JSON.stringify(data), expiresAt: now + Math.min(ttlMs, RECENT_TTL_MS) })
     return true
   }
 
-  #keep(sid: string, told: Told): void {
-    this.#told.set(sid, told)
-    this.#sweeper ??= after(SWEEP_MS, () => this.#sweep()).unref()
+  #keep(sid: string, recent: RecentWrite): void {
+    this.#recent.set(sid, recent)
+    this.#sweeper ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 
   #sweep(): void {
     const now = performance.now()
-    for (const [sid, { until }] of this.#told) if (until <= now) this.#told.delete(sid)
+    for (const [sid, { expiresAt }] of this.#recent) if (expiresAt <= now) this.#recent.delete(sid)
     for (let left = Math.min(this.#unknown.size, UNKNOWN_PER_SWEEP); left > 0; left--) {
-      const [sid = '', until = 0] = this.#unknown.oldest() ?? []
-      if (this.#markIfKnown(sid) || until <= now) this.#unknown.delete(sid)
-      else this.#unknown.set(sid, until)
+      const [sid = '', expiresAt = 0] = this.#unknown.oldest() ?? []
+      if (this.#markIfKnown(sid) || expiresAt <= now) this.#unknown.delete(sid)
+      else this.#unknown.set(sid, expiresAt)
     }
-    const isIdle = this.#told.size + this.#unknown.size === 0 || !isRunning(this.#cluster)
-    this.#sweeper = isIdle ? undefined : after(SWEEP_MS, () => this.#sweep()).unref()
+    const isIdle = this.#recent.size + this.#unknown.size === 0 || !isRunning(this.#cluster)
+    this.#sweeper = isIdle ? undefined : after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 }
 
 /** Characters of an entry, and 100 for the memory that it takes besides. */
-const sizeOf = (sid: string, { text = '' }: Told): number => sid.length + text.length + 100
+const sizeOf = (sid: string, { text = '' }: RecentWrite): number => sid.length + text.length + 100
 
 /** The sessions of this name: stores of one process share them. */
 export const sessionsOf: (cluster: AnyCluster, name: string) => Sessions = shared(

@@ -36,8 +36,8 @@ function marked(value: unknown, key: string, putBytes: (bytes: Buffer) => string
   if (isBytes(value)) return putBytes(bufferOf(value))
   if (types.isDate(value)) return `${MARK}d${value.getTime()}`
   if ('toJSON' in value && typeof value.toJSON === 'function') {
-    const given: unknown = value.toJSON(key)
-    return given === value ? fields(value, putBytes) : marked(given, key, putBytes)
+    const json: unknown = value.toJSON(key)
+    return json === value ? fields(value, putBytes) : marked(json, key, putBytes)
   }
   if (types.isBoxedPrimitive(value)) return marked(value.valueOf(), key, putBytes)
   return fields(value, putBytes)

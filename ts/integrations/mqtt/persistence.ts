@@ -36,19 +36,19 @@ const RETAINED = 'r/'
 /** How many messages are remembered that were acknowledged before their entries of the state came. */
 const EARLY_MAX = 100_000
 /** How long a publisher waits at most until another broker's process holds its message, in milliseconds. */
-const COPY_MS = 1_000
+const REPLICATION_TIMEOUT_MS = 1_000
 
 /**
  * How long a message has to reach a connected client as all others do. After that it is sent from the state: the client had connected before
  * the entry came here, or the message was lost on its way.
  */
-const LATE_MS = 5_000
-/** Time between two looks for such messages. */
-const LOOK_MS = 1_000
+const REDELIVERY_DELAY_MS = 5_000
+/** How often to check for such messages. */
+const REDELIVERY_INTERVAL_MS = 1_000
 
 /** The session of a connected client is rewritten when it is older than this share of `sessionMs`, which is checked equally often. */
 const RENEW_SHARE = 1 / 8
-const RENEW_MS_MAX = 3_600_000
+const RENEW_INTERVAL_MAX_MS = 3_600_000
 /** The errors of a write for which a packet is dropped. For an error aedes would close the connection of the publisher. */
 const NO_ROOM = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUOTA']
 
@@ -61,10 +61,10 @@ const DROPS = {
 /** Resolves when another broker's process holds what waits for clients of a packet. The publisher hears of its packet after that. */
 export const copied: WeakMap<object, Promise<unknown>> = new WeakMap()
 
-/** How long a retained message counts that another broker has sent, and whose entry of the state has not come. */
-const FRESH_MS = 10_000
-/** By the `mq` of a broker: what hears the retained messages of other brokers. */
-export const hearsRetained: WeakMap<object, (packet: Packet) => void> = new WeakMap()
+/** How long a retained message from another broker is served while its state entry has not arrived. */
+const RETAINED_PREVIEW_TTL_MS = 10_000
+/** The listener for other brokers' retained messages, by the `mq` of a broker. */
+export const retainedListeners: WeakMap<object, (packet: Packet) => void> = new WeakMap()
 
 /**
  * Does something, and calls back at once whoever calls `then` of the result. aedes numbers a message, calls some methods of the persistence
@@ -245,7 +245,7 @@ export class HearsayPersistence {
         if (!this.#state.has(key)) this.#put(key, own)
       }
     })
-    if (broker.mq) hearsRetained.set(broker.mq, (packet) => this.#hearRetained(packet))
+    if (broker.mq) retainedListeners.set(broker.mq, (packet) => this.#receiveRetained(packet))
     // aedes lets clients in after this, and one whose session is missing would get a new one.
     await untilWhole(this.#cluster)
     for (const [key, session] of this.#inbound.entries(SESSION, isSession)) this.#learn(key, session)
@@ -255,7 +255,7 @@ export class HearsayPersistence {
       if (queued !== undefined) this.#queues.set(clientOf(key), key, bytesOf(queued))
     }
     if (!Number.isFinite(this.#sessionMs) || this.#end.signal.aborted) return
-    const renewMs = Math.min(this.#sessionMs * RENEW_SHARE, RENEW_MS_MAX)
+    const renewMs = Math.min(this.#sessionMs * RENEW_SHARE, RENEW_INTERVAL_MAX_MS)
     this.#renewing ??= setInterval(() => attempt(() => this.#renewAll()), renewMs).unref()
   }
 
@@ -280,12 +280,12 @@ export class HearsayPersistence {
   }
 
   /** Another broker has sent a retained message. Clients that subscribe from now on need it, though its entry of the state may come later. */
-  #hearRetained(packet: Packet): void {
+  #receiveRetained(packet: Packet): void {
     const key = RETAINED + hash(packet.topic)
     const known = this.#inbound.get(key, isPacket)
     if (known?.brokerId === packet.brokerId && known?.brokerCounter === packet.brokerCounter) return
     const now = performance.now()
-    this.#fresh.deleteWhile(({ at }) => at <= now - FRESH_MS)
+    this.#fresh.deleteWhile(({ at }) => at <= now - RETAINED_PREVIEW_TTL_MS)
     if (this.#inbound.accepts(packet, isPacket)) this.#fresh.set(key, { packet, at: now })
   }
 
@@ -297,8 +297,8 @@ export class HearsayPersistence {
 
   #expect(key: string): void {
     if (this.#connected(key) === undefined) return
-    this.#due.set(key, performance.now() + LATE_MS)
-    this.#looking ??= setInterval(() => attempt(() => this.#sendLate()), LOOK_MS).unref()
+    this.#due.set(key, performance.now() + REDELIVERY_DELAY_MS)
+    this.#looking ??= setInterval(() => attempt(() => this.#sendLate()), REDELIVERY_INTERVAL_MS).unref()
   }
 
   #sendLate(): void {
@@ -322,8 +322,8 @@ export class HearsayPersistence {
   }
 
   /** Calls `hear` for each change of a key with this prefix, until `destroy`. */
-  #follow<T>(prefix: string, shape: Shape<T>, hear: (key: string, value: T | undefined) => void): void {
-    this.#inbound.watch(prefix, shape, hear, { signal: this.#end.signal }).catch((error: unknown) => {
+  #follow<T>(prefix: string, shape: Shape<T>, listener: (key: string, value: T | undefined) => void): void {
+    this.#inbound.watch(prefix, shape, listener, { signal: this.#end.signal }).catch((error: unknown) => {
       if (!this.#end.signal.aborted) process.emitWarning(error as Error)
     })
   }
@@ -445,11 +445,13 @@ export class HearsayPersistence {
   outgoingEnqueueCombi(to: { clientId: string }[], packet: Packet): Promise<void> {
     return atOnce(() => {
       this.#at = Math.max(this.#at, epochMs())
-      const queued: Queued = { packet: { ...kept(packet), messageId: undefined }, at: this.#at }
+      const queued: Queued = { packet: { ...storable(packet), messageId: undefined }, at: this.#at }
       const wanted = new Set(to.map(({ clientId }) => outgoingKey(clientId, packet)))
       const keys = [...wanted].filter((key) => this.#enqueue(key, queued))
       if (packet.qos !== 2 || keys.length === 0 || this.#cluster.members().length === 1) return
-      const copies = keys.map((key) => this.#state.spread(key, { others: 1, timeoutMs: COPY_MS }))
+      const copies = keys.map((key) =>
+        this.#state.spread(key, { others: 1, timeoutMs: REPLICATION_TIMEOUT_MS }),
+      )
       copied.set(packet, Promise.allSettled(copies))
     })
   }
@@ -498,7 +500,7 @@ export class HearsayPersistence {
     this.#due.delete(key)
     // The id of a message of QoS 1 is not stored: the client may get the message again by another one.
     if (!isRelease && qos !== 2) return
-    this.#enqueue(key, { packet: kept(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
+    this.#enqueue(key, { packet: storable(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
   }
 
   /**
@@ -536,7 +538,7 @@ export class HearsayPersistence {
 
   /** Keeps a message of a client with QoS 2 until the client releases it. */
   async incomingStorePacket({ id }: Client, packet: Packet): Promise<void> {
-    this.#put(incomingKey(id, packet), kept(packet), this.#keepMs)
+    this.#put(incomingKey(id, packet), storable(packet), this.#keepMs)
   }
 
   /** A message that `incomingStorePacket` has kept; rejects if there is none. */
@@ -562,7 +564,7 @@ export class HearsayPersistence {
       const key = RETAINED + hash(packet.topic)
       this.#fresh.delete(key)
       // If the new message cannot be stored, later subscribers must not get the outdated one.
-      if (packet.payload.length === 0 || !this.#put(key, kept(packet))) this.#state.delete(key)
+      if (packet.payload.length === 0 || !this.#put(key, storable(packet))) this.#state.delete(key)
     })
   }
 
@@ -575,7 +577,7 @@ export class HearsayPersistence {
   createRetainedStreamCombi(patterns: string[]): Readable {
     const wanted = new Subscriptions()
     for (const topic of patterns) wanted.add('', { topic, qos: 0 })
-    const since = performance.now() - FRESH_MS
+    const since = performance.now() - RETAINED_PREVIEW_TTL_MS
     this.#fresh.deleteWhile(({ at }) => at <= since)
     const retained = new Map<string, Packet>()
     if (patterns.some((pattern) => /[+#]/.test(pattern))) {
@@ -595,7 +597,7 @@ export class HearsayPersistence {
   /** Keeps what is to be published when a client is lost. */
   async putWill({ id }: Client, packet: Packet): Promise<void> {
     Object.assign(packet, { brokerId: this.broker?.id ?? '', clientId: id })
-    const [key, will] = [WILL + hash(id), kept(packet)]
+    const [key, will] = [WILL + hash(id), storable(packet)]
     if (this.#put(key, will)) this.#wills.set(key, will)
   }
 
@@ -632,8 +634,8 @@ export class HearsayPersistence {
   }
 }
 
-/** What is kept of a packet: its length on the wire means nothing later. */
-function kept(packet: Packet): Packet {
+/** The fields of a packet that are stored. Its length on the wire is not needed later. */
+function storable(packet: Packet): Packet {
   const { length: _, ...rest } = packet
   return rest
 }

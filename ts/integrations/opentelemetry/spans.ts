@@ -162,8 +162,8 @@ export class SpanTracer implements Tracer {
   /** Name, kind and attributes of a span, by the semantic conventions for RPC and messaging. */
   #describe({ operation, self, namespace, topic }: Operation, isCaller: boolean): [string, SpanOptions] {
     if (topic === undefined) return [operation, { kind: SpanKind.INTERNAL }]
-    const given = this.#template && safely(() => this.#template?.(topic, namespace))
-    const template = typeof given === 'string' ? given : (namespace ?? topic)
+    const custom = this.#template && safely(() => this.#template?.(topic, namespace))
+    const template = typeof custom === 'string' ? custom : (namespace ?? topic)
     if (operation === 'request' || operation === 'query') {
       const attributes = { 'rpc.system.name': 'hearsay', 'rpc.method': template }
       return [template, { kind: isCaller ? SpanKind.CLIENT : SpanKind.SERVER, attributes }]

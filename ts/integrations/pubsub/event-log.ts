@@ -19,7 +19,7 @@ import {
 import { Stream, type StreamOptions } from '../../common/stream.js'
 import { after, epochMs, performance, sleep, type Timer } from '../../common/timers.js'
 import { Inbound } from '../../messages/inbound.js'
-import type { Sent } from '../../messages/router.js'
+import type { Sent } from '../../messages/publisher.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
 import { topicOf } from '../common/topic.js'
@@ -28,39 +28,39 @@ import { formatId, type Had, parseId } from './event-id.js'
 
 const HISTORY = 'history'
 const TAKE = 'take'
-/** Time another server has to take a page of events from one that leaves. Then the next one is asked. */
-const TAKE_MS = 500
+/** How long a server has to accept a page of events from a leaving one, before the next server is tried. */
+const TRANSFER_TIMEOUT_MS = 500
 /** Prefix of the broadcast topics that carry events; the name of the events' topic follows. */
 const TOPIC = 'topic '
-/** How long topics are collected before other servers are asked for their events: clients often come back together. */
-const GATHER_MS = 5
+/** How long topics are batched before their history is fetched: clients often reconnect together. */
+const BATCH_DELAY_MS = 5
 const TOPICS_EACH = 1_000
 /** Time another server has to answer with a page of the events that it keeps, and the most bytes of a page; a single event may have more. */
-const HISTORY_MS = 2_000
+const HISTORY_TIMEOUT_MS = 2_000
 const HISTORY_BYTES = 262_144
 /** Memory that an event takes besides its data, in bytes. It is more than an event takes in a page besides its data. */
 const EVENT_BYTES = 500
 /** Events that wait for a slow reader at most, besides those that it missed before it came back. */
 const WAITING_MAX = 10_000
-/** Shortest time between two looks at what can be forgotten. */
-const SWEEP_MIN_MS = 1_000
+/** Minimum time between two sweeps for expired events. */
+const SWEEP_INTERVAL_MIN_MS = 1_000
 /**
  * The longest time that an event takes to reach all servers. An id names the last event of each publisher that was heard within twice this
  * time. Of all other publishers its client had every event that is older than this time.
  */
-const DELAY_MS = 10_000
+const DELIVERY_DELAY_MAX_MS = 10_000
 
-/** An event as it is sent: its publisher, its number among the events of that publisher, its data. */
-type Said = [by: string, number: number, data: Buffer]
+/** An event on the wire: its publisher, that publisher's sequence number, and its data. */
+type WireEvent = [by: string, number: number, data: Buffer]
 
-interface Kept {
+interface RetainedEvent {
   topic: Topic
-  said: Said
+  wire: WireEvent
   /** When the event was published, as far as that is known here, and when it came; both by `performance.now()`. */
   at: number
-  keptAt: number
-  /** The position of this event in the order in which events came. */
-  place: number
+  retainedAt: number
+  /** Its position in order of arrival. */
+  sequence: number
 }
 
 /** An event for a reader. */
@@ -76,7 +76,7 @@ interface Reader {
   stream: Events
   options: StreamOptions<Event, [id: string, data: unknown]>
   /** Ends the stream with an `AbortError`. */
-  ending: AbortController
+  controller: AbortController
   /** Whether this reader has got what its client missed, and now gets each event as it comes. */
   live: boolean
   /** What its client had when it came back. Late copies of these events may come until `until`. */
@@ -86,15 +86,15 @@ interface Reader {
 
 interface Topic {
   name: string
-  /** The events that are kept, by publisher and number. */
-  kept: Map<string, Kept>
+  /** The retained events, by publisher and number. */
+  retained: Map<string, RetainedEvent>
   /** By publisher, the one heard latest last: the number of its last event that came by broadcast, and when that came. */
   last: Map<string, { number: number; at: number }>
   readers: Map<Events, Reader>
   /** Ends the subscription, which goes on for a while without readers. */
   end: (() => void) | undefined
   /** When the subscription began, in milliseconds since 1970. */
-  since: number
+  subscribedAt: number
   /** When the last reader ended. */
   readAt: number
   /** Settled when the other servers have sent the events that they keep of this topic; undefined if one of them has yet to be asked. */
@@ -104,26 +104,26 @@ interface Topic {
 /** Asks a server for the next page of the events that it keeps: their topics, and where the last page ended. */
 interface Page {
   topics: string[]
-  from: [topic: number, place: number]
+  from: [topic: number, sequence: number]
 }
 
-/** An event that a server gives to another one before it leaves. */
-type Given = [topic: string, ageMs: number, ...Said]
+/** An event that a leaving server hands over. */
+type TransferredEvent = [topic: string, ageMs: number, ...WireEvent]
 
 interface History {
-  events: [topic: number, ageMs: number, ...Said][]
+  events: [topic: number, ageMs: number, ...WireEvent][]
   from?: Page['from']
 }
 
 /** The name of a publisher becomes part of event ids, which go into headers and URLs. */
 const isPublisher = (value: unknown): value is string => isString(value) && /^[\w-]{8}$/.test(value)
-const SAID = [isPublisher, isCount, isBuffer] as const
-const isSaid = tupleOf<Said>(...SAID)
+const WIRE_EVENT = [isPublisher, isCount, isBuffer] as const
+const isWireEvent = tupleOf<WireEvent>(...WIRE_EVENT)
 const isPosition = tupleOf<Page['from']>(isCount, isCount)
 const isPage = recordOf<Page>({ topics: listOf(isString), from: isPosition })
-const isGiven = listOf(tupleOf<Given>(isString, isNumber, ...SAID))
+const isTransfer = listOf(tupleOf<TransferredEvent>(isString, isNumber, ...WIRE_EVENT))
 const isHistory = recordOf<History>({
-  events: listOf(tupleOf<History['events'][number]>(isCount, isNumber, ...SAID)),
+  events: listOf(tupleOf<History['events'][number]>(isCount, isNumber, ...WIRE_EVENT)),
   from: optional(isPosition),
 })
 
@@ -139,10 +139,13 @@ export class EventLog {
   #keepMs = 0
   readonly #id: string = randomBytes(6).toString('base64url')
   readonly #topics = new Map<string, Topic>()
-  /** The kept events of all topics, oldest first. */
-  readonly #kept = new BoundedMap<number, Kept>(0, { weigh: ({ said }) => sizeOf(said), evicted: forget })
+  /** The retained events of all topics, oldest first. */
+  readonly #retained = new BoundedMap<number, RetainedEvent>(0, {
+    weigh: ({ wire }) => sizeOf(wire),
+    evicted: forget,
+  })
   #number = 0
-  #place = 0
+  #lastSequence = 0
   #gathering: { topics: string[]; done: Promise<void> } | undefined
   #sweeper: Timer | undefined
 
@@ -150,14 +153,14 @@ export class EventLog {
     this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: values })
     this.#inbound = new Inbound(this.#space)
-    this.#inbound.respond(HISTORY, isPage, (page) => this.#tell(page))
-    const stopTaking = this.#inbound.respond(TAKE, isGiven, (given) => this.#take(given))
+    this.#inbound.respond(HISTORY, isPage, (page) => this.#historyPage(page))
+    const stopTaking = this.#inbound.respond(TAKE, isTransfer, (batch) => this.#take(batch))
     beforeLeaving(cluster, async (timeoutMs) => {
       stopTaking()
-      await this.#giveAll(performance.now() + timeoutMs)
+      await this.#transferAll(performance.now() + timeoutMs)
     })
     // While it was cut off, it could not be asked for its events.
-    cluster.on('memberRevived', () => this.#askAgain(this.#topics.keys()))
+    cluster.on('memberRevived', () => this.#invalidateHistory(this.#topics.keys()))
     void this.#follow()
   }
 
@@ -166,49 +169,49 @@ export class EventLog {
     const changes = this.#space.state.watch()
     while (!(await changes.next()).done);
     for (const { readers } of this.#topics.values()) {
-      for (const { ending } of [...readers.values()]) ending.abort(stoppedError())
+      for (const { controller } of [...readers.values()]) controller.abort(stoppedError())
     }
     this.#topics.clear()
-    this.#kept.clear()
+    this.#retained.clear()
   }
 
   /** Keeps events for so long, and so many bytes of them, unless somebody else wants more. */
   keep(ms: number, bytesMax: number): void {
     this.#keepMs = Math.max(this.#keepMs, ms)
-    this.#kept.max = Math.max(this.#kept.max, bytesMax)
+    this.#retained.max = Math.max(this.#retained.max, bytesMax)
   }
 
   publish(name: string, data: unknown): Sent {
-    const said: Said = [this.#id, ++this.#number, Buffer.from(values.encode(data))]
-    const sent = this.#space.broadcast(topicOf(this.#space, TOPIC + name), said)
+    const wire: WireEvent = [this.#id, ++this.#number, Buffer.from(values.encode(data))]
+    const sent = this.#space.broadcast(topicOf(this.#space, TOPIC + name), wire)
     const topic = this.#topic(name)
-    // With a subscription the event comes back to `#hear`, which keeps it in order with those of others.
-    if (topic.end === undefined) this.#keep(topic, said, performance.now())
+    // With a subscription the event comes back to `#receive`, which keeps it in order with those of others.
+    if (topic.end === undefined) this.#keep(topic, wire, performance.now())
     return sent
   }
 
   subscribe(name: string, lastEventId: string | undefined, signal: AbortSignal | undefined): Events {
     const topic = this.#topic(name)
     this.#listen(topic)
-    const { ending, unlink } = linkedTo(signal)
+    const { controller, unlink } = linkedTo(signal)
     const options: Reader['options'] = {
       max: WAITING_MAX,
       map: ({ id, data }) => attempt(() => [id, this.#inbound.decode(() => values.decode(data))]),
       onDropped: () => {
         const text = `over ${options.max} events wait for their reader`
-        ending.abort(new HearsayError('ERR_HEARSAY_BUSY', text))
+        controller.abort(new HearsayError('ERR_HEARSAY_BUSY', text))
       },
       onClosed: (closed) => {
         unlink()
         topic.readAt = performance.now()
         topic.readers.delete(closed)
       },
-      signal: ending.signal,
+      signal: controller.signal,
     }
     const stream: Events = new Stream(options)
-    if (ending.signal.aborted) return stream
+    if (controller.signal.aborted) return stream
     const had = lastEventId ? parseId(lastEventId) : undefined
-    const reader: Reader = { stream, options, ending, live: had === undefined, had, until: 0 }
+    const reader: Reader = { stream, options, controller, live: had === undefined, had, until: 0 }
     topic.readers.set(stream, reader)
     if (had !== undefined) void this.#resume(topic, reader, had)
     return stream
@@ -218,11 +221,11 @@ export class EventLog {
     this.#sweeper ??= this.#sweepLater()
     return getOrMake(this.#topics, name, () => ({
       name,
-      kept: new Map(),
+      retained: new Map(),
       last: new Map(),
       readers: new Map(),
       end: undefined,
-      since: 0,
+      subscribedAt: 0,
       readAt: 0,
       whole: undefined,
     }))
@@ -230,16 +233,16 @@ export class EventLog {
 
   #listen(topic: Topic): void {
     if (topic.end !== undefined) return
-    topic.since = epochMs()
-    topic.end = this.#inbound.subscribe(topicOf(this.#space, TOPIC + topic.name), isSaid, (said) => {
-      this.#hear(topic, said)
+    topic.subscribedAt = epochMs()
+    topic.end = this.#inbound.subscribe(topicOf(this.#space, TOPIC + topic.name), isWireEvent, (wire) => {
+      this.#receive(topic, wire)
     })
   }
 
-  #hear(topic: Topic, said: Said): void {
-    const [by, number, data] = said
+  #receive(topic: Topic, wire: WireEvent): void {
+    const [by, number, data] = wire
     const now = performance.now()
-    this.#keep(topic, said, now)
+    this.#keep(topic, wire, now)
     topic.last.delete(by)
     topic.last.set(by, { number, at: now })
     // All readers that have had every event get the same id, which is made only once.
@@ -255,15 +258,15 @@ export class EventLog {
   }
 
   /** What a client has that got every event heard here so far, and those of `more`, which it had when it came back. */
-  #hadBy({ last, since }: Topic, more?: Had): Had {
-    const from = performance.now() - 2 * DELAY_MS
+  #hadBy({ last, subscribedAt: since }: Topic, more?: Had): Had {
+    const from = performance.now() - 2 * DELIVERY_DELAY_MAX_MS
     const numbers = new Map(more?.numbers)
     for (const [by, { number, at }] of last) {
       if (at < from || number <= (numbers.get(by) ?? 0)) continue
       numbers.delete(by)
       numbers.set(by, number)
     }
-    return { since: Math.max(since, epochMs() - DELAY_MS), numbers }
+    return { since: Math.max(since, epochMs() - DELIVERY_DELAY_MAX_MS), numbers }
   }
 
   /** Gives a reader what its client missed, and then what comes. */
@@ -271,37 +274,37 @@ export class EventLog {
     topic.whole ??= this.#gather(topic.name)
     await topic.whole
     const since = performance.now() - (epochMs() - had.since)
-    const missed = [...topic.kept.values()].filter(({ said: [by, number], at }) => {
+    const missed = [...topic.retained.values()].filter(({ wire: [by, number], at }) => {
       const last = had.numbers.get(by)
       return last === undefined ? at > since : number > last
     })
     reader.options.max += missed.length
-    for (const { said } of inOrder(missed)) {
-      const [by, number, data] = said
+    for (const { wire } of inOrder(missed)) {
+      const [by, number, data] = wire
       had.numbers.delete(by)
       had.numbers.set(by, number)
       reader.stream.push({ id: formatId(had), data })
     }
-    reader.until = performance.now() + 2 * DELAY_MS
+    reader.until = performance.now() + 2 * DELIVERY_DELAY_MAX_MS
     reader.live = true
   }
 
-  #keep(topic: Topic, said: Said, at: number): void {
-    const key = said[0] + said[1]
-    if (topic.kept.has(key)) return
+  #keep(topic: Topic, wire: WireEvent, at: number): void {
+    const key = wire[0] + wire[1]
+    if (topic.retained.has(key)) return
     const now = performance.now()
     // Copied, as the data that came is a part of a larger buffer, which would stay in memory.
-    const copy: Said = [said[0], said[1], Buffer.from(said[2])]
-    const kept = { topic, said: copy, at, keptAt: now, place: ++this.#place }
-    topic.kept.set(key, kept)
-    this.#kept.set(kept.place, kept)
+    const copy: WireEvent = [wire[0], wire[1], Buffer.from(wire[2])]
+    const retained = { topic, wire: copy, at, retainedAt: now, sequence: ++this.#lastSequence }
+    topic.retained.set(key, retained)
+    this.#retained.set(retained.sequence, retained)
     this.#prune(now)
   }
 
   #prune(now: number): void {
-    this.#kept.deleteWhile((kept) => {
-      const isDue = kept.keptAt + this.#keepMs <= now
-      if (isDue) forget(kept)
+    this.#retained.deleteWhile((retained) => {
+      const isDue = retained.retainedAt + this.#keepMs <= now
+      if (isDue) forget(retained)
       return isDue
     })
   }
@@ -317,13 +320,13 @@ export class EventLog {
       topic.end = undefined
       topic.whole = undefined
       topic.last.clear()
-      if (topic.kept.size === 0) this.#topics.delete(name)
+      if (topic.retained.size === 0) this.#topics.delete(name)
     }
     this.#sweeper = this.#topics.size === 0 ? undefined : this.#sweepLater()
   }
 
   #sweepLater(): Timer {
-    return after(Math.max(this.#keepMs, SWEEP_MIN_MS), () => this.#sweep()).unref()
+    return after(Math.max(this.#keepMs, SWEEP_INTERVAL_MIN_MS), () => this.#sweep()).unref()
   }
 
   /** Asks all other servers for the events that they keep of a topic; topics of the same moment share a request. Never rejects. */
@@ -331,9 +334,9 @@ export class EventLog {
     let gathering = this.#gathering
     if (gathering === undefined || gathering.topics.length === TOPICS_EACH) {
       const topics: string[] = []
-      const done = sleep(GATHER_MS).then(async () => {
+      const done = sleep(BATCH_DELAY_MS).then(async () => {
         if (this.#gathering?.topics === topics) this.#gathering = undefined
-        if (!(await this.#askAll(topics))) this.#askAgain(topics)
+        if (!(await this.#fetchFromAll(topics))) this.#invalidateHistory(topics)
       })
       gathering = { topics, done }
       this.#gathering = gathering
@@ -342,23 +345,23 @@ export class EventLog {
     return gathering.done
   }
 
-  /** The next client that comes back to one of these topics asks all servers again. */
-  #askAgain(topics: Iterable<string>): void {
+  /** Makes the next client that resumes one of these topics fetch its history from all servers again. */
+  #invalidateHistory(topics: Iterable<string>): void {
     for (const name of topics) {
       const topic = this.#topics.get(name)
       if (topic !== undefined) topic.whole = undefined
     }
   }
 
-  /** Whether no server is left that may have more events. */
-  async #askAll(topics: string[]): Promise<boolean> {
+  /** Fetches history from all servers. Resolves to whether the result is complete. */
+  async #fetchFromAll(topics: string[]): Promise<boolean> {
     try {
       const own = this.#cluster.self.name
       for (let isAgain = false; ; isAgain = true) {
         const others = this.#cluster.members().filter(({ name }) => name !== own)
-        const asked = await Promise.all(others.map(({ name }) => this.#ask(name, topics)))
+        const outcomes = await Promise.all(others.map(({ name }) => this.#fetchFrom(name, topics)))
         // Who has left meanwhile has given its events to another server, which may have answered before that.
-        if (isAgain || !asked.includes('gone')) return !asked.includes('late')
+        if (isAgain || !outcomes.includes('gone')) return !outcomes.includes('late')
       }
     } catch {
       // The cluster has ended.
@@ -366,21 +369,21 @@ export class EventLog {
     }
   }
 
-  /** Takes the events that a server keeps. `late`: it did not answer, but may do so later. */
-  async #ask(server: string, topics: string[]): Promise<'whole' | 'late' | 'gone'> {
+  /** Fetches the events that a server retains. `late`: it timed out, but may answer later. */
+  async #fetchFrom(server: string, topics: string[]): Promise<'whole' | 'late' | 'gone'> {
     let from: Page['from'] | undefined = [0, 0]
     try {
       while (from !== undefined) {
         const page: Page = { topics, from }
         const history: History = await this.#inbound.request(server, HISTORY, page, isHistory, {
-          timeoutMs: HISTORY_MS,
+          timeoutMs: HISTORY_TIMEOUT_MS,
         })
         // A position that does not advance would be requested forever.
         if (history.from !== undefined && !isAfter(history.from, from)) throw this.#inbound.drop()
         const now = performance.now()
-        for (const [index, ageMs, ...said] of history.events) {
+        for (const [index, ageMs, ...wire] of history.events) {
           const topic = this.#topics.get(topics[index] ?? '')
-          if (topic !== undefined) this.#keep(topic, said, now - ageMs)
+          if (topic !== undefined) this.#keep(topic, wire, now - ageMs)
         }
         from = history.from
       }
@@ -393,24 +396,26 @@ export class EventLog {
     }
   }
 
-  #take(given: readonly Given[]): boolean {
+  #take(batch: readonly TransferredEvent[]): boolean {
     const now = performance.now()
-    for (const [name, ageMs, ...said] of given) this.#keep(this.#topic(name), said, now - ageMs)
+    for (const [name, ageMs, ...wire] of batch) this.#keep(this.#topic(name), wire, now - ageMs)
     return true
   }
 
-  /** Gives all events to another server before this one leaves, the newest first. Never rejects. */
-  async #giveAll(until: number): Promise<void> {
+  /** Hands all events to another server before this one leaves, newest first. Never rejects. */
+  async #transferAll(deadline: number): Promise<void> {
     try {
       const own = this.#cluster.self.name
       const others = this.#cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== own)
       const servers = others.map(({ name }) => name)
       // Some may be published meanwhile.
-      for (let given = 0; given < this.#place; ) {
-        const events = [...this.#kept.values()].filter(({ place }) => place > given).reverse()
-        given = this.#place
+      for (let transferredUpTo = 0; transferredUpTo < this.#lastSequence; ) {
+        const events = [...this.#retained.values()]
+          .filter(({ sequence }) => sequence > transferredUpTo)
+          .reverse()
+        transferredUpTo = this.#lastSequence
         for (const page of pagesOf(events)) {
-          while (!(await this.#give(servers[0], page, until))) servers.shift()
+          while (!(await this.#transfer(servers[0], page, deadline))) servers.shift()
         }
       }
     } catch {
@@ -418,14 +423,18 @@ export class EventLog {
     }
   }
 
-  /** Whether the server has taken the events. Throws if there is none, or no time. */
-  async #give(server: string | undefined, events: readonly Kept[], until: number): Promise<boolean> {
+  /** Resolves to whether the server accepted the events. Throws if there is no server or no time left. */
+  async #transfer(
+    server: string | undefined,
+    events: readonly RetainedEvent[],
+    deadline: number,
+  ): Promise<boolean> {
     const now = performance.now()
-    if (server === undefined || now >= until) throw stoppedError()
-    const given = events.map(({ topic, said, at }): Given => [topic.name, now - at, ...said])
+    if (server === undefined || now >= deadline) throw stoppedError()
+    const batch = events.map(({ topic, wire, at }): TransferredEvent => [topic.name, now - at, ...wire])
     try {
-      await this.#inbound.request(server, TAKE, given, oneOf(true), {
-        timeoutMs: Math.min(TAKE_MS, Math.ceil(until - now)),
+      await this.#inbound.request(server, TAKE, batch, oneOf(true), {
+        timeoutMs: Math.min(TRANSFER_TIMEOUT_MS, Math.ceil(deadline - now)),
       })
       return true
     } catch {
@@ -433,16 +442,16 @@ export class EventLog {
     }
   }
 
-  #tell({ topics, from: [first, after] }: Page): History {
+  #historyPage({ topics, from: [first, after] }: Page): History {
     const now = performance.now()
     const events: History['events'] = []
     let bytes = 0
     for (let index = first; index < topics.length; index++) {
-      for (const { said, at, place } of this.#topics.get(topics[index] ?? '')?.kept.values() ?? []) {
-        if (index === first && place <= after) continue
-        bytes += sizeOf(said)
-        if (bytes > HISTORY_BYTES && events.length > 0) return { events, from: [index, place - 1] }
-        events.push([index, now - at, ...said])
+      for (const { wire, at, sequence } of this.#topics.get(topics[index] ?? '')?.retained.values() ?? []) {
+        if (index === first && sequence <= after) continue
+        bytes += sizeOf(wire)
+        if (bytes > HISTORY_BYTES && events.length > 0) return { events, from: [index, sequence - 1] }
+        events.push([index, now - at, ...wire])
       }
     }
     return { events }
@@ -451,40 +460,40 @@ export class EventLog {
 
 const isAfter = (a: Page['from'], b: Page['from']): boolean => a[0] > b[0] || (a[0] === b[0] && a[1] > b[1])
 
-function forget({ topic, said: [by, number] }: Kept): void {
-  topic.kept.delete(by + number)
+function forget({ topic, wire: [by, number] }: RetainedEvent): void {
+  topic.retained.delete(by + number)
 }
 
-const sizeOf = ([, , data]: Said): number => data.length + EVENT_BYTES
+const sizeOf = ([, , data]: WireEvent): number => data.length + EVENT_BYTES
 
 /** Divides events into pages of at most `HISTORY_BYTES`, or of one larger event. */
-function* pagesOf(events: readonly Kept[]): Generator<Kept[]> {
-  let page: Kept[] = []
+function* pagesOf(events: readonly RetainedEvent[]): Generator<RetainedEvent[]> {
+  let page: RetainedEvent[] = []
   let bytes = 0
-  for (const kept of events) {
-    const size = sizeOf(kept.said) + Buffer.byteLength(kept.topic.name)
+  for (const retained of events) {
+    const size = sizeOf(retained.wire) + Buffer.byteLength(retained.topic.name)
     if (bytes + size > HISTORY_BYTES && page.length > 0) {
       yield page
       page = []
       bytes = 0
     }
-    page.push(kept)
+    page.push(retained)
     bytes += size
   }
   if (page.length > 0) yield page
 }
 
 /** Sorts events by time, but those of each publisher by number, as the times that several servers give for them differ a little. */
-function inOrder(events: Kept[]): Kept[] {
-  const sorted = events.sort((a, b) => a.said[1] - b.said[1])
+function inOrder(events: RetainedEvent[]): RetainedEvent[] {
+  const sorted = events.sort((a, b) => a.wire[1] - b.wire[1])
   const latest = new Map<string, number>()
-  const timed = sorted.map((kept) => {
-    const [by] = kept.said
-    const at = Math.max(kept.at, latest.get(by) ?? 0)
+  const timed = sorted.map((retained) => {
+    const [by] = retained.wire
+    const at = Math.max(retained.at, latest.get(by) ?? 0)
     latest.set(by, at)
-    return { kept, at }
+    return { retained, at }
   })
-  return timed.sort((a, b) => a.at - b.at).map(({ kept }) => kept)
+  return timed.sort((a, b) => a.at - b.at).map(({ retained }) => retained)
 }
 
 /** The event log of this name, which every `HearsayEvents` of the process shares. */

@@ -8,9 +8,9 @@ import { topicOf } from '../common/topic.js'
 import { values } from '../common/values.js'
 
 /** How long the claim to begin a stream lasts: until all servers surely know of the stream, even if their clocks differ by 10 s. */
-const CLAIM_MS = 30_000
+const CLAIM_TTL_MS = 30_000
 /** How long a stream waits for the decision who begins it. A member whose event loop is blocked delays that by some seconds. */
-const DECIDED_MS = 2_000
+const CLAIM_TIMEOUT_MS = 2_000
 
 const isMessage = either(isString, isPart)
 /** The channels on which resumable-stream asks for a stream. It parses their messages without checking them. */
@@ -90,7 +90,7 @@ export function resumableStream(
   /** Whether this server may begin the stream. Without a decision it does: nobody else is likely to begin the same one at this moment. */
   const claim = async (key: string): Promise<boolean> => {
     try {
-      return await space.claim(topic(key), { ttlMs: CLAIM_MS, timeoutMs: DECIDED_MS })
+      return await space.claim(topic(key), { ttlMs: CLAIM_TTL_MS, timeoutMs: CLAIM_TIMEOUT_MS })
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
       return true

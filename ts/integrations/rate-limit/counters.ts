@@ -11,7 +11,7 @@ import { addProbe } from '../../health/probes.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
-import { type Count, Counts, type Hit, type Told } from './counts.js'
+import { type Count, type CountRequest, Counts, type Hit } from './counts.js'
 
 /** Options of all stores. */
 export interface RateLimitOptions {
@@ -31,28 +31,28 @@ const RESET = 'reset'
 const TAKE = 'take'
 /** How many members are tried as the owner of a key, besides those that are known to run no limiter. */
 const OWNERS_MAX = 16
-/** How long an owner that did not answer in time is not asked again. */
-const DOUBT_MS = 1_000
-/** How long a new owner waits for what the former one knows. */
-const FORMER_MS = 100
+/** How long an owner is skipped after a timeout. */
+const OWNER_BACKOFF_MS = 1_000
+/** How long a new owner waits for the former owner's count. */
+const FORMER_OWNER_TIMEOUT_MS = 100
 const NOTHING = Promise.resolve(undefined)
 /** Keys of more characters are replaced by `HASHED` and their hash. */
 const KEY_MAX = 64
 const HASHED = '#'
-/** How long another server has to take the counts of one message. */
-const TAKE_MS = 1_000
+/** Timeout of one message that transfers counts. */
+const TRANSFER_TIMEOUT_MS = 1_000
 /** Counts in one message. */
 const TAKE_MAX = 200
-/** How many counts are looked at before other work gets its turn. */
-const LOOK_MAX = 1_000
+/** How many counts are scanned without yielding. */
+const SCAN_BATCH = 1_000
 
 /** Characters of a limiter's name that tell it from others. */
 const LIMITER_MAX = 128
 /** How long after an eviction `health()` warns. */
-const FULL_MS = 60_000
+const EVICTION_WARNING_TTL_MS = 60_000
 
-/** The count of a key, as its former owner gives it up: hits, and how long the window still lasts, in milliseconds. */
-type Given = [key: string, hits: number, leftMs: number, limiter?: string, limit?: number]
+/** A count that its former owner hands over: the hits, and the rest of the window in milliseconds. */
+type TransferredCount = [key: string, hits: number, leftMs: number, limiter?: string, limit?: number]
 
 /**
  * Counts by key for the whole cluster. The owner of a key on the ring counts, the others ask it and remember its answer. When a key gets
@@ -75,13 +75,13 @@ export class Counters {
   /** By member that did not answer in time: until when it is not asked. */
   readonly #doubted = new Map<string, number>()
   /** When this server began to count. As long as a window that was open then may last, former owners of its keys know hits. */
-  readonly #since = performance.now()
+  readonly #startedAt = performance.now()
   /** What the former owner of a key knows, while it is asked; `NOTHING` once it has been. */
   readonly #former = new BoundedMap<string, Promise<Count | undefined>>(0)
   /** Whether this server gives all its counts to others, because it leaves. */
   #isLeaving = false
   #giving: Promise<void> | undefined
-  #mustGive = false
+  #mustTransfer = false
 
   constructor(cluster: AnyCluster, space: string) {
     this.#name = cluster.self.name
@@ -95,21 +95,21 @@ export class Counters {
         this.#deaf.delete(name)
         this.#doubted.delete(name)
       }
-      void this.#give()
+      void this.#transfer()
     })
-    this.#inbound.respond(COUNT, isAnything, (asked) => {
-      const told = this.#inbound.decode(() => check(asked))
+    this.#inbound.respond(COUNT, isAnything, (payload) => {
+      const request = this.#inbound.decode(() => check(payload))
       // Members that have not heard yet that this one leaves still ask it.
-      return this.#isLeaving && !told.isPassedOn
-        ? this.#ask({ ...told, isPassedOn: true }, TAKE_MS)
-        : this.#own(told)
+      return this.#isLeaving && !request.isPassedOn
+        ? this.#requestCount({ ...request, isPassedOn: true }, TRANSFER_TIMEOUT_MS)
+        : this.#own(request)
     })
-    this.#inbound.respond(TAKE, isAnything, (given) => this.#take(given))
+    this.#inbound.respond(TAKE, isAnything, (batch) => this.#take(batch))
     this.#inbound.subscribe(HERE, isAnything, (_payload, { from }) => {
       this.#arrivals++
       this.#idle.delete(from)
       this.#deaf.delete(from)
-      void this.#give()
+      void this.#transfer()
     })
     this.#inbound.subscribe(GONE, isAnything, (_payload, { from }) => this.#idle.add(from))
     this.#inbound.subscribe(CLEAR, isString, (prefix) => this.#forget(prefix))
@@ -119,7 +119,7 @@ export class Counters {
     this.#space.broadcast(HERE, true)
     addProbe(cluster, () => {
       const { windows, blocks, at } = this.#counts.evicted
-      if (performance.now() - at > FULL_MS) return undefined
+      if (performance.now() - at > EVICTION_WARNING_TTL_MS) return undefined
       return {
         code: 'limiter-full',
         detail: space,
@@ -160,7 +160,7 @@ export class Counters {
    * Resolves with the count after the change; for `reset`, with the hits before it. If the owner of the key does not answer, or the cluster has
    * ended, this server counts alone, or the promise rejects if `mustAsk`.
    */
-  async count(hit: Hit, timeoutMs: number, mustAsk = false): Promise<Count> {
+  async count(hit: Hit, timeoutMs: number, requiresOwner = false): Promise<Count> {
     const key =
       hit.key.length > KEY_MAX ? HASHED + createHash('sha256').update(hit.key).digest('base64url') : hit.key
     const { limiter = '', limit } = hit
@@ -169,7 +169,7 @@ export class Counters {
       limiter: limiter.slice(0, LIMITER_MAX),
       limit: limit !== undefined && Number.isFinite(limit) ? limit : 1,
     }
-    return this.#ask({ ...hit, key, ...ranked }, timeoutMs, mustAsk)
+    return this.#requestCount({ ...hit, key, ...ranked }, timeoutMs, requiresOwner)
   }
 
   /** The members that may own a key, the likeliest first. */
@@ -177,26 +177,27 @@ export class Counters {
     return this.#ring.owners(key, OWNERS_MAX + this.#idle.size)
   }
 
-  async #ask(mine: Told, timeoutMs: number, mustAsk = false): Promise<Count> {
+  async #requestCount(mine: CountRequest, timeoutMs: number, requiresOwner = false): Promise<Count> {
     const { key } = mine
     // Throws if the cluster has ended.
-    if (mustAsk) this.#cluster.member(this.#name)
+    if (requiresOwner) this.#cluster.member(this.#name)
     for (const owner of this.#owners(key)) {
       if (owner === this.#name && !this.#isLeaving) return this.#own(mine)
       if (owner === this.#name || this.#idle.has(owner)) continue
       if ((this.#doubted.get(owner) ?? 0) > performance.now()) {
-        if (mustAsk) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} has not answered a moment ago`)
+        if (requiresOwner)
+          throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} has not answered a moment ago`)
         break
       }
-      const told: Told = { ...mine }
+      const request: CountRequest = { ...mine }
       const arrivals = this.#arrivals
       const known = this.#counts.find(key)
       if (known !== undefined && known.by !== owner) {
-        told.known = { hits: known.hits, leftMs: known.leftMs }
-        told.alone = known.alone
+        request.known = { hits: known.hits, leftMs: known.leftMs }
+        request.alone = known.alone
       }
       try {
-        const count = await this.#inbound.request(owner, COUNT, told, isCounted, { timeoutMs })
+        const count = await this.#inbound.request(owner, COUNT, request, isCounted, { timeoutMs })
         this.#counts.learn(key, count, owner, mine)
         return count
       } catch (error) {
@@ -204,12 +205,12 @@ export class Counters {
         if (code === 'ERR_HEARSAY_NO_ANSWER' && arrivals === this.#arrivals) this.#idle.add(owner)
         // It has left or died, so the key has another owner.
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_UNKNOWN_MEMBER') continue
-        if (mustAsk && code !== 'ERR_HEARSAY_TIMEOUT') throw error
+        if (requiresOwner && code !== 'ERR_HEARSAY_TIMEOUT') throw error
         if (code !== 'ERR_HEARSAY_TIMEOUT') break
-        this.#doubted.set(owner, performance.now() + DOUBT_MS)
-        if (mustAsk) throw error
+        this.#doubted.set(owner, performance.now() + OWNER_BACKOFF_MS)
+        if (requiresOwner) throw error
         // It counts this hit when it goes on.
-        this.#counts.told(key)
+        this.#counts.markReported(key)
         return this.#change(mine)
       }
     }
@@ -217,27 +218,30 @@ export class Counters {
   }
 
   /** Changes the count of a key that this server owns. It asks the former owner once, as long as it is new. */
-  #own(told: Told): Count | Promise<Count> {
-    const { key, windowMs } = told
-    if (performance.now() - this.#since >= windowMs) return this.#change(told)
-    const asked = this.#former.get(key) ?? this.#askFormer(told)
-    if (asked === NOTHING) return this.#change(told)
-    return asked.then((known) => {
-      const { alone = 0 } = told
-      if (known === undefined || known.hits <= (told.known?.hits ?? 0) - alone) return this.#change(told)
-      return this.#change({ ...told, known: { hits: known.hits + alone, leftMs: known.leftMs } })
+  #own(request: CountRequest): Count | Promise<Count> {
+    const { key, windowMs } = request
+    if (performance.now() - this.#startedAt >= windowMs) return this.#change(request)
+    const fetched = this.#former.get(key) ?? this.#fetchFromFormer(request)
+    if (fetched === NOTHING) return this.#change(request)
+    return fetched.then((known) => {
+      const { alone = 0 } = request
+      if (known === undefined || known.hits <= (request.known?.hits ?? 0) - alone)
+        return this.#change(request)
+      return this.#change({ ...request, known: { hits: known.hits + alone, leftMs: known.leftMs } })
     })
   }
 
-  #askFormer({ key, max, over }: Told): Promise<Count | undefined> {
-    const ask = async (): Promise<Count | undefined> => {
+  #fetchFromFormer({ key, max, over }: CountRequest): Promise<Count | undefined> {
+    const fetchCount = async (): Promise<Count | undefined> => {
       for (const owner of this.#owners(key)) {
         if (owner === this.#name || this.#idle.has(owner)) continue
         const arrivals = this.#arrivals
         try {
           // Without a window, it does not ask a former owner in turn.
-          const told: Told = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
-          return await this.#inbound.request(owner, COUNT, told, isCounted, { timeoutMs: FORMER_MS })
+          const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
+          return await this.#inbound.request(owner, COUNT, request, isCounted, {
+            timeoutMs: FORMER_OWNER_TIMEOUT_MS,
+          })
         } catch (error) {
           if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
           if (arrivals === this.#arrivals) this.#idle.add(owner)
@@ -245,46 +249,46 @@ export class Counters {
       }
       return undefined
     }
-    const asked = ask().finally(() => this.#former.set(key, NOTHING))
-    this.#former.set(key, asked)
-    return asked
+    const fetched = fetchCount().finally(() => this.#former.set(key, NOTHING))
+    this.#former.set(key, fetched)
+    return fetched
   }
 
-  #change(told: Told, isAlone = false): Count {
-    const count = this.#counts.change(told, this.#name, isAlone)
+  #change(request: CountRequest, isAlone = false): Count {
+    const count = this.#counts.change(request, this.#name, isAlone)
     // Otherwise those who remember the hits would bring them back to the next owner.
-    if (told.act === 'reset' && count.hits > 0) attempt(() => this.#space.broadcast(RESET, told.key))
+    if (request.act === 'reset' && count.hits > 0) attempt(() => this.#space.broadcast(RESET, request.key))
     return count
   }
 
-  #take(given: unknown): boolean {
-    for (const [key, hits, leftMs, limiter, limit] of this.#inbound.decode(() => checkGiven(given))) {
+  #take(batch: unknown): boolean {
+    for (const [key, hits, leftMs, limiter, limit] of this.#inbound.decode(() => checkTransferred(batch))) {
       this.#counts.take(key, { hits, leftMs, limiter, limit }, this.#name)
     }
     // They go on to the next owner if this server leaves itself.
-    if (this.#isLeaving) void this.#give()
+    if (this.#isLeaving) void this.#transfer()
     return true
   }
 
   async #leave(timeoutMs: number): Promise<void> {
     this.#isLeaving = true
     attempt(() => this.#space.broadcast(GONE, true))
-    await Promise.race([this.#give(), sleep(timeoutMs, { ref: false })])
+    await Promise.race([this.#transfer(), sleep(timeoutMs, { ref: false })])
   }
 
-  /** Gives each count that belongs to another server now to that one. */
-  #give(): Promise<void> {
-    this.#mustGive = true
-    this.#giving ??= this.#giveAll()
+  /** Transfers each count that now belongs to another server. */
+  #transfer(): Promise<void> {
+    this.#mustTransfer = true
+    this.#giving ??= this.#transferAll()
     return this.#giving
   }
 
-  async #giveAll(): Promise<void> {
+  async #transferAll(): Promise<void> {
     try {
-      while (this.#mustGive) {
-        this.#mustGive = false
+      while (this.#mustTransfer) {
+        this.#mustTransfer = false
         const parcels = await this.#parcels()
-        await Promise.all([...parcels].map(([owner, given]) => this.#giveTo(owner, given)))
+        await Promise.all([...parcels].map(([owner, batch]) => this.#transferTo(owner, batch)))
       }
     } catch {
       // The cluster has ended.
@@ -294,14 +298,14 @@ export class Counters {
   }
 
   /** By their new owners: the counts of this server, and those that it remembers of dead ones. */
-  async #parcels(): Promise<Map<string, Given[]>> {
-    const parcels = new Map<string, Given[]>()
+  async #parcels(): Promise<Map<string, TransferredCount[]>> {
+    const parcels = new Map<string, TransferredCount[]>()
     const isLost = new Map([[this.#name, true]])
     // Windows that begin meanwhile come last and need no look: their hits went to the new owners.
     let left = this.#counts.size
     for (const key of this.#counts.keys()) {
       if (left-- === 0) break
-      if (left % LOOK_MAX === 0) await new Promise(setImmediate)
+      if (left % SCAN_BATCH === 0) await new Promise(setImmediate)
       const count = this.#counts.find(key)
       if (count === undefined) continue
       const { hits, leftMs, by, limiter, limit } = count
@@ -322,20 +326,20 @@ export class Counters {
     return this.#ring.owners(key, OWNERS_MAX + this.#idle.size + this.#deaf.size).find(may)
   }
 
-  async #giveTo(owner: string, all: readonly Given[]): Promise<void> {
+  async #transferTo(owner: string, all: readonly TransferredCount[]): Promise<void> {
     for (let from = 0; from < all.length; from += TAKE_MAX) {
-      const given = all.slice(from, from + TAKE_MAX)
+      const batch = all.slice(from, from + TAKE_MAX)
       const arrivals = this.#arrivals
       try {
-        await this.#space.request(owner, TAKE, given, { timeoutMs: TAKE_MS })
+        await this.#space.request(owner, TAKE, batch, { timeoutMs: TRANSFER_TIMEOUT_MS })
       } catch (error) {
         // Otherwise it has gone or hangs: the next change of the ring tells who gets them.
         if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return
         if (arrivals === this.#arrivals) this.#deaf.add(owner)
-        this.#mustGive = true
+        this.#mustTransfer = true
         return
       }
-      for (const [key, hits] of given) this.#counts.given(key, hits, owner)
+      for (const [key, hits] of batch) this.#counts.markTransferred(key, hits, owner)
     }
   }
 }
@@ -347,7 +351,7 @@ const isRanked = (limiter: unknown = '', limit: unknown = 1): boolean =>
   typeof limiter === 'string' && limiter.length <= LIMITER_MAX && Number.isFinite(limit)
 
 /** Checks a hit that another server has sent. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
-function check(told: unknown): Told {
+function check(request: unknown): CountRequest {
   const {
     key,
     windowMs,
@@ -358,7 +362,7 @@ function check(told: unknown): Told {
     blockMs = 0,
     limiter,
     limit,
-  } = (told ?? {}) as Partial<Told>
+  } = (request ?? {}) as Partial<CountRequest>
   const right =
     typeof key === 'string' &&
     isNumber(windowMs) &&
@@ -368,19 +372,19 @@ function check(told: unknown): Told {
     isNumber(blockMs) &&
     isRanked(limiter, limit) &&
     (known === undefined || (Number.isFinite(known?.hits) && isNumber(known.leftMs)))
-  if (right) return told as Told
+  if (right) return request as CountRequest
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this is no hit')
 }
 
-/** Checks counts that another server gives up. Throws `ERR_HEARSAY_ARGUMENT` if they are malformed. */
-function checkGiven(given: unknown): Given[] {
+/** Validates counts that another server hands over. Throws `ERR_HEARSAY_ARGUMENT` if they are malformed. */
+function checkTransferred(batch: unknown): TransferredCount[] {
   const isRight = (one: unknown): boolean =>
     Array.isArray(one) &&
     typeof one[0] === 'string' &&
     Number.isFinite(one[1]) &&
     isNumber(one[2]) &&
     isRanked(one[3], one[4])
-  if (Array.isArray(given) && given.every(isRight)) return given
+  if (Array.isArray(batch) && batch.every(isRight)) return batch
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'these are no counts')
 }
 

@@ -39,8 +39,8 @@ export interface Count {
   leftMs: number
 }
 
-/** A hit as it is sent to the owner of its key, with the count that the sender has from an earlier owner or has counted alone. */
-export interface Told extends Hit {
+/** A hit as it is sent to the key's owner, with the count that the sender got from an earlier owner or counted locally. */
+export interface CountRequest extends Hit {
   known?: Count
   /** How many of the `known` hits the sender has counted alone, so that no owner knows them. */
   alone?: number
@@ -100,19 +100,24 @@ export class Counts {
   }
 
   /** Goes on from a count that another member has given up, or from the one that is remembered here if that is higher. */
-  take(key: string, given: Count & Ranked, by: string): void {
+  take(key: string, received: Count & Ranked, by: string): void {
     const known = this.find(key)
-    this.learn(key, known !== undefined && known.hits > given.hits ? known : given, by, known ?? given)
+    this.learn(
+      key,
+      known !== undefined && known.hits > received.hits ? known : received,
+      by,
+      known ?? received,
+    )
   }
 
-  /** Another member counts this key from now on, unless hits have come since it was given `hits`. */
-  given(key: string, hits: number, by: string): void {
+  /** Records that another member owns this key now, unless more hits arrived after `hits` were transferred. */
+  markTransferred(key: string, hits: number, by: string): void {
     const entry = this.#entries.get(key)
     if (entry?.hits === hits) entry.by = by
   }
 
-  /** The owner has been told of the hits that were counted alone. It may be late in counting them. */
-  told(key: string): void {
+  /** Records that the locally counted hits were sent to the owner, which may count them late. */
+  markReported(key: string): void {
     const entry = this.#entries.get(key)
     if (entry) entry.alone = 0
   }
@@ -123,11 +128,11 @@ export class Counts {
   }
 
   /** Carries out a hit. The count is that of the member `by` from then on, which may count alone because the owner does not answer. */
-  change(told: Told, by: string, isAlone = false): Count {
-    const { act, key, windowMs, max, over, known, alone = 0, points = 1, blockMs = 0 } = told
+  change(request: CountRequest, by: string, isAlone = false): Count {
+    const { act, key, windowMs, max, over, known, alone = 0, points = 1, blockMs = 0 } = request
     const now = performance.now()
     const live = this.#live(key, now)
-    const { limiter = live?.limiter ?? '', limit = live?.limit ?? 1 } = told
+    const { limiter = live?.limiter ?? '', limit = live?.limit ?? 1 } = request
     const entry = {
       hits: live?.hits ?? 0,
       endsAt: live?.endsAt ?? 0,

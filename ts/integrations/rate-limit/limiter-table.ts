@@ -86,7 +86,7 @@ export class LimiterTable<W extends Window> {
 
   #makeRoom(): void {
     const now = performance.now()
-    for (let looked = 0; looked < SWEEP; looked++) {
+    for (let scanned = 0; scanned < SWEEP; scanned++) {
       const next = this.#sweep.next()
       if (next.done) {
         this.#sweep = this.#windows.entries()

@@ -1,7 +1,7 @@
 import { after, type Timer } from '../../common/timers.js'
 
-/** What is done with answers. */
-interface Asked {
+/** Callbacks for the answers to a request. */
+interface AnswerHandlers {
   answer: (answer: unknown) => void
   /** Called once for each server: when all its answers have come, of which there were so many, or when it has gone. */
   settled: (answers: number) => void
@@ -11,7 +11,7 @@ interface Asked {
   single?: boolean
 }
 
-interface Open extends Asked {
+interface Open extends AnswerHandlers {
   /** By server: how many answers it gives (undefined until the server has said it), and how many have come. */
   missing: Map<string, { expected: number | undefined; heard: number }>
   timer: Timer
@@ -29,21 +29,26 @@ export class Answers {
   }
 
   /** Starts to wait for answers. Returns the function to call with those of this server's own clients. */
-  open(id: string, servers: Iterable<string>, timeoutMs: number, asked: Asked): Asked['answer'] {
+  open(
+    id: string,
+    servers: Iterable<string>,
+    timeoutMs: number,
+    handlers: AnswerHandlers,
+  ): AnswerHandlers['answer'] {
     const missing: Open['missing'] = new Map()
     for (const server of servers) missing.set(server, { expected: undefined, heard: 0 })
-    const answer = (given: unknown): void => {
-      asked.answer(given)
+    const answer = (value: unknown): void => {
+      handlers.answer(value)
       // The only client has answered, so the other servers have nothing to add.
-      if (asked.single) for (const server of [...missing.keys()]) this.#settle(id, server)
+      if (handlers.single) for (const server of [...missing.keys()]) this.#settle(id, server)
     }
     const timer = after(timeoutMs, () => {
       this.#open.delete(id)
-      asked.late?.()
+      handlers.late?.()
     })
     // A broadcast reports no error: a timer of Socket.IO itself tells the caller that the time is over.
-    if (asked.late === undefined) timer.unref()
-    this.#open.set(id, { ...asked, answer, missing, timer })
+    if (handlers.late === undefined) timer.unref()
+    this.#open.set(id, { ...handlers, answer, missing, timer })
     return answer
   }
 

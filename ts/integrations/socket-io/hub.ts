@@ -16,10 +16,10 @@ export const ANSWERS = 'answers'
 export const SESSIONS = 'sessions'
 const ALIVE = 'alive'
 const SERVERS = 'servers'
-/** How long adapters are collected before a member is told of them: members often come together, and so do namespaces. */
-const GATHER_MS = 10
-/** Pause before a member that did not answer is told again. */
-const AGAIN_MS = 1_000
+/** How long adapters are batched before they are announced to a member: members often join together, and so do namespaces. */
+const BATCH_DELAY_MS = 10
+/** Delay before an unanswered announcement is retried. */
+const RETRY_DELAY_MS = 1_000
 /** Servers that a message names at most. */
 const SERVERS_EACH = 1_000
 
@@ -36,8 +36,8 @@ export interface HubAdapter {
   forget(isGone: (run: string | undefined, from: string) => boolean): void
   /** A member has come, and its servers are not known yet. */
   expect(): void
-  /** Gives a session to another server, to which its client has come back; undefined if it is not here. */
-  giveAway(wanted: Wanted): Broken | undefined
+  /** Hands a session to the server that its client reconnected to; undefined if the session is not here. */
+  handOver(wanted: Wanted): Broken | undefined
   /** Fetches a session of this server from the member to which it went, unless that is this member, `self`. */
   follow(wanted: Wanted, self: string): Promise<Broken | undefined>
   /** Remembers that this member has given the session to the member `to`. */
@@ -54,8 +54,8 @@ export class Hub {
   readonly inbound: Inbound
   /** By Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
-  /** When members were heard last. */
-  readonly #heard = new Map<string, number>()
+  /** When each member last sent something. */
+  readonly #lastSeen = new Map<string, number>()
   /** Adapters that are about to be introduced, by member. */
   readonly #introductions = new Map<string, Set<HubAdapter>>()
   #end: (() => void) | undefined
@@ -74,8 +74,8 @@ export class Hub {
     this.#end ??= this.#listen()
     if (this.#beat !== undefined && this.#beat.ms <= heartbeatMs) return
     clearInterval(this.#beat?.timer)
-    const tell = (): unknown => attempt(() => this.space.broadcast(ALIVE, true))
-    this.#beat = { ms: heartbeatMs, timer: setInterval(tell, heartbeatMs).unref() }
+    const heartbeat = (): unknown => attempt(() => this.space.broadcast(ALIVE, true))
+    this.#beat = { ms: heartbeatMs, timer: setInterval(heartbeat, heartbeatMs).unref() }
   }
 
   remove(adapter: HubAdapter): void {
@@ -94,9 +94,9 @@ export class Hub {
     return this.#cluster.member(name)?.id
   }
 
-  /** When a member was heard last. */
-  heardAt(member: string): number {
-    return this.#heard.get(member) ?? Number.NEGATIVE_INFINITY
+  /** When a member last sent something. */
+  lastSeenAt(member: string): number {
+    return this.#lastSeen.get(member) ?? Number.NEGATIVE_INFINITY
   }
 
   /** Tells a member of adapters, soon and together with others. */
@@ -105,7 +105,7 @@ export class Hub {
     for (const adapter of adapters) waiting.add(adapter)
     if (this.#introductions.has(member)) return
     this.#introductions.set(member, waiting)
-    after(GATHER_MS, () => {
+    after(BATCH_DELAY_MS, () => {
       this.#introductions.delete(member)
       void this.#send(member, [...waiting])
     }).unref()
@@ -131,13 +131,13 @@ export class Hub {
         // Else it has gone, or has no Socket.IO server.
         if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
         // The other member hangs, or this one is busy.
-        await sleep(AGAIN_MS)
+        await sleep(RETRY_DELAY_MS)
       }
     }
   }
 
   #meet(introductions: readonly Introduced[], from: string): void {
-    this.#heard.set(from, performance.now())
+    this.#lastSeen.set(from, performance.now())
     for (const [namespace, uid, takes] of introductions) {
       for (const adapter of this.#adapters.get(namespace) ?? []) adapter.meet(uid, from, takes)
     }
@@ -157,7 +157,7 @@ export class Hub {
   #listen(): () => void {
     const cluster = this.#cluster
     const gone = ({ id, name }: Member): void => {
-      this.#heard.delete(name)
+      this.#lastSeen.delete(name)
       for (const adapter of this.#all()) adapter.forget((run) => run === id)
     }
     // A member that was started anew has another id: what ran before under its name is gone.
@@ -172,7 +172,7 @@ export class Hub {
     cluster.on('memberJoined', came).on('memberRevived', came)
     const ends = [
       this.inbound.subscribe(ALIVE, isAnything, (_payload, { from }) =>
-        this.#heard.set(from, performance.now()),
+        this.#lastSeen.set(from, performance.now()),
       ),
       this.inbound.respond(SERVERS, isIntroductions, (introductions, { from }) => {
         this.#meet(introductions, from)
@@ -181,7 +181,7 @@ export class Hub {
       this.inbound.subscribe(ANSWERS, isAnswer, (answer) => {
         for (const adapter of this.#all()) adapter.answered(answer)
       }),
-      this.inbound.respond(SESSIONS, isWanted, (wanted, { from }) => this.#giveAway(wanted, from)),
+      this.inbound.respond(SESSIONS, isWanted, (wanted, { from }) => this.#handOver(wanted, from)),
     ]
     return () => {
       for (const end of ends) end()
@@ -190,10 +190,10 @@ export class Hub {
     }
   }
 
-  async #giveAway(wanted: Wanted, from: string): Promise<Broken | null> {
+  async #handOver(wanted: Wanted, from: string): Promise<Broken | null> {
     const here = [...this.#all()]
     let found: Broken | undefined
-    for (const adapter of here) found ??= adapter.giveAway(wanted)
+    for (const adapter of here) found ??= adapter.handOver(wanted)
     // A member does not ask itself: all its servers have just been looked at.
     for (const adapter of here) found ??= await adapter.follow(wanted, this.#cluster.self.name)
     if (found === undefined) return null

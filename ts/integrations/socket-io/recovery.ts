@@ -2,10 +2,10 @@ import type { Session } from 'socket.io-adapter'
 import { BoundedMap } from '../../common/bounded.js'
 import { after, performance, type Timer } from '../../common/timers.js'
 
-/** Packets and sessions kept at most; the oldest go first. */
-const KEPT_MAX = 100_000
-/** How often packets and sessions that nobody can ask for any more are looked for. */
-const SWEEP_MS = 5_000
+/** Maximum number of retained packets and sessions; the oldest are evicted first. */
+const RETAINED_MAX = 100_000
+/** How often expired packets and sessions are removed. */
+const SWEEP_INTERVAL_MS = 5_000
 /** Memory that a kept packet takes besides its content, in bytes. */
 const PACKET_BYTES = 300
 /** Servers whose last packet number is remembered, at most. */
@@ -36,7 +36,7 @@ export interface Estate {
   /** The number of the last packet of each server. */
   heard: [server: string, number: number][]
   /** Packets in the order of their delivery: the place of their server in `heard`, and the number. */
-  order: [place: number, number: number][]
+  order: [index: number, number: number][]
   /** The position of the first packet of `order`. */
   first: number
   sessions: Broken['session'][]
@@ -63,7 +63,7 @@ interface Audience {
   except: string[]
 }
 
-interface Kept extends Audience {
+interface RetainedPacket extends Audience {
   server: string
   number: number
   /** The content of the packet as clients get it, with the offset as its last element. */
@@ -83,24 +83,24 @@ export class Recovery {
   readonly #bytesMax: number
   readonly #startedAt = performance.now()
   /** The kept packets, in the order of their delivery to the clients of this server. Those before `#first` are forgotten. */
-  #packets: (Kept | undefined)[] = []
+  #packets: (RetainedPacket | undefined)[] = []
   /** Bytes of all packets. */
   bytes = 0
   #sweeper: Timer | undefined
   /** The position of the first packet of `#packets`, and of the first that has not expired. */
   #begin = 0
   #first = 0
-  /** By server: the number and time of its last packet, and the number from which on all its packets are here. */
-  readonly #heard = new BoundedMap<string, { last: number; at: number; since: number }>(SERVERS_MAX)
+  /** By server: the number and time of its last packet, and the number from which all its packets are here. */
+  readonly #received = new BoundedMap<string, { last: number; at: number; since: number }>(SERVERS_MAX)
   readonly #estates = new BoundedMap<string, Inherited & { until: number }>(ESTATES_MAX)
-  readonly #sessions = new BoundedMap<string, { session: Broken['session']; until: number }>(KEPT_MAX)
+  readonly #sessions = new BoundedMap<string, { session: Broken['session']; until: number }>(RETAINED_MAX)
   /**
    * By session id, what clients that came from another server asked for. One that loses its connection before it gets a packet here asks
    * for the same again.
    */
-  readonly #arrived = new BoundedMap<string, { wanted: Wanted; broken: Broken; until: number }>(KEPT_MAX)
+  readonly #arrived = new BoundedMap<string, { wanted: Wanted; broken: Broken; until: number }>(RETAINED_MAX)
   /** By session id, the members to which sessions of this server went. */
-  readonly #departed = new BoundedMap<string, { to: string; until: number }>(KEPT_MAX)
+  readonly #departed = new BoundedMap<string, { to: string; until: number }>(RETAINED_MAX)
   readonly #tables = [this.#sessions, this.#arrived, this.#departed, this.#estates]
   /** The content of packets that Socket.IO could not encode. */
   readonly #discarded = new WeakSet<unknown[]>()
@@ -131,20 +131,20 @@ export class Recovery {
   }
 
   #sweepLater(): void {
-    this.#sweeper ??= after(SWEEP_MS, () => this.#sweep()).unref()
+    this.#sweeper ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 
   /** The number of the next packet of this server. */
   get next(): number {
-    return (this.#heard.get(this.#server)?.last ?? 0) + 1
+    return (this.#received.get(this.#server)?.last ?? 0) + 1
   }
 
   /** Keeps a packet that is about to be delivered. Returns the offset by which a client names it. */
   keep(server: string, number: number, data: unknown[], { rooms, except }: Audience): string {
-    const heard = this.#heard.get(server)
-    const since = heard?.last === number - 1 ? heard.since : number
+    const received = this.#received.get(server)
+    const since = received?.last === number - 1 ? received.since : number
     const now = performance.now()
-    this.#heard.set(server, { last: number, at: now, since })
+    this.#received.set(server, { last: number, at: now, since })
     const bytes = PACKET_BYTES + bytesOf(data)
     this.#packets.push({ server, number, data, rooms, except, at: now, bytes })
     this.bytes += bytes
@@ -201,14 +201,19 @@ export class Recovery {
     if (position < this.#first || position >= this.#end) return undefined
     this.#sessions.delete(pid)
     const after = this.#from(position + 1)
-    const heard = [...this.#heard].map(([name, { last }]): [string, number] => [name, last])
+    const received = [...this.#received].map(([name, { last }]): [string, number] => [name, last])
     const { session } = found
     const now = performance.now()
     const missed = new Map<string, number>()
     for (const packet of after) {
       if (!missed.has(packet.server) && isFor(session, packet)) missed.set(packet.server, now - packet.at)
     }
-    return { session, had: hadBefore(heard, after), uptimeMs: now - this.#startedAt, missedMs: [...missed] }
+    return {
+      session,
+      had: hadBefore(received, after),
+      uptimeMs: now - this.#startedAt,
+      missedMs: [...missed],
+    }
   }
 
   /** Adds to the ages in `broken` the time for which it has been in a table, where it expires at `until`. */
@@ -237,26 +242,26 @@ export class Recovery {
     const estate = this.#estates.get(server)
     const session = estate?.sessions.get(pid)
     if (estate === undefined || session === undefined || estate.until < performance.now()) return undefined
-    const { heard, order, first, uptimeMs, until } = estate
+    const { heard: received, order, first, uptimeMs, until } = estate
     if (position < first || position >= first + order.length) return undefined
     estate.sessions.delete(pid)
-    const after = order.slice(position + 1 - first).map(([place, number]) => {
-      return { server: heard[place]?.[0] ?? '', number }
+    const after = order.slice(position + 1 - first).map(([index, number]) => {
+      return { server: received[index]?.[0] ?? '', number }
     })
-    return this.#aged({ session, had: hadBefore(heard, after), uptimeMs }, until)
+    return this.#aged({ session, had: hadBefore(received, after), uptimeMs }, until)
   }
 
   /** What the other servers need to restore the sessions of this one when it has closed. */
   leave(): Estate[] {
     const sessions = [...this.#sessions.values()].map(({ session }) => session)
     if (sessions.length === 0) return []
-    const names = [...this.#heard.keys()]
-    const places = new Map(names.map((name, place) => [name, place]))
+    const names = [...this.#received.keys()]
+    const indexes = new Map(names.map((name, index) => [name, index]))
     const first = Math.max(this.#first, this.#end - ORDER_MAX)
     const whole: Estate = {
       server: this.#server,
-      heard: names.map((name) => [name, this.#heard.get(name)?.last ?? 0]),
-      order: this.#from(first).map(({ server, number }) => [places.get(server) ?? -1, number]),
+      heard: names.map((name) => [name, this.#received.get(name)?.last ?? 0]),
+      order: this.#from(first).map(({ server, number }) => [indexes.get(server) ?? -1, number]),
       first,
       uptimeMs: performance.now() - this.#startedAt,
       sessions: sessions.splice(0, SESSIONS_EACH),
@@ -279,10 +284,10 @@ export class Recovery {
   restore({ session, had, uptimeMs = Number.POSITIVE_INFINITY, missedMs = [] }: Broken): Session | undefined {
     const now = performance.now()
     // A packet from after this server's start is still on its way; an earlier one never arrives.
-    if (missedMs.some(([server, ageMs]) => !this.#heard.has(server) && now - ageMs < this.#startedAt))
+    if (missedMs.some(([server, ageMs]) => !this.#received.has(server) && now - ageMs < this.#startedAt))
       return undefined
     const numbers = new Map([...this.#numbersAt(now - uptimeMs), ...had])
-    for (const [server, { last, since }] of this.#heard) {
+    for (const [server, { last, since }] of this.#received) {
       const number = numbers.get(server) ?? 0
       if (number < last && number + 1 < since) return undefined
     }
@@ -301,7 +306,7 @@ export class Recovery {
       if (at >= time) break
       numbers.set(server, number)
     }
-    for (const [server, { last, at }] of this.#heard) if (at < time) numbers.set(server, last)
+    for (const [server, { last, at }] of this.#received) if (at < time) numbers.set(server, last)
     return numbers
   }
 
@@ -310,20 +315,20 @@ export class Recovery {
   }
 
   /** The packets from this position on, which is `#first` or later. */
-  #from(position: number): Kept[] {
-    return this.#packets.slice(position - this.#begin) as Kept[]
+  #from(position: number): RetainedPacket[] {
+    return this.#packets.slice(position - this.#begin) as RetainedPacket[]
   }
 
   #prune(now: number): void {
     for (; this.#first < this.#end; this.#first++) {
       const at = this.#first - this.#begin
-      const { server, number, at: keptAt, bytes } = this.#packets[at] as Kept
-      const isFull = this.#end - this.#first > KEPT_MAX || this.bytes > this.#bytesMax
-      if (keptAt + this.#keepMs > now && !isFull) break
+      const { server, number, at: retainedAt, bytes } = this.#packets[at] as RetainedPacket
+      const isFull = this.#end - this.#first > RETAINED_MAX || this.bytes > this.#bytesMax
+      if (retainedAt + this.#keepMs > now && !isFull) break
       this.#packets[at] = undefined
       this.bytes -= bytes
-      const heard = this.#heard.get(server)
-      if (heard !== undefined) heard.since = Math.max(heard.since, number + 1)
+      const received = this.#received.get(server)
+      if (received !== undefined) received.since = Math.max(received.since, number + 1)
     }
     const old = this.#first - this.#begin
     if (old < 1_000 || old * 2 < this.#packets.length) return
@@ -349,10 +354,10 @@ function bytesOf(value: unknown): number {
 
 /** By server: the number of its last packet before the packets in `after`. */
 function hadBefore(
-  heard: Broken['had'],
+  received: Broken['had'],
   after: readonly { server: string; number: number }[],
 ): Broken['had'] {
-  const had = new Map(heard)
+  const had = new Map(received)
   for (const { server, number } of after.toReversed()) had.set(server, number - 1)
   return [...had]
 }

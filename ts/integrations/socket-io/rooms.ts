@@ -8,17 +8,17 @@ import { isMessage, type Numbered } from './wire.js'
 /** A packet for more rooms goes to all servers. */
 const ROOMS_MAX = 8
 /** After a server was told to let clients into a room, packets for the room go to all servers for this long: the server has to subscribe first. */
-const JOINING_MS = 3_000
+const JOIN_GRACE_MS = 3_000
 const JOINING_MAX = 10_000
 
-type Hear = (message: Numbered, sender: { from: string }) => void
+type RoomListener = (message: Numbered, sender: { from: string }) => void
 
 /** The rooms of a Socket.IO namespace as topics: a server subscribes to those in which it has clients. */
 export class Rooms {
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #before: string
-  readonly #hear: Hear
+  readonly #listener: RoomListener
   readonly #ends = new Map<unknown, () => void>()
   /** Rooms that other servers were just told to fill, oldest first. */
   readonly #joining = new BoundedMap<string, number>(JOINING_MAX, {
@@ -29,17 +29,17 @@ export class Rooms {
   /** Until then any room may have been filled a moment ago: there were too many to remember. */
   #anyUntil = 0
 
-  constructor(space: Namespace, inbound: Inbound, topic: string, hear: Hear) {
+  constructor(space: Namespace, inbound: Inbound, topic: string, listener: RoomListener) {
     this.#inbound = inbound
     this.#space = space
     // With its length, as a namespace may have a name that begins with another's and a space.
     this.#before = `room ${topic.length} ${topic} `
-    this.#hear = hear
+    this.#listener = listener
   }
 
   /** The first client enters a room here. Throws as `subscribe` does. */
   enter(room: unknown): void {
-    this.#ends.set(room, this.#inbound.subscribe(this.#topic(room), isMessage, this.#hear))
+    this.#ends.set(room, this.#inbound.subscribe(this.#topic(room), isMessage, this.#listener))
   }
 
   /** The last client of this server has left a room. */
@@ -57,7 +57,7 @@ export class Rooms {
   fill(rooms: readonly unknown[]): void {
     const now = performance.now()
     this.#joining.deleteWhile((until) => until <= now)
-    for (const room of rooms) this.#joining.set(String(room), now + JOINING_MS)
+    for (const room of rooms) this.#joining.set(String(room), now + JOIN_GRACE_MS)
   }
 
   /** The topics to which a packet for these rooms goes; undefined if it must go to all servers. */

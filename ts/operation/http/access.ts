@@ -82,14 +82,14 @@ export class Access {
 
   async #authenticate(request: IncomingMessage): Promise<Credential> {
     if (isUnprotected(this.#options)) return this.#checkLocal(request)
-    const given = /^Bearer +(\S+) *$/i.exec(request.headers.authorization ?? '')?.[1]
+    const presented = /^Bearer +(\S+) *$/i.exec(request.headers.authorization ?? '')?.[1]
     // Digests are equally long, so the time of the comparison tells nothing of the token.
     const matches = (wanted: Buffer | undefined): boolean =>
-      given !== undefined && wanted !== undefined && timingSafeEqual(digest(given), wanted)
+      presented !== undefined && wanted !== undefined && timingSafeEqual(digest(presented), wanted)
     if (matches(this.#readToken)) return 'readToken'
     if (this.#options.authorize !== undefined) return await this.#authorize(request)
     if (matches(this.#token)) return 'token'
-    const message = given === undefined ? 'a token is needed: Authorization: Bearer TOKEN' : 'wrong token'
+    const message = presented === undefined ? 'a token is needed: Authorization: Bearer TOKEN' : 'wrong token'
     throw new HttpError(401, message, { 'www-authenticate': 'Bearer realm="hearsay"' })
   }
 

@@ -4,7 +4,7 @@ import { performance } from '../../common/timers.js'
 import { describeError } from './reply.js'
 
 /** Lines that unauthenticated callers can cause are written at most this often, per message. */
-const REPEAT_MS = 60_000
+const THROTTLE_INTERVAL_MS = 60_000
 /** Longest text of a request in a log line, in characters. It fits every state key. */
 const TEXT_MAX = 512
 
@@ -84,7 +84,7 @@ export class Audit {
     const now = performance.now()
     const { nextAt, count } = this.#repeats.get(message) ?? { nextAt: now, count: 0 }
     if (now < nextAt) return void this.#repeats.set(message, { nextAt, count: count + 1 })
-    this.#repeats.set(message, { nextAt: now + REPEAT_MS, count: 0 })
+    this.#repeats.set(message, { nextAt: now + THROTTLE_INTERVAL_MS, count: 0 })
     this.#log?.write('warn', { ...fields, sinceLastLine: count + 1 }, message)
   }
 }

@@ -3,7 +3,7 @@ import { followLog, type LogLine } from '../../common/log.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
 import type { ClusterEvent } from '../../members/events.js'
 import type { Operated } from '../operated.js'
-import { askAll } from '../operator/ask.js'
+import { queryAll } from '../operator/ask.js'
 import { showMembers } from './members.js'
 import { type EventStream, HttpError } from './reply.js'
 import { showError } from './values.js'
@@ -13,10 +13,10 @@ const CLIENTS_MAX = 100
 /** Latest lines of the log that are kept for new clients. */
 const LINES_MAX = 200
 /** Time between two samples of this member. */
-const SAMPLE_MS = 1_000
+const SAMPLE_INTERVAL_MS = 1_000
 /** Time between two rounds in which all members are asked for their view. In large clusters it is longer, by the number of members. */
-const REPORTS_MS = 2_000
-const REPORTS_PER_MEMBER_MS = 20
+const REPORT_INTERVAL_MS = 2_000
+const REPORT_INTERVAL_PER_MEMBER_MS = 20
 
 /** What a client of `/v1/events` wants in addition to events. */
 export interface FeedOptions {
@@ -40,9 +40,9 @@ export class Feed {
   readonly #clients = new Set<Client>()
   #sampling: NodeJS.Timeout | undefined
   readonly #lines: LogLine[] = []
-  /** Whether members are being asked for their view, and when that began last. */
-  #asking = false
-  #askedAt = 0
+  /** Whether reports are being collected, and when the last round started. */
+  #isCollecting = false
+  #collectedAt = 0
 
   constructor(cluster: Operated) {
     this.#cluster = cluster
@@ -58,7 +58,7 @@ export class Feed {
     for await (const event of events) {
       this.#send(event.type, showEvent(event))
       // The view of other members may change as well, so the next sample asks them.
-      if (event.type.startsWith('member')) this.#askedAt = Number.NEGATIVE_INFINITY
+      if (event.type.startsWith('member')) this.#collectedAt = Number.NEGATIVE_INFINITY
     }
     endLog()
     await Promise.all(
@@ -104,7 +104,7 @@ export class Feed {
       clearInterval(this.#sampling)
       this.#sampling = undefined
     } else if (this.#sampling === undefined) {
-      this.#sampling = setInterval(() => this.#sample(), SAMPLE_MS).unref()
+      this.#sampling = setInterval(() => this.#sample(), SAMPLE_INTERVAL_MS).unref()
       this.#sample()
     }
   }
@@ -134,24 +134,24 @@ export class Feed {
       caches,
     }
     this.#send('sample', sample, ({ samples }) => samples)
-    const due = Math.max(REPORTS_MS, members.length * REPORTS_PER_MEMBER_MS)
-    if (!this.#asking && performance.now() - this.#askedAt >= due) void this.#ask()
+    const due = Math.max(REPORT_INTERVAL_MS, members.length * REPORT_INTERVAL_PER_MEMBER_MS)
+    if (!this.#isCollecting && performance.now() - this.#collectedAt >= due) void this.#collectReports()
   }
 
-  /** Asks every member for its view; the answers are sent as they come. */
-  async #ask(): Promise<void> {
-    this.#asking = true
-    this.#askedAt = performance.now()
+  /** Queries all members for their view, and forwards the answers as they arrive. */
+  async #collectReports(): Promise<void> {
+    this.#isCollecting = true
+    this.#collectedAt = performance.now()
     try {
       const at = epochMs()
-      for await (const answer of askAll(this.#cluster, { ask: 'report' }, REPORTS_MS)) {
+      for await (const answer of queryAll(this.#cluster, { ask: 'report' }, REPORT_INTERVAL_MS)) {
         this.#send('report', { at, ...answer }, ({ samples }) => samples)
       }
       this.#send('reported', { at }, ({ samples }) => samples)
     } catch {
       // The member has stopped, or too many queries run: the next sample asks again.
     } finally {
-      this.#asking = false
+      this.#isCollecting = false
     }
   }
 }

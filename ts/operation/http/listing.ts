@@ -8,11 +8,11 @@ import { SPACES } from '../../state/watchers.js'
 import type { Operated } from '../operated.js'
 
 /** How long keys are read at a time. In between, the event loop belongs to the application. */
-const READ_MS = 5
+const TIME_SLICE_MS = 5
 /** Counts from this size on are cached. Smaller ones cost no more than a page. */
 const CACHED_FROM = 10_000
 /** How long the following pages of a listing reuse a count although the state has changed. */
-const CACHED_MS = 60_000
+const COUNT_TTL_MS = 60_000
 /** Prefixes per cluster whose count is cached. */
 const CACHED_MAX = 64
 
@@ -27,7 +27,7 @@ async function* scan(cluster: Operated, prefix: string, after: string | null): A
   }
   const native = nativeOf(cluster)
   let last = after === null ? undefined : Buffer.from(after)
-  let pauseAt = performance.now() + READ_MS
+  let pauseAt = performance.now() + TIME_SLICE_MS
   for (;;) {
     const found = readKeys(native.scan(prefix, last, false))
     const next = Buffer.from(found.at(-1) ?? '')
@@ -37,7 +37,7 @@ async function* scan(cluster: Operated, prefix: string, after: string | null): A
     last = next
     if (performance.now() < pauseAt) continue
     await new Promise((resolve) => setImmediate(resolve))
-    pauseAt = performance.now() + READ_MS
+    pauseAt = performance.now() + TIME_SLICE_MS
   }
 }
 
@@ -77,7 +77,7 @@ export async function countKeys(
   const state = `${cluster.root()} ${cluster.state.size}`
   const at = performance.now()
   const known = cached.get(prefix)
-  if (known !== undefined && at - known.at < CACHED_MS && (continues || known.state === state)) {
+  if (known !== undefined && at - known.at < COUNT_TTL_MS && (continues || known.state === state)) {
     return Math.min(known.size, max)
   }
   cached.delete(prefix)

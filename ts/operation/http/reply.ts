@@ -105,8 +105,8 @@ export interface JsonBody {
 
 /** Reads the body of a request. Throws an {@link HttpError} unless it is empty or a JSON object. */
 export async function readJson(request: MountedRequest): Promise<JsonBody> {
-  const given = request.readableDidRead ? request.body : await readBytes(request)
-  const text = Buffer.isBuffer(given) ? decoded(given, request) : given
+  const received = request.readableDidRead ? request.body : await readBytes(request)
+  const text = Buffer.isBuffer(received) ? decoded(received, request) : received
   const body = typeof text === 'string' ? parsed(text) : text
   if (typeof body === 'object' && body !== null && !Array.isArray(body)) {
     const rounded = typeof text === 'string' ? inexactNumber(text) : undefined

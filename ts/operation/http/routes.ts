@@ -6,12 +6,13 @@ import { version } from '../../common/version.js'
 import type { WaitOptions } from '../../common/wait.js'
 import { locksOf } from '../../coordination/lock.js'
 import type { SeedFailed } from '../../members/events.js'
-import { type Answer, OPERATOR_TOPIC } from '../../messages/router.js'
+import type { Answer } from '../../messages/replies.js'
+import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import { keys } from '../../options/check.js'
 import type { WriteOptions } from '../../state/state.js'
 import { EXPOSITION_TYPE } from '../metrics/text.js'
 import type { Operated } from '../operated.js'
-import { askLocks } from '../operator/ask.js'
+import { queryLocks } from '../operator/ask.js'
 import { isKeyId, keyId } from '../operator/key-id.js'
 import { changeKeys, listKeys } from '../operator/rotation.js'
 import type { Feed } from './feed.js'
@@ -19,7 +20,7 @@ import { countKeys, keysAfter } from './listing.js'
 import { showMembers } from './members.js'
 import { sendPage } from './page.js'
 import { EventStream, HttpError, type MountedRequest, sendText } from './reply.js'
-import { checkNames, flagOf, givenValue, numberOf, showError, showValue, tagsOf } from './values.js'
+import { bodyValue, checkNames, flagOf, numberOf, showError, showValue, tagsOf } from './values.js'
 
 /** One request to a route. */
 export interface Call {
@@ -53,9 +54,9 @@ const PAGE_MAX = 10_000
 /** Largest `countMax`, which ends the count of the keys that begin with a prefix. */
 const COUNT_MAX = 1_000_000
 /** Longest wait that a request may ask for. */
-const WAIT_MS_MAX = 600_000
+const TIMEOUT_MAX_MS = 600_000
 
-const timeoutOf = (query: URLSearchParams): number => numberOf(query, 'timeoutMs', 5_000, 1, WAIT_MS_MAX)
+const timeoutOf = (query: URLSearchParams): number => numberOf(query, 'timeoutMs', 5_000, 1, TIMEOUT_MAX_MS)
 
 function textOf(body: Readonly<Record<string, unknown>>, name: string): string {
   const text = body[name]
@@ -129,13 +130,13 @@ function getKey({ cluster, rest }: Call): object {
 
 function setKey({ cluster, body, rest }: Call): object {
   const options = { ttlMs: body.ttlMs, ephemeral: body.ephemeral } as WriteOptions
-  return { key: rest, ...cluster.state.set(rest, givenValue(body), options) }
+  return { key: rest, ...cluster.state.set(rest, bodyValue(body), options) }
 }
 
 /** This is no option of {@link setKey}, because members of older releases would ignore the option and replace the value. */
 const setDefault = ({ cluster, body, rest }: Call): object => ({
   key: rest,
-  written: cluster.state.setDefault(rest, givenValue(body)),
+  written: cluster.state.setDefault(rest, bodyValue(body)),
 })
 
 async function watchKeys({ cluster, response, rest }: Call): Promise<void> {
@@ -214,12 +215,12 @@ function checkTopic(topic: string): void {
 async function broadcast({ cluster, body, query, rest }: Call): Promise<object> {
   checkTopic(rest)
   const timeoutMs = timeoutOf(query)
-  const sent = cluster.broadcast(rest, givenValue(body))
+  const sent = cluster.broadcast(rest, bodyValue(body))
   return { topic: rest, backlogged: sent.backlogged, reached: await sent.reached({ timeoutMs }) }
 }
 
 /** The answer of one member, in the form in which `query` gives those of all. */
-async function* askOne(
+async function* requestOne(
   cluster: Operated,
   from: string,
   topic: string,
@@ -234,16 +235,16 @@ async function* askOne(
   }
 }
 
-/** Asks members, and sends each answer as a server-sent event when it arrives. */
-async function ask({ cluster, body, response, query, rest }: Call): Promise<void> {
+/** Queries members, and sends each answer as a server-sent event when it arrives. */
+async function streamAnswers({ cluster, body, response, query, rest }: Call): Promise<void> {
   checkTopic(rest)
-  const [timeoutMs, tags, payload] = [timeoutOf(query), tagsOf(query), givenValue(body)]
+  const [timeoutMs, tags, payload] = [timeoutOf(query), tagsOf(query), bodyValue(body)]
   const member = query.get('member')
   // This comes before the stream begins, so that errors that `query` throws are answered with their HTTP status.
   const all = member === null ? cluster.query(rest, payload, { timeoutMs, filter: { tags } }) : undefined
   const stream = new EventStream(response)
   const { signal } = stream
-  const answers = all ?? askOne(cluster, member ?? '', rest, payload, { timeoutMs, signal })
+  const answers = all ?? requestOne(cluster, member ?? '', rest, payload, { timeoutMs, signal })
   signal.addEventListener('abort', () => void answers.return?.(undefined))
   for await (const { from, value, error } of answers) {
     stream.send(
@@ -257,15 +258,15 @@ async function ask({ cluster, body, response, query, rest }: Call): Promise<void
 
 async function join({ cluster, body: { seeds } }: Call): Promise<object> {
   const failed = new Map<string, string>()
-  const note = ({ seed, error }: SeedFailed): void => {
+  const onSeedFailed = ({ seed, error }: SeedFailed): void => {
     if (Array.isArray(seeds) && seeds.includes(seed)) failed.set(seed, error.message)
   }
-  cluster.on('seedFailed', note)
+  cluster.on('seedFailed', onSeedFailed)
   try {
     await cluster.join(seeds as string[])
     return { members: cluster.size, failed: [...failed].map(([seed, message]) => ({ seed, message })) }
   } finally {
-    cluster.off('seedFailed', note)
+    cluster.off('seedFailed', onSeedFailed)
   }
 }
 
@@ -326,7 +327,7 @@ export const routes: readonly Route[] = [
     method: 'GET',
     at: '/v1/locks',
     query: ['timeoutMs'],
-    answer: ({ cluster, query }) => askLocks(cluster, timeoutOf(query)),
+    answer: ({ cluster, query }) => queryLocks(cluster, timeoutOf(query)),
   },
   { method: 'GET', at: '/v1/locks/ready/', query: ['timeoutMs'], answer: locksReady },
   { method: 'GET', at: '/v1/keys', answer: ({ cluster }) => listKeys(cluster) },
@@ -338,7 +339,13 @@ export const routes: readonly Route[] = [
     answer: changeKeyring,
   },
   { method: 'POST', at: '/v1/broadcast/', query: ['timeoutMs'], body: VALUE, answer: broadcast },
-  { method: 'POST', at: '/v1/query/', query: ['timeoutMs', 'tag', 'member'], body: VALUE, answer: ask },
+  {
+    method: 'POST',
+    at: '/v1/query/',
+    query: ['timeoutMs', 'tag', 'member'],
+    body: VALUE,
+    answer: streamAnswers,
+  },
   { method: 'POST', at: '/v1/force-leave/', answer: forceLeave },
   {
     method: 'POST',

@@ -62,8 +62,8 @@ const shape = object({
   authorize: callable as Check<NonNullable<ListenOptions['authorize']>>,
 })
 
-function checked(given: ListenOptions): ListenOptions {
-  const options = shape(given, '')
+function checked(unchecked: ListenOptions): ListenOptions {
+  const options = shape(unchecked, '')
   if (options.token === undefined || options.token !== options.readToken) return options
   throw new HearsayError('ERR_HEARSAY_OPTION', 'readToken must differ from token')
 }
@@ -80,22 +80,22 @@ function warnOfShortTokens(cluster: Operated, options: HandlerOptions): void {
 }
 
 /** The option that a program names although it is undefined, typically because a variable is not set. */
-const unsetOption = (given: HandlerOptions): string | undefined =>
-  ['token', 'readToken', 'authorize'].find((name) => name in given)
+const unsetOption = (unchecked: HandlerOptions): string | undefined =>
+  ['token', 'readToken', 'authorize'].find((name) => name in unchecked)
 
 /** See `Cluster.requestHandler`. */
-export function handler(cluster: Operated, given: HandlerOptions = {}): RequestHandler {
-  const options = checked(given)
+export function handler(cluster: Operated, unchecked: HandlerOptions = {}): RequestHandler {
+  const options = checked(unchecked)
   const http = new HttpHandler(cluster, options)
   warnOfShortTokens(cluster, options)
   // The application's server is often behind a proxy on the same machine, whose requests look local.
-  if (isUnprotected(options)) reportUnprotected(cluster, unsetOption(given))
+  if (isUnprotected(options)) reportUnprotected(cluster, unsetOption(unchecked))
   return http.handle
 }
 
 /** See `Cluster.listen`. */
-export async function listen(cluster: Operated, given: ListenOptions = {}): Promise<Listening> {
-  const options = checked(given)
+export async function listen(cluster: Operated, unchecked: ListenOptions = {}): Promise<Listening> {
+  const options = checked(unchecked)
   const { port = 7_947, host = '127.0.0.1' } = options
   if (!isLoopbackHost(host) && isUnprotected(options)) {
     throw new HearsayError('ERR_HEARSAY_OPTION', `token is needed: other machines can reach ${host}`)
@@ -116,7 +116,7 @@ export async function listen(cluster: Operated, given: ListenOptions = {}): Prom
   // Whether the process keeps running is decided by the cluster, see `Cluster.unref`.
   server.unref()
   warnOfShortTokens(cluster, options)
-  const unset = isUnprotected(options) ? unsetOption(given) : undefined
+  const unset = isUnprotected(options) ? unsetOption(unchecked) : undefined
   const endReport = unset === undefined ? undefined : reportUnprotected(cluster, unset)
   const bound = server.address() as AddressInfo
   const name = bound.family === 'IPv6' ? `[${bound.address}]` : bound.address

@@ -9,7 +9,7 @@ export function showValue(value: unknown): ShownValue {
 }
 
 /** The value of a request's body: `{ value }`, or `{ base64 }` for clusters whose codec takes bytes. */
-export function givenValue(body: Readonly<Record<string, unknown>>): unknown {
+export function bodyValue(body: Readonly<Record<string, unknown>>): unknown {
   if ('base64' in body === 'value' in body) {
     throw new HttpError(400, 'the body must be { "value": ... } or { "base64": "..." }')
   }
@@ -52,8 +52,8 @@ export function flagOf(query: URLSearchParams, name: string): boolean {
 }
 
 /** Throws if a request has a field or parameter that is not known, as it may be a misspelt one. */
-export function checkNames(given: Iterable<string>, known: readonly string[], what: string): void {
-  for (const name of given) {
+export function checkNames(names: Iterable<string>, known: readonly string[], what: string): void {
+  for (const name of names) {
     if (known.includes(name)) continue
     const hint = known.length === 0 ? '' : `; known: ${known.join(', ')}`
     throw new HttpError(400, `unknown ${what} ${JSON.stringify(name)}${hint}`)

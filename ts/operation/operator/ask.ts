@@ -2,7 +2,7 @@ import { codeOf } from '../../common/errors.js'
 import { countMalformed } from '../../common/malformed.js'
 import { performance } from '../../common/timers.js'
 import type { HeldLock } from '../../coordination/lock.js'
-import { OPERATOR_TOPIC } from '../../messages/router.js'
+import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { Operated } from '../operated.js'
 import { type Answers, isAnswer, type Request } from './shapes.js'
 
@@ -16,8 +16,8 @@ export type OperatorAnswer<T> = { readonly from: string } & (
 const TOO_OLD = 'does not answer operators: its version is older'
 const MALFORMED = 'sent an answer that this version does not understand'
 
-/** Asks every living member, this one included. Gives the answers as they arrive, and at last the members that have not answered. */
-export async function* askAll<R extends Request>(
+/** Queries every live member, including this one. Yields answers as they arrive, and finally the members that did not answer. */
+export async function* queryAll<R extends Request>(
   cluster: Operated,
   request: R,
   timeoutMs: number,
@@ -49,14 +49,14 @@ export interface ClusterLock extends HeldLock {
 }
 
 /** Lists the locks that are held in the cluster, by key. `more` is the number of those left out; `silent` are members without an answer. */
-export async function askLocks(
+export async function queryLocks(
   cluster: Operated,
   timeoutMs: number,
 ): Promise<{ locks: ClusterLock[]; more: number; silent: { name: string; problem: string }[] }> {
   const locks: ClusterLock[] = []
   const silent: { name: string; problem: string }[] = []
   let more = 0
-  for await (const answer of askAll(cluster, { ask: 'locks' }, timeoutMs)) {
+  for await (const answer of queryAll(cluster, { ask: 'locks' }, timeoutMs)) {
     if ('value' in answer) {
       for (const lock of answer.value.held) locks.push({ ...lock, holder: answer.from })
       more += answer.value.more

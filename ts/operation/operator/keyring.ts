@@ -2,7 +2,7 @@ import { HearsayError } from '../../common/errors.js'
 import { performance } from '../../common/timers.js'
 
 /** Default of `broadcastRetentionMs`. */
-const RETENTION_MS = 60_000
+const DEFAULT_RETENTION_MS = 60_000
 
 /** The keys of one member: the first encrypts, all decrypt. `apply` gives them to the addon. */
 export class Keyring {
@@ -27,7 +27,7 @@ export class Keyring {
   }
 
   /** Replaces all keys with those of the application, which may be removing a leaked key. */
-  rotate(keys: readonly Uint8Array[], retentionMs: number = RETENTION_MS): void {
+  rotate(keys: readonly Uint8Array[], retentionMs: number = DEFAULT_RETENTION_MS): void {
     const removes = this.keys.some((known) => keys.every((key) => Buffer.compare(key, known) !== 0))
     this.replace(keys)
     if (removes) this.#needsProofUntil = performance.now() + 2 * retentionMs

@@ -1,14 +1,14 @@
 import { HearsayError } from '../../common/errors.js'
-import { OPERATOR_TOPIC } from '../../messages/router.js'
+import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { Operated } from '../operated.js'
-import { askAll } from './ask.js'
+import { queryAll } from './ask.js'
 import { installProof, keyId } from './key-id.js'
 import { keyringOf } from './keyring.js'
 import { installKey } from './serve.js'
 import type { Request } from './shapes.js'
 
 /** How long a member has to answer. */
-const ANSWER_MS = 5_000
+const QUERY_TIMEOUT_MS = 5_000
 /** To how many members a new key is sent at the same time. */
 const SENDS_MAX = 64
 
@@ -41,10 +41,10 @@ export type KeyChange =
   | { readonly change: 'use' | 'remove'; readonly id: string; readonly force?: boolean | undefined }
 
 /**
- * Asks all members for their keys, after a change if the request has one. A member for whose keys `hasChanged` is false is listed in `missing`
- * with `reason`.
+ * Queries all members for their keys, after applying the request's change, if any. A member for which `hasChanged` is false is listed in
+ * `missing` with `reason`.
  */
-async function ask(
+async function queryKeys(
   cluster: Operated,
   request: Extract<Request, { ask: 'keys' }>,
   hasChanged: (keys: readonly string[]) => boolean,
@@ -53,7 +53,7 @@ async function ask(
   const uses = new Map<string, { members: number; sealing: number }>()
   const missing: { name: string; reason: string }[] = []
   let of = 0
-  for await (const { from: name, ...answer } of askAll(cluster, request, ANSWER_MS)) {
+  for await (const { from: name, ...answer } of queryAll(cluster, request, QUERY_TIMEOUT_MS)) {
     of++
     const { keys, unsaved } = 'value' in answer ? answer.value : { keys: [] }
     if ('problem' in answer) missing.push({ name, reason: answer.problem })
@@ -80,7 +80,7 @@ async function ask(
 
 /** Asks all members for their keys. */
 export function listKeys(cluster: Operated): Promise<KeyRound> {
-  return ask(cluster, { ask: 'keys' }, () => true, '')
+  return queryKeys(cluster, { ask: 'keys' }, () => true, '')
 }
 
 /**
@@ -101,8 +101,8 @@ export async function changeKeys(cluster: Operated, request: KeyChange): Promise
   if (force !== true) check(before, change, id)
   const round = { ask: 'keys', change, id } as const
   return change === 'use'
-    ? ask(cluster, round, (keys) => keys[0] === id, 'does not use the key')
-    : ask(cluster, round, (keys) => !keys.includes(id), 'still has the key')
+    ? queryKeys(cluster, round, (keys) => keys[0] === id, 'does not use the key')
+    : queryKeys(cluster, round, (keys) => !keys.includes(id), 'still has the key')
 }
 
 /** Throws if some members could not decrypt what others send after the change. */
@@ -136,10 +136,10 @@ async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
   for (let at = 0; at < others.length; at += SENDS_MAX) {
     const sends = others
       .slice(at, at + SENDS_MAX)
-      .map((name) => cluster.send(name, OPERATOR_TOPIC, payload, { timeoutMs: ANSWER_MS }))
+      .map((name) => cluster.send(name, OPERATOR_TOPIC, payload, { timeoutMs: QUERY_TIMEOUT_MS }))
     // A failure needs no handling here: the members that lack the key are found below.
     await Promise.allSettled(sends)
   }
   const id = keyId(key)
-  return ask(cluster, { ask: 'keys' }, (keys) => keys.includes(id), 'did not get the key')
+  return queryKeys(cluster, { ask: 'keys' }, (keys) => keys.includes(id), 'did not get the key')
 }

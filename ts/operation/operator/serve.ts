@@ -58,10 +58,10 @@ export function receive(cluster: Operated, payload: unknown): void {
 function mayInstall(cluster: Operated, key: Uint8Array, proof: unknown): boolean {
   const keyring = keyringOf(cluster)
   if (!keyring.needsProof) return true
-  const given = Buffer.from(typeof proof === 'string' ? proof : '')
+  const presented = Buffer.from(typeof proof === 'string' ? proof : '')
   return keyring.keys.some((held) => {
     const wanted = Buffer.from(installProof(held, key))
-    return given.length === wanted.length && timingSafeEqual(given, wanted)
+    return presented.length === wanted.length && timingSafeEqual(presented, wanted)
   })
 }
 

@@ -1,0 +1,49 @@
+// Written by scripts/build/generate.mjs from crates/addon/src/codes.rs and `status` in crates/messages/src/exchange.
+
+/** The status of an answer, as the responding member sends it. */
+export const Status = {
+  /** The responder has answered. */
+  ok: 0,
+  /** Nobody responds to this topic there. */
+  none: 1,
+  /** The responder failed; the payload is the text of its error. */
+  failed: 2,
+  /** Too many requests run there. */
+  busy: 3,
+  /** The request may have been answered, but the answer is no longer kept. */
+  lost: 4,
+  /** The member leaves. */
+  left: 5,
+} as const
+
+/** The status that the addon reports for a request without an answer. */
+export const LocalStatus = {
+  /** The member was gone before the request could be sent. */
+  unsent: 252,
+  /** Some requests are overdue: call `repeatRequests`. Belongs to no single request. */
+  silent: 253,
+  /** The request timed out. */
+  late: 254,
+  /** The member died, left or restarted. */
+  gone: 255,
+} as const
+
+/** Status of an answer to a query whose payload was dropped because the event queue was full. */
+export const QUERY_LOST = 3
+
+// Flags of a record in the inbox.
+
+/** The sender is omitted: it is the same as in the previous record. */
+export const SAME_SENDER = 1
+/** The topic is omitted: it is the same as in the previous record. */
+export const SAME_TOPIC = 2
+/** The record is a request from another member. */
+export const REQUEST = 4
+/** The record is the outcome of a request from this member. */
+export const ANSWER = 8
+/** The payload is omitted because it is long. `takeLong` returns it in its own buffer. */
+export const LONG = 16
+/** The record has a trace context. */
+export const TRACED = 32
+/** The trace context is omitted: it is the same as in the last record that had one. */
+export const SAME_CONTEXT = 64

@@ -1,0 +1,50 @@
+/** Limits how many tasks run concurrently. Further tasks wait in a bounded FIFO queue. */
+export class Semaphore {
+  readonly #concurrency: number
+  readonly #queueMax: number
+  #running = 0
+  readonly #queue = new Set<(isAcquired: boolean) => void>()
+  /** Points at the head of the queue. A new iterator would have to skip all deleted entries. */
+  readonly #next = this.#queue.values()
+
+  /** By default `concurrency` is unlimited and `queueMax` equals `concurrency`. */
+  constructor({
+    concurrency = Number.POSITIVE_INFINITY,
+    queueMax = concurrency,
+  }: { concurrency?: number | undefined; queueMax?: number | undefined }) {
+    this.#concurrency = concurrency
+    this.#queueMax = queueMax
+  }
+
+  /** Number of running and queued tasks. */
+  get load(): number {
+    return this.#running + this.#queue.size
+  }
+
+  /** Takes a permit, synchronously if one is free. The result is false if the queue is full, or if {@link end} is called first. */
+  acquire(): boolean | Promise<boolean> {
+    if (this.#running < this.#concurrency) {
+      this.#running++
+      return true
+    }
+    if (this.#queue.size >= this.#queueMax) return false
+    return new Promise((resolve) => this.#queue.add(resolve))
+  }
+
+  /** Returns a permit. The first queued task gets it. */
+  release(): void {
+    const next = this.#queue.size === 0 ? undefined : this.#next.next().value
+    if (next === undefined) {
+      this.#running--
+    } else {
+      this.#queue.delete(next)
+      next(true)
+    }
+  }
+
+  /** Turns away all queued tasks. */
+  end(): void {
+    for (const resolve of this.#queue) resolve(false)
+    this.#queue.clear()
+  }
+}

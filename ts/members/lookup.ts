@@ -1,0 +1,28 @@
+import { readMember, readMembers } from '../addon/packed.js'
+import { callAddon } from '../common/errors.js'
+import { type checkMembers, hasTags, type Member } from '../common/member.js'
+import { epochMs } from '../common/timers.js'
+import type { NativeCluster } from '../native.js'
+
+/** The members that match a validated filter, sorted by name. */
+export function listMembers(
+  { liveness, tags }: ReturnType<typeof checkMembers>,
+  native: NativeCluster,
+): Member[] {
+  return readMembers(callAddon(native, (n) => n.members(liveness.has('dead'), liveness.has('left'))))
+    .filter((member) => liveness.has(member.liveness) && hasTags(member, tags))
+    .map((member) => withGoneAt(member, native))
+    .sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0))
+}
+
+/** The member with this name, in any liveness. */
+export function findMember(name: string, native: NativeCluster): Member | undefined {
+  const member = readMember(callAddon(native, (n) => n.member(name)))
+  return member && withGoneAt(member, native)
+}
+
+/** Adds `goneAt` to a member that is dead or has left. */
+function withGoneAt(member: Member, native: NativeCluster): Member {
+  const agoMs = member.liveness === 'dead' || member.liveness === 'left' ? native.goneMs(member.name) : null
+  return agoMs === null ? member : { ...member, goneAt: epochMs() - agoMs }
+}

@@ -1,0 +1,128 @@
+import { QUERY_LOST, Status } from '../addon/codes.js'
+import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
+import type { RawAnswer } from '../addon/reader.js'
+import { beginWait, endWait } from '../common/alive.js'
+import { object } from '../common/check.js'
+import { AbortError, attempt, callAddon, type Deferred } from '../common/errors.js'
+import { tags } from '../common/member.js'
+import { Stream } from '../common/stream.js'
+import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
+import { IN_FILTER } from '../members/filter.js'
+import type { NativeCluster } from '../native.js'
+import { type Answer, QUERY_GONE, readAnswer } from './replies.js'
+import type { Topic } from './topic.js'
+
+/** Maximum number of unread answers to one query. Each member sends one. */
+const ANSWERS_MAX = 131_072
+
+/** Whom a query asks, and how long it waits. */
+export interface QueryOptions extends WaitOptions {
+  /** Ask only members that have all these tags. */
+  filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
+}
+
+/**
+ * The answers of a query as they come, in a loop or one by one. The methods are written out because `AsyncIterableIterator` of TypeScript
+ * below 5.6 has no type for the end.
+ */
+export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
+  /** The next answer; or the end, when all have answered or the time is over. */
+  next(): Promise<IteratorResult<Answer<V>, undefined>>
+  /** Ends the query. */
+  return(): Promise<IteratorResult<Answer<V>, undefined>>
+  /** This iterator itself, as a `for await` loop needs it. */
+  [Symbol.asyncIterator](): Answers<V>
+}
+
+const queryOptions = object({ timeoutMs, signal, filter: object({ tags }) }, IN_FILTER)
+
+/** @internal Validates the options of `query`. */
+export function checkQueryOptions(options: unknown): CheckedQueryOptions {
+  return queryOptions(options ?? {}, 'query')
+}
+
+/** @internal Validated {@link QueryOptions}: no tag is undefined. */
+export interface CheckedQueryOptions extends WaitOptions {
+  filter?: { tags?: Readonly<Record<string, string>> }
+}
+
+/** @internal The scatter-gather queries that this member has sent, until all answers are in. */
+export class Queries {
+  readonly #native: () => NativeCluster
+  /** The answer stream of each open query, by query id. */
+  readonly #open = new Map<number, Pick<Stream<RawAnswer, Answer>, 'push' | 'end'>>()
+
+  /** `native` returns the running member, or throws `ERR_HEARSAY_STOPPED`. */
+  constructor(native: () => NativeCluster) {
+    this.#native = native
+  }
+
+  /** Sends a query. `finished` settles with it, for tracing: it rejects if the query was aborted, or with the first failed answer. */
+  start(
+    topic: Topic,
+    bytes: Uint8Array,
+    { timeoutMs = DEFAULT_TIMEOUT_MS, signal, filter }: CheckedQueryOptions,
+    context: string | undefined,
+    finished: Deferred<void> | undefined,
+  ): Answers {
+    const native = this.#native()
+    let id: number | undefined
+    let closed = false
+    let firstFailure: RawAnswer | undefined
+    const stream: Stream<RawAnswer, Answer> = new Stream({
+      max: ANSWERS_MAX,
+      signal,
+      mayHaveRun: () => id !== undefined,
+      map: (raw) => readAnswer(topic, timeoutMs, raw),
+      onDropped: () => {},
+      onClosed: () => {
+        closed = true
+        if (signal?.aborted) finished?.reject(new AbortError(signal.reason, id !== undefined))
+        else if (firstFailure !== undefined)
+          finished?.reject(readAnswer(topic, timeoutMs, firstFailure).error)
+        else finished?.resolve()
+        const query = id
+        if (query === undefined) return
+        endWait()
+        if (this.#open.delete(query)) attempt(() => this.#native().cancelQuery(query))
+      },
+    })
+    if (!closed) {
+      const tags = Object.entries(filter?.tags ?? {}).flat()
+      try {
+        id = callAddon(native, (n) => n.query(topic.full, bytes, tags, timeoutMs, context))
+      } catch (error) {
+        stream.end()
+        throw error
+      }
+      const push = (answer: RawAnswer): void => {
+        if (answer.status !== Status.ok) firstFailure ??= answer
+        stream.push(answer)
+      }
+      this.#open.set(id, { push, end: () => stream.end() })
+      beginWait()
+    }
+    return stream
+  }
+
+  handleAnswer(id: number, answer: RawAnswer): void {
+    this.#open.get(id)?.push(answer)
+  }
+
+  /** Finishes a query, with an error for each member that died or left (`gone`) or did not answer in time (`silent`). */
+  finish(id: number, gone: readonly string[], silent: readonly string[]): void {
+    const answers = this.#open.get(id)
+    this.#open.delete(id)
+    const bytes = Buffer.alloc(0)
+    for (const from of gone) answers?.push({ from, status: QUERY_GONE, bytes })
+    for (const from of silent) answers?.push({ from, status: QUERY_LOST, bytes })
+    answers?.end()
+  }
+
+  /** Finishes all open queries. */
+  end(): void {
+    const open = [...this.#open.values()]
+    this.#open.clear()
+    for (const answers of open) answers.end()
+  }
+}

@@ -1,0 +1,109 @@
+import { attempt, callAddon, fromNative, type HearsayError } from '../common/errors.js'
+import { getOrMake } from '../common/maps.js'
+import type { Operation, Tracing } from '../common/tracing.js'
+import type { NativeCluster } from '../native.js'
+import { StartupBuffer } from './early.js'
+import type { Incoming } from './envelope.js'
+import { type BoundHandler, bindHandler, decodeNamed, type Handler } from './handlers.js'
+import type { Topic } from './topic.js'
+
+/** What {@link Subscriptions} needs from its cluster. */
+export interface SubscriptionsHost {
+  /** The running member; throws `ERR_HEARSAY_STOPPED`. */
+  native(): NativeCluster
+  /** Name of this member. */
+  name: string
+  /** Reports an error that has no caller to throw to. */
+  failed(error: HearsayError): void
+}
+
+interface Subscription extends Topic {
+  handlers: Set<{ handler: BoundHandler }>
+  /** Cached copy of `handlers`. A message goes to the handlers that existed when it arrived, even if one of them changes the set. */
+  snapshot: readonly { handler: BoundHandler }[] | undefined
+}
+
+/** @internal The subscribers of this member: decodes broadcasts and direct messages, and calls their handlers. */
+export class Subscriptions {
+  readonly #host: SubscriptionsHost
+  readonly #tracing: Tracing
+  /** By full topic name. */
+  readonly #subscriptions = new Map<string, Subscription>()
+  readonly #startupBuffer: StartupBuffer
+
+  constructor(host: SubscriptionsHost, tracing: Tracing) {
+    this.#host = host
+    this.#tracing = tracing
+    this.#startupBuffer = new StartupBuffer(host.failed)
+  }
+
+  /** Whether the topic with this full name has a subscriber. */
+  has(full: string): boolean {
+    return this.#subscriptions.has(full)
+  }
+
+  /** Adds a subscriber, and returns a function that removes it. */
+  add(native: NativeCluster, topic: Topic, handler: Handler): () => void {
+    const { full } = topic
+    const subscription = getOrMake(this.#subscriptions, full, (): Subscription => {
+      callAddon(native, (n) => n.subscribe(full))
+      return { ...topic, handlers: new Set(), snapshot: undefined }
+    })
+    // Wrapped, because the same function may subscribe twice.
+    const added = { handler: bindHandler(handler, this.#tracing) }
+    subscription.handlers.add(added)
+    subscription.snapshot = undefined
+    return () => {
+      const current = this.#subscriptions.get(full)
+      if (current?.handlers.delete(added) !== true) return
+      current.snapshot = undefined
+      if (current.handlers.size > 0) return
+      this.#subscriptions.delete(full)
+      attempt(() => this.#host.native().unsubscribe(full))
+    }
+  }
+
+  /** Calls the subscribers of a message's topic. Errors that they throw are added to `thrown`. */
+  deliver(message: Incoming, thrown: unknown[]): void {
+    const { from, topic, bytes } = message
+    const subscription = this.#subscriptions.get(topic)
+    if (this.#startupBuffer.hold(message, subscription !== undefined) || subscription === undefined) return
+    const { codec, short, namespace } = subscription
+    let payload: unknown
+    try {
+      payload = decodeNamed(codec, () => `the payload of '${short}' from ${from}`, bytes)
+    } catch (error) {
+      if (!subscription.undecodable?.()) this.#host.failed(fromNative(error))
+      return
+    }
+    const context = this.#tracing.accept(message.context)
+    const traced: Operation | undefined = this.#tracing.tracesHandlers
+      ? {
+          operation: message.isDirect ? 'send' : 'broadcast',
+          self: this.#host.name,
+          namespace,
+          topic: short,
+          peer: from,
+        }
+      : undefined
+    subscription.snapshot ??= [...subscription.handlers]
+    for (const { handler } of subscription.snapshot) {
+      try {
+        handler(payload, { from }, traced, context)
+      } catch (error) {
+        thrown.push(error)
+      }
+    }
+  }
+
+  /** Delivers the messages that were buffered during `Cluster.start`. Errors that subscribers throw are added to `thrown`. */
+  deliverBuffered(thrown: unknown[]): void {
+    for (const message of this.#startupBuffer.release()) this.deliver(message, thrown)
+  }
+
+  /** Drops all subscribers and buffered messages. */
+  end(): void {
+    this.#startupBuffer.release()
+    this.#subscriptions.clear()
+  }
+}

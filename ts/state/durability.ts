@@ -1,0 +1,102 @@
+import { type NativeEvent, readMembers } from '../addon/packed.js'
+import { type Acknowledged, DEFAULT_TIMEOUT_MS, type PendingCalls } from '../addon/pending.js'
+import { linkedTo } from '../common/abort.js'
+import { callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
+import { performance } from '../common/timers.js'
+import { checkWait, type WaitOptions } from '../common/wait.js'
+import type { NativeCluster } from '../native.js'
+import { type Spread, spreadTimedOut } from './spread.js'
+
+/** The events that change the number of live members. */
+const SIZE_EVENTS: ReadonlySet<string> = new Set([
+  'memberJoined',
+  'memberRevived',
+  'memberDied',
+  'memberLeft',
+])
+
+/** @internal What {@link Durability} needs from its cluster. */
+export interface DurabilityHost {
+  /** The running member; throws `ERR_HEARSAY_STOPPED`. */
+  native(): NativeCluster
+  /** Name of this member. */
+  name: string
+  pending: PendingCalls
+}
+
+/** @internal Waits until writes are replicated (`state.spread`) or on disk (`state.flush`). */
+export class Durability {
+  readonly #host: DurabilityHost
+  /** One for each `spread` that waits for all live members. Aborting it restarts the wait with the current membership. */
+  readonly #restarts = new Set<AbortController>()
+  #lastFlushId = 0
+
+  constructor(host: DurabilityHost) {
+    this.#host = host
+  }
+
+  /** Implements `State.spread`. `key` includes the namespace prefix; errors show `shortKey`, which does not. */
+  async spread(key: string, shortKey: string, options: Spread & { timeoutMs: number }): Promise<void> {
+    const { version, others, timeoutMs, signal } = options
+    const acknowledged =
+      others === undefined
+        ? await this.#spreadToAll(key, version, timeoutMs, signal)
+        : await this.#host.pending.waitForAcks((n) => n.spread(key, version, others, timeoutMs), signal)
+    if (acknowledged.count < acknowledged.of) {
+      if (this.#hasLeft()) throw stoppedError()
+      throw spreadTimedOut(shortKey, timeoutMs, acknowledged)
+    }
+  }
+
+  /** Implements `State.flush`. */
+  async flush(options: WaitOptions | undefined): Promise<void> {
+    const native = this.#host.native()
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checkWait(options, 'flush')
+    throwIfAborted(signal)
+    const id = ++this.#lastFlushId
+    callAddon(native, (n) => n.flush(id, timeoutMs))
+    await this.#host.pending.wait(`flush ${id}`, signal)
+  }
+
+  /** Restarts the waits for all live members when the membership changes. */
+  handleEvent(event: NativeEvent): void {
+    if (SIZE_EVENTS.has(event.type)) for (const restart of [...this.#restarts]) restart.abort()
+  }
+
+  /** Waits for acknowledgements from all other members that are live when it resolves. */
+  async #spreadToAll(
+    key: string,
+    version: string | undefined,
+    timeoutMs: number,
+    signal: AbortSignal | undefined,
+  ): Promise<Acknowledged> {
+    const deadline = performance.now() + timeoutMs
+    for (;;) {
+      const { controller, unlink } = linkedTo(signal)
+      this.#restarts.add(controller)
+      try {
+        const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
+        return await this.#host.pending.waitForAcks(
+          (n) => n.spread(key, version, n.living() - 1, remainingMs),
+          controller.signal,
+        )
+      } catch (error) {
+        // Only a membership change is retried.
+        if (signal?.aborted || !controller.signal.aborted) throw error
+      } finally {
+        this.#restarts.delete(controller)
+        unlink()
+      }
+    }
+  }
+
+  /** Whether this member is leaving or has stopped. */
+  #hasLeft(): boolean {
+    try {
+      const members = readMembers(this.#host.native().members())
+      return members.some(({ name, liveness }) => name === this.#host.name && liveness === 'left')
+    } catch {
+      return true
+    }
+  }
+}
