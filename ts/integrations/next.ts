@@ -80,16 +80,16 @@ export interface NextConfig {
 
 /** A configuration of Next.js, or the function that gives one. */
 // biome-ignore lint/suspicious/noExplicitAny: Next.js gives the phase, and the default configuration
-export type NextConfigSource = NextConfig | ((...args: any[]) => NextConfig | Promise<NextConfig>)
+export type NextConfigSource = NextConfig | ((...given: any[]) => NextConfig | Promise<NextConfig>)
 
 /**
  * Wraps the configuration in `next.config.js`, and does all that is needed: `export default withHearsay({ cacheComponents: true })`. What
  * `'use cache'` keeps is then shared by all instances, and a revalidation on one acts on all, also for static pages. A
  * `cacheHandler` and `cacheHandlers` of your own stay.
  */
-export function withHearsay(config: NextConfigSource = {}): (...args: unknown[]) => Promise<NextConfig> {
-  return async (...args) => {
-    const own = typeof config === 'function' ? await config(...args) : config
+export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]) => Promise<NextConfig> {
+  return async (...given) => {
+    const own = typeof config === 'function' ? await config(...given) : config
     const handler = (await onNode())?.handlerPath()
     return {
       ...own,

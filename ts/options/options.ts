@@ -57,7 +57,7 @@ export interface ClusterOptions {
   /** How members pass updates on. */
   gossip?:
     | {
-        // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+        // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
          * How members pass updates on. `'push-pull'` sends an update whole while it is young and later only its id, for which others ask.
          * `'push'` always sends it whole, `'pull'` only its id. News about who lives is always sent whole. Default `'push-pull'`.
@@ -78,7 +78,7 @@ export interface ClusterOptions {
   /** How members find out that another one has failed. */
   failureDetector?:
     | {
-        // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+        // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
          * Assumed distribution of the time between heartbeats: `'normal'`, as in the paper on phi accrual; `'exponential'`, as in
          * Cassandra; or `'pekko'`. The exponential one is patient: with the other defaults phi reaches 8 only after 37 s of silence.
@@ -123,7 +123,7 @@ export interface ClusterOptions {
   /** Anti-entropy: members compare their replicas and exchange what differs. */
   antiEntropy?:
     | {
-        // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+        // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /** Members compare only entries that are older than this. 1000..60000, whole seconds; default 3000. */
         settleMs?: number | undefined
         /** A difference between two members is repaired if it lasts this long. 100..60000; default 1000. */
@@ -134,7 +134,7 @@ export interface ClusterOptions {
   /** How much this member may send. */
   bandwidth?:
     | {
-        // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+        // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
          * Bytes a second that this member may send for membership and state, headers included. Give all members the same: each passes on
          * what the others write. The first copy of the state that a newcomer gets has 10 MB/s of its own. If the option is given, it is
@@ -171,7 +171,7 @@ export interface ClusterOptions {
         path: string
       }
     | undefined
-  // <top> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+  // <top> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
   /**
    * How long dead and left members are remembered. Until then dead ones are contacted now and then, which heals partitions.
    * 1000..31536000000; default 86400000.
@@ -185,7 +185,7 @@ export interface ClusterOptions {
   /** Locks and leaders. */
   locks?:
     | {
-        // <locks> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+        // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /** A process whose event loop is blocked for this long gives its locks back (docs/locks.md). 1000..86400000; default 30000. */
         blockedMaxMs?: number | undefined
         /**
@@ -205,7 +205,7 @@ export interface ClusterOptions {
 
 /** The largest sizes and counts that a member accepts. */
 export interface Limits {
-  // <limits> written by scripts/build/generate.mjs from crates/proto/src/config.rs
+  // <limits> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
   /**
    * Members that are remembered: living, dead and left ones. If there are more, those that died or left first are forgotten first. If so
    * many live, nobody else can join. 2..65535; default 16384.
