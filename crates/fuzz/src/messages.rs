@@ -274,8 +274,8 @@ pub(crate) fn chunk(maker: &mut Maker, sender: MemberId) -> (Vec<u8>, Vec<u8>) {
 
 /// A request, an answer, or messages of the engine.
 pub(crate) fn direct(maker: &mut Maker) -> Vec<u8> {
-    let use_of = maker.pick([1, 1, 2, 3, 16, 18, 255, 255, 77]);
-    let payload = match use_of {
+    let kind = maker.pick([1, 1, 2, 3, 16, 18, 255, 255, 77]);
+    let payload = match kind {
         3 => maker.rng.u32().to_le_bytes().to_vec(),
         255 => {
             let header = Header::new(label_hash(&Config::lan().label), maker.any());
@@ -283,7 +283,7 @@ pub(crate) fn direct(maker: &mut Maker) -> Vec<u8> {
         }
         _ => maker.noise(64),
     };
-    Head::Direct { name: "m", use_of, number: position(maker), topic: maker.pick(TOPICS), payload: &payload }
+    Head::Direct { name: "m", kind, number: position(maker), topic: maker.pick(TOPICS), payload: &payload }
         .encode()
 }
 

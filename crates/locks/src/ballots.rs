@@ -13,10 +13,10 @@ use crate::types::*;
 pub struct Vote {
     pub promised: Ballot,
     /// Highest ballot number that this voter has heard of.
-    pub seen: u32,
+    pub highest_ballot: u32,
     pub accepted: Option<(Ballot, Term)>,
     /// When the member that is to be keeper in the accepted term last asked this voter to accept it. `None` if only others have.
-    pub keeper_asked: Option<Time>,
+    pub keeper_proposed_at: Option<Time>,
     /// Until when this voter does not stand for election, because the keeper may have a lease (`L3`).
     pub lease_until: Time,
     /// That lease may rest on an answer of this voter, so until then it promises its vote to nobody else either.
@@ -24,9 +24,9 @@ pub struct Vote {
     /// Until when this voter knows that the voters of this term have not been replaced (`L13`).
     pub fresh_until: Time,
     /// Members that the keeper has named as future voters, and that may have replaced the current ones (`L13`).
-    pub next: Vec<MemberId>,
+    pub named_voters: Vec<MemberId>,
     /// When the keeper last asked whether the voters may change, by the keeper's clock. Its earlier messages no longer count.
-    pub change_asked: Time,
+    pub change_requested_at: Time,
     /// The keeper has said that somebody holds or wants a lock.
     pub busy: bool,
     /// Until when this voter tries to replace a missing keeper, because some member needs one.
@@ -51,7 +51,7 @@ pub struct Poll {
     /// Members that have shown since the poll began that they know no later term.
     pub answered: BTreeSet<MemberId>,
     /// When the last round of requests was sent.
-    pub asked: Time,
+    pub sent_at: Time,
     pub rounds: u32,
 }
 
@@ -74,7 +74,7 @@ impl Vote {
 
     /// The members outside `term` that may have become voters of the next term (`L15`).
     pub fn heirs(&self, term: &Term) -> BTreeSet<MemberId> {
-        self.next
+        self.named_voters
             .iter()
             .copied()
             .chain(self.proposed_voters())
@@ -84,23 +84,24 @@ impl Vote {
 
     /// Accepts a term that `from` proposes.
     pub fn accept(&mut self, now: Time, from: MemberId, ballot: Ballot, term: Term) {
-        self.keeper_asked = if from == term.keeper { Some(now) } else { self.asked_for(&term) };
+        self.keeper_proposed_at = if from == term.keeper { Some(now) } else { self.proposal_time(&term) };
         self.promised = ballot;
         self.accepted = Some((ballot, term));
     }
 
     /// When the keeper of this term last asked this voter to accept it, if ever.
-    fn asked_for(&self, term: &Term) -> Option<Time> {
-        self.keeper_asked.filter(|_| self.accepted.as_ref().is_some_and(|(_, accepted)| accepted == term))
+    fn proposal_time(&self, term: &Term) -> Option<Time> {
+        self.keeper_proposed_at
+            .filter(|_| self.accepted.as_ref().is_some_and(|(_, accepted)| accepted == term))
     }
 
     /// Begins a new term. The first lease of its keeper counts from the proposal, which was made before this voter heard of it (`L3`).
-    pub fn begin(&mut self, now: Time, term: &Term, config: &LocksConfig, fresh_until: Time) {
-        let asked = self.asked_for(term).filter(|_| term.heir.is_none());
-        let first_until = asked.unwrap_or(now) + stretch(config.lease);
+    pub fn begin_term(&mut self, now: Time, term: &Term, config: &LocksConfig, fresh_until: Time) {
+        let proposed_at = self.proposal_time(term).filter(|_| term.heir.is_none());
+        let first_until = proposed_at.unwrap_or(now) + stretch(config.lease);
         // A keeper that runs gets the time to ask for its next lease.
         let lease_until = first_until.max(self.lease_until).max(now + 2 * config.retry);
-        let (is_bound, busy, wanted_until) = (asked.is_some(), self.busy, self.wanted_until);
+        let (is_bound, busy, wanted_until) = (proposed_at.is_some(), self.busy, self.wanted_until);
         *self = Vote { lease_until, is_bound, fresh_until, busy, wanted_until, ..Vote::default() };
     }
 }
@@ -117,7 +118,7 @@ pub struct Campaign {
     /// Members that the voters in `gone` may have made voters of a later term. Each must say that it knows of no such term.
     pub heirs: BTreeSet<MemberId>,
     pub promises: BTreeMap<MemberId, Promised>,
-    pub sent: Time,
+    pub sent_at: Time,
     pub until: Time,
 }
 
@@ -128,8 +129,8 @@ pub struct Proposal {
     pub term: Term,
     pub gone: BTreeSet<MemberId>,
     pub accepted: BTreeSet<MemberId>,
-    pub start: Start,
-    pub sent: Time,
+    pub start: TermStart,
+    pub sent_at: Time,
     pub tries: u32,
     pub until: Time,
 }
@@ -139,19 +140,19 @@ pub struct Proposal {
 pub struct Handover {
     pub to: MemberId,
     pub holders: Holders,
-    pub next: Time,
+    pub retry_at: Time,
 }
 
 /// What a new keeper knows when its term begins.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Start {
+pub struct TermStart {
     /// When this member proposed the term. If it is the new keeper, its first lease counts from then. If this is 0, it has no lease yet,
     /// because the term may have begun earlier.
-    pub first: Time,
+    pub proposed_at: Time,
     /// Members that may hold locks; `None` if that is unknown.
     pub holders: Option<Vec<MemberId>>,
     /// By this time every lock that an earlier keeper granted has run out.
-    pub until: Time,
+    pub old_locks_until: Time,
     /// The keeper of the last term proposed this one while it still had its lease, so it keeps its memory.
-    pub goes_on: bool,
+    pub keeps_state: bool,
 }

@@ -19,10 +19,10 @@ mod founder;
 mod keeper;
 mod locks;
 mod message;
-mod past;
 mod peer;
 mod requests;
 mod runs;
+mod token_history;
 pub mod types;
 
 pub use founder::Joined;

@@ -10,7 +10,7 @@ pub struct Peer {
     /// When `presence` last changed.
     pub since: Time,
     /// The member has said that it is about to leave.
-    pub leaves: bool,
+    pub is_leaving: bool,
     /// The member has ended, and when this was learned, the voters known here were certainly the current ones (`L15`).
     pub fresh: bool,
     /// The user has said that the member has ended, by `forceLeave` or `locks.presumeDeadAfterMs` (`L14`).
@@ -26,7 +26,7 @@ impl Peer {
         Peer {
             presence,
             since,
-            leaves: false,
+            is_leaving: false,
             fresh: false,
             given_up: false,
             presumed: false,

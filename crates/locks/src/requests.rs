@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearsay_base::MemberId;
 
-use crate::past::Past;
+use crate::token_history::TokenHistory;
 use crate::types::*;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum State {
     /// `queued`: the keeper knows of the request.
-    Waits {
+    Waiting {
         queued: bool,
     },
-    Holds {
+    Held {
         token: u64,
     },
     /// Released or given up; the keeper must still be told.
-    Over,
+    Finished,
 }
 
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -32,24 +32,24 @@ pub struct Request {
     /// The member that the keeper last named as holder of the lock.
     pub holder: Option<MemberId>,
     /// When the keeper must next be told of the request.
-    pub due: Time,
+    pub resend_at: Time,
     pub tries: u32,
 }
 
 impl Request {
-    pub fn is_open(&self) -> bool {
-        matches!(self.state, State::Waits { queued: false } | State::Over)
+    pub fn is_unacked(&self) -> bool {
+        matches!(self.state, State::Waiting { queued: false } | State::Finished)
     }
 
-    pub fn waits(&self) -> bool {
-        matches!(self.state, State::Waits { .. })
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.state, State::Waiting { .. })
     }
 
     /// What this request adds to the checksum in a BEAT.
-    pub fn part(&self, id: u64) -> u64 {
+    pub fn checksum_part(&self, id: u64) -> u64 {
         match self.state {
-            State::Over => 0,
-            state => mix(id << 1 | u64::from(matches!(state, State::Holds { .. }))),
+            State::Finished => 0,
+            state => mix(id << 1 | u64::from(matches!(state, State::Held { .. }))),
         }
     }
 }
@@ -61,33 +61,33 @@ pub struct Requests {
     pub all: BTreeMap<u64, Request>,
     pub held: BTreeSet<u64>,
     /// Requests of which the keeper does not know the current state, by the time of the next message about them.
-    pub open: BTreeSet<(Time, u64)>,
+    pub unacked: BTreeSet<(Time, u64)>,
     /// Requests that wait, by the time at which they are given up.
     pub waiting: BTreeSet<(Time, u64)>,
-    pub sum: u64,
+    pub checksum: u64,
 }
 
 impl Requests {
     pub fn put(&mut self, id: u64, request: Request) {
-        if matches!(request.state, State::Holds { .. }) {
+        if matches!(request.state, State::Held { .. }) {
             self.held.insert(id);
         }
-        if request.is_open() {
-            self.open.insert((request.due, id));
+        if request.is_unacked() {
+            self.unacked.insert((request.resend_at, id));
         }
-        if request.waits() {
+        if request.is_waiting() {
             self.waiting.insert((request.until, id));
         }
-        self.sum = self.sum.wrapping_add(request.part(id));
+        self.checksum = self.checksum.wrapping_add(request.checksum_part(id));
         self.all.insert(id, request);
     }
 
     pub fn take(&mut self, id: u64) -> Option<Request> {
         let request = self.all.remove(&id)?;
         self.held.remove(&id);
-        self.open.remove(&(request.due, id));
+        self.unacked.remove(&(request.resend_at, id));
         self.waiting.remove(&(request.until, id));
-        self.sum = self.sum.wrapping_sub(request.part(id));
+        self.checksum = self.checksum.wrapping_sub(request.checksum_part(id));
         Some(request)
     }
 
@@ -103,9 +103,9 @@ impl Requests {
     }
 
     /// Removes requests that are over.
-    pub fn drop_over(&mut self) {
-        let over = |(_, id): &(Time, u64)| (self.state(*id) == Some(State::Over)).then_some(*id);
-        for id in self.open.iter().filter_map(over).collect::<Vec<_>>() {
+    pub fn drop_finished(&mut self) {
+        let over = |(_, id): &(Time, u64)| (self.state(*id) == Some(State::Finished)).then_some(*id);
+        for id in self.unacked.iter().filter_map(over).collect::<Vec<_>>() {
             self.take(id);
         }
     }
@@ -119,30 +119,30 @@ pub struct Client {
     /// When all locks that this member holds end, if the keeper does not answer before.
     pub held_until: Time,
     /// Timestamp of the newest message to the keeper; it differs from all earlier ones.
-    pub at: Time,
+    pub last_timestamp: Time,
     /// The current keeper must get a SYNC with all requests.
-    pub unknown: bool,
+    pub needs_sync: bool,
     pub synced_at: Time,
     /// Number of the first request that was made after the last SYNC had left.
     pub synced_next: u64,
     /// When the last SYNC left; 0 if it no longer holds, and the next one is due at once.
-    pub sync_sent: Time,
+    pub sync_sent_at: Time,
     /// Since when this member has had requests and has sent the keeper no sum over them.
-    pub unsummed: Time,
+    pub checksum_sent_at: Time,
     /// `beat`: when this member last sent a BEAT or got a lock. `beats`: the keeper has not answered the BEAT yet.
-    pub beat: Time,
-    pub beats: bool,
+    pub beat_at: Time,
+    pub is_beat_pending: bool,
     /// When the oldest message was sent that the keeper has not answered; `None` if it owes no answer.
-    pub silent: Option<Time>,
+    pub unanswered_since: Option<Time>,
     /// When the voters were last told that the keeper does not answer.
-    pub missed: Time,
+    pub silence_reported_at: Time,
     /// When the last message of the keeper came.
-    pub heard: Time,
+    pub received_at: Time,
     /// When the event loop of the user's process last turned (`L21`).
-    pub attended: Time,
-    pub past: Past,
+    pub event_loop_seen_at: Time,
+    pub token_history: TokenHistory,
     /// The keeper of another group than before must still learn `past`.
-    pub tells_past: bool,
+    pub must_send_history: bool,
 }
 
 impl Client {
@@ -160,7 +160,7 @@ impl Client {
     }
 
     pub fn is_done(&self) -> bool {
-        self.is_empty() && !self.unknown
+        self.is_empty() && !self.needs_sync
     }
 
     pub fn wants(&self) -> bool {
@@ -172,8 +172,8 @@ impl Client {
         self.requests.waiting.iter().map(|(_, id)| *id).collect()
     }
 
-    pub fn stamp(&mut self, now: Time) -> Time {
-        self.at = now.max(self.at + 1);
-        self.at
+    pub fn next_timestamp(&mut self, now: Time) -> Time {
+        self.last_timestamp = now.max(self.last_timestamp + 1);
+        self.last_timestamp
     }
 }

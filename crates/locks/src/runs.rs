@@ -13,37 +13,37 @@ const RUNS_MAX: usize = 8;
 /// The votes of this run and of earlier ones in the same folder.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct Former {
+pub struct SavedVotes {
     /// Whether this member has a disk.
-    pub keeps: bool,
+    pub has_disk: bool,
     /// Earlier runs.
     pub runs: Vec<SavedVote>,
     /// The last vote of this run; `None` if it has no disk.
     pub mine: Option<SavedVote>,
     pub unsaved: Vec<VoteRow>,
     /// How many changes were noted, and how many of them are on the disk.
-    pub noted: u64,
-    pub saved: u64,
+    pub changes_made: u64,
+    pub changes_saved: u64,
     /// How many changes must be on the disk before this run reports that it has accepted a term.
-    pub required: u64,
+    pub changes_required: u64,
     /// Answers that must not be sent before so many changes are on the disk.
-    pub held: VecDeque<(u64, MemberId, LockMessage)>,
-    pub told: Time,
+    pub deferred: VecDeque<(u64, MemberId, LockMessage)>,
+    pub next_report_at: Time,
 }
 
-impl Former {
+impl SavedVotes {
     /// Notes how this run has voted last, so that it is saved.
-    pub fn note(&mut self, saved: SavedVote) {
+    pub fn record(&mut self, saved: SavedVote) {
         if self.mine.as_ref() == Some(&saved) {
             return;
         }
         self.unsaved.retain(|row| !matches!(row, VoteRow::Put(known) if known.vote.id == saved.vote.id));
         self.unsaved.push(VoteRow::Put(saved.clone()));
-        self.noted += 1;
+        self.changes_made += 1;
         // Each retry of a proposal has a new ballot. If that had to be saved first, a disk slower than an election would fail every one.
         let is_retry = |mine: &SavedVote| mine.vote == saved.vote && proposal(mine) == proposal(&saved);
         if !self.mine.as_ref().is_some_and(is_retry) {
-            self.required = self.noted;
+            self.changes_required = self.changes_made;
         }
         self.mine = Some(saved);
     }
@@ -58,7 +58,7 @@ impl Former {
         self.runs.sort_by_key(|run| (run.vote.id == last, token_bound(run), run.vote.group, run.vote.number));
         for oldest in self.runs.drain(..self.runs.len().saturating_sub(RUNS_MAX)) {
             self.unsaved.push(VoteRow::Remove(oldest.vote.id));
-            self.noted += 1;
+            self.changes_made += 1;
         }
     }
 

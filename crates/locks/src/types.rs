@@ -30,7 +30,7 @@ pub const VOTERS_MAX: usize = 5;
 /// Most requests of one member: locks that it holds and waits for.
 pub const REQUESTS_MAX: usize = 65_536;
 /// Most requests that a keeper knows.
-pub const KEPT_MAX: usize = 1 << 20;
+pub const KEEPER_REQUESTS_MAX: usize = 1 << 20;
 /// Most members on the list of holders. If there are more, a takeover takes a session longer (`L9`).
 pub const HOLDERS_MAX: usize = 128;
 

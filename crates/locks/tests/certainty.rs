@@ -7,7 +7,9 @@ mod network;
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
-use hearsay_locks::types::{KEPT_MAX, Live, LockEvent, LocksConfig, Presence, REQUESTS_MAX, Term, Time};
+use hearsay_locks::types::{
+    KEEPER_REQUESTS_MAX, Live, LockEvent, LocksConfig, Presence, REQUESTS_MAX, Term, Time,
+};
 use hearsay_locks::{Body, Holders, Joined, LockMessage, Locks};
 
 use network::{Net, SECOND, TICK};
@@ -116,7 +118,7 @@ fn a_new_keeper_that_is_full_of_waiting_requests_still_learns_which_locks_are_he
         keeper.handle(START, MemberId(from), LockMessage { group: 7, term: 2, body });
         std::iter::from_fn(|| keeper.poll_message()).map(|(_, said)| said.body).collect::<Vec<_>>()
     };
-    for from in 0..(KEPT_MAX / REQUESTS_MAX) as u64 {
+    for from in 0..(KEEPER_REQUESTS_MAX / REQUESTS_MAX) as u64 {
         sync(
             10 + from,
             (1..=REQUESTS_MAX as u64).map(|request| Live { request, key: 5, token: 0 }).collect(),

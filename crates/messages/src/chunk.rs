@@ -48,7 +48,7 @@ pub struct Chunk {
     /// Sealed text.
     pub sealed: Vec<u8>,
     /// When the sender wrote the chunk, by this member's clock.
-    pub(crate) made: Mono,
+    pub(crate) created_at: Mono,
     /// Hashes of the chunk's topics; empty for chunks of other members.
     pub(crate) topics: Vec<u32>,
 }
@@ -90,20 +90,26 @@ impl Open {
     }
 
     /// Seals what was written, and begins a new chunk; `None` if nothing was written. `next` is the number after the last message.
-    pub fn close(&mut self, sender: MemberId, next: u64, made: Mono, seal: &dyn Seal) -> Option<Arc<Chunk>> {
+    pub fn close(
+        &mut self,
+        sender: MemberId,
+        next: u64,
+        created_at: Mono,
+        seal: &dyn Seal,
+    ) -> Option<Arc<Chunk>> {
         if self.count == 0 {
             return None;
         }
         let Open { mut text, count, topics } = std::mem::take(self);
         let name = ChunkName { sender, first: next - u64::from(count), count };
         seal.seal(&name, &mut text);
-        Some(Arc::new(Chunk { name, sealed: text, made, topics }))
+        Some(Arc::new(Chunk { name, sealed: text, created_at, topics }))
     }
 }
 
 /// One message of a chunk that was opened with its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Said<'a> {
+pub struct ChunkMessage<'a> {
     pub number: u64,
     pub topic: &'a str,
     pub payload: &'a [u8],
@@ -118,12 +124,12 @@ pub fn read<'a>(
     sealed: &'a [u8],
     seal: &dyn Seal,
     space: &'a mut Vec<u8>,
-) -> Result<(&'a str, Vec<Said<'a>>), Malformed> {
+) -> Result<(&'a str, Vec<ChunkMessage<'a>>), Malformed> {
     seal.open(name, sealed, space).and_then(|text| parse(name, text)).ok_or(Malformed)
 }
 
 /// Name of the sender and all messages of a chunk's text; none unless it is well-formed as a whole.
-fn parse<'a>(name: &ChunkName, text: &'a [u8]) -> Option<(&'a str, Vec<Said<'a>>)> {
+fn parse<'a>(name: &ChunkName, text: &'a [u8]) -> Option<(&'a str, Vec<ChunkMessage<'a>>)> {
     let mut r = Reader::new(text);
     let from = r.short_text().ok()?;
     if !(1..=NAME_BYTES_MAX).contains(&from.len()) || name.first.checked_add(u64::from(name.count)).is_none()
@@ -131,12 +137,12 @@ fn parse<'a>(name: &ChunkName, text: &'a [u8]) -> Option<(&'a str, Vec<Said<'a>>
         return None;
     }
     let count = usize::try_from(name.count).ok()?;
-    let mut said = Vec::with_capacity(count.min(r.left() / 7 + 1));
+    let mut messages = Vec::with_capacity(count.min(r.left() / 7 + 1));
     while !r.is_empty() {
         let payload_bytes = usize::try_from(r.u32().ok()?).ok()?;
         let topic = r.topic().ok().filter(|topic| !topic.is_empty())?;
         let payload = r.take(payload_bytes).ok()?;
-        said.push(Said { number: name.first + said.len() as u64, topic, payload });
+        messages.push(ChunkMessage { number: name.first + messages.len() as u64, topic, payload });
     }
-    (said.len() == count && !said.is_empty()).then_some((from, said))
+    (messages.len() == count && !messages.is_empty()).then_some((from, messages))
 }

@@ -40,7 +40,7 @@ mod tests {
 
     use super::*;
     use crate::chunk::{Chunk, ChunkName, Seal, read, topic_hash};
-    use crate::own::OwnLog;
+    use crate::log::LocalLog;
     use crate::subscriptions::Subscriptions;
 
     struct Plain;
@@ -54,9 +54,9 @@ mod tests {
 
     /// The first byte of each delivered payload, with its context.
     #[derive(Default)]
-    struct Heard(Vec<(u8, Vec<u8>)>);
+    struct Received(Vec<(u8, Vec<u8>)>);
 
-    impl crate::Sink for Heard {
+    impl crate::Sink for Received {
         fn message(&mut self, from: &str, topic: &str, payload: &[u8]) {
             self.traced(from, topic, payload, &[]);
         }
@@ -66,20 +66,21 @@ mod tests {
     }
 
     fn deliver(chunk: &Chunk, since: u64) -> Vec<(u8, Vec<u8>)> {
-        let (mut topics, mut heard, mut space) = (Subscriptions::default(), Heard::default(), Vec::new());
+        let (mut topics, mut received, mut space) =
+            (Subscriptions::default(), Received::default(), Vec::new());
         topics.add("a").unwrap();
-        let (from, said) = read(&chunk.name, &chunk.sealed, &Plain, &mut space).unwrap();
-        topics.deliver((from, &said), since, |_, _| true, &mut heard);
-        heard.0
+        let (from, messages) = read(&chunk.name, &chunk.sealed, &Plain, &mut space).unwrap();
+        topics.deliver((from, &messages), since, |_, _| true, &mut received);
+        received.0
     }
 
-    fn close(log: &mut OwnLog) -> Option<Arc<Chunk>> {
+    fn close(log: &mut LocalLog) -> Option<Arc<Chunk>> {
         log.close(MemberId(1), Mono(0), &Plain, usize::MAX)
     }
 
     #[test]
     fn a_context_reaches_only_the_message_after_it() {
-        let mut log = OwnLog::default();
+        let mut log = LocalLog::default();
         log.add("m", "other", &[0], b"zero");
         log.add("m", "a", &[1], b"");
         let (number, _) = log.add("m", "a", &[2], b"two");
@@ -93,15 +94,15 @@ mod tests {
     #[test]
     fn a_chunk_never_ends_between_a_context_and_its_message() {
         for bytes in (64 << 10) - 80..64 << 10 {
-            let (mut log, mut chunks) = (OwnLog::default(), Vec::new());
+            let (mut log, mut chunks) = (LocalLog::default(), Vec::new());
             for (n, length) in [(0, bytes), (1, 1), (2, 1)] {
                 if log.add("m", "a", &vec![n; length], &[n; 8]).1 {
                     chunks.extend(close(&mut log));
                 }
             }
             chunks.extend(close(&mut log));
-            let heard: Vec<_> = chunks.iter().flat_map(|chunk| deliver(chunk, 0)).collect();
-            assert_eq!(heard, [0, 1, 2].map(|n| (n, vec![n; 8])));
+            let received: Vec<_> = chunks.iter().flat_map(|chunk| deliver(chunk, 0)).collect();
+            assert_eq!(received, [0, 1, 2].map(|n| (n, vec![n; 8])));
         }
     }
 }

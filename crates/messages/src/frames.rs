@@ -105,7 +105,7 @@ messages! {
         /// A message to one member.
         8 Direct {
             name: &'a str as U8,
-            use_of: u8,
+            kind: u8,
             number: u64,
             topic: &'a str as U16<TOPIC_BYTES_MAX>,
             payload: &'a [u8] as Rest,
@@ -241,21 +241,21 @@ mod tests {
                 assert!(has_list || Head::decode(&bytes[..cut]).is_none(), "{frame:?} cut at {cut}");
             }
         }
-        let direct = Head::Direct { name: "m", use_of: 1, number: 5, topic: "t", payload: b"xyz" };
+        let direct = Head::Direct { name: "m", kind: 1, number: 5, topic: "t", payload: b"xyz" };
         assert_eq!(Head::decode(&direct.encode()), Some(direct));
     }
 
     #[test]
     fn notes_come_back_whole_and_cut_ones_not_at_all() {
-        let notes = [
+        let datagrams = [
             DatagramMessage::Held(vec![(MemberId(1), 2), (MemberId(3), 4)]),
             DatagramMessage::AskHeld,
             DatagramMessage::Repeat { sender: MemberId(9), next: None, unused: 8 },
         ];
-        for note in notes {
-            let bytes = note.encode();
+        for datagram in datagrams {
+            let bytes = datagram.encode();
             assert!(KINDS.contains(&bytes[0]));
-            assert_eq!(DatagramMessage::decode(&bytes), Some(note));
+            assert_eq!(DatagramMessage::decode(&bytes), Some(datagram));
             assert!((0..bytes.len()).all(|cut| DatagramMessage::decode(&bytes[..cut]).is_none()));
         }
     }
@@ -300,7 +300,7 @@ mod tests {
             (Head::Mark { base: 70, until: 77 }, "0646000000000000004d00000000000000"),
             (Head::Answered { topic: 4, turn: 6 }, "070400000006000000"),
             (
-                Head::Direct { name: "m", use_of: 1, number: 5, topic: "t", payload: b"xyz" },
+                Head::Direct { name: "m", kind: 1, number: 5, topic: "t", payload: b"xyz" },
                 "08016d01050000000000000001007478797a",
             ),
             (Head::Begin { sender, next: 3 }, "0907000000000000000300000000000000"),
@@ -322,7 +322,7 @@ mod tests {
         for (frame, bytes) in frames {
             assert_eq!(hex(&frame.encode()), bytes, "{frame:?}");
         }
-        let notes = [
+        let datagrams = [
             (DatagramMessage::Held(vec![(sender, 2)]), "20100007000000000000000200000000000000"),
             (DatagramMessage::AskHeld, "210000"),
             (
@@ -334,8 +334,8 @@ mod tests {
                 "22190007000000000000000000000000000000000800000000000000",
             ),
         ];
-        for (note, bytes) in notes {
-            assert_eq!(hex(&note.encode()), bytes, "{note:?}");
+        for (datagram, bytes) in datagrams {
+            assert_eq!(hex(&datagram.encode()), bytes, "{datagram:?}");
         }
     }
 }

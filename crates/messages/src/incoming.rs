@@ -7,16 +7,16 @@ use std::time::Duration;
 use hearsay_base::time::Mono;
 
 use crate::frames::Head;
-use crate::others::Log;
+use crate::log::RemoteLog;
 
 /// New topics without an answer at most; more are named together later.
 const PENDING_MAX: usize = 256;
 /// Topics named in one frame.
-const TOGETHER_MAX: usize = 8_000;
+const TOPICS_PER_FRAME_MAX: usize = 8_000;
 /// A member repeats its answer to ASK_HELD after each of this many chunks, because the question can overtake the chunk that it is about.
-const OWED: u8 = 8;
+const ACK_REPEATS: u8 = 8;
 /// Time without a frame after which a sender's stream counts as silent, so that its log is asked for elsewhere.
-pub const SILENT: Duration = Duration::from_secs(3);
+pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What the sender of a stream knows of this member's interest.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -24,7 +24,7 @@ enum Knows {
     #[default]
     Nothing,
     /// That this member finds out by itself whether it wants messages that were skipped.
-    Judges,
+    SelfCheck,
     /// Also the topics of the members around this one.
     Block,
 }
@@ -37,23 +37,23 @@ pub struct Incoming {
     pub older: Vec<u64>,
     outdated: bool,
     /// When the last frame came.
-    pub heard: Mono,
+    pub received_at: Mono,
     /// When the last request came.
-    pub requested: Option<Mono>,
-    back: VecDeque<Vec<u8>>,
+    pub last_request_at: Option<Mono>,
+    reverse_frames: VecDeque<Vec<u8>>,
     /// New topics that the sender has not answered yet, each with the turn of its subscription and the first number wanted.
     pending: BTreeMap<u32, (u32, u64)>,
     /// When pending topics were first looked at.
-    asked: Option<Mono>,
+    pending_since: Option<Mono>,
     /// Topic and turn of a subscription: until the sender answers it, it may skip messages that this member wants.
     unsure: Option<(u32, u32)>,
     /// Topics that the sender has not been told of yet, so that it may skip messages that this member wants. They are named together later.
-    unnamed: BTreeSet<u32>,
+    unsent_topics: BTreeSet<u32>,
     /// Whether the sender reaches others by way of this member, and what it knows of their topics and those of this member.
     pub relays: bool,
     knows: Knows,
     /// How often the sender must still be told how far this member holds its log.
-    owed: u8,
+    acks_owed: u8,
 }
 
 impl Incoming {
@@ -66,23 +66,24 @@ impl Incoming {
         topics: impl Iterator<Item = u32> + Clone,
     ) -> (Vec<u32>, bool) {
         let former = std::mem::take(self);
-        let unsure = former.unsure.or_else(|| former.unnamed.first().map(|topic| (*topic, turn)));
+        let unsure = former.unsure.or_else(|| former.unsent_topics.first().map(|topic| (*topic, turn)));
         let outdated = unsure.is_some() || (former.outdated && !former.older.is_empty());
         let mut older = former.older;
         older.extend((former.stream != 0).then_some(former.stream));
-        let named = topics.clone().take(TOGETHER_MAX).collect();
+        let named = topics.clone().take(TOPICS_PER_FRAME_MAX).collect();
         *self = Incoming {
             stream,
             older,
             outdated,
-            heard: now,
+            received_at: now,
             unsure,
-            unnamed: topics.skip(TOGETHER_MAX).collect(),
+            unsent_topics: topics.skip(TOPICS_PER_FRAME_MAX).collect(),
             ..Incoming::default()
         };
         if let Some((topic, turn)) = unsure {
             // The end of the former stream may still come.
-            self.back.push_back(Head::Topic { wanted: true, topic, turn, since: u64::MAX }.encode());
+            self.reverse_frames
+                .push_back(Head::Topic { wanted: true, topic, turn, since: u64::MAX }.encode());
         }
         (named, unsure.is_some())
     }
@@ -95,7 +96,7 @@ impl Incoming {
 
     /// The next frame that goes back on this stream.
     pub fn next_reverse_frame(&mut self, stream: u64) -> Option<Vec<u8>> {
-        if self.stream == stream { self.back.pop_front() } else { None }
+        if self.stream == stream { self.reverse_frames.pop_front() } else { None }
     }
 
     pub fn is_open(&self) -> bool {
@@ -104,29 +105,29 @@ impl Incoming {
 
     /// Whether the stream is open, and a frame has come lately.
     pub fn is_fresh(&self, now: Mono) -> bool {
-        self.is_open() && self.heard + SILENT > now
+        self.is_open() && self.received_at + SILENCE_TIMEOUT > now
     }
 
     /// Whether the sender may skip messages that this member wants.
     pub fn is_unsure(&self) -> bool {
-        self.unsure.is_some() || !self.unnamed.is_empty() || (self.outdated && !self.older.is_empty())
+        self.unsure.is_some() || !self.unsent_topics.is_empty() || (self.outdated && !self.older.is_empty())
     }
 
     /// Tells the sender that this member subscribes to a topic, or no longer. `log`: what this member has of the sender's log. For a new topic
     /// the sender repeats what it keeps if `repeats`, from the number up to which this member has read the log. False if it is told later.
-    pub fn tell(
+    pub fn send_topic(
         &mut self,
         topic: u32,
         wanted: bool,
         turn: u32,
         repeats: bool,
-        log: Option<&mut Log>,
+        log: Option<&mut RemoteLog>,
     ) -> bool {
-        if !wanted && self.unnamed.remove(&topic) {
+        if !wanted && self.unsent_topics.remove(&topic) {
             return false;
         }
-        if wanted && (self.pending.len() >= PENDING_MAX || !self.unnamed.is_empty()) {
-            self.unnamed.insert(topic);
+        if wanted && (self.pending.len() >= PENDING_MAX || !self.unsent_topics.is_empty()) {
+            self.unsent_topics.insert(topic);
             return false;
         }
         self.outdated |= wanted && !self.older.is_empty();
@@ -141,21 +142,23 @@ impl Incoming {
             self.unsure = if wanted { Some((topic, turn)) } else { self.unsure };
         }
         let since = if repeats { since } else { u64::MAX };
-        self.back.push_back(Head::Topic { wanted, topic, turn, since }.encode());
+        self.reverse_frames.push_back(Head::Topic { wanted, topic, turn, since }.encode());
         true
     }
 
     /// Whether the sender can be told now of topics that it does not know yet.
-    pub fn can_name(&self) -> bool {
-        !self.unnamed.is_empty() && self.pending.len() < PENDING_MAX / 2
+    pub fn can_send_topics(&self) -> bool {
+        !self.unsent_topics.is_empty() && self.pending.len() < PENDING_MAX / 2
     }
 
     /// Tells the sender of the topics that it does not know yet. Messages that it skips before it answers are asked for later.
-    pub fn name_rest(&mut self, turn: u32) {
-        let Some(last) = self.unnamed.pop_last() else { return };
-        let topics: Vec<u32> = std::mem::take(&mut self.unnamed).into_iter().collect();
-        self.back.extend(topics.chunks(TOGETHER_MAX).map(|some| Head::Topics(some.to_vec()).encode()));
-        self.back.push_back(Head::Topic { wanted: true, topic: last, turn, since: u64::MAX }.encode());
+    pub fn send_remaining_topics(&mut self, turn: u32) {
+        let Some(last) = self.unsent_topics.pop_last() else { return };
+        let topics: Vec<u32> = std::mem::take(&mut self.unsent_topics).into_iter().collect();
+        self.reverse_frames
+            .extend(topics.chunks(TOPICS_PER_FRAME_MAX).map(|some| Head::Topics(some.to_vec()).encode()));
+        self.reverse_frames
+            .push_back(Head::Topic { wanted: true, topic: last, turn, since: u64::MAX }.encode());
         self.unsure = Some((last, turn));
     }
 
@@ -193,8 +196,8 @@ impl Incoming {
 
     /// Whether nothing has come for long although a new topic has no answer.
     pub fn is_stuck(&mut self, now: Mono) -> bool {
-        self.asked = self.is_pending().then_some(self.asked.unwrap_or(now));
-        self.asked.is_some_and(|asked| asked.max(self.heard) + SILENT <= now)
+        self.pending_since = self.is_pending().then_some(self.pending_since.unwrap_or(now));
+        self.pending_since.is_some_and(|since| since.max(self.received_at) + SILENCE_TIMEOUT <= now)
     }
 
     /// Gives up waiting for answers to new topics. Returns these, each with the first number wanted.
@@ -206,41 +209,41 @@ impl Incoming {
     }
 
     /// The sender wants to know how far this member holds its log.
-    pub fn owe(&mut self) {
-        self.owed = OWED;
+    pub fn request_acks(&mut self) {
+        self.acks_owed = ACK_REPEATS;
     }
 
     /// Whether the sender must be told now how far this member holds its log.
-    pub fn pay(&mut self) -> bool {
-        let owes = self.owed > 0;
-        self.owed = self.owed.saturating_sub(1);
+    pub fn take_ack(&mut self) -> bool {
+        let owes = self.acks_owed > 0;
+        self.acks_owed = self.acks_owed.saturating_sub(1);
         owes
     }
 
     /// The sender reaches others by way of this member. Returns whether that is new.
-    pub fn note_relay(&mut self) -> bool {
+    pub fn mark_relay(&mut self) -> bool {
         !std::mem::replace(&mut self.relays, true)
     }
 
     /// Says that this member judges what was skipped, as members of the last release want to know. False if it has said so.
-    pub fn say_judges(&mut self, frame: impl FnOnce() -> Vec<u8>) -> bool {
-        let says = self.knows == Knows::Nothing;
-        if says {
-            self.back.push_back(frame());
-            self.knows = Knows::Judges;
+    pub fn send_self_check(&mut self, frame: impl FnOnce() -> Vec<u8>) -> bool {
+        let is_new = self.knows == Knows::Nothing;
+        if is_new {
+            self.reverse_frames.push_back(frame());
+            self.knows = Knows::SelfCheck;
         }
-        says
+        is_new
     }
 
     /// Tells the sender what the members around this one subscribe to: `whole` if it does not know that yet, and else what has changed. False
     /// if there is nothing to tell.
-    pub fn say_block(&mut self, whole: impl FnOnce() -> Vec<Vec<u8>>, changed: &[Vec<u8>]) -> bool {
+    pub fn send_block_interest(&mut self, whole: impl FnOnce() -> Vec<Vec<u8>>, changed: &[Vec<u8>]) -> bool {
         let frames = if self.knows < Knows::Block { whole() } else { changed.to_vec() };
         if frames.is_empty() {
             return false;
         }
         self.knows = Knows::Block;
-        self.back.extend(frames);
+        self.reverse_frames.extend(frames);
         true
     }
 }

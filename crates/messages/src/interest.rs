@@ -13,12 +13,12 @@ const TOPICS_MAX: usize = WORDS * 32;
 /// Words named in one frame.
 const NAMED_MAX: usize = 5_000;
 /// Least time between two messages about changes.
-const TELL: Duration = Duration::from_millis(100);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which the bits are collected anew: after a neighbour's stream has opened, and after somebody has unsubscribed.
-const SOON: Duration = Duration::from_secs(1);
-const LATER: Duration = Duration::from_secs(10);
+const REBUILD_DELAY: Duration = Duration::from_secs(1);
+const UNSUBSCRIBE_REBUILD_DELAY: Duration = Duration::from_secs(10);
 /// How long senders wait at most for the topics of neighbours that cannot be reached. Until then they send everything.
-const PATIENCE: Duration = Duration::from_secs(3);
+const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A set of topics, of a fixed size: each has one of 2^20 bits. A topic that is not in the set may seem to be.
 #[derive(Default)]
@@ -29,14 +29,14 @@ pub struct Interest {
 }
 
 impl Interest {
-    fn place(topic: u32) -> (usize, u32) {
+    fn bit_position(topic: u32) -> (usize, u32) {
         let bit = topic.wrapping_mul(0x9e37_79b1) >> 12;
         (bit as usize / 32, 1 << (bit % 32))
     }
 
     /// Adds a topic. Returns the word that has changed.
     fn add(&mut self, topic: u32) -> Option<u16> {
-        let (at, bit) = Interest::place(topic);
+        let (at, bit) = Interest::bit_position(topic);
         self.words.resize(WORDS, 0);
         let word = self.words.get_mut(at).filter(|word| **word & bit == 0)?;
         *word |= bit;
@@ -60,7 +60,7 @@ impl Interest {
 
     pub fn has_any(&self, topics: &[u32]) -> bool {
         let has = |topic: &u32| {
-            let (at, bit) = Interest::place(*topic);
+            let (at, bit) = Interest::bit_position(*topic);
             self.words.get(at).is_some_and(|word| word & bit != 0)
         };
         self.all || topics.iter().any(has)
@@ -79,7 +79,7 @@ pub struct Block {
     pub stale: bool,
     /// When the bits are collected anew, and when senders are told next.
     build_at: Mono,
-    tell_at: Mono,
+    send_at: Mono,
 }
 
 impl Default for Block {
@@ -91,7 +91,7 @@ impl Default for Block {
             built: false,
             stale: false,
             build_at: Mono::FAR,
-            tell_at: Mono(0),
+            send_at: Mono(0),
         }
     }
 }
@@ -108,7 +108,7 @@ impl Block {
 
     /// A neighbour has come, or its stream was opened.
     pub fn renew(&mut self, now: Mono) {
-        self.build_at = self.build_at.min(now + SOON);
+        self.build_at = self.build_at.min(now + REBUILD_DELAY);
     }
 
     /// Nobody needs this any more. False if nobody did before.
@@ -124,16 +124,16 @@ impl Block {
     pub fn is_stale(&mut self, now: Mono, are_known: bool) -> bool {
         let since = *self.since.get_or_insert(now);
         if self.stale {
-            self.build_at = self.build_at.min(now + LATER);
+            self.build_at = self.build_at.min(now + UNSUBSCRIBE_REBUILD_DELAY);
         }
-        (are_known || since + PATIENCE <= now) && !(self.built && self.build_at > now)
+        (are_known || since + NEIGHBOUR_TIMEOUT <= now) && !(self.built && self.build_at > now)
     }
 
     /// When something is due for the block.
     pub fn due(&self) -> Option<Mono> {
         self.since?;
-        let told = if self.changed.is_empty() { Mono::FAR } else { self.tell_at };
-        Some(told.min(self.build_at)).filter(|at| *at < Mono::FAR)
+        let send_at = if self.changed.is_empty() { Mono::FAR } else { self.send_at };
+        Some(send_at.min(self.build_at)).filter(|at| *at < Mono::FAR)
     }
 
     /// Takes over these topics. If they are too many, the block gets everything.
@@ -155,11 +155,11 @@ impl Block {
     }
 
     /// What senders that know the block must be told now.
-    pub fn news(&mut self, now: Mono) -> Vec<Vec<u8>> {
-        if !self.built || self.changed.is_empty() || self.tell_at > now {
+    pub fn take_updates(&mut self, now: Mono) -> Vec<Vec<u8>> {
+        if !self.built || self.changed.is_empty() || self.send_at > now {
             return Vec::new();
         }
-        self.tell_at = now + TELL;
+        self.send_at = now + UPDATE_INTERVAL;
         let changed = std::mem::take(&mut self.changed);
         self.frames(changed.into_iter())
     }

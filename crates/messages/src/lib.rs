@@ -23,33 +23,30 @@
 
 mod chunk;
 mod context;
+mod delivery_acks;
+mod drain;
 mod exchange;
-mod farewell;
 mod frames;
 mod host;
 mod incoming;
 mod interest;
-mod kept;
 mod link;
+mod log;
 mod messenger;
-mod news;
-mod others;
-mod own;
+mod peer_topics;
 mod queue;
-mod reached;
 mod ring;
 mod settings;
 mod skipped;
 mod subscriptions;
-mod wants;
 mod wrap;
 
 pub use chunk::{Chunk, ChunkName, Malformed, Seal, topic_hash};
 pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};
+pub use delivery_acks::WAITS_MAX;
 pub use exchange::{Ended, ExchangeEvent, REQUEST_TOPIC, REQUESTS_MAX, status};
 pub use frames::{Announced, ChunkHead, DatagramMessage, Head, KINDS, Scope, hello};
 pub use host::{MessengerAction, Published, Sink};
 pub use messenger::Messenger;
 pub use queue::Frame;
-pub use reached::WAITS_MAX;
 pub use settings::Settings;

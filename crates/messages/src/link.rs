@@ -9,13 +9,12 @@ use hearsay_proto::member::MemberId;
 
 use crate::chunk::{Chunk, Malformed};
 use crate::frames::{self, HELD_MAX, Head, MANY};
-use crate::kept::Kept;
-use crate::own::OwnLog;
-use crate::queue::{Frame, Queue, Waiting};
+use crate::log::{LocalLog, Retained};
+use crate::peer_topics::PeerTopics;
+use crate::queue::{Frame, Queue, QueuedChunk};
 use crate::ring::Span;
 use crate::skipped::Skipped;
 use crate::subscriptions::TOPICS_MAX;
-use crate::wants::Wants;
 
 /// A peer for which more bytes than this wait gets no repetitions, and with these or more frames it is not told what was skipped.
 const BUSY_BYTES: usize = 1 << 20;
@@ -25,10 +24,10 @@ const REPEAT_BYTES: usize = 8 << 20;
 /// Most answers to new topics that may wait for a member.
 const ANSWERS_MAX: usize = 8_192;
 /// Time without a frame after which the sender closes a stream.
-const IDLE: Duration = Duration::from_secs(50);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
 /// Time until a stream that could not be opened is tried again, doubling up to the last.
-const RETRY: Duration = Duration::from_millis(50);
-const RETRY_MAX: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
@@ -61,11 +60,11 @@ pub struct Link {
     pub stream: u64,
     /// Whether the host was told that something waits to be written.
     pub ready: bool,
-    pub used: Mono,
+    pub used_at: Mono,
     pub queue: Queue,
     /// Bytes of this member's chunks that came while no stream was open. They are queued once one is.
     unsent: usize,
-    pub wants: Wants,
+    pub peer_topics: PeerTopics,
     /// While no stream is open: the number up to which the peer is known to have this member's log.
     synced: u64,
     /// The end of this member's log when the peer had all of it and nothing was kept. A stream that breaks then is not opened again.
@@ -88,9 +87,9 @@ pub struct Link {
     /// Whether a stream to the peer has ever been open, so that its topics are known.
     pub was_open: bool,
     /// The peer did not start before this time, as it has said when a stream was opened.
-    born: Option<Mono>,
-    /// Senders whose log the peer has asked for without knowing where to begin. The answer waits until `born` is known.
-    questions: BTreeSet<MemberId>,
+    started_at: Option<Mono>,
+    /// Senders whose log the peer has asked for without knowing where to begin. The answer waits until `started_at` is known.
+    deferred_repairs: BTreeSet<MemberId>,
 }
 
 impl Link {
@@ -99,10 +98,10 @@ impl Link {
             state: State::Closed { retry_at: now, failures: 0 },
             stream: 0,
             ready: false,
-            used: now,
+            used_at: now,
             queue: Queue::default(),
             unsent: 0,
-            wants: Wants::default(),
+            peer_topics: PeerTopics::default(),
             synced: 0,
             settled: 0,
             base: None,
@@ -114,8 +113,8 @@ impl Link {
             repeated: BTreeMap::new(),
             watched: false,
             was_open: false,
-            born: None,
-            questions: BTreeSet::new(),
+            started_at: None,
+            deferred_repairs: BTreeSet::new(),
         }
     }
 
@@ -130,7 +129,7 @@ impl Link {
 
     /// When the stream is closed if nothing more is written.
     pub fn idle_at(&self) -> Option<Mono> {
-        self.is_open().then(|| self.used + IDLE)
+        self.is_open().then(|| self.used_at + IDLE_TIMEOUT)
     }
 
     /// Whether anything is left to do soon. `end`: the end of this member's log, if the peer gets it over this stream alone.
@@ -142,13 +141,13 @@ impl Link {
         matches!(self.state, State::Closed { .. })
             && (!self.queue.is_empty()
                 || !self.skips.is_empty()
-                || !self.questions.is_empty()
+                || !self.deferred_repairs.is_empty()
                 || self.watched
                 || end.is_some_and(|end| self.synced < end))
     }
 
     /// Whether anything waits that a member which leaves should still write.
-    pub fn has_to_say(&self) -> bool {
+    pub fn has_unwritten(&self) -> bool {
         self.queue.has_directs() || self.is_open() && !self.queue.is_empty()
     }
 
@@ -170,7 +169,7 @@ impl Link {
                     && self.passed <= self.marked
                     && self.skips.is_empty()
                     && !self.watched
-                    && self.used + IDLE <= now =>
+                    && self.used_at + IDLE_TIMEOUT <= now =>
             {
                 self.close(me, 0, now);
                 self.synced = self.passed;
@@ -191,49 +190,49 @@ impl Link {
     /// Returns when it started, at the earliest.
     pub fn open(&mut self, now: Mono, lived_ms: u64, next: Option<u64>, topics: Vec<u32>) -> Mono {
         // The receiver has said how long it had lived when it answered, and that may take seconds to arrive.
-        let asked = if let State::Opening { since, .. } = self.state { since } else { now };
-        let born = Mono(asked.0.saturating_sub(lived_ms.saturating_mul(1_000_000)));
-        (self.state, self.used, self.unsent) = (State::Open, now, 0);
+        let dialed_at = if let State::Opening { since, .. } = self.state { since } else { now };
+        let started_at = Mono(dialed_at.0.saturating_sub(lived_ms.saturating_mul(1_000_000)));
+        (self.state, self.used_at, self.unsent) = (State::Open, now, 0);
         // The receiver lacks messages from before it subscribed to their topic. If it was gone meanwhile, nobody knows when that was.
         let since = if std::mem::replace(&mut self.was_open, true) { next.unwrap_or(0) } else { 0 };
-        self.wants.renew(topics, since);
-        self.born = self.born.max(Some(born));
-        born
+        self.peer_topics.renew(topics, since);
+        self.started_at = self.started_at.max(Some(started_at));
+        started_at
     }
 
-    /// Queues the chunks that the peer lacks of this member's log, before what waits already. `keeps`: the peer gets all of it.
+    /// Queues the chunks that the peer lacks of this member's log, before what waits already. `is_backup`: the peer gets all of it.
     pub fn resume(
         &mut self,
         me: MemberId,
-        own: &OwnLog,
+        local: &LocalLog,
         next: Option<u64>,
-        born: Mono,
+        started_at: Mono,
         direct: bool,
-        keeps: bool,
+        is_backup: bool,
     ) -> u64 {
         if direct {
             self.queue.forget_own(me);
         }
-        let end = own.end();
+        let end = local.end();
         let until = self.queue.first_own(me).unwrap_or(end);
-        let from = next.unwrap_or_else(|| own.kept.first_since(born)).min(end);
+        let from = next.unwrap_or_else(|| local.retained.first_since(started_at)).min(end);
         self.queue.has_until(from);
-        if from == end && own.kept.is_empty() {
+        if from == end && local.retained.is_empty() {
             self.settled = end;
         }
         if next.is_none() {
             // The member begins to read here, so nothing was skipped for it.
             self.skipped = None;
         }
-        let kept = own.kept.iter().next().map_or(end, |chunk| chunk.name.first);
-        if from < kept {
+        let retained = local.retained.iter().next().map_or(end, |chunk| chunk.name.first);
+        if from < retained {
             // These messages are no longer kept, because they are too old or too many came after them.
-            self.queue.lose(from, kept, if self.wants.len() == 0 { 0 } else { kept - from });
+            self.queue.lose(from, retained, if self.peer_topics.len() == 0 { 0 } else { retained - from });
         }
-        let (mut base, mut missing) = (from.max(kept), Vec::new());
-        for chunk in own.kept.since(from).filter(|chunk| chunk.name.first < until) {
-            if !direct || keeps || self.wants.has_any(&chunk.topics) {
-                missing.push(Waiting::plain(chunk, base));
+        let (mut base, mut missing) = (from.max(retained), Vec::new());
+        for chunk in local.retained.since(from).filter(|chunk| chunk.name.first < until) {
+            if !direct || is_backup || self.peer_topics.has_any(&chunk.topics) {
+                missing.push(QueuedChunk::plain(chunk, base));
                 base = chunk.name.end();
             } else {
                 self.skipped.get_or_insert(chunk.name.first);
@@ -246,19 +245,23 @@ impl Link {
     }
 
     /// Says first that this member takes any number of topics, as members of the last release want to know. Returns the questions that had to wait for the stream.
-    pub fn greet(&mut self) -> BTreeSet<MemberId> {
+    pub fn send_capabilities(&mut self) -> BTreeSet<MemberId> {
         self.queue.put_first(Some(&Head::Answered { topic: MANY.0, turn: MANY.1 }), Vec::new());
-        std::mem::take(&mut self.questions)
+        std::mem::take(&mut self.deferred_repairs)
     }
 
     /// The stream is gone, or could not be opened. False if that is known.
-    pub fn lose(&mut self, now: Mono, me: MemberId) -> bool {
+    pub fn handle_closed(&mut self, now: Mono, me: MemberId) -> bool {
         let failures = match self.state {
             State::Closed { .. } => return false,
             State::Opening { failures, .. } => failures + 1,
             State::Open => 0,
         };
-        self.close(me, failures, now + RETRY.saturating_mul(1 << failures.min(10)).min(RETRY_MAX));
+        self.close(
+            me,
+            failures,
+            now + RETRY_DELAY.saturating_mul(1 << failures.min(10)).min(RETRY_DELAY_MAX),
+        );
         true
     }
 
@@ -268,7 +271,7 @@ impl Link {
         (self.state, self.unsent) = (State::Closed { retry_at, failures }, 0);
         self.queue.lost = None;
         self.queue.forget_own(me);
-        self.wants.block = None;
+        self.peer_topics.block = None;
         (self.base, self.synced) = (None, self.settled);
         self.repeated.clear();
         self.skips.remove(&me);
@@ -282,7 +285,7 @@ impl Link {
 
     /// The next frame to write.
     pub fn next(&mut self, now: Mono, me: MemberId) -> Option<Frame> {
-        self.used = now;
+        self.used_at = now;
         let frame = self.queue.next(now, me);
         if !self.queue.has_items() {
             self.filling = None;
@@ -290,8 +293,8 @@ impl Link {
         frame
     }
 
-    fn add(&mut self, me: MemberId, waiting: Waiting, bytes_max: usize) {
-        if self.queue.add(me, waiting, bytes_max) {
+    fn add(&mut self, me: MemberId, queued: QueuedChunk, bytes_max: usize) {
+        if self.queue.add(me, queued, bytes_max) {
             self.repeated.clear();
         }
     }
@@ -306,24 +309,24 @@ impl Link {
 
     /// Queues a new chunk of this member, which all get directly. Without an open stream, the peer gets it from the log later. False if the
     /// chunk was skipped.
-    pub fn offer(&mut self, me: MemberId, chunk: &Arc<Chunk>, keeps: bool, bytes_max: usize) -> bool {
+    pub fn offer(&mut self, me: MemberId, chunk: &Arc<Chunk>, is_backup: bool, bytes_max: usize) -> bool {
         let (first, end) = (chunk.name.first, chunk.name.end());
         if !self.is_open() {
             self.unsent += chunk.sealed.len();
             return true;
         }
         self.passed = end;
-        if !keeps && self.base.is_some() && !self.wants.has_any(&chunk.topics) {
+        if !is_backup && self.base.is_some() && !self.peer_topics.has_any(&chunk.topics) {
             self.skipped.get_or_insert(first);
             return false;
         }
-        self.add(me, Waiting::plain(chunk, self.base.unwrap_or(first)), bytes_max);
+        self.add(me, QueuedChunk::plain(chunk, self.base.unwrap_or(first)), bytes_max);
         (self.base, self.marked) = (Some(end), end);
         true
     }
 
     /// Queues a chunk for a peer that wants it, or reaches others that do: those of `span`. False if it was skipped.
-    pub fn pass_on(
+    pub fn forward(
         &mut self,
         me: MemberId,
         chunk: &Arc<Chunk>,
@@ -337,7 +340,7 @@ impl Link {
         }
         if must || self.may_want(chunk, span.is_some()) {
             let skipped = self.take_skipped(sender);
-            self.add(me, Waiting { span, skipped, ..Waiting::plain(chunk, first) }, bytes_max);
+            self.add(me, QueuedChunk { span, skipped, ..QueuedChunk::plain(chunk, first) }, bytes_max);
             return true;
         }
         if sender == me {
@@ -348,33 +351,39 @@ impl Link {
     }
 
     fn may_want(&self, chunk: &Chunk, block: bool) -> bool {
-        !self.is_open() || self.wants.may_want(&chunk.topics, block)
+        !self.is_open() || self.peer_topics.may_want(&chunk.topics, block)
     }
 
     /// Sends a new keeper the chunks of this member that were skipped for it, so that it holds the whole log; with `until` only those before
     /// that number. Returns how many; `None` if nothing was skipped, or no stream is open.
-    pub fn fill(&mut self, me: MemberId, own: &Kept, until: Option<u64>, bytes_max: usize) -> Option<usize> {
+    pub fn fill(
+        &mut self,
+        me: MemberId,
+        local: &Retained,
+        until: Option<u64>,
+        bytes_max: usize,
+    ) -> Option<usize> {
         if !self.is_open() {
             // The member needs a stream to get these chunks, so it must count as lacking them.
-            self.synced = self.skipped.filter(|_| !own.is_empty()).unwrap_or(self.synced).min(self.synced);
+            self.synced = self.skipped.filter(|_| !local.is_empty()).unwrap_or(self.synced).min(self.synced);
             return None;
         }
         let since = self.skipped.take()?;
         let (mut missing, mut bytes) = (Vec::new(), 0);
         let until = until.unwrap_or(self.passed);
-        let skipped = own.iter().rev().skip_while(|chunk| chunk.name.end() > until);
+        let skipped = local.iter().rev().skip_while(|chunk| chunk.name.end() > until);
         for chunk in skipped.take_while(|chunk| chunk.name.first >= since) {
-            if !self.wants.was_sent(chunk) {
+            if !self.peer_topics.was_sent(chunk) {
                 bytes += chunk.sealed.len();
                 if bytes > REPEAT_BYTES {
                     break;
                 }
-                missing.push(Waiting::plain(chunk, chunk.name.first));
+                missing.push(QueuedChunk::plain(chunk, chunk.name.first));
             }
         }
         let count = missing.len();
         self.filling = (count > 0).then_some(since);
-        missing.into_iter().rev().for_each(|waiting| self.add(me, waiting, bytes_max));
+        missing.into_iter().rev().for_each(|queued| self.add(me, queued, bytes_max));
         Some(count)
     }
 
@@ -385,7 +394,7 @@ impl Link {
         };
         self.base = Some(self.passed);
         self.marked = self.passed;
-        self.queue.say(Head::Mark { base, until: self.passed }.encode());
+        self.queue.push_frame(Head::Mark { base, until: self.passed }.encode());
         true
     }
 
@@ -398,7 +407,7 @@ impl Link {
         if let Some(skipped) = left.and_then(|skipped| self.skips.insert(sender, skipped))
             && self.is_free()
         {
-            self.queue.say(frames::skipped(sender, skipped));
+            self.queue.push_frame(frames::skipped(sender, skipped));
         }
     }
 
@@ -431,22 +440,22 @@ impl Link {
     }
 
     /// Tells the peer all that was skipped for it. Returns whether there was anything.
-    pub fn say_skipped(&mut self) -> bool {
+    pub fn send_skipped(&mut self) -> bool {
         let has_skips = self.has_skips();
         for sender in self.skips.keys().copied().collect::<Vec<_>>() {
             if let Some(frame) = self.take_skipped(sender) {
-                self.queue.say(frame);
+                self.queue.push_frame(frame);
             }
         }
         has_skips
     }
 
     /// The time before which the peer did not start. `None`: it is not known yet, and the question for this sender's log waits for it.
-    pub fn born(&mut self, sender: MemberId) -> Option<Mono> {
-        if self.born.is_none() && self.questions.len() < HELD_MAX {
-            self.questions.insert(sender);
+    pub fn started_at(&mut self, sender: MemberId) -> Option<Mono> {
+        if self.started_at.is_none() && self.deferred_repairs.len() < HELD_MAX {
+            self.deferred_repairs.insert(sender);
         }
-        self.born
+        self.started_at
     }
 
     /// Repeats these chunks of a sender's log from the number `next` on, all or what the peer wants. `late`: how many have come after later ones.
@@ -472,7 +481,7 @@ impl Link {
             }
             if all || chunk.topics.is_empty() || self.may_want(chunk, false) {
                 let skipped = self.take_skipped(sender);
-                self.add(me, Waiting { skipped, ..Waiting::plain(chunk, begin) }, bytes_max);
+                self.add(me, QueuedChunk { skipped, ..QueuedChunk::plain(chunk, begin) }, bytes_max);
                 count += 1;
                 bytes += chunk.sealed.len();
             } else {
@@ -482,7 +491,7 @@ impl Link {
                 break;
             }
         }
-        self.say_skipped();
+        self.send_skipped();
         self.repeated.insert(sender, Repeated { next, until: base, late });
         count
     }
@@ -495,24 +504,24 @@ impl Link {
         &mut self,
         me: MemberId,
         (topic, turn, since): (u32, u32, u64),
-        own: &Kept,
+        local: &Retained,
         bytes_max: usize,
     ) -> Result<(), Malformed> {
-        if self.wants.len() >= 2 * TOPICS_MAX || self.queue.frames >= ANSWERS_MAX {
+        if self.peer_topics.len() >= 2 * TOPICS_MAX || self.queue.frames >= ANSWERS_MAX {
             return Err(Malformed);
         }
         self.repeated.clear();
-        self.wants.subscribe(topic, since);
+        self.peer_topics.subscribe(topic, since);
         // It may be among what was skipped.
-        self.say_skipped();
+        self.send_skipped();
         // The receiver must learn which messages were skipped so far before it gets the answer. Afterwards it believes that nothing skipped
         // was for it.
         self.mark();
-        for chunk in own.since(since).filter(|chunk| chunk.topics.contains(&topic)) {
+        for chunk in local.since(since).filter(|chunk| chunk.topics.contains(&topic)) {
             let again = Some((topic, turn));
-            self.add(me, Waiting { again, ..Waiting::plain(chunk, 0) }, bytes_max);
+            self.add(me, QueuedChunk { again, ..QueuedChunk::plain(chunk, 0) }, bytes_max);
         }
-        self.queue.say(Head::Answered { topic, turn }.encode());
+        self.queue.push_frame(Head::Answered { topic, turn }.encode());
         Ok(())
     }
 
@@ -521,11 +530,11 @@ impl Link {
     /// # Errors
     /// [`Malformed`]: these are too many.
     pub fn subscribe_many(&mut self, topics: Vec<u32>) -> Result<(), Malformed> {
-        if self.wants.len() + topics.len() > 2 * TOPICS_MAX {
+        if self.peer_topics.len() + topics.len() > 2 * TOPICS_MAX {
             return Err(Malformed);
         }
         self.repeated.clear();
-        self.wants.subscribe_many(topics);
+        self.peer_topics.subscribe_many(topics);
         Ok(())
     }
 }

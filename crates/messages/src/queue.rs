@@ -35,7 +35,7 @@ impl Frame {
 }
 
 /// A chunk that waits to be sent, with the fields of its [`ChunkHead`].
-pub struct Waiting {
+pub struct QueuedChunk {
     pub chunk: Arc<Chunk>,
     pub base: u64,
     pub again: Option<(u32, u32)>,
@@ -44,21 +44,21 @@ pub struct Waiting {
     pub skipped: Option<Vec<u8>>,
 }
 
-impl Waiting {
-    pub fn plain(chunk: &Arc<Chunk>, base: u64) -> Waiting {
-        Waiting { chunk: Arc::clone(chunk), base, again: None, span: None, skipped: None }
+impl QueuedChunk {
+    pub fn plain(chunk: &Arc<Chunk>, base: u64) -> QueuedChunk {
+        QueuedChunk { chunk: Arc::clone(chunk), base, again: None, span: None, skipped: None }
     }
 }
 
 enum Item {
-    Chunk(Waiting),
+    Chunk(QueuedChunk),
     Frame(Vec<u8>),
 }
 
 impl Item {
     fn len(&self) -> usize {
         match self {
-            Item::Chunk(waiting) => waiting.chunk.sealed.len() + waiting.skipped.as_ref().map_or(0, Vec::len),
+            Item::Chunk(queued) => queued.chunk.sealed.len() + queued.skipped.as_ref().map_or(0, Vec::len),
             Item::Frame(frame) => frame.len(),
         }
     }
@@ -103,15 +103,15 @@ impl Queue {
 
     /// Queues a chunk. Over `bytes_max` the oldest chunks are dropped, and the peer is told how many of this member's messages it lost.
     /// Returns whether any was dropped.
-    pub fn add(&mut self, me: MemberId, waiting: Waiting, bytes_max: usize) -> bool {
-        self.push(Item::Chunk(waiting), false);
+    pub fn add(&mut self, me: MemberId, queued: QueuedChunk, bytes_max: usize) -> bool {
+        self.push(Item::Chunk(queued), false);
         let mut drops = false;
         while self.bytes > bytes_max && self.items.len() > 1 {
             let oldest = self.items.iter().position(|item| matches!(item, Item::Chunk(_)));
             let Some(gone) = oldest.and_then(|at| self.items.remove(at)) else { break };
             self.bytes -= gone.len();
             drops = true;
-            if let Item::Chunk(Waiting { chunk, again, .. }) = gone
+            if let Item::Chunk(QueuedChunk { chunk, again, .. }) = gone
                 && chunk.name.sender == me
             {
                 // A chunk that is only repeated for a new topic does not change how far the peer has the log.
@@ -124,13 +124,13 @@ impl Queue {
     }
 
     /// Queues a frame behind what waits.
-    pub fn say(&mut self, frame: Vec<u8>) {
+    pub fn push_frame(&mut self, frame: Vec<u8>) {
         self.push(Item::Frame(frame), false);
     }
 
     /// Queues these chunks before all that waits, and the frame before them.
-    pub fn put_first(&mut self, frame: Option<&Head<'_>>, chunks: Vec<Waiting>) {
-        chunks.into_iter().rev().for_each(|waiting| self.push(Item::Chunk(waiting), true));
+    pub fn put_first(&mut self, frame: Option<&Head<'_>>, chunks: Vec<QueuedChunk>) {
+        chunks.into_iter().rev().for_each(|queued| self.push(Item::Chunk(queued), true));
         if let Some(frame) = frame {
             self.push(Item::Frame(frame.encode()), true);
         }
@@ -170,7 +170,7 @@ impl Queue {
     /// Number of the first message of this member's log that waits.
     pub fn first_own(&self, me: MemberId) -> Option<u64> {
         self.items.iter().find_map(|item| match item {
-            Item::Chunk(waiting) if waiting.chunk.name.sender == me => Some(waiting.chunk.name.first),
+            Item::Chunk(queued) if queued.chunk.name.sender == me => Some(queued.chunk.name.first),
             _ => None,
         })
     }
@@ -208,8 +208,8 @@ impl Queue {
             self.missed.push_back((first, until));
             return Some(Frame { head: Head::Lost { sender: me, until, lost }.encode(), chunk: None });
         }
-        if let Some(Item::Chunk(waiting)) = self.items.front_mut()
-            && let Some(head) = waiting.skipped.take()
+        if let Some(Item::Chunk(queued)) = self.items.front_mut()
+            && let Some(head) = queued.skipped.take()
         {
             self.bytes -= head.len();
             return Some(Frame { head, chunk: None });
@@ -221,12 +221,12 @@ impl Queue {
                 self.frames -= 1;
                 Some(Frame { head, chunk: None })
             }
-            Item::Chunk(Waiting { chunk, base, again, span, .. }) => {
+            Item::Chunk(QueuedChunk { chunk, base, again, span, .. }) => {
                 let head = ChunkHead {
                     name: chunk.name,
                     bytes: u32::try_from(chunk.sealed.len()).unwrap_or(u32::MAX),
                     base,
-                    age_ms: u32::try_from(now.since(chunk.made).as_millis()).unwrap_or(u32::MAX),
+                    age_ms: u32::try_from(now.since(chunk.created_at).as_millis()).unwrap_or(u32::MAX),
                     again,
                     span,
                 };

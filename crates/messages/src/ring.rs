@@ -8,7 +8,7 @@ use hearsay_proto::border::Peer;
 use hearsay_proto::member::MemberId;
 
 /// Number of keepers: the next members on the ring. They get the whole log, whatever they subscribe to, so that it outlives its sender.
-const KEEPERS: usize = 2;
+const BACKUPS: usize = 2;
 
 /// Part of the ring: from one id to another, clockwise.
 pub type Span = (u64, u64);
@@ -104,11 +104,11 @@ impl Ring {
     }
 
     /// The keepers of a sender's log.
-    pub fn keepers(&self, sender: MemberId) -> impl Iterator<Item = MemberId> {
+    pub fn backups(&self, sender: MemberId) -> impl Iterator<Item = MemberId> {
         let at = self.ids.partition_point(|other| *other <= sender.0);
         let (before, after) = self.ids.split_at(at);
         let others = after.iter().chain(before).map(|id| MemberId(*id)).filter(move |id| *id != sender);
-        others.take(KEEPERS)
+        others.take(BACKUPS)
     }
 
     /// The members next to this one, as many on each side as there are in the half of a block.

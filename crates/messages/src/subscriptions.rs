@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hearsay_proto::output::CallError;
 use hearsay_proto::wire::TOPIC_BYTES_MAX;
 
-use crate::chunk::{Said, topic_hash};
+use crate::chunk::{ChunkMessage, topic_hash};
 use crate::context::{CONTEXT_TOPIC, bounded};
 use crate::host::Sink;
 
@@ -86,36 +86,36 @@ impl Subscriptions {
     /// the topic. Returns how many there were.
     pub fn deliver(
         &mut self,
-        (from, said): (&str, &[Said<'_>]),
+        (from, messages): (&str, &[ChunkMessage<'_>]),
         since: u64,
         is_due: impl Fn(u64, u32) -> bool,
         sink: &mut dyn Sink,
     ) -> u64 {
         let mut delivered = 0;
         let mut next_context: &[u8] = &[];
-        for said in said {
+        for message in messages {
             let context = std::mem::take(&mut next_context);
-            if said.topic == CONTEXT_TOPIC {
-                next_context = bounded(said.payload);
+            if message.topic == CONTEXT_TOPIC {
+                next_context = bounded(message.payload);
                 continue;
             }
-            if said.number < since
-                || !self.topics.contains(said.topic)
-                || !is_due(said.number, topic_hash(said.topic))
+            if message.number < since
+                || !self.topics.contains(message.topic)
+                || !is_due(message.number, topic_hash(message.topic))
             {
                 continue;
             }
             delivered += 1;
-            if said.topic != QUERIES {
+            if message.topic != QUERIES {
                 match context {
-                    [] => sink.message(from, said.topic, said.payload),
-                    _ => sink.traced(from, said.topic, said.payload, context),
+                    [] => sink.message(from, message.topic, message.payload),
+                    _ => sink.traced(from, message.topic, message.payload, context),
                 }
-            } else if self.query_bytes + said.payload.len() > QUERY_BYTES_MAX {
+            } else if self.query_bytes + message.payload.len() > QUERY_BYTES_MAX {
                 self.queries_dropped += 1;
             } else {
-                self.query_bytes += said.payload.len() + context.len();
-                self.queries.push((said.payload.to_vec(), context.to_vec()));
+                self.query_bytes += message.payload.len() + context.len();
+                self.queries.push((message.payload.to_vec(), context.to_vec()));
             }
         }
         delivered

@@ -6,54 +6,58 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearsay_base::MemberId;
 
 use super::Locks;
-use crate::ballots::{Campaign, Handover, Promised, Proposal, Start};
+use crate::ballots::{Campaign, Handover, Promised, Proposal, TermStart};
 use crate::message::{Body, Holders};
 use crate::types::*;
 
 /// Time between the campaigns of two voters that miss the keeper at the same moment.
-const STEP: Time = 60 * MS;
+const CAMPAIGN_STAGGER_DELAY: Time = 60 * MS;
 /// Time after which a campaign that has not won is given up. It begins again later.
-const CAMPAIGN: Time = 600 * MS;
+const CAMPAIGN_TIMEOUT: Time = 600 * MS;
 
 /// Time in which the news that a member has ended reaches all voters.
-const TOLD: Time = 100 * MS;
+const EXIT_SPREAD_DELAY: Time = 100 * MS;
 
 impl Locks {
     /// Whether this member is a voter that has a reason to replace the keeper.
-    fn misses_keeper(&self) -> bool {
+    fn should_campaign(&self) -> bool {
         let Some(term) = &self.term else { return false };
         self.keeper.is_none()
-            && self.votes()
-            && self.leaving.is_none()
+            && self.is_voter()
+            && self.leave_by.is_none()
             && !self.has_left
-            && (!self.lives(term.keeper)
+            && (!self.is_alive(term.keeper)
                 || term.keeper == self.id
                 || self.vote.busy
                 || self.now < self.vote.wanted_until)
     }
 
-    pub(super) fn vote_tend(&mut self) {
+    pub(super) fn tick_election(&mut self) {
         let Some(term) = self.term.clone() else { return };
-        self.proposal_tend();
+        self.tick_proposal();
         if let Some(campaign) = &mut self.campaign {
             if campaign.until <= self.now {
                 self.campaign = None;
-                self.vote.campaign_at = Some(self.now + self.between(50 * MS, 400 * MS));
-            } else if campaign.sent + 2 * self.config.retry <= self.now {
-                campaign.sent = self.now;
-                self.ask_for_promises();
+                self.vote.campaign_at = Some(self.now + self.random_between(50 * MS, 400 * MS));
+            } else if campaign.sent_at + 2 * self.config.retry <= self.now {
+                campaign.sent_at = self.now;
+                self.send_prepare();
             }
             return;
         }
-        if self.proposal.is_some() || !self.misses_keeper() {
+        if self.proposal.is_some() || !self.should_campaign() {
             self.vote.campaign_at = None;
             return;
         }
         let free = self.has_exited(term.keeper) || term.keeper == self.id;
-        let turn =
-            term.voters.iter().filter(|v| **v != term.keeper && self.lives(**v)).position(|v| *v == self.id);
+        let turn = term
+            .voters
+            .iter()
+            .filter(|v| **v != term.keeper && self.is_alive(**v))
+            .position(|v| *v == self.id);
         let from = if free { self.now } else { self.now.max(self.vote.lease_until) };
-        let at = *self.vote.campaign_at.get_or_insert(from + STEP * turn.unwrap_or(0) as Time);
+        let at =
+            *self.vote.campaign_at.get_or_insert(from + CAMPAIGN_STAGGER_DELAY * turn.unwrap_or(0) as Time);
         if at <= self.now {
             self.begin_campaign(&term);
         }
@@ -64,10 +68,10 @@ impl Locks {
         let heirs = if gone.is_empty() { BTreeSet::new() } else { self.possible_heirs(term) };
         // Ballot 0 only asks whether the voters would promise, because others may still hear the keeper (`L4`).
         let ballot = Ballot(0, self.id);
-        let until = self.now + CAMPAIGN;
+        let until = self.now + CAMPAIGN_TIMEOUT;
         self.campaign =
-            Some(Campaign { ballot, gone, heirs, promises: BTreeMap::new(), sent: self.now, until });
-        self.ask_for_promises();
+            Some(Campaign { ballot, gone, heirs, promises: BTreeMap::new(), sent_at: self.now, until });
+        self.send_prepare();
     }
 
     /// Voters that have ended for certain, if the remaining ones are too few ever to decide. Then these go on without the ended ones
@@ -79,12 +83,12 @@ impl Locks {
         if term.decides(&BTreeSet::new(), |v| !lost.contains(&v)) { BTreeSet::new() } else { lost }
     }
 
-    fn ask_for_promises(&mut self) {
+    fn send_prepare(&mut self) {
         let (Some(campaign), Some(term)) = (&self.campaign, &self.term) else { return };
         let body = Body::Prepare { ballot: campaign.ballot, gone: campaign.gone.iter().copied().collect() };
         let missing = |v: &&MemberId| !campaign.promises.contains_key(v) && !campaign.gone.contains(v);
-        let asked = term.voters.iter().chain(&campaign.heirs);
-        self.post_all(asked.filter(missing).copied().collect(), &body);
+        let targets = term.voters.iter().chain(&campaign.heirs);
+        self.send_all(targets.filter(missing).copied().collect(), &body);
     }
 
     pub(super) fn handle_refuse(&mut self, ballot: Ballot, wait: Time) {
@@ -92,13 +96,13 @@ impl Locks {
         if let Some(campaign) = &self.campaign {
             if ballot > campaign.ballot || wait > 0 {
                 // The voter that refused will soon know that the keeper has ended.
-                let wait = if has_ended { wait.min(TOLD) } else { wait };
+                let wait = if has_ended { wait.min(EXIT_SPREAD_DELAY) } else { wait };
                 self.campaign = None;
-                self.vote.seen = self.vote.seen.max(ballot.0);
-                self.vote.campaign_at = Some(self.now + wait + self.between(20 * MS, 200 * MS));
+                self.vote.highest_ballot = self.vote.highest_ballot.max(ballot.0);
+                self.vote.campaign_at = Some(self.now + wait + self.random_between(20 * MS, 200 * MS));
             }
         } else if self.keeper.is_some() && ballot.0 > 0 {
-            self.with_keeper(|keeper, _| keeper.refused = true);
+            self.with_keeper(|keeper, _| keeper.is_preempted = true);
         }
     }
 
@@ -108,23 +112,24 @@ impl Locks {
         };
         campaign.promises.insert(from, promised);
         let (Some(campaign), Some(term)) = (&self.campaign, &self.term) else { return };
-        let asked = |v: MemberId| campaign.promises.contains_key(&v);
+        let has_promised = |v: MemberId| campaign.promises.contains_key(&v);
         let half = self.config.lacks(LockRule::Majority) && campaign.promises.len() * 2 >= term.voters.len();
-        let heirs_know = campaign.heirs.iter().all(|id| asked(*id) || self.had_no_successors(*id, term));
-        if !(heirs_know && term.decides(&campaign.gone, asked) || half) {
+        let heirs_know =
+            campaign.heirs.iter().all(|id| has_promised(*id) || self.had_no_successors(*id, term));
+        if !(heirs_know && term.decides(&campaign.gone, has_promised) || half) {
             return;
         }
         if ballot.0 == 0 {
-            let number = self.vote.seen.max(self.vote.promised.0) + 1;
-            self.vote.seen = number;
+            let number = self.vote.highest_ballot.max(self.vote.promised.0) + 1;
+            self.vote.highest_ballot = number;
             if let Some(campaign) = &mut self.campaign {
                 campaign.ballot = Ballot(number, self.id);
                 campaign.promises.clear();
             }
-            return self.ask_for_promises();
+            return self.send_prepare();
         }
         let revived = !campaign.gone.is_empty();
-        let complete = term.voters.iter().all(|v| asked(*v) || campaign.gone.contains(v));
+        let complete = term.voters.iter().all(|v| has_promised(*v) || campaign.gone.contains(v));
         if revived && !complete {
             // The voters that have ended may have made one that does not answer their keeper, which then goes on alone.
             return;
@@ -179,45 +184,45 @@ impl Locks {
         // A term that was accepted before may have been decided long ago, and its new voters may have chosen another keeper since.
         let is_new = earlier.is_none_or(|(_, accepted)| *accepted != next);
         let first = if is_new || self.config.lacks(LockRule::FirstLease) { self.now } else { 0 };
-        let start = Start { first, holders, until, goes_on: false };
+        let start = TermStart { proposed_at: first, holders, old_locks_until: until, keeps_state: false };
         self.propose(ballot, next, campaign.gone, start);
     }
 
     /// Asks the voters of the present term to accept the next one. The keeper does so with ballot 0, once in a term.
-    pub(super) fn propose(&mut self, ballot: Ballot, term: Term, gone: BTreeSet<MemberId>, start: Start) {
-        let until = if ballot.0 == 0 { Time::MAX } else { self.now + CAMPAIGN };
+    pub(super) fn propose(&mut self, ballot: Ballot, term: Term, gone: BTreeSet<MemberId>, start: TermStart) {
+        let until = if ballot.0 == 0 { Time::MAX } else { self.now + CAMPAIGN_TIMEOUT };
         let proposal = Proposal {
             ballot,
             term,
             gone,
             accepted: BTreeSet::new(),
             start,
-            sent: self.now,
+            sent_at: self.now,
             tries: 0,
             until,
         };
         self.proposal = Some(proposal);
-        self.ask_to_accept();
+        self.send_accept();
     }
 
-    fn ask_to_accept(&mut self) {
+    fn send_accept(&mut self) {
         let (Some(proposal), Some(term)) = (&self.proposal, &self.term) else { return };
         let body = Body::Accept { ballot: proposal.ballot, term: proposal.term.clone() };
         let missing = |v: &&MemberId| !proposal.accepted.contains(v) && !proposal.gone.contains(v);
-        self.post_all(term.voters.iter().filter(missing).copied().collect(), &body);
+        self.send_all(term.voters.iter().filter(missing).copied().collect(), &body);
     }
 
-    fn proposal_tend(&mut self) {
+    fn tick_proposal(&mut self) {
         let Some(proposal) = &mut self.proposal else { return };
         if proposal.until <= self.now || proposal.ballot < self.vote.promised {
             self.proposal = None;
-            self.vote.campaign_at = Some(self.now + self.between(50 * MS, 400 * MS));
+            self.vote.campaign_at = Some(self.now + self.random_between(50 * MS, 400 * MS));
             return;
         }
-        if proposal.sent + (self.config.retry << proposal.tries.min(3)) <= self.now {
-            proposal.sent = self.now;
+        if proposal.sent_at + (self.config.retry << proposal.tries.min(3)) <= self.now {
+            proposal.sent_at = self.now;
             proposal.tries += 1;
-            self.ask_to_accept();
+            self.send_accept();
         }
     }
 
@@ -233,35 +238,35 @@ impl Locks {
         }
         // The next revival must know of this one, as its tokens have to leap beyond these.
         let has_accepted = |v: &MemberId| proposal.accepted.contains(v) || proposal.gone.contains(v);
-        if !proposal.gone.is_empty() && !proposal.start.goes_on && !term.voters.iter().all(has_accepted) {
+        if !proposal.gone.is_empty() && !proposal.start.keeps_state && !term.voters.iter().all(has_accepted) {
             return;
         }
-        if proposal.start.goes_on && self.now >= self.lease_until() {
+        if proposal.start.keeps_state && self.now >= self.lease_until() {
             // Without the lease, another keeper may have been chosen meanwhile.
             self.proposal = None;
             return;
         }
         let Some(Proposal { term: next, start, .. }) = self.proposal.take() else { return };
         self.events.push_back(LockEvent::Began(next.clone()));
-        let told = self.keeper.as_ref().and_then(|keeper| keeper.holders(self.id));
+        let own_list = self.keeper.as_ref().and_then(|keeper| keeper.holders(self.id));
         let hands_over = self.keeper.is_some() && next.keeper != self.id && next.heir.is_none();
         let to = next.keeper;
         let listed = start.holders.clone().filter(|_| next.keeper != self.id && next.heir.is_none());
-        self.adopt(next, start);
+        self.adopt_term(next, start);
         self.announce();
         if let (Some(holders), Some(term)) = (listed, self.term.clone()) {
             // This member has finished what another one had begun, and only this one knows the list of holders.
-            self.post(to, Body::Handover(term, Holders::These(holders)));
+            self.send(to, Body::Handover(term, Holders::These(holders)));
         }
-        if let Some(holders) = told.filter(|_| hands_over) {
-            self.handover = Some(Handover { to, holders, next: self.now });
+        if let Some(holders) = own_list.filter(|_| hands_over) {
+            self.handover = Some(Handover { to, holders, retry_at: self.now });
         }
     }
 
-    pub(super) fn vote_deadline(&self) -> Time {
-        let campaign = self.campaign.as_ref().map(|c| c.until.min(c.sent + 2 * self.config.retry));
+    pub(super) fn election_deadline(&self) -> Time {
+        let campaign = self.campaign.as_ref().map(|c| c.until.min(c.sent_at + 2 * self.config.retry));
         let proposal =
-            self.proposal.as_ref().map(|p| p.until.min(p.sent + (self.config.retry << p.tries.min(3))));
+            self.proposal.as_ref().map(|p| p.until.min(p.sent_at + (self.config.retry << p.tries.min(3))));
         let at = self.vote.campaign_at;
         [campaign, proposal, at].into_iter().flatten().min().unwrap_or(Time::MAX)
     }

@@ -12,61 +12,61 @@ use crate::requests::{Request, State};
 use crate::types::*;
 
 /// Time without an answer of the keeper after which the member tells the voters that it misses the keeper.
-const SILENT: Time = 400 * MS;
+const KEEPER_SILENCE_TIMEOUT: Time = 400 * MS;
 /// Most members, voters and others, that are asked for the keeper at once.
-const ASKED_MAX: usize = VOTERS_MAX + 1;
+const SILENCE_REPORTS_MAX: usize = VOTERS_MAX + 1;
 /// So often in `blocked_max` the event loop must say that it turns.
-const ATTENDS: Time = 8;
+const ATTENDS_PER_BLOCK: Time = 8;
 /// Time after which a request with a timeout of zero ends if no keeper has answered.
-const SEARCH: Time = 5 * SECOND;
+const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 
 impl Locks {
     /// Asks for a lock. [`LockEvent::Granted`] or [`LockEvent::Refused`] follows, at the latest after `timeout`. With a timeout of zero
     /// it is refused as soon as somebody else has the lock. None: this member has [`REQUESTS_MAX`] requests already.
     pub fn lock(&mut self, now: Time, key: LockKey, timeout: Time) -> Option<u64> {
-        self.begin(now);
+        self.begin_input(now);
         if self.client.requests.all.len() >= REQUESTS_MAX {
             return None;
         }
         let id = self.client.next;
         self.client.next += 1;
-        self.client.attended = self.now;
+        self.client.event_loop_seen_at = self.now;
         if self.client.is_empty() {
-            self.client.unsummed = self.now;
+            self.client.checksum_sent_at = self.now;
             // The keeper may have forgotten this member.
-            self.client.unknown |= self.now >= self.client.heard + self.config.session;
+            self.client.needs_sync |= self.now >= self.client.received_at + self.config.session;
         }
         let only_free = timeout == 0;
-        let until = self.now.saturating_add(if only_free { SEARCH } else { timeout });
-        let state = State::Waits { queued: false };
-        let request = Request { key, state, until, only_free, holder: None, due: 0, tries: 0 };
+        let until = self.now.saturating_add(if only_free { TRY_LOCK_TIMEOUT } else { timeout });
+        let state = State::Waiting { queued: false };
+        let request = Request { key, state, until, only_free, holder: None, resend_at: 0, tries: 0 };
         self.client.requests.put(id, request);
-        self.work();
+        self.process();
         Some(id)
     }
 
     /// Gives a lock back, or gives up waiting for it.
     pub fn release(&mut self, now: Time, request: u64) {
-        self.begin(now);
-        self.end(request);
-        self.work();
+        self.begin_input(now);
+        self.finish_request(request);
+        self.process();
     }
 
     /// Says that the event loop of the user's process turns (`L21`). Returns after which time that must be said again.
     pub fn attend(&mut self, now: Time) -> Time {
-        self.begin(now);
-        self.client.attended = self.now;
-        self.config.blocked_max / ATTENDS
+        self.begin_input(now);
+        self.client.event_loop_seen_at = self.now;
+        self.config.blocked_max / ATTENDS_PER_BLOCK
     }
 
     /// Until when the event loop may stand still. It was heard up to one period before it began to.
-    fn attended_until(&self) -> Time {
-        let longest = self.config.blocked_max.saturating_add(self.config.blocked_max / ATTENDS);
-        self.client.attended.saturating_add(longest)
+    fn event_loop_deadline(&self) -> Time {
+        let longest = self.config.blocked_max.saturating_add(self.config.blocked_max / ATTENDS_PER_BLOCK);
+        self.client.event_loop_seen_at.saturating_add(longest)
     }
 
-    fn end(&mut self, request: u64) {
-        self.client.requests.edit(request, |r| (r.state, r.due, r.tries) = (State::Over, 0, 0));
+    fn finish_request(&mut self, request: u64) {
+        self.client.requests.edit(request, |r| (r.state, r.resend_at, r.tries) = (State::Finished, 0, 0));
     }
 
     /// Whether this lock is still held. The answer is right even if the process has just paused and no other input has come since.
@@ -86,15 +86,15 @@ impl Locks {
     }
 
     /// Ends all locks of this member if its session is over or its event loop hangs.
-    pub(super) fn client_expire(&mut self) {
-        let blocked = self.now >= self.attended_until();
+    pub(super) fn expire_own_locks(&mut self) {
+        let blocked = self.now >= self.event_loop_deadline();
         if self.client.holds() && (blocked || self.now >= self.held_until()) {
-            self.client_lose();
+            self.lose_own_locks();
         }
     }
 
     /// This member has become keeper. Returns until when it still holds locks by its session with the keeper before, 0 if it holds none.
-    pub(super) fn client_keeps(&mut self) -> Time {
+    pub(super) fn inherited_locks_until(&mut self) -> Time {
         if !self.client.holds() {
             self.client.held_until = 0;
         }
@@ -102,83 +102,83 @@ impl Locks {
     }
 
     /// The keys that this member has held in other groups, if the keeper must learn them.
-    fn untold_past(&self) -> impl Iterator<Item = Live> {
+    fn unsent_history(&self) -> impl Iterator<Item = Live> {
         // Whoever holds a lock in a group's first term has a larger token than its base.
         let least = self.term.as_ref().filter(|t| t.number == 1).map_or(0, |t| t.base);
         let room = REQUESTS_MAX.saturating_sub(self.client.requests.all.len());
-        self.client.past.above(least).take(if self.client.tells_past { room } else { 0 })
+        self.client.token_history.above(least).take(if self.client.must_send_history { room } else { 0 })
     }
 
-    pub(super) fn client_lose(&mut self) {
+    pub(super) fn lose_own_locks(&mut self) {
         self.client.held_until = 0;
         for request in std::mem::take(&mut self.client.requests.held) {
             self.client.requests.take(request);
             // A list that is on its way still has this lock, so its answer does not count.
-            (self.client.unknown, self.client.sync_sent) = (true, 0);
+            (self.client.needs_sync, self.client.sync_sent_at) = (true, 0);
             self.events.push_back(LockEvent::Lost { request });
         }
     }
 
     /// The keeper has changed: the new one must get all requests.
-    pub(super) fn client_switch(&mut self) {
+    pub(super) fn switch_keeper(&mut self) {
         // A keeper that never knew of a request need not hear that it is over.
-        self.client.requests.drop_over();
-        let tells = self.untold_past().next().is_some();
-        self.client.tells_past = tells;
-        self.client.unknown = !self.client.is_empty() || self.client.tells_past;
-        self.client.sync_sent = 0;
-        self.client.beats = false;
-        self.client.silent = None;
-        self.client.heard = 0;
+        self.client.requests.drop_finished();
+        let has_history = self.unsent_history().next().is_some();
+        self.client.must_send_history = has_history;
+        self.client.needs_sync = !self.client.is_empty() || self.client.must_send_history;
+        self.client.sync_sent_at = 0;
+        self.client.is_beat_pending = false;
+        self.client.unanswered_since = None;
+        self.client.received_at = 0;
     }
 
     /// Gives back all locks and gives up all waiting requests.
-    pub(super) fn client_leave(&mut self) {
-        self.client_lose();
+    pub(super) fn release_all(&mut self) {
+        self.lose_own_locks();
         for request in self.client.requests.all.keys().copied().collect::<Vec<_>>() {
-            self.end(request);
+            self.finish_request(request);
         }
     }
 
     /// Time until a message to a keeper that does not answer is repeated.
-    fn again(&self) -> Time {
-        let long = self.client.silent.is_some_and(|since| self.now >= since + 2 * SECOND);
+    fn retry_interval(&self) -> Time {
+        let long = self.client.unanswered_since.is_some_and(|since| self.now >= since + 2 * SECOND);
         if long { SECOND } else { 2 * self.config.retry }
     }
 
-    pub(super) fn client_tend(&mut self) {
+    pub(super) fn tick_client(&mut self) {
         while let Some((until, id)) = self.client.requests.waiting.first().copied()
             && until <= self.now
         {
             let request = self.client.requests.all.get(&id);
-            let queued = request.is_some_and(|r| r.state == State::Waits { queued: true });
+            let queued = request.is_some_and(|r| r.state == State::Waiting { queued: true });
             let holder = request.and_then(|r| r.holder);
-            let answers = queued && self.client.silent.is_none() && self.term.is_some();
+            let answers = queued && self.client.unanswered_since.is_none() && self.term.is_some();
             let is_held = answers && (holder.is_some() || self.can_grant());
             self.refuse(id, if is_held { Refusal::Held(holder) } else { Refusal::NoQuorum });
         }
         let Some(keeper) = self.term.as_ref().map(|t| t.keeper) else { return };
-        if self.client.unknown {
-            if self.client.sync_sent == 0 || self.now >= self.client.sync_sent + self.again() {
-                self.tell_all(keeper);
+        if self.client.needs_sync {
+            if self.client.sync_sent_at == 0 || self.now >= self.client.sync_sent_at + self.retry_interval() {
+                self.send_sync(keeper);
             }
         } else {
-            self.tell_open(keeper);
+            self.send_unacked(keeper);
             if !self.client.is_empty() && self.keeper.is_none() && self.now >= self.next_beat() {
-                self.tell_beat(keeper);
+                self.send_beat(keeper);
             }
         }
-        if self.client.silent.is_some_and(|since| self.now >= since + SILENT)
-            && self.now >= self.client.missed + SILENT
+        if self.client.unanswered_since.is_some_and(|since| self.now >= since + KEEPER_SILENCE_TIMEOUT)
+            && self.now >= self.client.silence_reported_at + KEEPER_SILENCE_TIMEOUT
         {
-            self.miss_keeper(keeper);
+            self.report_silent_keeper(keeper);
         }
     }
 
     /// Whether the keeper can grant locks, as far as this member knows.
     fn can_grant(&self) -> bool {
-        let decides = |term: &Term| term.decides(&BTreeSet::new(), |id| self.lives(id));
-        if self.lacks_most() || self.rival().is_some() {
+        let decides = |term: &Term| term.decides(&BTreeSet::new(), |id| self.is_alive(id));
+        if self.lacks_majority() || self.rival().is_some() {
             false
         } else if self.keeper.is_some() {
             self.now < self.lease_until()
@@ -188,154 +188,157 @@ impl Locks {
     }
 
     fn refuse(&mut self, request: u64, why: Refusal) {
-        self.end(request);
+        self.finish_request(request);
         self.events.push_back(LockEvent::Refused { request, why });
     }
 
     fn next_beat(&self) -> Time {
         let client = &self.client;
         let every = if client.holds() { self.config.beat } else { self.config.poll };
-        let every = if client.beats { self.again() } else { every };
+        let every = if client.is_beat_pending { self.retry_interval() } else { every };
         // Each grant prolongs the session, so a member that takes one lock after the other needs no BEAT for that. The keeper must compare
         // the sum nevertheless. As it may then ask for all requests, a member with many of them sends it less often.
-        let compare = client.unsummed + self.config.poll + client.requests.all.len() as Time * MS;
-        let next = (client.beat + every).min(compare.max(client.beat + self.config.retry));
+        let compare = client.checksum_sent_at + self.config.poll + client.requests.all.len() as Time * MS;
+        let next = (client.beat_at + every).min(compare.max(client.beat_at + self.config.retry));
         // While messages about requests are on their way, the checksum in a BEAT would differ from the keeper's.
-        if client.requests.open.is_empty() { next } else { next + self.again() }
+        if client.requests.unacked.is_empty() { next } else { next + self.retry_interval() }
     }
 
     /// Tells the voters that the keeper does not answer. They may elect another one, or know that there is one.
-    fn miss_keeper(&mut self, keeper: MemberId) {
-        self.client.missed = self.now;
-        let mut asked = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
-        asked.extend(self.any_living());
-        asked.retain(|id| *id != self.id && *id != keeper);
-        asked.truncate(ASKED_MAX);
-        self.post_all(asked, &Body::Ask { urgent: true, founds: None });
-        if self.votes() {
+    fn report_silent_keeper(&mut self, keeper: MemberId) {
+        self.client.silence_reported_at = self.now;
+        let mut targets = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
+        targets.extend(self.random_live_peer());
+        targets.retain(|id| *id != self.id && *id != keeper);
+        targets.truncate(SILENCE_REPORTS_MAX);
+        self.send_all(targets, &Body::Ask { urgent: true, founds: None });
+        if self.is_voter() {
             self.vote.wanted_until = self.now + 2 * SECOND;
         }
     }
 
     /// Tells the keeper all requests.
-    fn tell_all(&mut self, keeper: MemberId) {
-        self.client.requests.drop_over();
+    fn send_sync(&mut self, keeper: MemberId) {
+        self.client.requests.drop_finished();
         let live = |(id, r): (&u64, &Request)| {
-            let token = if let State::Holds { token } = r.state { token } else { 0 };
+            let token = if let State::Held { token } = r.state { token } else { 0 };
             Live { request: *id, key: r.key, token }
         };
-        let live = self.client.requests.all.iter().map(live).chain(self.untold_past()).collect();
-        let at = self.client.stamp(self.now);
+        let live = self.client.requests.all.iter().map(live).chain(self.unsent_history()).collect();
+        let at = self.client.next_timestamp(self.now);
         self.client.synced_at = at;
-        self.client.sync_sent = self.now;
-        self.client.unsummed = self.now;
-        self.client.silent.get_or_insert(self.now);
+        self.client.sync_sent_at = self.now;
+        self.client.checksum_sent_at = self.now;
+        self.client.unanswered_since.get_or_insert(self.now);
         self.client.synced_next = self.client.next;
-        self.post(keeper, Body::Sync { at, next: self.client.next, live });
+        self.send(keeper, Body::Sync { at, next: self.client.next, live });
     }
 
     /// Tells the keeper of each request of which it does not know the current state.
-    fn tell_open(&mut self, keeper: MemberId) {
-        while let Some((due, id)) = self.client.requests.open.first().copied()
+    fn send_unacked(&mut self, keeper: MemberId) {
+        while let Some((due, id)) = self.client.requests.unacked.first().copied()
             && due <= self.now
         {
-            let at = self.client.stamp(self.now);
+            let at = self.client.next_timestamp(self.now);
             let (now, retry) = (self.now, self.config.retry);
             self.client.requests.edit(id, |r| {
-                r.due = now + (retry << r.tries.min(3));
+                r.resend_at = now + (retry << r.tries.min(3));
                 r.tries += 1;
             });
             let Some(request) = self.client.requests.all.get(&id) else { continue };
             let body = match request.state {
-                State::Over => Body::Done { at, request: id },
+                State::Finished => Body::Done { at, request: id },
                 _ => Body::Lock { at, request: id, key: request.key },
             };
-            self.client.silent.get_or_insert(self.now);
-            self.post(keeper, body);
+            self.client.unanswered_since.get_or_insert(self.now);
+            self.send(keeper, body);
         }
     }
 
-    fn tell_beat(&mut self, keeper: MemberId) {
-        let at = self.client.stamp(self.now);
-        self.client.beat = self.now;
-        self.client.unsummed = self.now;
-        self.client.beats = true;
-        self.client.silent.get_or_insert(self.now);
-        self.post(keeper, Body::Beat { at, sum: self.client.requests.sum });
+    fn send_beat(&mut self, keeper: MemberId) {
+        let at = self.client.next_timestamp(self.now);
+        self.client.beat_at = self.now;
+        self.client.checksum_sent_at = self.now;
+        self.client.is_beat_pending = true;
+        self.client.unanswered_since.get_or_insert(self.now);
+        self.send(keeper, Body::Beat { at, sum: self.client.requests.checksum });
     }
 
-    pub(super) fn handle_keeper(&mut self, from: MemberId, body: &Body) {
+    pub(super) fn handle_keeper_message(&mut self, from: MemberId, body: &Body) {
         let is_keeper = self.term.as_ref().is_some_and(|t| t.keeper == from);
         if !is_keeper && !self.config.lacks(LockRule::OldMessages) {
             return;
         }
-        self.client.silent = None;
-        self.client.heard = self.now;
+        self.client.unanswered_since = None;
+        self.client.received_at = self.now;
         match *body {
             Body::Answer { at, holds, sync } => self.handle_answer(at, holds, sync),
             Body::Grant { at, request, token, confirm } => {
                 self.handle_grant(from, at, request, token, confirm)
             }
             Body::Queued { request, holder } => match self.client.requests.all.get(&request) {
-                Some(known) if !known.waits() => {}
+                Some(known) if !known.is_waiting() => {}
                 Some(known) if known.only_free && holder.is_some() => {
                     self.refuse(request, Refusal::Held(holder));
                 }
                 _ => self.client.requests.edit(request, |r| {
-                    (r.state, r.holder) = (State::Waits { queued: true }, holder);
+                    (r.state, r.holder) = (State::Waiting { queued: true }, holder);
                 }),
             },
             Body::Ended { request } => match self.client.requests.state(request) {
-                Some(State::Holds { .. }) => {
+                Some(State::Held { .. }) => {
                     self.client.requests.take(request);
-                    self.client.unknown = true;
+                    self.client.needs_sync = true;
                     self.events.push_back(LockEvent::Lost { request });
                 }
-                Some(State::Over) => {
+                Some(State::Finished) => {
                     self.client.requests.take(request);
                 }
                 // This member had not answered when it was the turn of its request, so it must ask again.
-                Some(State::Waits { .. }) => self.client.requests.edit(request, |r| {
-                    (r.state, r.due, r.tries) = (State::Waits { queued: false }, 0, 0);
+                Some(State::Waiting { .. }) => self.client.requests.edit(request, |r| {
+                    (r.state, r.resend_at, r.tries) = (State::Waiting { queued: false }, 0, 0);
                 }),
                 _ => {}
             },
-            Body::Full { request } if self.client.requests.all.get(&request).is_some_and(Request::waits) => {
+            Body::Full { request }
+                if self.client.requests.all.get(&request).is_some_and(Request::is_waiting) =>
+            {
                 self.refuse(request, Refusal::Full);
             }
-            Body::Call { .. } => self.tell_beat(from),
+            Body::Call { .. } => self.send_beat(from),
             _ => {}
         }
     }
 
     fn handle_answer(&mut self, at: Time, holds: bool, sync: bool) {
-        self.client.beats = false;
+        self.client.is_beat_pending = false;
         if sync {
-            self.client.unknown = true;
-            self.client.sync_sent = 0;
+            self.client.needs_sync = true;
+            self.client.sync_sent_at = 0;
             return;
         }
-        if at >= self.client.synced_at && self.client.unknown && self.client.sync_sent > 0 {
-            self.client.unknown = false;
-            self.client.tells_past = false;
+        if at >= self.client.synced_at && self.client.needs_sync && self.client.sync_sent_at > 0 {
+            self.client.needs_sync = false;
+            self.client.must_send_history = false;
             // The keeper does not know those that were made after the SYNC had left.
-            let told = if self.config.lacks(LockRule::OnlyTold) { u64::MAX } else { self.client.synced_next };
-            let open = self.client.requests.open.iter().map(|(_, id)| *id);
-            for id in open.filter(|id| *id < told).collect::<Vec<_>>() {
+            let synced_below =
+                if self.config.lacks(LockRule::OnlyTold) { u64::MAX } else { self.client.synced_next };
+            let open = self.client.requests.unacked.iter().map(|(_, id)| *id);
+            for id in open.filter(|id| *id < synced_below).collect::<Vec<_>>() {
                 // A request with a timeout of zero stays open, so that the keeper says who has the lock.
                 self.client.requests.edit(id, |r| {
-                    if r.waits() && !r.only_free {
-                        r.state = State::Waits { queued: true };
+                    if r.is_waiting() && !r.only_free {
+                        r.state = State::Waiting { queued: true };
                     }
                 });
             }
         }
-        if holds && !self.client.unknown {
-            self.hold_from(at);
+        if holds && !self.client.needs_sync {
+            self.extend_session(at);
         }
     }
 
-    fn hold_from(&mut self, at: Time) {
+    fn extend_session(&mut self, at: Time) {
         let from = if self.config.lacks(LockRule::CountFromQuestion) { self.now } else { at };
         let until = from + self.config.session - self.config.margin;
         self.client.held_until = self.client.held_until.max(until);
@@ -344,39 +347,39 @@ impl Locks {
     fn handle_grant(&mut self, from: MemberId, at: Time, request: u64, token: u64, confirm: bool) {
         let Some(state) = self.client.requests.state(request) else {
             // The request was given up, and the keeper has not heard of that yet.
-            let at = self.client.stamp(self.now);
-            return self.post(from, Body::Done { at, request });
+            let at = self.client.next_timestamp(self.now);
+            return self.send(from, Body::Done { at, request });
         };
         // The grant of an earlier session may come very late, when the keeper has given the lock to somebody else (`L10`).
         let stale = at < self.client.synced_at && !self.config.lacks(LockRule::OldMessages);
         match state {
-            State::Waits { .. } if !stale => {
+            State::Waiting { .. } if !stale => {
                 if from != self.id || self.config.lacks(LockRule::KeeperEndsFirst) {
-                    self.hold_from(at);
+                    self.extend_session(at);
                 }
                 let counts = from != self.id && !self.config.lacks(LockRule::CountFromQuestion);
                 let late = counts && self.now >= at + self.config.session - self.config.margin;
                 if late || self.now >= self.held_until() {
                     // The lock would end at once. A BEAT makes the keeper repeat the grant with a newer timestamp.
                     if from != self.id {
-                        self.tell_beat(from);
+                        self.send_beat(from);
                     }
                     return;
                 }
-                self.client.requests.edit(request, |r| r.state = State::Holds { token });
+                self.client.requests.edit(request, |r| r.state = State::Held { token });
                 if let Some(request) = self.client.requests.all.get(&request) {
-                    self.client.past.note(request.key, token);
+                    self.client.token_history.record(request.key, token);
                 }
-                self.client.beat = self.now;
-                self.client.attended = self.now;
+                self.client.beat_at = self.now;
+                self.client.event_loop_seen_at = self.now;
                 self.events.push_back(LockEvent::Granted { request, token });
             }
-            State::Holds { .. } => {}
+            State::Held { .. } => {}
             _ => return,
         }
         if confirm {
-            let at = self.client.stamp(self.now);
-            self.post(from, Body::Got { at, request });
+            let at = self.client.next_timestamp(self.now);
+            self.send(from, Body::Got { at, request });
         }
     }
 
@@ -387,21 +390,23 @@ impl Locks {
         }
         let mut at = client.requests.waiting.first().map_or(Time::MAX, |(until, _)| *until);
         if client.holds() {
-            at = at.min(self.held_until()).min(self.attended_until());
+            at = at.min(self.held_until()).min(self.event_loop_deadline());
         }
         if self.term.is_none() {
             return at;
         }
-        if client.unknown {
-            at = at.min(client.sync_sent + self.again());
+        if client.needs_sync {
+            at = at.min(client.sync_sent_at + self.retry_interval());
         } else {
-            at = at.min(client.requests.open.first().map_or(Time::MAX, |(due, _)| *due));
+            at = at.min(client.requests.unacked.first().map_or(Time::MAX, |(due, _)| *due));
             if self.keeper.is_none() {
                 at = at.min(self.next_beat());
             }
         }
-        if let Some(since) = client.silent {
-            at = at.min((since + SILENT).max(client.missed + SILENT));
+        if let Some(since) = client.unanswered_since {
+            at = at.min(
+                (since + KEEPER_SILENCE_TIMEOUT).max(client.silence_reported_at + KEEPER_SILENCE_TIMEOUT),
+            );
         }
         at
     }

@@ -10,8 +10,8 @@ impl Locks {
     /// Another instance has answered at the address of this member at `since`, and all leases from that time have expired. The member then
     /// counts as exited for revival (`L15`), but a lease that it still renews is not shortened.
     pub fn presume_exit(&mut self, now: Time, id: MemberId, since: Time) {
-        self.begin(now);
-        if self.has_ended(id) || !self.note_peer(id, Presence::Ended) {
+        self.begin_input(now);
+        if self.has_ended(id) || !self.record_peer(id, Presence::Ended) {
             return;
         }
         // The wait for the leases must not use up the time in which this member is certain of the voters (`L13`).
@@ -21,13 +21,13 @@ impl Locks {
             peer.fresh |= was_certain;
         }
         if !self.is_idle() {
-            self.work();
+            self.process();
         }
     }
 
     /// A member that counts as exited has proved that it runs. It counts as dead until the gossip reports it alive.
     pub fn clear_exit(&mut self, now: Time, id: MemberId) {
-        self.begin(now);
+        self.begin_input(now);
         if self.has_ended(id) {
             self.peers.insert(id, Peer::new(Presence::Dead, self.now));
         }

@@ -7,34 +7,36 @@ use std::collections::BTreeSet;
 use hearsay_base::MemberId;
 
 use super::Locks;
-use crate::ballots::Start;
-use crate::founder::{AGREED, Agreement, GREET, GREET_FOR, NEWER, Offer};
+use crate::ballots::TermStart;
+use crate::founder::{
+    AGREEMENT_TTL, Agreement, EXITED_PING_INTERVAL, EXITED_PING_TIMEOUT, NEWER_TERM_TIMEOUT, Offer,
+};
 use crate::keeper::Peer;
 use crate::message::{Body, LockMessage};
 use crate::types::*;
 
-const ROUND: Time = 150 * MS;
+const ROUND_INTERVAL: Time = 150 * MS;
 /// Time that a member gives its seeds to answer before it founds a group without them.
-const MEET: Time = SECOND;
+const SEED_TIMEOUT: Time = SECOND;
 /// Time for which a member waits for the answer of another one before it joins a new group.
-const ANSWER: Time = 5 * SECOND;
+const ANSWER_TIMEOUT: Time = 5 * SECOND;
 /// Of more members than this it greets those that ended last.
-const GREETED_MAX: usize = 8;
+const EXITED_PINGS_MAX: usize = 8;
 /// Time between two heartbeats that name the term.
-const COMPARE: Time = 2 * SECOND;
+const PIGGYBACK_INTERVAL: Time = 2 * SECOND;
 /// A cluster with more members than this is not asked whole: this many members are asked for the group, and all only if these know none.
 /// A member that does not vote asks no more than these before it joins a new group.
-const FEW: usize = 8;
+const SAMPLE_SIZE: usize = 8;
 /// A token that is further ahead of the wall clock is not waited for.
-const AHEAD_MAX: Time = 20 * SECOND;
+const TOKEN_DELAY_MAX: Time = 20 * SECOND;
 /// Where tokens begin: 2025-01-01T00:00:00Z, in milliseconds (`L11`).
 const TOKENS_FROM_MS: u64 = 1_735_689_600_000;
 
 impl Locks {
     /// The message to send beside a heartbeat, if one is due: the term that this member knows.
     pub fn heartbeat_piggyback(&mut self, now: Time) -> Option<LockMessage> {
-        let term = self.term.as_ref().filter(|_| now >= self.founding.compared)?;
-        self.founding.compared = now + COMPARE;
+        let term = self.term.as_ref().filter(|_| now >= self.founding.next_piggyback_at)?;
+        self.founding.next_piggyback_at = now + PIGGYBACK_INTERVAL;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
     }
 
@@ -50,12 +52,12 @@ impl Locks {
             Some(mine) if (mine.group, mine.number) == (group, number) => {}
             Some(mine) if mine.group == group && mine.number > number => {
                 let mine = mine.clone();
-                self.post(from, Body::Term(mine));
+                self.send(from, Body::Term(mine));
             }
-            _ if self.now < self.founding.told + ROUND => {}
+            _ if self.now < self.founding.term_queried_at + ROUND_INTERVAL => {}
             _ => {
-                self.founding.told = self.now;
-                self.post(from, Body::Ask { urgent: false, founds: None });
+                self.founding.term_queried_at = self.now;
+                self.send(from, Body::Ask { urgent: false, founds: None });
             }
         }
     }
@@ -64,9 +66,9 @@ impl Locks {
     /// before it joined.
     pub(super) fn is_over(&self, term: &Term) -> bool {
         term.voters.iter().all(|id| match self.peers.get(id) {
-            Some(peer) => peer.presence == Presence::Ended && self.now >= peer.since + NEWER,
-            None if *id == self.id => !self.votes_in(term),
-            None => self.founding.joined.ready && self.now >= self.founding.works + NEWER,
+            Some(peer) => peer.presence == Presence::Ended && self.now >= peer.since + NEWER_TERM_TIMEOUT,
+            None if *id == self.id => !self.is_voter_in(term),
+            None => self.founding.joined.ready && self.now >= self.founding.working_at + NEWER_TERM_TIMEOUT,
         })
     }
 
@@ -77,7 +79,7 @@ impl Locks {
         let is_accounted_for = |id: &MemberId| {
             *id == self.id || self.peers.contains_key(id) || self.founding.early_voters.contains(id)
         };
-        let is_presumed = |after: Time| self.now >= self.founding.works.saturating_add(after);
+        let is_presumed = |after: Time| self.now >= self.founding.working_at.saturating_add(after);
         term.voters.iter().all(is_accounted_for)
             || self.config.presume_dead_after.is_some_and(is_presumed)
             || self.is_given_up(term)
@@ -101,9 +103,9 @@ impl Locks {
 
     /// Time until the wall clock has reached this token. A new group, whose tokens begin with the clock, then has larger ones even if
     /// everybody forgets this one (`L11`). 0 if the clock was set back.
-    pub(super) fn ahead(&self, token: u64) -> Time {
+    pub(super) fn time_until_token(&self, token: u64) -> Time {
         let ahead = (token.saturating_sub(self.first_token()) * MS) >> 12;
-        if ahead <= AHEAD_MAX { ahead } else { 0 }
+        if ahead <= TOKEN_DELAY_MAX { ahead } else { 0 }
     }
 
     fn first_token(&self) -> u64 {
@@ -124,37 +126,38 @@ impl Locks {
             is_older || !self.is_abandoned() || founds.is_none()
         };
         if let Some(term) = self.term.clone().filter(is_behind) {
-            if urgent && self.votes() && self.keeper.is_none() {
+            if urgent && self.is_voter() && self.keeper.is_none() {
                 self.vote.wanted_until = self.now + 2 * SECOND;
             }
-            return self.post(from, Body::Term(term));
+            return self.send(from, Body::Term(term));
         }
         let bound = self.founding.agreed.as_ref().is_some_and(|a| a.to != from && a.binds(self.now));
         let founds_itself = self.founding.joined.ready && self.client.wants() && self.id < from;
-        let founds = founds.filter(|_| self.lives(from));
-        let is_first = self.founding.first.is_none_or(|(first, until)| from <= first || self.now >= until);
+        let founds = founds.filter(|_| self.is_alive(from));
+        let is_first =
+            self.founding.preferred_founder.is_none_or(|(first, until)| from <= first || self.now >= until);
         if founds.is_some() && is_first {
-            self.founding.first = Some((from, self.now + AGREED));
+            self.founding.preferred_founder = Some((from, self.now + AGREEMENT_TTL));
         }
         let agrees = founds.filter(|_| !bound && !founds_itself && is_first);
         if let Some(asked) = agrees {
-            self.founding.agreed = Some(Agreement { to: from, at: self.now, asked });
+            self.founding.agreed = Some(Agreement { to: from, at: self.now, requested_at: asked });
             self.withdraw();
-            let above = self.former.token_bound();
+            let above = self.saved_votes.token_bound();
             if above > 0 {
-                self.post(from, Body::Absorb { above });
+                self.send(from, Body::Absorb { above });
             }
         }
-        self.post(from, Body::Nothing { agrees });
+        self.send(from, Body::Nothing { agrees });
     }
 
     /// Gives up founding a group, and says so to the others: a member that has agreed to it waits for this one no longer.
     fn withdraw(&mut self) {
-        self.founding.agree.clear();
-        let asked = std::mem::take(&mut self.founding.proposed);
+        self.founding.agreements.clear();
+        let asked = std::mem::take(&mut self.founding.proposed_at);
         if asked > 0 {
-            self.founding.withdrawn = asked;
-            self.post_all(self.living(), &Body::Withdraw { asked });
+            self.founding.withdrawn_at = asked;
+            self.send_all(self.live_peers(), &Body::Withdraw { asked });
         }
     }
 
@@ -163,10 +166,10 @@ impl Locks {
             self.founding.groupless.insert(from);
         }
         if let Some(at) = agrees
-            && at > self.founding.withdrawn
+            && at > self.founding.withdrawn_at
             && self.peers.contains_key(&from)
         {
-            self.founding.agree.insert(from, at.min(self.now));
+            self.founding.agreements.insert(from, at.min(self.now));
         }
     }
 
@@ -177,21 +180,22 @@ impl Locks {
         let is_other =
             |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
         let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
-        if !voters.contains(&self.id) && others.len() > FEW {
+        if !voters.contains(&self.id) && others.len() > SAMPLE_SIZE {
             // If all asked all, the messages would grow with the square of the members. Those that this member met last
             // are the ones that the founder may have missed.
-            others.select_nth_unstable_by_key(FEW, |(id, peer)| (Reverse(peer.since), **id));
-            others.truncate(FEW);
+            others.select_nth_unstable_by_key(SAMPLE_SIZE, |(id, peer)| (Reverse(peer.since), **id));
+            others.truncate(SAMPLE_SIZE);
         }
         let is_awaited = |(id, peer): &(&MemberId, &Peer)| {
-            let has_time = offer.rounds < ANSWER / ROUND || self.now < peer.since + ANSWER;
+            let has_time =
+                offer.rounds < ANSWER_TIMEOUT / ROUND_INTERVAL || self.now < peer.since + ANSWER_TIMEOUT;
             has_time && !self.founding.groupless.contains(id)
         };
         others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
     }
 
     /// Whether this member puts off joining a new group until it knows what the others know: the founder may not have seen them.
-    pub(super) fn puts_off(&mut self, from: MemberId, term: &Term) -> bool {
+    pub(super) fn defers_term(&mut self, from: MemberId, term: &Term) -> bool {
         // A member that answers with a group whose voters have all ended knows none that could still grant locks.
         if self.founding.offered.is_some() && self.is_abandoned() && self.is_over(term) {
             self.founding.groupless.insert(from);
@@ -204,32 +208,34 @@ impl Locks {
         }
         self.founding.groupless.insert(from);
         let known = self.founding.offered.take().filter(|offer| offer.term.group == term.group);
-        let offer = known.unwrap_or_else(|| Offer { term: term.clone(), asked: 0, rounds: 0 });
+        let offer = known.unwrap_or_else(|| Offer { term: term.clone(), queried_at: 0, rounds: 0 });
         self.founding.offered = Some(offer).filter(|offer| !self.unanswered(offer).is_empty());
         self.founding.offered.is_some()
     }
 
     /// Asks the others, and takes the offered term over once all have answered.
-    fn tend_offer(&mut self) {
+    fn tick_offer(&mut self) {
         let Some(offer) = &self.founding.offered else { return };
         let unanswered = self.unanswered(offer);
         if unanswered.is_empty() {
             let term = offer.term.clone();
-            self.learn(term.keeper, term.group, term, None);
+            self.learn_term(term.keeper, term.group, term, None);
             self.founding.offered = None;
-        } else if let Some(offer) = self.founding.offered.as_mut().filter(|o| self.now >= o.asked + ROUND) {
-            (offer.asked, offer.rounds) = (self.now, offer.rounds + 1);
-            self.post_all(unanswered, &Body::Ask { urgent: false, founds: None });
+        } else if let Some(offer) =
+            self.founding.offered.as_mut().filter(|o| self.now >= o.queried_at + ROUND_INTERVAL)
+        {
+            (offer.queried_at, offer.rounds) = (self.now, offer.rounds + 1);
+            self.send_all(unanswered, &Body::Ask { urgent: false, founds: None });
         }
     }
 
     /// Whether it matters if somebody runs at the seeds that are no living members.
     pub fn awaits_unseen(&self) -> bool {
         let founds = self.lacks_group() && self.client.wants() && self.founding.joined.at > 0;
-        let collect = self.keeper.as_ref().and_then(|keeper| keeper.collect.as_ref());
+        let recovery = self.keeper.as_ref().and_then(|keeper| keeper.recovery.as_ref());
         founds
             || self.keeper.is_some() && self.founding.probation.is_some()
-            || collect.is_some_and(|collect| collect.founded.is_some())
+            || recovery.is_some_and(|recovery| recovery.founded_at.is_some())
             || self.now < self.founding.jobs_wait_until
     }
 
@@ -241,66 +247,68 @@ impl Locks {
 
     /// A founder that did not see somebody at each seed finds out who could hold a lock of an earlier group: nobody but the members that
     /// live there now. Once they have told their locks under this term, it grants new ones.
-    fn look_at_unseen(&mut self) {
+    fn narrow_recovery(&mut self) {
         let joined = &self.founding.joined;
         let Some(keeper) = &mut self.keeper else { return };
-        if let Some(collect) = &mut keeper.collect
-            && collect.founded.take_if(|founded| joined.vacant_at > *founded).is_some()
+        if let Some(recovery) = &mut keeper.recovery
+            && recovery.founded_at.take_if(|founded| joined.vacant_at > *founded).is_some()
         {
             let missing = joined.newcomers.iter().copied().filter(|id| !keeper.sessions.contains_key(id));
-            collect.missing = Some(missing.collect());
+            recovery.missing = Some(missing.collect());
         }
     }
 
-    pub(super) fn found_tend(&mut self) {
-        self.look_at_unseen();
-        self.greet_ended();
-        self.tend_offer();
+    pub(super) fn tick_founding(&mut self) {
+        self.narrow_recovery();
+        self.ping_exited();
+        self.tick_offer();
         if !self.client.wants() || !self.lacks_group() || self.founding.offered.is_some() {
             return;
         }
-        let living = self.living();
+        let live = self.live_peers();
         let bound = self.founding.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
-        let first = self.founding.first.filter(|(first, until)| *first < self.id && self.now < *until);
+        let first =
+            self.founding.preferred_founder.filter(|(first, until)| *first < self.id && self.now < *until);
         // Members that start together may know each other before they know the rest. One that starts alone may have been the only seed of
         // others, which then look for it.
         let joined = &self.founding.joined;
         let is_vacant = joined.newcomers.is_empty() && joined.vacant_at > joined.at;
-        let knows_rest = !living.is_empty() && (joined.sees_all || is_vacant) || self.now >= joined.at + MEET;
+        let knows_rest =
+            !live.is_empty() && (joined.sees_all || is_vacant) || self.now >= joined.at + SEED_TIMEOUT;
         let founds = joined.ready && knows_rest && !bound && first.is_none();
         if founds {
-            self.founding.agree.retain(|_, at| self.now < *at + AGREED);
-            let agree = |id: &MemberId| self.founding.agree.contains_key(id);
-            if living.iter().all(agree) && self.is_most(&living, &self.founding.groupless) {
-                return self.found_group(living);
+            self.founding.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
+            let agree = |id: &MemberId| self.founding.agreements.contains_key(id);
+            if live.iter().all(agree) && self.is_majority(&live, &self.founding.groupless) {
+                return self.found_group(live);
             }
         }
-        if self.now >= self.founding.asked + ROUND || self.founding.asked == 0 {
-            self.founding.asked = self.now;
+        if self.now >= self.founding.queried_at + ROUND_INTERVAL || self.founding.queried_at == 0 {
+            self.founding.queried_at = self.now;
             self.founding.rounds += 1;
             if let Some((first, _)) = first {
-                return self.post(first, Body::Ask { urgent: false, founds: None });
+                return self.send(first, Body::Ask { urgent: false, founds: None });
             }
-            if self.founding.rounds == 1 && living.len() > FEW {
-                let asked = (0..FEW).filter_map(|_| self.any_living()).collect();
-                return self.post_all(asked, &Body::Ask { urgent: false, founds: None });
+            if self.founding.rounds == 1 && live.len() > SAMPLE_SIZE {
+                let asked = (0..SAMPLE_SIZE).filter_map(|_| self.random_live_peer()).collect();
+                return self.send_all(asked, &Body::Ask { urgent: false, founds: None });
             }
             let founds = founds.then_some(self.now);
-            self.founding.proposed = founds.unwrap_or(self.founding.proposed);
-            self.post_all(living, &Body::Ask { urgent: false, founds });
+            self.founding.proposed_at = founds.unwrap_or(self.founding.proposed_at);
+            self.send_all(live, &Body::Ask { urgent: false, founds });
         }
     }
 
     /// Whether those `here` and this member are more than half of all that may run, strangers at its seeds included, or the half that has the
     /// smallest id. The half counts only if all others are dead and `groupless`: one that ran before this member may have had a group.
-    pub(super) fn is_most(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
+    pub(super) fn is_majority(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
         let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Ended).map(|(id, _)| *id);
         let strangers = self.founding.strangers;
         let (all, count) = (known.clone().count() + 1 + strangers, here.len() + 1);
         if count * 2 != all {
             return count * 2 > all;
         }
-        let is_groupless = |id| here.contains(&id) || !self.lives(id) && groupless.contains(&id);
+        let is_groupless = |id| here.contains(&id) || !self.is_alive(id) && groupless.contains(&id);
         let may_break_tie = strangers == 0 && known.clone().all(is_groupless);
         may_break_tie && known.min().is_none_or(|id| self.id < id || here.contains(&id))
     }
@@ -320,7 +328,7 @@ impl Locks {
         let nobody_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
         let founded = (self.term.is_none() && nobody_dead).then_some(self.now);
         let base = self.term.as_ref().map_or(self.first_token(), |last| self.fresh_token(last));
-        let base = base.max(self.founding.token_floor).max(self.former.token_bound());
+        let base = base.max(self.founding.token_floor).max(self.saved_votes.token_bound());
         let (holders, until) = match founded {
             Some(now) if self.founding.joined.sees_all => (Some(Vec::new()), now),
             _ => (None, self.now + stretch(self.config.session)),
@@ -329,34 +337,37 @@ impl Locks {
         let term = Term { group, number: 1, keeper: self.id, voters, base, heir: None };
         self.events.push_back(LockEvent::Began(term.clone()));
         // As keeper, this member grants nothing before most members have taken the term over (`L23`).
-        self.adopt(term, Start { first: 0, holders, until, goes_on: false });
-        if let Some(collect) = self.keeper.as_mut().and_then(|keeper| keeper.collect.as_mut()) {
-            collect.founded = founded;
+        self.adopt_term(
+            term,
+            TermStart { proposed_at: 0, holders, old_locks_until: until, keeps_state: false },
+        );
+        if let Some(recovery) = self.keeper.as_mut().and_then(|keeper| keeper.recovery.as_mut()) {
+            recovery.founded_at = founded;
         }
         self.announce();
     }
 
     /// The keeper sends something to the addresses of members that have ended lately, the newest first. A process that starts there without a living seed thereby
     /// finds the others, before it founds a group of its own.
-    fn greet_ended(&mut self) {
-        let greets = self.keeper.is_some() && self.now < self.founding.greets_until;
-        if greets && self.now >= self.founding.greeted + GREET {
-            self.founding.greeted = self.now;
-            let lately = |p: &Peer| p.presence != Presence::Alive && self.now < p.since + GREET_FOR;
+    fn ping_exited(&mut self) {
+        let pings = self.keeper.is_some() && self.now < self.founding.ping_until;
+        if pings && self.now >= self.founding.pinged_at + EXITED_PING_INTERVAL {
+            self.founding.pinged_at = self.now;
+            let lately = |p: &Peer| p.presence != Presence::Alive && self.now < p.since + EXITED_PING_TIMEOUT;
             let ended = self.peers.iter().filter(|(_, p)| lately(p)).map(|(id, p)| (Reverse(p.since), *id));
             let mut ended: Vec<_> = ended.collect();
             ended.sort_unstable();
-            ended.into_iter().take(GREETED_MAX).for_each(|(_, id)| self.post(id, Body::Known));
+            ended.into_iter().take(EXITED_PINGS_MAX).for_each(|(_, id)| self.send(id, Body::Known));
         }
     }
 
-    pub(super) fn found_deadline(&self) -> Time {
+    pub(super) fn founding_deadline(&self) -> Time {
         let searches = self.client.wants() && self.lacks_group();
-        let greets = self.keeper.is_some() && self.now < self.founding.greets_until;
+        let pings = self.keeper.is_some() && self.now < self.founding.ping_until;
         match &self.founding.offered {
-            Some(offer) => offer.asked + ROUND,
-            None if searches => self.founding.asked + ROUND,
-            None if greets => self.founding.greeted + GREET,
+            Some(offer) => offer.queried_at + ROUND_INTERVAL,
+            None if searches => self.founding.queried_at + ROUND_INTERVAL,
+            None if pings => self.founding.pinged_at + EXITED_PING_INTERVAL,
             None => Time::MAX,
         }
     }

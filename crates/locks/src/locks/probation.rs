@@ -10,34 +10,34 @@ use crate::message::{Body, LockMessage};
 use crate::types::*;
 
 /// Time between two questions to a member of which the keeper does not know whether it is in the group.
-const ASK_EVERY: Time = 300 * MS;
+const QUERY_INTERVAL: Time = 300 * MS;
 /// After so many answers, each this long after the last one, a member has had time to hear of a group at its other seeds. They are counted
 /// because time alone also passes while either process stands still.
-const ANSWERS: u32 = 8;
-const ANSWERS_APART: Time = 250 * MS;
+const ANSWERS_NEEDED: u32 = 8;
+const ANSWER_INTERVAL_MIN: Time = 250 * MS;
 /// Time in which this member hears of the voters of another group if they live. The news of their term may be quicker.
-const HEAR: Time = 5 * SECOND;
+const RIVAL_VOTER_TIMEOUT: Time = 5 * SECOND;
 
 impl Locks {
     /// This member has taken over a term. `knows_holders`: an earlier keeper of the group has told who may hold locks.
     pub(super) fn probation_adopt(&mut self, is_other_group: bool, knows_holders: bool) {
         let groupless = std::mem::take(&mut self.founding.groupless);
         let is_first = self.term.as_ref().is_some_and(|term| term.number == 1);
-        if is_first && self.votes() && !self.config.lacks(LockRule::Probation) {
+        if is_first && self.is_voter() && !self.config.lacks(LockRule::Probation) {
             self.founding.probation = Some(Probation { groupless, ..Probation::default() });
-        } else if is_other_group || knows_holders || !self.votes() {
+        } else if is_other_group || knows_holders || !self.is_voter() {
             self.founding.probation = None;
         }
     }
 
     /// A message names the group of its sender.
-    pub(super) fn probation_hear(&mut self, from: MemberId, group: u64) {
+    pub(super) fn record_probation_answer(&mut self, from: MemberId, group: u64) {
         if let Some(probation) = &mut self.founding.probation
             && self.term.as_ref().is_some_and(|term| term.group == group)
             && self.peers.contains_key(&from)
         {
             let (count, at) = probation.answers.entry(from).or_insert((1, self.now));
-            if self.now >= *at + ANSWERS_APART {
+            if self.now >= *at + ANSWER_INTERVAL_MIN {
                 (*count, *at) = (count.saturating_add(1), self.now);
             }
         }
@@ -51,7 +51,7 @@ impl Locks {
     }
 
     /// Somebody has told a term of another group.
-    pub(super) fn probation_meet(&mut self, term: &Term) {
+    pub(super) fn record_probation_rival(&mut self, term: &Term) {
         let is_news =
             self.rival().is_none_or(|known| known.group == term.group && known.number < term.number);
         if let Some(probation) = self.founding.probation.as_mut().filter(|_| is_news) {
@@ -67,8 +67,9 @@ impl Locks {
     /// have not come over could decide, if need be without the ended ones (`L15`).
     pub(super) fn rival(&self) -> Option<&Term> {
         let probation = self.founding.probation.as_ref()?;
-        let (rival, heard) = probation.rival.as_ref()?;
-        let is_unheard_of = |id: &MemberId| !self.peers.contains_key(id) && self.now >= *heard + HEAR;
+        let (rival, seen_at) = probation.rival.as_ref()?;
+        let is_unheard_of =
+            |id: &MemberId| !self.peers.contains_key(id) && self.now >= *seen_at + RIVAL_VOTER_TIMEOUT;
         let is_gone = |id: &MemberId| *id != self.id && (self.has_ended(*id) || is_unheard_of(id));
         let gone = rival.voters.iter().copied().filter(is_gone).collect();
         rival.decides(&gone, |id| id != self.id && !probation.has_joined(id)).then_some(rival)
@@ -77,27 +78,27 @@ impl Locks {
     /// Whether the group is on probation, and that cannot end now.
     pub(super) fn is_held_back(&self) -> bool {
         let Some(probation) = &self.founding.probation else { return false };
-        let (counted, _) = self.count(probation);
-        self.rival().is_some() || !self.is_most(&counted, &probation.groupless)
+        let (counted, _) = self.partition_by_answers(probation);
+        self.rival().is_some() || !self.is_majority(&counted, &probation.groupless)
     }
 
     /// The living members whose answers count, and the other ones. If somebody may run that could have a group, only those count that have
     /// had time to look for it.
-    fn count(&self, probation: &Probation) -> (Vec<MemberId>, Vec<MemberId>) {
+    fn partition_by_answers(&self, probation: &Probation) -> (Vec<MemberId>, Vec<MemberId>) {
         let has_none = |(id, peer): (&MemberId, &Peer)| {
             peer.presence == Presence::Ended || probation.has_joined(*id) || probation.groupless.contains(id)
         };
         // Nobody can greet a stranger at a name that has no address.
         let sees_all = self.founding.strangers == 0 || self.founding.joined.sees_all;
         let is_sure = sees_all && self.peers.iter().all(has_none);
-        let needed = if is_sure || self.config.lacks(LockRule::Newcomers) { 1 } else { ANSWERS };
+        let needed = if is_sure || self.config.lacks(LockRule::Newcomers) { 1 } else { ANSWERS_NEEDED };
         let counts = |id: &MemberId| probation.answers.get(id).is_some_and(|(count, _)| *count >= needed);
-        self.living().into_iter().partition(counts)
+        self.live_peers().into_iter().partition(counts)
     }
 
     /// Whether the group is on probation, and too few members live to end that.
-    pub(super) fn lacks_most(&self) -> bool {
-        self.founding.probation.as_ref().is_some_and(|p| !self.is_most(&self.living(), &p.groupless))
+    pub(super) fn lacks_majority(&self) -> bool {
+        self.founding.probation.as_ref().is_some_and(|p| !self.is_majority(&self.live_peers(), &p.groupless))
     }
 
     /// Whether it matters at how many seeds strangers may run: this member may found a group, or has one on probation.
@@ -106,31 +107,35 @@ impl Locks {
     }
 
     /// The keeper tells the others of the group and asks for theirs, until enough have answered with this one.
-    pub(super) fn probation_tend(&mut self) {
+    pub(super) fn tick_probation(&mut self) {
         let (Some(keeper), Some(term)) = (&self.keeper, &self.term) else { return };
-        if keeper.collect.is_none() {
+        if keeper.recovery.is_none() {
             self.founding.probation = None;
         }
         if self.now < self.probation_deadline() {
             return;
         }
-        let (term, rival, living) = (term.clone(), self.rival().cloned(), self.living());
+        let (term, rival, live) = (term.clone(), self.rival().cloned(), self.live_peers());
         let Some(probation) = &self.founding.probation else { return };
         // Each voter may be the next keeper.
-        let voters = living.iter().filter(|id| term.voters.contains(id) && probation.has_joined(**id));
-        let (voters, (_, asked)) = (voters.copied().collect(), self.count(probation));
+        let voters = live.iter().filter(|id| term.voters.contains(id) && probation.has_joined(**id));
+        let (voters, (_, uncounted)) = (voters.copied().collect(), self.partition_by_answers(probation));
         if let Some(probation) = &mut self.founding.probation {
-            probation.next = self.now + ASK_EVERY;
+            probation.next_query_at = self.now + QUERY_INTERVAL;
         }
         if let Some(rival) = rival {
-            self.post_all(voters, &Body::Term(rival));
+            self.send_all(voters, &Body::Term(rival));
         }
-        self.post_all(asked.clone(), &Body::Term(term));
-        self.post_all(asked, &Body::Ask { urgent: false, founds: None });
+        self.send_all(uncounted.clone(), &Body::Term(term));
+        self.send_all(uncounted, &Body::Ask { urgent: false, founds: None });
     }
 
     pub(super) fn probation_deadline(&self) -> Time {
-        let asks = |_: &&Probation| self.keeper.is_some() && self.is_held_back();
-        self.founding.probation.as_ref().filter(asks).map_or(Time::MAX, |probation| probation.next)
+        let is_querying = |_: &&Probation| self.keeper.is_some() && self.is_held_back();
+        self.founding
+            .probation
+            .as_ref()
+            .filter(is_querying)
+            .map_or(Time::MAX, |probation| probation.next_query_at)
     }
 }

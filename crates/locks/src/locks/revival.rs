@@ -12,20 +12,20 @@ use crate::message::Body;
 use crate::types::*;
 
 /// Time between two rounds of a poll.
-const POLL_EVERY: Time = 150 * MS;
+const POLL_INTERVAL: Time = 150 * MS;
 /// Rounds after which a poll stops waiting for members that do not answer. That is longer than the failure detector needs to declare them
 /// dead. Rounds are counted because time also passes during a pause.
 const POLL_ROUNDS: u32 = 100;
 
 impl Locks {
     /// Marks the exited voters and heirs that a revival may leave out.
-    pub(super) fn confirm_ends(&mut self) {
+    pub(super) fn tick_revival(&mut self) {
         if !self.lacks_voters() || !self.term.as_ref().is_some_and(|term| self.is_given_up(term)) {
             self.vote.poll = None;
         } else {
-            self.poll_tend();
+            self.tick_poll();
         }
-        let Some(term) = self.term.as_ref().filter(|_| self.votes()) else { return };
+        let Some(term) = self.term.as_ref().filter(|_| self.is_voter()) else { return };
         let is_polled = self.vote.poll.as_ref().is_some_and(|poll| self.unpolled(poll).next().is_none());
         let is_certain = is_polled || self.is_fresh();
         if !is_certain && !self.is_vouched_by_disks(term) {
@@ -36,7 +36,7 @@ impl Locks {
         // A voter of which this member has never heard may live out of its sight. After the last known end it may go on by itself for this long
         // (`L13`), and later only if others speak for the lost ones. If it lives, it must not be able to decide alone.
         let ended = |id| self.peers.get(id).filter(|p| p.presence == Presence::Ended).map_or(0, |p| p.since);
-        let worked = term.voters.iter().map(ended).max().unwrap_or(0).max(self.founding.works);
+        let worked = term.voters.iter().map(ended).max().unwrap_or(0).max(self.founding.working_at);
         let alone_until = worked + stretch(self.config.lease + self.config.hold);
         let is_late = self.founding.joined.ready && self.now >= alone_until;
         let is_unknown = |id: &&MemberId| is_late && **id != self.id && !self.peers.contains_key(id);
@@ -65,17 +65,17 @@ impl Locks {
     }
 
     /// Asks the live members for their term. An operator's word shows that a voter has exited, but not that it had no successors.
-    fn poll_tend(&mut self) {
+    fn tick_poll(&mut self) {
         let mut poll = self.vote.poll.take().unwrap_or_default();
-        if self.now >= poll.asked + POLL_EVERY {
-            let mut asked: Vec<MemberId> = self.unpolled(&poll).collect();
-            if !asked.is_empty() {
-                (poll.asked, poll.rounds) = (self.now, poll.rounds + 1);
+        if self.now >= poll.sent_at + POLL_INTERVAL {
+            let mut targets: Vec<MemberId> = self.unpolled(&poll).collect();
+            if !targets.is_empty() {
+                (poll.sent_at, poll.rounds) = (self.now, poll.rounds + 1);
                 // Silent members must not take the place of the others in every round.
-                let first = self.rng.below(asked.len());
-                asked.rotate_left(first);
-                asked.truncate(ANNOUNCED_MAX);
-                self.post_all(asked, &Body::Ask { urgent: false, founds: None });
+                let first = self.rng.below(targets.len());
+                targets.rotate_left(first);
+                targets.truncate(ANNOUNCED_MAX);
+                self.send_all(targets, &Body::Ask { urgent: false, founds: None });
             }
         }
         self.vote.poll = Some(poll);
@@ -89,7 +89,7 @@ impl Locks {
     }
 
     /// Counts a message whose header names this group and term number as an answer to the poll, unless that term is a later one.
-    pub(super) fn poll_hear(&mut self, from: MemberId, group: u64, number: u64) {
+    pub(super) fn record_poll_answer(&mut self, from: MemberId, group: u64, number: u64) {
         if let (Some(poll), Some(term)) = (&mut self.vote.poll, &self.term)
             && (group != term.group || number <= term.number)
             && self.peers.contains_key(&from)
@@ -100,7 +100,7 @@ impl Locks {
 
     pub(super) fn poll_deadline(&self) -> Time {
         let open = self.vote.poll.as_ref().filter(|poll| self.unpolled(poll).next().is_some());
-        open.map_or(Time::MAX, |poll| poll.asked + POLL_EVERY)
+        open.map_or(Time::MAX, |poll| poll.sent_at + POLL_INTERVAL)
     }
 
     /// The heirs that a revival must ask. If the directories show all accepted proposals, a member that was only named is none.
@@ -148,7 +148,7 @@ impl Locks {
         };
         // A revival needs the promise of every live heir, so it has failed if one of them has adopted the term.
         let is_heir = term.voters.contains(&from) && !promise.term.voters.contains(&from);
-        let has_failed = has_adopted && is_heir && self.lives(from);
+        let has_failed = has_adopted && is_heir && self.is_alive(from);
         // Without this release, a candidate that crashes during its revival would block the heirs permanently.
         let is_orphaned = promise.candidates.iter().all(|id| self.has_ended(*id)) && !self.knows_dead();
         self.now < promise.firm_until

@@ -4,28 +4,28 @@ use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
-use super::{Locks, TOGETHER};
-use crate::ballots::Start;
+use super::{Locks, SUCCESSOR_DELAY};
+use crate::ballots::TermStart;
 use crate::types::*;
 
 /// A keeper that needs a lease and has had none for this time must be elected again (`L4`).
-const GIVE_UP: Time = SECOND;
+const STEP_DOWN_TIMEOUT: Time = SECOND;
 impl Locks {
-    pub(super) fn keeper_tend(&mut self) {
+    pub(super) fn tick_keeper(&mut self) {
         if self.keeper.is_none() {
             return;
         }
         let mut next = None;
         let mut gives_up = false;
         self.with_keeper(|keeper, context| {
-            keeper.merge_tend(context);
-            keeper.tend(context);
+            keeper.tick_merge(context);
+            keeper.tick(context);
             next = keeper.next_term(context);
             if keeper.change.as_ref().is_some_and(|change| change.since == context.now) {
                 // The voters are asked for this change at once, because another one may end soon.
                 keeper.renew(context);
             }
-            gives_up = keeper.misses.is_some_and(|since| context.now >= since + GIVE_UP);
+            gives_up = keeper.no_lease_since.is_some_and(|since| context.now >= since + STEP_DOWN_TIMEOUT);
         });
         if gives_up || self.can_revive() {
             self.step_down();
@@ -33,13 +33,13 @@ impl Locks {
             self.vote.wanted_until = self.now + 5 * SECOND;
             return;
         }
-        if let Some(until) = self.leaving.filter(|_| self.proposal.is_none())
-            && self.now + SECOND >= until + TOGETHER
+        if let Some(until) = self.leave_by.filter(|_| self.proposal.is_none())
+            && self.now + SECOND >= until + SUCCESSOR_DELAY
         {
             next = self.successor();
         }
         if self.now < self.lease_until() {
-            self.founding.works = self.now;
+            self.founding.working_at = self.now;
         }
         if self.vote.promised.0 > 0 {
             return;
@@ -56,7 +56,7 @@ impl Locks {
     fn can_revive(&self) -> bool {
         let gone = self.lost_voters();
         let Some(term) = self.term.as_ref().filter(|_| !gone.is_empty()) else { return false };
-        self.now >= self.lease_until() && term.decides(&gone, |id| self.lives(id))
+        self.now >= self.lease_until() && term.decides(&gone, |id| self.is_alive(id))
     }
 
     /// The next term without the voters that have ended, if the others could never decide again. This keeper still has its lease, so it
@@ -77,7 +77,7 @@ impl Locks {
     /// The term after this keeper has left (`L16`): its keeper is the living voter known longest, or else any member.
     fn successor(&self) -> Option<Term> {
         let term = self.term.as_ref()?;
-        let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.leaves);
+        let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.is_leaving);
         let foreign = |id: &MemberId| !term.voters.contains(id);
         let (foreign, _, keeper) = others.map(|(id, p)| (foreign(id), p.since, *id)).min()?;
         // A member that does not vote can only become keeper if no other voter is left. It would know of no probation (`L23`).
@@ -93,7 +93,12 @@ impl Locks {
 
     fn propose_as_keeper(&mut self, next: Term, gone: BTreeSet<MemberId>) {
         let until = self.now + stretch(self.config.session);
-        let start = Start { first: self.now, holders: None, until, goes_on: !gone.is_empty() };
+        let start = TermStart {
+            proposed_at: self.now,
+            holders: None,
+            old_locks_until: until,
+            keeps_state: !gone.is_empty(),
+        };
         // With ballot 0 this keeper may already have proposed another term.
         self.propose(Ballot(u32::from(!gone.is_empty()), self.id), next, gone, start);
     }

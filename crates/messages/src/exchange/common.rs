@@ -11,7 +11,7 @@ use hearsay_proto::metrics::MessagingMetrics;
 use hearsay_proto::output::Event;
 use hearsay_proto::wire::Message;
 
-use super::told::Waiting;
+use super::events::DeferredEvent;
 use crate::settings::Settings;
 
 /// What a message over the stream is for: its `use`. 255 stands for one as in a datagram. An answer has [`ANSWER`] plus its status.
@@ -19,17 +19,17 @@ pub const REQUEST: u8 = 1;
 /// All requests with lower numbers are settled: their answers need not be kept.
 pub const SETTLED: u8 = 2;
 /// The sender leaves, but still answers this request; the payload says within how many milliseconds.
-pub const GOES_ON: u8 = 3;
+pub const STILL_RUNNING: u8 = 3;
 pub const ANSWER: u8 = 16;
 
 /// Each run numbers its requests from a random multiple of this on, so an answer for an earlier run of a name fits no request of the next.
-pub const RUN: u64 = 1 << 32;
+pub const NUMBERS_PER_RUN: u64 = 1 << 32;
 /// How long one mail of a request or an answer is tried before others have their turn.
-pub const MAIL: Duration = Duration::from_secs(5);
+pub const MAIL_TIMEOUT: Duration = Duration::from_secs(5);
 /// For how long answers are kept for repeated requests.
-pub const KEPT: Duration = Duration::from_secs(30);
+pub const ANSWER_TTL: Duration = Duration::from_secs(30);
 /// Time in which a member that has left may still answer, unless it says that it needs longer.
-pub const GRACE: Duration = Duration::from_secs(1);
+pub const LEAVE_GRACE_DELAY: Duration = Duration::from_secs(1);
 
 /// A request of another member: the number of its asker here, and its own.
 pub type Request = (u64, u64);
@@ -45,14 +45,14 @@ pub enum Action {
         waits: Option<Duration>,
     },
     Engine(ToEngine),
-    Tell(Waiting),
+    Defer(DeferredEvent),
     Event(Event),
 }
 
 /// A direct message to one member.
 pub struct Direct {
     pub to: MemberId,
-    pub use_of: u8,
+    pub kind: u8,
     pub number: u64,
     pub topic: String,
     pub payload: Arc<[u8]>,
@@ -73,7 +73,7 @@ impl Common {
         self.actions.push_back(action);
     }
 
-    pub fn tell(&mut self, event: Event) {
+    pub fn emit(&mut self, event: Event) {
         self.act(Action::Event(event));
     }
 }

@@ -32,7 +32,7 @@ pub fn load(topic: &str) -> u32 {
 /// A request or an answer as mail carries it.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct RequestMail<'a> {
-    pub use_of: u8,
+    pub kind: u8,
     pub number: u64,
     pub topic: &'a str,
     pub payload: &'a [u8],
@@ -41,7 +41,7 @@ pub struct RequestMail<'a> {
 impl RequestMail<'_> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(11 + self.topic.len() + self.payload.len());
-        out.u8(self.use_of);
+        out.u8(self.kind);
         out.put(&(self.number as f64).to_le_bytes());
         out.topic(self.topic);
         out.put(self.payload);
@@ -51,10 +51,10 @@ impl RequestMail<'_> {
     /// Takes mail apart; `None` unless it is well-formed as a whole.
     pub fn decode(mail: &[u8]) -> Option<RequestMail<'_>> {
         let mut r = Reader::new(mail);
-        let (use_of, number) = (r.u8().ok()?, f64::from_le_bytes(r.array().ok()?));
+        let (kind, number) = (r.u8().ok()?, f64::from_le_bytes(r.array().ok()?));
         let is_whole = (0.0..=NUMBER_MAX).contains(&number) && number.fract() == 0.0;
         let topic = r.topic().ok().filter(|_| is_whole)?;
-        Some(RequestMail { use_of, number: number as u64, topic, payload: r.rest() })
+        Some(RequestMail { kind, number: number as u64, topic, payload: r.rest() })
     }
 }
 
@@ -62,9 +62,9 @@ impl RequestMail<'_> {
 const LETTER: u8 = b'q';
 
 /// Key of a query.
-pub fn query_key(asker: MemberId, number: u32) -> Vec<u8> {
+pub fn query_key(requester: MemberId, number: u32) -> Vec<u8> {
     let mut key = vec![RESERVED, LETTER];
-    key.u64(asker.0);
+    key.u64(requester.0);
     key.u32(number);
     key
 }

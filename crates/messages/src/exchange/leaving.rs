@@ -9,36 +9,36 @@ use std::time::Duration;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-use super::common::GRACE;
+use super::common::LEAVE_GRACE_DELAY;
 
 /// How long others wait for a member after its last LEAVING. Seven in a row may be lost.
-const LEASE: Duration = Duration::from_secs(2);
+const LEAVING_TTL: Duration = Duration::from_secs(2);
 /// If a timer is later than this, the process stood still, and messages that came meanwhile are not handled yet.
-const LATE: Duration = Duration::from_millis(50);
+const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 /// Members that wait for answers of this one are told this often, by LEAVING, that these will still come.
-const LEAVING_EVERY: Duration = Duration::from_millis(250);
+const LEAVING_INTERVAL: Duration = Duration::from_millis(250);
 /// A member that leaves looks this often whether anything is under way. It has finished when twice nothing was, so that the last answer can
 /// leave before.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// This long before the engine ends a leave, members that still wait are told that no answer will come.
-const LAST: Duration = Duration::from_millis(20);
+const FINAL_NOTICE_MARGIN: Duration = Duration::from_millis(20);
 
 /// How this member leaves.
 struct Leave {
     until: Mono,
-    look_at: Mono,
-    say_at: Mono,
+    check_at: Mono,
+    notify_at: Mono,
     was_busy: bool,
     /// What the engine was told last.
-    told_busy: bool,
+    reported_busy: bool,
 }
 
 /// What a look at the leave of this member has shown.
-pub struct Look {
+pub struct LeaveStep {
     /// Whether anything is under way, if the engine does not know that.
     pub busy: Option<bool>,
     /// Whether the members that wait for answers are to be told that these will still come (true), or that none will come any more (false).
-    pub says: Option<bool>,
+    pub will_answer: Option<bool>,
 }
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ pub struct Leaving {
 impl Leaving {
     pub fn deadline(&self) -> Mono {
         let others = self.others.values().min().copied().unwrap_or(Mono::FAR);
-        self.me.as_ref().map_or(Mono::FAR, |me| me.look_at).min(others)
+        self.me.as_ref().map_or(Mono::FAR, |me| me.check_at).min(others)
     }
 
     /// Waits for a member that has left, at least until then.
@@ -62,7 +62,7 @@ impl Leaving {
 
     /// A member has said that it still answers.
     pub fn renew(&mut self, now: Mono, id: MemberId) {
-        self.wait(id, now + LEASE);
+        self.wait(id, now + LEAVING_TTL);
     }
 
     /// Nothing waits for this member any more, or it lives again.
@@ -71,40 +71,41 @@ impl Leaving {
     }
 
     /// The members that left and have been silent since.
-    pub fn silent(&mut self, now: Mono) -> Vec<MemberId> {
+    pub fn expired(&mut self, now: Mono) -> Vec<MemberId> {
         let due = self.others.iter().filter(|(_, until)| **until <= now);
         let (late, silent): (Vec<_>, Vec<_>) =
-            due.map(|(id, until)| (*id, *until)).partition(|(_, until)| now.since(*until) > LATE);
-        late.into_iter().for_each(|(id, _)| self.wait(id, now + GRACE));
+            due.map(|(id, until)| (*id, *until)).partition(|(_, until)| now.since(*until) > PAUSE_THRESHOLD);
+        late.into_iter().for_each(|(id, _)| self.wait(id, now + LEAVE_GRACE_DELAY));
         silent.into_iter().map(|(id, _)| id).collect()
     }
 
     /// Whether this member leaves, and accepts nothing new.
-    pub fn is_me(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         self.me.is_some()
     }
 
     /// This member leaves within `timeout`, with or without anything under way. Returns whether it may be busy, which the engine hears now.
     pub fn leave(&mut self, now: Mono, timeout: Duration, is_busy: bool) -> bool {
         if let Some(me) = &mut self.me {
-            me.told_busy |= is_busy;
-            return me.told_busy;
+            me.reported_busy |= is_busy;
+            return me.reported_busy;
         }
-        let until = now + timeout.saturating_sub(LAST);
-        self.me = Some(Leave { until, look_at: now, say_at: now, was_busy: is_busy, told_busy: is_busy });
+        let until = now + timeout.saturating_sub(FINAL_NOTICE_MARGIN);
+        self.me =
+            Some(Leave { until, check_at: now, notify_at: now, was_busy: is_busy, reported_busy: is_busy });
         is_busy
     }
 
     /// Looks how the leave of this member goes on, if that is due.
-    pub fn look(&mut self, now: Mono, is_busy: bool) -> Option<Look> {
-        let me = self.me.as_mut().filter(|me| me.look_at <= now)?;
+    pub fn check(&mut self, now: Mono, is_busy: bool) -> Option<LeaveStep> {
+        let me = self.me.as_mut().filter(|me| me.check_at <= now)?;
         let is_over = me.until <= now;
-        let goes_on = !is_over && (is_busy || me.was_busy);
+        let stays_busy = !is_over && (is_busy || me.was_busy);
         me.was_busy = is_busy;
-        me.look_at = if is_over { Mono::FAR } else { me.until.min(now + LOOK_EVERY) };
-        let busy = (std::mem::replace(&mut me.told_busy, goes_on) != goes_on).then_some(goes_on);
-        let says = (me.say_at <= now || is_over).then_some(!is_over);
-        me.say_at = if says.is_some() { now + LEAVING_EVERY } else { me.say_at };
-        Some(Look { busy, says })
+        me.check_at = if is_over { Mono::FAR } else { me.until.min(now + CHECK_INTERVAL) };
+        let busy = (std::mem::replace(&mut me.reported_busy, stays_busy) != stays_busy).then_some(stays_busy);
+        let will_answer = (me.notify_at <= now || is_over).then_some(!is_over);
+        me.notify_at = if will_answer.is_some() { now + LEAVING_INTERVAL } else { me.notify_at };
+        Some(LeaveStep { busy, will_answer })
     }
 }

@@ -11,24 +11,24 @@ use hearsay_proto::output::CallError;
 use hearsay_proto::wire::{Message, message_bytes};
 
 use super::common::{Action, Common, Request, extra_time};
-use super::taken::{Taken, Taking};
+use super::dedup::{Dedup, Verdict};
 
 /// Set in the numbers of DIRECTs and not in those of queries, because DONE confirms both.
 pub const DIRECT_BIT: u32 = 1 << 31;
 /// Most mail under way, and most bytes of all together. Answers to queries may take as much again.
-const UNDER_WAY_MAX: usize = 4_096;
+const IN_FLIGHT_MAX: usize = 4_096;
 const BYTES_MAX: usize = 64 << 20;
-/// Number of quick tries: the first waits for W (`View::wait`), each further one twice as long. Then a try follows each [`SLOW`].
+/// Number of quick tries: the first waits for W (`View::wait`), each further one twice as long. Then a try follows each [`SLOW_RETRY_INTERVAL`].
 const QUICK_TRIES: u32 = 3;
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a short message waits for a stream of messages, at least.
-const STREAM_WAIT: Duration = Duration::from_millis(500);
+const STREAM_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Time after which mail is sent again if the engine could not send it.
-const FAILED_WAIT: Duration = Duration::from_millis(500);
+const FAILED_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// What mail is for, and so who must hear how it has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum For {
+pub enum Purpose {
     /// `cluster.send`: the user.
     User,
     /// The answer to a query: nobody.
@@ -44,7 +44,7 @@ pub enum For {
 pub enum MailEnd {
     Delivered,
     /// It was not confirmed in time.
-    Late,
+    TimedOut,
     /// The receiver has died or left.
     Gone,
 }
@@ -58,7 +58,7 @@ fn key(to: MemberId, number: u32) -> Key {
 
 struct Item {
     to: MemberId,
-    what_for: For,
+    purpose: Purpose,
     message: Message,
     bytes: usize,
     tries: u32,
@@ -68,27 +68,27 @@ struct Item {
 /// Mail under way, and the numbers of mail received.
 pub struct Mail {
     last: u32,
-    under_way: Timed<Key, Item>,
+    in_flight: Timed<Key, Item>,
     bytes: usize,
     /// W: how long an answer may take.
     pub wait: Duration,
-    taken: Taken,
+    dedup: Dedup,
 }
 
 impl Mail {
     /// The first DIRECT gets the number after `last`.
     pub fn new(last: u32, wait: Duration, forgets: bool) -> Mail {
-        Mail { last, under_way: Timed::default(), bytes: 0, wait, taken: Taken::new(forgets) }
+        Mail { last, in_flight: Timed::default(), bytes: 0, wait, dedup: Dedup::new(forgets) }
     }
 
     /// The number of the next DIRECT.
-    pub fn number(&mut self) -> u32 {
+    pub fn next_number(&mut self) -> u32 {
         self.last = self.last.wrapping_add(1);
         DIRECT_BIT | self.last
     }
 
     fn remove(&mut self, key: Key) -> Option<Item> {
-        let item = self.under_way.remove(&key)?;
+        let item = self.in_flight.remove(&key)?;
         self.bytes -= item.bytes;
         Some(item)
     }
@@ -99,22 +99,22 @@ impl Mail {
     }
 
     /// Sends mail at once whose first try was to come later.
-    pub fn hasten(&mut self, now: Mono) {
-        let later = self.under_way.iter().filter(|(_, item)| item.tries == 0).map(|(key, _)| *key);
-        later.collect::<Vec<Key>>().into_iter().for_each(|key| self.under_way.set_due(key, now));
+    pub fn send_delayed_now(&mut self, now: Mono) {
+        let later = self.in_flight.iter().filter(|(_, item)| item.tries == 0).map(|(key, _)| *key);
+        later.collect::<Vec<Key>>().into_iter().for_each(|key| self.in_flight.set_due(key, now));
     }
 
     /// The receivers of all mail under way, with its numbers.
     pub fn receivers(&self) -> impl Iterator<Item = (MemberId, u32)> + '_ {
-        self.under_way.iter().map(|((_, number), item)| (item.to, *number))
+        self.in_flight.iter().map(|((_, number), item)| (item.to, *number))
     }
 
     pub fn len(&self) -> usize {
-        self.under_way.len()
+        self.in_flight.len()
     }
 
     pub fn deadline(&self) -> Mono {
-        self.under_way.deadline()
+        self.in_flight.deadline()
     }
 
     /// Sends a DIRECT, and returns its number.
@@ -129,16 +129,16 @@ impl Mail {
         topic: &str,
         payload: Arc<[u8]>,
         timeout: Duration,
-        what_for: For,
+        purpose: Purpose,
     ) -> Result<u32, CallError> {
         let (bytes, bytes_max) = (payload.len(), common.settings.payload_bytes_max);
         if bytes > bytes_max {
             return Err(CallError::Payload { bytes, bytes_max });
         }
-        let seq = self.number();
+        let seq = self.next_number();
         // A stream leads to one run of a member, and for a datagram the engine names the run.
         let message = Message::Direct { seq, topic: Arc::from(topic), payload };
-        self.put(now, common, (to, seq), message, (now, now + timeout), what_for)?;
+        self.put(now, common, (to, seq), message, (now, now + timeout), purpose)?;
         Ok(seq)
     }
 
@@ -150,76 +150,76 @@ impl Mail {
         (to, number): (MemberId, u32),
         message: Message,
         (at, until): (Mono, Mono),
-        what_for: For,
+        purpose: Purpose,
     ) -> Result<(), CallError> {
         let bytes = message_bytes(&message);
-        let room = if what_for == For::Query { 2 } else { 1 };
-        if self.len() >= UNDER_WAY_MAX * room || self.bytes + bytes > BYTES_MAX * room {
-            return Err(CallError::TooMany { what: "messages under way", max: UNDER_WAY_MAX });
+        let room = if purpose == Purpose::Query { 2 } else { 1 };
+        if self.len() >= IN_FLIGHT_MAX * room || self.bytes + bytes > BYTES_MAX * room {
+            return Err(CallError::TooMany { what: "messages under way", max: IN_FLIGHT_MAX });
         }
         let key = key(to, number);
         self.remove(key);
         self.bytes += bytes;
-        let item = Item { to, what_for, message, bytes, tries: 0, until };
-        self.under_way.insert(key, at.min(until), item);
+        let item = Item { to, purpose, message, bytes, tries: 0, until };
+        self.in_flight.insert(key, at.min(until), item);
         if at <= now {
-            self.try_again(now, common, key);
+            self.transmit(now, common, key);
         }
         Ok(())
     }
 
     /// Time to wait after try number `tries`: W, 2 W, 4 W, then a second each. Mail that needs a stream gets a second and the time that its
     /// bytes take.
-    fn pause(&self, common: &Common, tries: u32, bytes: usize) -> Duration {
+    fn retry_delay(&self, common: &Common, tries: u32, bytes: usize) -> Duration {
         if bytes > common.settings.datagram_bytes {
-            return SLOW + extra_time(bytes, common.settings.engine_bytes_per_second);
+            return SLOW_RETRY_INTERVAL + extra_time(bytes, common.settings.engine_bytes_per_second);
         }
         match tries {
             1..=QUICK_TRIES => self.wait * (1 << (tries - 1)),
-            _ => SLOW.max(self.wait * 4),
+            _ => SLOW_RETRY_INTERVAL.max(self.wait * 4),
         }
     }
 
     /// Sends mail once more. Only the first try goes over the stream of messages.
-    fn try_again(&mut self, now: Mono, common: &mut Common, key: Key) {
-        let Some(item) = self.under_way.get_mut(&key) else { return };
+    fn transmit(&mut self, now: Mono, common: &mut Common, key: Key) {
+        let Some(item) = self.in_flight.get_mut(&key) else { return };
         item.tries += 1;
         let (to, message, tries) = (item.to, item.message.clone(), item.tries);
         let (bytes, until) = (item.bytes, item.until);
-        let pause = self.pause(common, tries, bytes);
-        self.under_way.set_due(key, until.min(now + pause));
+        let delay = self.retry_delay(common, tries, bytes);
+        self.in_flight.set_due(key, until.min(now + delay));
         if matches!(message, Message::Answer { .. }) {
             common.metrics.answers_sent += 1;
         } else {
             common.metrics.mail_sent += 1;
         }
-        let waits = (tries == 1).then(|| pause.max(STREAM_WAIT));
+        let waits = (tries == 1).then(|| delay.max(STREAM_TIMEOUT_MIN));
         common.act(Action::Send { to, message, waits });
     }
 
     /// Repeats what is due, up to the first mail that was not confirmed in time. Returns its number, and what it was for.
-    pub fn next_late(&mut self, now: Mono, common: &mut Common) -> Option<(u32, For)> {
+    pub fn next_timed_out(&mut self, now: Mono, common: &mut Common) -> Option<(u32, Purpose)> {
         loop {
-            let key = self.under_way.next_due(now)?;
-            if self.under_way.get(&key).is_none_or(|item| item.until <= now) {
-                return self.remove(key).map(|item| (key.1, item.what_for));
+            let key = self.in_flight.next_due(now)?;
+            if self.in_flight.get(&key).is_none_or(|item| item.until <= now) {
+                return self.remove(key).map(|item| (key.1, item.purpose));
             }
-            self.try_again(now, common, key);
+            self.transmit(now, common, key);
         }
     }
 
     /// A DONE has come. Returns what the mail was for that it confirms.
-    pub fn confirm(&mut self, from: MemberId, number: u32) -> Option<For> {
+    pub fn confirm(&mut self, from: MemberId, number: u32) -> Option<Purpose> {
         let key = key(from, number);
-        self.under_way.get(&key).filter(|item| item.to == from)?;
-        self.remove(key).map(|item| item.what_for)
+        self.in_flight.get(&key).filter(|item| item.to == from)?;
+        self.remove(key).map(|item| item.purpose)
     }
 
     /// A member is gone: ends all mail to it. Returns the numbers, and what each was for.
-    pub fn end_to(&mut self, to: MemberId) -> Vec<(u32, For)> {
+    pub fn end_to(&mut self, to: MemberId) -> Vec<(u32, Purpose)> {
         let numbers: Vec<u32> =
             self.receivers().filter(|(receiver, _)| *receiver == to).map(|(_, number)| number).collect();
-        let end = |number| Some((number, self.remove(key(to, number))?.what_for));
+        let end = |number| Some((number, self.remove(key(to, number))?.purpose));
         numbers.into_iter().filter_map(end).collect()
     }
 
@@ -229,19 +229,19 @@ impl Mail {
             return;
         };
         let key = key(to, *number);
-        if let Some(until) = self.under_way.get(&key).map(|item| item.until) {
-            self.under_way.set_due(key, until.min(now + FAILED_WAIT));
+        if let Some(until) = self.in_flight.get(&key).map(|item| item.until) {
+            self.in_flight.set_due(key, until.min(now + FAILED_RETRY_DELAY));
         }
     }
 
     /// Notes the number of a DIRECT that has come.
-    pub fn take(&mut self, now: Mono, common: &mut Common, from: MemberId, number: u32) -> Taking {
-        let taking = self.taken.take(now, from, number);
-        match taking {
-            Taking::New => common.metrics.mail_received += 1,
-            Taking::Known => common.metrics.mail_known += 1,
-            Taking::Refused => common.metrics.mail_refused += 1,
+    pub fn deduplicate(&mut self, now: Mono, common: &mut Common, from: MemberId, number: u32) -> Verdict {
+        let verdict = self.dedup.check(now, from, number);
+        match verdict {
+            Verdict::New => common.metrics.mail_received += 1,
+            Verdict::Duplicate => common.metrics.mail_known += 1,
+            Verdict::Rejected => common.metrics.mail_refused += 1,
         }
-        taking
+        verdict
     }
 }

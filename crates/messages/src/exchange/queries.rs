@@ -15,27 +15,27 @@ use hearsay_proto::wire::{AnswerStatus, Message};
 
 use super::common::Common;
 use super::format;
-use super::mail::{DIRECT_BIT, For, Mail};
+use super::mail::{DIRECT_BIT, Mail, Purpose};
 use crate::context::{CONTEXT_TOPIC, envelope};
 
 /// Most queries of this member under way; more are refused at the call.
-const REQUESTS_MAX: usize = 1_024;
+const OUTBOUND_MAX: usize = 1_024;
 /// Queries that wait for a responder of this process at most; more are answered with an error.
-const OPEN_MAX: usize = 4_096;
+const INBOUND_MAX: usize = 4_096;
 /// A member without a responder answers 'none' after a random time, at most this x the number of members or a quarter of the timeout. So
 /// not all of them answer at once.
 const NONE_DELAY: Duration = Duration::from_millis(1);
 /// How long after its end a query is still given to a responder, because the clocks of members may differ that much.
 const SLACK_MS: u64 = 5_000;
 
-struct Asked {
+struct OutboundQuery {
     waiting: BTreeMap<MemberId, Arc<str>>,
     /// Members that left or died before they answered.
     gone: BTreeMap<MemberId, Arc<str>>,
     answered: BTreeSet<MemberId>,
 }
 
-struct Open {
+struct InboundQuery {
     from: MemberId,
     number: u32,
     until: Mono,
@@ -44,16 +44,16 @@ struct Open {
 pub struct Queries {
     /// This member's tags, and how many members live.
     tags: Tags,
-    living: u32,
+    live_count: u32,
     /// Wall clock when the monotonic clock showed 0, in ms.
     epoch_ms: u64,
     rng: Rng,
     /// Topics to which this member responds.
     topics: BTreeSet<Arc<str>>,
     next: u32,
-    asked: Timed<u32, Asked>,
-    next_open: u64,
-    open: Timed<u64, Open>,
+    outbound: Timed<u32, OutboundQuery>,
+    next_inbound: u64,
+    inbound: Timed<u64, InboundQuery>,
 }
 
 impl Queries {
@@ -61,20 +61,20 @@ impl Queries {
     pub fn new(first: u32, rng: Rng) -> Queries {
         Queries {
             tags: Tags::new(),
-            living: 1,
+            live_count: 1,
             epoch_ms: 0,
             rng,
             topics: BTreeSet::new(),
             next: first,
-            asked: Timed::default(),
-            next_open: 0,
-            open: Timed::default(),
+            outbound: Timed::default(),
+            next_inbound: 0,
+            inbound: Timed::default(),
         }
     }
 
     pub fn set_view(&mut self, view: &View) {
         self.tags.clone_from(&view.tags);
-        self.living = u32::try_from(view.peers.len() + 1).unwrap_or(u32::MAX);
+        self.live_count = u32::try_from(view.peers.len() + 1).unwrap_or(u32::MAX);
         self.epoch_ms = view.now.wall.0.saturating_sub(view.now.mono.0 / 1_000_000);
     }
 
@@ -83,31 +83,31 @@ impl Queries {
     }
 
     pub fn deadline(&self) -> Mono {
-        self.asked.deadline().min(self.open.deadline())
+        self.outbound.deadline().min(self.inbound.deadline())
     }
 
     /// Whether a query waits for an answer of the member `id`.
     pub fn waits_for(&self, id: MemberId) -> bool {
-        self.asked.iter().any(|(_, asked)| asked.waiting.contains_key(&id))
+        self.outbound.iter().any(|(_, outbound)| outbound.waiting.contains_key(&id))
     }
 
-    pub fn are_open(&self) -> bool {
-        !self.open.is_empty()
+    pub fn has_inbound(&self) -> bool {
+        !self.inbound.is_empty()
     }
 
     /// The askers of the queries that wait for a responder here, with their numbers.
-    pub fn open(&self) -> impl Iterator<Item = (MemberId, u32)> + '_ {
-        self.open.iter().map(|(_, open)| (open.from, open.number))
+    pub fn inbound(&self) -> impl Iterator<Item = (MemberId, u32)> + '_ {
+        self.inbound.iter().map(|(_, inbound)| (inbound.from, inbound.number))
     }
 
     /// The member that waits for the answer to a query.
-    pub fn asker(&self, query: u64) -> Option<MemberId> {
-        self.open.get(&query).map(|open| open.from)
+    pub fn sender_of(&self, query: u64) -> Option<MemberId> {
+        self.inbound.get(&query).map(|inbound| inbound.from)
     }
 
     #[cfg(test)]
     pub fn counts(&self) -> [usize; 2] {
-        [self.asked.len(), self.open.len()]
+        [self.outbound.len(), self.inbound.len()]
     }
 
     /// Gives queries of this topic to the user from now on, if these are no more topics than `max`.
@@ -131,7 +131,7 @@ impl Queries {
     ///
     /// # Errors
     /// [`CallError::TooMany`]: 1,024 under way.
-    pub fn ask(
+    pub fn start(
         &mut self,
         now: Mono,
         (common, mail): (&mut Common, &mut Mail),
@@ -141,8 +141,8 @@ impl Queries {
         filter: &Tags,
         timeout: Duration,
     ) -> Result<(u32, Arc<Entry>), CallError> {
-        if self.asked.len() >= REQUESTS_MAX {
-            return Err(CallError::TooMany { what: "queries", max: REQUESTS_MAX });
+        if self.outbound.len() >= OUTBOUND_MAX {
+            return Err(CallError::TooMany { what: "queries", max: OUTBOUND_MAX });
         }
         let number = self.next & !DIRECT_BIT;
         self.next = self.next.wrapping_add(1);
@@ -155,38 +155,38 @@ impl Queries {
             tombstone: false,
             ttl_ms: None,
         });
-        let asks_me = waiting.contains_key(&common.me);
-        let asked = Asked { waiting, gone: BTreeMap::new(), answered: BTreeSet::new() };
-        self.asked.insert(number, now + timeout, asked);
+        let includes_me = waiting.contains_key(&common.me);
+        let outbound = OutboundQuery { waiting, gone: BTreeMap::new(), answered: BTreeSet::new() };
+        self.outbound.insert(number, now + timeout, outbound);
         common.metrics.queries_sent += 1;
         self.end_if_complete(common, number);
-        if asks_me {
-            self.take(now, (common, mail), (&query, context), false);
+        if includes_me {
+            self.handle_query(now, (common, mail), (&query, context), false);
         }
         Ok((number, query))
     }
 
     /// Ends a query without an event, because its caller no longer reads the answers.
     pub fn cancel(&mut self, number: u32) {
-        self.asked.remove(&number);
+        self.outbound.remove(&number);
     }
 
     fn end_if_complete(&mut self, common: &mut Common, number: u32) {
-        if self.asked.get(&number).is_some_and(|asked| asked.waiting.is_empty()) {
+        if self.outbound.get(&number).is_some_and(|outbound| outbound.waiting.is_empty()) {
             self.end(common, number);
         }
     }
 
     fn end(&mut self, common: &mut Common, number: u32) {
-        if let Some(asked) = self.asked.remove(&number) {
-            let silent = asked.waiting.into_values().collect();
-            let gone = asked.gone.into_values().collect();
-            common.tell(Event::QueryEnded { query: number, silent, gone });
+        if let Some(outbound) = self.outbound.remove(&number) {
+            let silent = outbound.waiting.into_values().collect();
+            let gone = outbound.gone.into_values().collect();
+            common.emit(Event::QueryEnded { query: number, silent, gone });
         }
     }
 
     /// Handles an ANSWER to a query of this member.
-    pub fn take_answer(
+    pub fn handle_answer(
         &mut self,
         common: &mut Common,
         (from, name): (MemberId, &str),
@@ -194,21 +194,21 @@ impl Queries {
         status: AnswerStatus,
         payload: Arc<[u8]>,
     ) {
-        let Some(asked) = self.asked.get_mut(&number) else { return };
-        let expected = asked.waiting.remove(&from).or_else(|| asked.gone.remove(&from));
-        if !asked.answered.insert(from) {
+        let Some(outbound) = self.outbound.get_mut(&number) else { return };
+        let expected = outbound.waiting.remove(&from).or_else(|| outbound.gone.remove(&from));
+        if !outbound.answered.insert(from) {
             return;
         }
         if status != AnswerStatus::None {
             common.metrics.answers_received += 1;
             let from = expected.unwrap_or_else(|| Arc::from(name));
-            common.tell(Event::AnswerReceived { query: number, from, status, payload });
+            common.emit(Event::AnswerReceived { query: number, from, status, payload });
         }
         self.end_if_complete(common, number);
     }
 
     /// Handles a query, which may be one of this member. One that leaves answers no others any more.
-    pub fn take(
+    pub fn handle_query(
         &mut self,
         now: Mono,
         (common, mail): (&mut Common, &mut Mail),
@@ -230,26 +230,26 @@ impl Queries {
         let until = now + timeout;
         let is_refused = is_leaving && from != common.me;
         let Some(topic) = self.topics.get(query.topic).filter(|_| !is_refused).cloned() else {
-            let most = (NONE_DELAY * self.living).min(timeout / 4);
+            let most = (NONE_DELAY * self.live_count).min(timeout / 4);
             let at_once = is_refused || from == common.me;
             let at = if at_once { now } else { now + self.rng.up_to(most) };
             let none = (AnswerStatus::None, Arc::default());
             return self.send(now, (common, mail), (from, number), none, (at, until));
         };
-        if self.open.len() >= OPEN_MAX {
+        if self.inbound.len() >= INBOUND_MAX {
             common.metrics.queries_refused += 1;
             let error = (AnswerStatus::Error, Arc::from(&b"too many queries at once"[..]));
             return self.send(now, (common, mail), (from, number), error, (now, until));
         }
-        let open = self.next_open;
-        self.next_open += 1;
-        self.open.insert(open, until, Open { from, number, until });
+        let inbound = self.next_inbound;
+        self.next_inbound += 1;
+        self.inbound.insert(inbound, until, InboundQuery { from, number, until });
         let payload = Payload::new(entry.value.clone(), query.payload_at);
         let (topic, payload) = match context {
             [] => (topic, payload),
             _ => (Arc::from(CONTEXT_TOPIC), Payload::new(envelope(context, &topic, &payload).into(), 0)),
         };
-        common.tell(Event::QueryReceived { query: open, from: Arc::from(query.name), topic, payload });
+        common.emit(Event::QueryReceived { query: inbound, from: Arc::from(query.name), topic, payload });
     }
 
     /// Sends the answer of a responder; false if the asker no longer waits for it.
@@ -260,8 +260,8 @@ impl Queries {
         query: u64,
         answer: (AnswerStatus, Arc<[u8]>),
     ) -> bool {
-        let Some(open) = self.open.remove(&query) else { return false };
-        self.send(now, (common, mail), (open.from, open.number), answer, (now, open.until));
+        let Some(inbound) = self.inbound.remove(&query) else { return false };
+        self.send(now, (common, mail), (inbound.from, inbound.number), answer, (now, inbound.until));
         true
     }
 
@@ -276,32 +276,32 @@ impl Queries {
     ) {
         if to == common.me {
             let name = Arc::clone(&common.name);
-            return self.take_answer(common, (to, &name), number, status, payload);
+            return self.handle_answer(common, (to, &name), number, status, payload);
         }
         let message = Message::Answer { query: number, status, payload };
-        if mail.put(now, common, (to, number), message, (at, until), For::Query).is_err() {
+        if mail.put(now, common, (to, number), message, (at, until), Purpose::Query).is_err() {
             common.metrics.queries_refused += 1;
         }
     }
 
     /// Ends what is late.
     pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
-        while let Some(number) = self.asked.next_due(now) {
+        while let Some(number) = self.outbound.next_due(now) {
             self.end(common, number);
         }
-        while let Some(query) = self.open.next_due(now) {
-            self.open.remove(&query);
+        while let Some(query) = self.inbound.next_due(now) {
+            self.inbound.remove(&query);
         }
     }
 
-    /// The member `id` will answer no more queries of this one, except those in `goes_on`.
-    pub fn gone(&mut self, common: &mut Common, id: MemberId, goes_on: &[u32]) {
-        let numbers: Vec<u32> = self.asked.iter().map(|(number, _)| *number).collect();
-        for number in numbers.into_iter().filter(|number| !goes_on.contains(number)) {
-            if let Some(asked) = self.asked.get_mut(&number)
-                && let Some(name) = asked.waiting.remove(&id)
+    /// The member `id` will answer no more queries of this one, except those in `will_answer`.
+    pub fn handle_member_gone(&mut self, common: &mut Common, id: MemberId, will_answer: &[u32]) {
+        let numbers: Vec<u32> = self.outbound.iter().map(|(number, _)| *number).collect();
+        for number in numbers.into_iter().filter(|number| !will_answer.contains(number)) {
+            if let Some(outbound) = self.outbound.get_mut(&number)
+                && let Some(name) = outbound.waiting.remove(&id)
             {
-                asked.gone.insert(id, name);
+                outbound.gone.insert(id, name);
                 self.end_if_complete(common, number);
             }
         }

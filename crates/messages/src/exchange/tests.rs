@@ -29,11 +29,11 @@ fn poll(exchange: &mut Exchange) -> Wanted {
     let mut wanted = Wanted::default();
     while let Some(action) = exchange.poll() {
         match action {
-            Action::Direct(direct) => wanted.directs.push((direct.use_of, direct.number, direct.payload)),
+            Action::Direct(direct) => wanted.directs.push((direct.kind, direct.number, direct.payload)),
             Action::Send { message: Message::Direct { seq, .. }, .. } => wanted.mails.push(seq),
             Action::Engine(ToEngine::Busy(busy)) => wanted.busy = Some(busy),
-            Action::Tell(Waiting::Ended(number, why)) => wanted.ended.push((number, why)),
-            Action::Tell(Waiting::Silent) => wanted.silent = true,
+            Action::Defer(DeferredEvent::Failed(number, why)) => wanted.ended.push((number, why)),
+            Action::Defer(DeferredEvent::RetryDue) => wanted.silent = true,
             _ => panic!("nothing else is under way"),
         }
     }
@@ -68,32 +68,40 @@ fn repeated(exchange: &mut Exchange, now: Mono) -> Vec<u32> {
 }
 
 fn repeat(exchange: &mut Exchange, now: Mono) {
-    let Exchange { common, mail, asked, .. } = exchange;
-    asked.repeat(now, common, mail);
+    let Exchange { common, mail, outbound: asked, .. } = exchange;
+    asked.retry(now, common, mail);
 }
 
 /// The responder that runs under this number has ended.
 fn answer(exchange: &mut Exchange, now: Mono, run: u64, how: (u8, u32), payload: &[u8]) {
-    let Exchange { common, mail, answers, .. } = exchange;
+    let Exchange { common, mail, inbound: answers, .. } = exchange;
     answers.answer(now, (common, mail), run, how, payload);
 }
 
 fn ask(exchange: &mut Exchange, now: Mono, to: u64, timeout: Duration) -> u64 {
-    let number = exchange.asked.number().unwrap();
-    exchange.asked.ask(now, &mut exchange.common, Some(MemberId(to)), Arc::from("b"), "t", b"x", timeout);
+    let number = exchange.outbound.next_number().unwrap();
+    exchange.outbound.register(
+        now,
+        &mut exchange.common,
+        Some(MemberId(to)),
+        Arc::from("b"),
+        "t",
+        b"x",
+        timeout,
+    );
     number
 }
 
 fn take(exchange: &mut Exchange, now: Mono, number: u64) -> Option<u64> {
-    match exchange.handle(now, (MemberId(1), "a"), (REQUEST, number), "t", b"x", false) {
-        Heard::Run(run) => Some(run),
+    match exchange.handle_direct(now, (MemberId(1), "a"), (REQUEST, number), "t", b"x", false) {
+        Outcome::Request(run) => Some(run),
         _ => None,
     }
 }
 
 /// The statuses of the answers that are sent now, by the numbers of their requests.
-fn said(exchange: &mut Exchange) -> Vec<(u64, u8)> {
-    poll(exchange).directs.into_iter().map(|(use_of, number, _)| (number, use_of - ANSWER)).collect()
+fn messages(exchange: &mut Exchange) -> Vec<(u64, u8)> {
+    poll(exchange).directs.into_iter().map(|(kind, number, _)| (number, kind - ANSWER)).collect()
 }
 
 #[test]
@@ -101,18 +109,18 @@ fn a_number_that_was_refused_or_is_settled_never_runs() {
     let (mut b, now) = (exchange(), Mono(0));
     let run = take(&mut b, now, 5).unwrap();
     assert_eq!(take(&mut b, now, 5), None);
-    assert_eq!(said(&mut b), []);
+    assert_eq!(messages(&mut b), []);
     answer(&mut b, now, run, (status::OK, 0), b"x");
     assert_eq!(take(&mut b, now, 5), None);
-    assert_eq!(said(&mut b), [(5, status::OK), (5, status::OK)]);
-    b.answers.settle(now, MemberId(1), "a", 5);
+    assert_eq!(messages(&mut b), [(5, status::OK), (5, status::OK)]);
+    b.inbound.settle(now, MemberId(1), "a", 5);
     assert_eq!((take(&mut b, now, 4), take(&mut b, now, 5)), (None, None));
-    assert_eq!(said(&mut b), [(4, status::LOST), (5, status::OK)]);
-    b.answers.settle(now, MemberId(1), "a", 6);
+    assert_eq!(messages(&mut b), [(4, status::LOST), (5, status::OK)]);
+    b.inbound.settle(now, MemberId(1), "a", 6);
     assert_eq!(take(&mut b, now, 5), None);
     assert!(!b.leave(now, SECOND));
     assert_eq!((take(&mut b, now, 7), take(&mut b, now, 7)), (None, None));
-    assert_eq!(said(&mut b), [(5, status::LOST), (7, status::LEFT), (7, status::LEFT)]);
+    assert_eq!(messages(&mut b), [(5, status::LOST), (7, status::LEFT), (7, status::LEFT)]);
     assert_eq!(b.metrics().requests_received, 1);
 }
 
@@ -120,7 +128,7 @@ fn a_number_that_was_refused_or_is_settled_never_runs() {
 #[test]
 fn a_later_run_of_a_name_is_answered_though_its_numbers_were_used_before() {
     let (mut b, now) = (exchange(), Mono(0));
-    b.answers.settle(now, MemberId(1), "a", 9);
+    b.inbound.settle(now, MemberId(1), "a", 9);
     assert_eq!(take(&mut b, now + SECOND * 1_200, 5), None, "this may be a late copy");
     assert!(take(&mut b, now + SECOND * 5_000, 5).is_some());
 }
@@ -136,16 +144,17 @@ fn answers_are_kept_for_half_a_minute_and_numbers_for_a_whole_one() {
     for second in 1..100 {
         now = Mono(0) + SECOND * second;
         b.handle_timeout(now);
-        said(&mut b);
+        messages(&mut b);
         assert_eq!(take(&mut b, now, 5), None);
-        kept.insert(second, said(&mut b));
-        assert!(take(&mut b, now, 3).is_none() && said(&mut b).is_empty());
+        kept.insert(second, messages(&mut b));
+        assert!(take(&mut b, now, 3).is_none() && messages(&mut b).is_empty());
     }
-    let until = kept.iter().filter(|(_, said)| **said == [(5, status::OK)]).map(|(second, _)| *second).max();
+    let until =
+        kept.iter().filter(|(_, messages)| **messages == [(5, status::OK)]).map(|(second, _)| *second).max();
     assert!(until.is_some_and(|until| (29..=45).contains(&until)), "{until:?}");
-    assert!(kept.range(46..).all(|(_, said)| *said == [(5, status::LOST)]));
+    assert!(kept.range(46..).all(|(_, messages)| *messages == [(5, status::LOST)]));
     answer(&mut b, now, slow, (status::OK, 0), b"y");
-    assert_eq!(said(&mut b), [(3, status::OK)]);
+    assert_eq!(messages(&mut b), [(3, status::OK)]);
 }
 
 #[test]
@@ -156,11 +165,11 @@ fn the_oldest_answers_go_when_there_are_too_many() {
         let run = take(&mut b, now, number).unwrap();
         answer(&mut b, now, run, (status::OK, 0), &megabyte);
     }
-    said(&mut b);
+    messages(&mut b);
     for number in [0, 1, 64] {
         assert_eq!(take(&mut b, now, number), None);
     }
-    assert_eq!(said(&mut b), [(0, status::LOST), (1, status::OK), (64, status::OK)]);
+    assert_eq!(messages(&mut b), [(0, status::LOST), (1, status::OK), (64, status::OK)]);
 }
 
 #[test]
@@ -179,7 +188,7 @@ fn an_unanswered_request_is_repeated_after_growing_pauses_until_it_ends() {
     assert_eq!(sent, [500, 2_500, 6_500, 14_500, 22_500]);
     a.handle_timeout(start + SECOND * 30);
     assert_eq!(poll(&mut a).ended, [(number, Ended::TimedOut)]);
-    a.asked.end(number, &mut a.mail);
+    a.outbound.end(number, &mut a.mail);
     assert_eq!(a.deadline(), Mono::FAR);
 }
 
@@ -187,13 +196,13 @@ fn an_unanswered_request_is_repeated_after_growing_pauses_until_it_ends() {
 fn a_request_that_nobody_waits_for_is_not_repeated_any_more() {
     let (mut a, start) = (exchange(), Mono(0));
     let numbers = [ask(&mut a, start, 2, SECOND * 30), ask(&mut a, start, 2, SECOND * 30)];
-    a.asked.end(numbers[0], &mut a.mail);
+    a.outbound.end(numbers[0], &mut a.mail);
     a.handle_timeout(start + SECOND);
     let mails = repeated(&mut a, start + SECOND);
     assert_eq!(mails.len(), 1);
-    a.asked.end(numbers[1], &mut a.mail);
+    a.outbound.end(numbers[1], &mut a.mail);
     assert_eq!(a.counts(), [0; 3]);
-    assert_eq!((a.deadline(), a.asked.first()), (Mono::FAR, None));
+    assert_eq!((a.deadline(), a.outbound.first()), (Mono::FAR, None));
 }
 
 #[test]
@@ -221,10 +230,10 @@ fn there_is_an_end_to_requests_under_way() {
     for _ in 0..REQUESTS_MAX {
         ask(&mut a, Mono(0), 2, SECOND);
     }
-    assert_eq!(a.asked.number(), None);
-    let first = a.asked.first().unwrap();
-    a.asked.end(first, &mut a.mail);
-    assert!(a.asked.number().is_some());
+    assert_eq!(a.outbound.next_number(), None);
+    let first = a.outbound.first().unwrap();
+    a.outbound.end(first, &mut a.mail);
+    assert!(a.outbound.next_number().is_some());
 }
 
 #[test]
@@ -232,7 +241,7 @@ fn a_member_that_dies_answers_nothing_more_and_one_that_leaves_what_it_says() {
     let (mut a, start) = (exchange(), Mono(0));
     let [dead, left, goes_on] = [2, 3, 3].map(|to| ask(&mut a, start, to, SECOND * 60));
     let ms = 5_000_u32.to_le_bytes();
-    a.handle(start, (MemberId(3), "b"), (GOES_ON, goes_on), "", &ms, false);
+    a.handle_direct(start, (MemberId(3), "b"), (STILL_RUNNING, goes_on), "", &ms, false);
     for (id, left) in [(2, false), (3, true)] {
         a.handle_engine(start, FromEngine::Gone { id: MemberId(id), left });
     }
@@ -253,7 +262,7 @@ fn a_leave_waits_for_the_last_responder_and_tells_who_waits() {
     let runs = [4, 6].map(|number| take(&mut b, now, number).unwrap());
     assert!(b.leave(now, SECOND * 2));
     let ms: Arc<[u8]> = Arc::from(&2_000_u32.to_le_bytes()[..]);
-    assert_eq!(poll(&mut b).directs, [(GOES_ON, 4, Arc::clone(&ms)), (GOES_ON, 6, ms)]);
+    assert_eq!(poll(&mut b).directs, [(STILL_RUNNING, 4, Arc::clone(&ms)), (STILL_RUNNING, 6, ms)]);
     answer(&mut b, now, runs[0], (status::OK, 0), b"");
     b.handle_timeout(now + SECOND);
     assert!(poll(&mut b).busy.is_none() && b.leave(now, SECOND));
@@ -271,7 +280,8 @@ fn the_engine_learns_of_the_end_also_of_what_began_after_the_leave() {
     a.handle_timeout(now);
     assert_eq!(poll(&mut a).busy, Some(false));
     // A second call follows the first one when the runtime has a thread for it. Users may send until then.
-    let mail = a.mail.send(now, &mut a.common, MemberId(2), "t", Arc::default(), SECOND, For::Query).unwrap();
+    let mail =
+        a.mail.send(now, &mut a.common, MemberId(2), "t", Arc::default(), SECOND, Purpose::Query).unwrap();
     assert!(a.leave(now, SECOND));
     assert_eq!(poll(&mut a).busy, Some(true));
     confirm(&mut a, now, 2, mail);
@@ -287,15 +297,15 @@ fn messages_without_room_are_sent_later_up_to_a_limit_and_for_a_while() {
     let (mut b, now, payload) = (exchange(), Mono(0), Arc::from(vec![0; 1 << 20]));
     let direct = |number| {
         let (topic, payload, until) = (String::new(), Arc::clone(&payload), now + SECOND * 30);
-        Direct { to: MemberId(2), use_of: ANSWER, number, topic, payload, until }
+        Direct { to: MemberId(2), kind: ANSWER, number, topic, payload, until }
     };
-    (0..300).for_each(|number| b.answers.put_back(now, direct(number)));
+    (0..300).for_each(|number| b.inbound.retry_later(now, direct(number)));
     b.handle_timeout(now + SECOND);
-    assert_eq!(said(&mut b), (0..256).map(|number| (number, status::OK)).collect::<Vec<_>>());
-    b.answers.put_back(now + SECOND, direct(0));
+    assert_eq!(messages(&mut b), (0..256).map(|number| (number, status::OK)).collect::<Vec<_>>());
+    b.inbound.retry_later(now + SECOND, direct(0));
     b.handle_timeout(now + SECOND * 2);
-    assert_eq!(said(&mut b).len(), 1, "there is room again");
-    b.answers.put_back(now + SECOND * 30, direct(0));
+    assert_eq!(messages(&mut b).len(), 1, "there is room again");
+    b.inbound.retry_later(now + SECOND * 30, direct(0));
     assert_eq!(b.deadline(), Mono::FAR, "its time is over");
 }
 
@@ -308,16 +318,19 @@ fn after_many_answers_the_member_learns_which_ones_it_may_forget() {
         let run = take(&mut b, now, number).unwrap();
         answer(&mut b, now, run, (status::OK, 3), b"y");
         let topic = format::load_topic(3);
-        let heard = a.handle(now, (MemberId(2), "b"), (ANSWER, number), &topic, b"y", false);
-        assert_eq!(heard, Heard::Answered { status: status::OK, load: 3 });
-        assert_eq!(a.handle(now, (MemberId(2), "b"), (ANSWER, number), &topic, b"y", false), Heard::Nothing);
+        let outcome = a.handle_direct(now, (MemberId(2), "b"), (ANSWER, number), &topic, b"y", false);
+        assert_eq!(outcome, Outcome::Answered { status: status::OK, load: 3 });
+        assert_eq!(
+            a.handle_direct(now, (MemberId(2), "b"), (ANSWER, number), &topic, b"y", false),
+            Outcome::Nothing
+        );
     }
     assert_eq!(poll(&mut a).directs, [(SETTLED, open, Arc::default())]);
     // One long answer counts as many short ones.
-    a.handle(now, (MemberId(2), "b"), (ANSWER, open), "", &vec![0; 1 << 20], false);
+    a.handle_direct(now, (MemberId(2), "b"), (ANSWER, open), "", &vec![0; 1 << 20], false);
     assert_eq!(poll(&mut a).directs, [(SETTLED, open + 65, Arc::default())]);
-    b.answers.settle(now, MemberId(1), "a", open + 65);
-    assert_eq!(b.answers.kept(), (0, 0));
+    b.inbound.settle(now, MemberId(1), "a", open + 65);
+    assert_eq!(b.inbound.cache_size(), (0, 0));
 }
 
 /// Members are counted from 0 on, and their ids from 1 on.
@@ -406,13 +419,13 @@ impl Net {
             }
             Action::Engine(_) => {}
             Action::Event(event) => self.events[n].push(event),
-            Action::Tell(Waiting::Silent) => repeat(&mut self.members[n], self.now),
-            Action::Tell(waiting) => self.told(n, waiting.exchange_event().unwrap()),
+            Action::Defer(DeferredEvent::RetryDue) => repeat(&mut self.members[n], self.now),
+            Action::Defer(waiting) => self.told(n, waiting.exchange_event().unwrap()),
         }
     }
 
-    fn told(&mut self, n: usize, told: ExchangeEvent<'_>) {
-        match told {
+    fn told(&mut self, n: usize, event: ExchangeEvent<'_>) {
+        match event {
             ExchangeEvent::Request { ticket: run, payload, .. } => {
                 self.ran[n].push(payload.to_vec());
                 answer(&mut self.members[n], self.now, run, (status::OK, 0), payload);
@@ -448,20 +461,26 @@ impl Net {
     fn deliver(&mut self, from: usize, to: usize, parcel: Parcel) {
         let (sender, name, now) = (id(from), format!("m{from}"), self.now);
         match parcel {
-            Parcel::Query(plain) => self.members[to].hear_query(now, &plain, &[]),
+            Parcel::Query(plain) => self.members[to].handle_query(now, &plain, &[]),
             Parcel::Message(message, true) => {
                 let plain = self.members[from].plain(&message);
-                self.members[to].hear_plain(now, (sender, &name), &plain);
+                self.members[to].handle_plain(now, (sender, &name), &plain);
             }
             Parcel::Message(message, false) => {
-                let heard = FromEngine::Received { from: sender, name: Arc::from(name), message };
-                self.members[to].handle_engine(now, heard);
+                let outcome = FromEngine::Received { from: sender, name: Arc::from(name), message };
+                self.members[to].handle_engine(now, outcome);
             }
-            Parcel::Direct(Direct { use_of, number, topic, payload, .. }) => {
-                let heard =
-                    self.members[to].handle(now, (sender, &name), (use_of, number), &topic, &payload, false);
-                if let Some(told) = heard.exchange_event(&name, number, &topic, &payload) {
-                    self.told(to, told);
+            Parcel::Direct(Direct { kind, number, topic, payload, .. }) => {
+                let outcome = self.members[to].handle_direct(
+                    now,
+                    (sender, &name),
+                    (kind, number),
+                    &topic,
+                    &payload,
+                    false,
+                );
+                if let Some(event) = outcome.exchange_event(&name, number, &topic, &payload) {
+                    self.told(to, event);
                 }
             }
         }
@@ -518,8 +537,8 @@ fn whatever_is_lost_requests_run_once_and_mail_and_answers_come_once() {
         let (mut mails, mut queries) = (Vec::new(), Vec::new());
         for n in 0..200_u32 {
             let payload = n.to_le_bytes();
-            let Exchange { common, asked, .. } = &mut net.members[0];
-            asked.ask(net.now, common, Some(id(1)), "m1".into(), "t", &payload, SECOND * 600);
+            let Exchange { common, outbound: asked, .. } = &mut net.members[0];
+            asked.register(net.now, common, Some(id(1)), "m1".into(), "t", &payload, SECOND * 600);
             mails.push(net.members[0].send(net.now, id(2), "t", payload.to_vec().into(), SECOND * 600));
             if n % 20 == 0 {
                 queries.push(net.query(0, &[0, 1, 2], &Tags::new(), SECOND * 600));
@@ -591,7 +610,7 @@ fn the_longest_query_arrives() {
     });
     b.queries.respond(&topic, 1).unwrap();
     let (_, plain) = a.query(Mono(0), BTreeMap::new(), &topic, (&payload, &[]), &filter, SECOND).unwrap();
-    b.hear_query(Mono(0), &plain, &[]);
+    b.handle_query(Mono(0), &plain, &[]);
     assert_eq!(b.counts(), [0, 0, 1]);
 }
 

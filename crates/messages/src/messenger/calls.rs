@@ -20,7 +20,7 @@ use crate::host::{MessengerAction, Sink};
 use crate::incoming::Incoming;
 use crate::subscriptions::{QUERIES, TOPICS_MAX, check_topic};
 
-/// `use_of` of a message to one member that is encoded as in a datagram.
+/// `kind` of a message to one member that is encoded as in a datagram.
 const PLAIN: u8 = 255;
 /// Messages that wait for the engine at most; more are dropped, and what matters is sent again.
 const FOR_ENGINE_MAX: usize = 65_536;
@@ -43,7 +43,7 @@ impl Messenger {
             return Err(CallError::UnknownMember);
         }
         let number = self.exchange.send(now, to, topic, payload, timeout);
-        self.follow_exchange(now);
+        self.run_exchange_actions(now);
         number
     }
 
@@ -54,13 +54,13 @@ impl Messenger {
     }
 
     /// The run of the member that waits for the answer to `ExchangeEvent::Request` with this number.
-    pub fn request_sender(&self, run: u64) -> Option<MemberId> {
-        self.exchange.answers.asker_of(run)
+    pub fn request_sender(&self, ticket: u64) -> Option<MemberId> {
+        self.exchange.inbound.requester_of(ticket)
     }
 
     /// The run of the member that waits for the answer to [`Event::QueryReceived`] with this number.
     pub fn query_sender(&self, query: u64) -> Option<MemberId> {
-        self.exchange.queries.asker(query)
+        self.exchange.queries.sender_of(query)
     }
 
     /// Stops repeating this message, because its caller no longer waits for it. No event follows.
@@ -119,10 +119,10 @@ impl Messenger {
         let gone: Vec<MemberId> = to.keys().filter(is_gone).copied().collect();
         let (number, plain) = self.exchange.query(now, to, topic, (payload, context), filter, timeout)?;
         // They ended after the caller had listed them, so no later news ends the wait for them.
-        gone.into_iter().for_each(|id| self.exchange.gone(now, id, true));
+        gone.into_iter().for_each(|id| self.exchange.handle_member_gone(now, id, true));
         self.append(now, QUERIES, (&plain, context), seal);
         self.flush(now, seal);
-        self.follow_exchange(now);
+        self.run_exchange_actions(now);
         Ok(number)
     }
 
@@ -145,7 +145,7 @@ impl Messenger {
         self.check_payload(&payload)?;
         let Exchange { common, mail, queries, .. } = &mut self.exchange;
         let is_awaited = queries.answer(now, (common, mail), query, (status, payload));
-        self.follow_exchange(now);
+        self.run_exchange_actions(now);
         Ok(is_awaited)
     }
 
@@ -165,9 +165,9 @@ impl Messenger {
         timeout: Duration,
     ) -> Result<u64, CallError> {
         let too_many = CallError::TooMany { what: "requests under way", max: REQUESTS_MAX };
-        let number = self.exchange.asked.number().ok_or(too_many)?;
+        let number = self.exchange.outbound.next_number().ok_or(too_many)?;
         let to = (to != self.me).then_some(to);
-        let by_mail = to.filter(|to| self.exchange.leaving.is_me() && self.ring.has(*to));
+        let by_mail = to.filter(|to| self.exchange.leaving.is_local() && self.ring.has(*to));
         let direct =
             |this: &mut Self, to| this.send_direct(now, to, (REQUEST, number), topic, payload, now + timeout);
         if let Some(to) = to {
@@ -176,27 +176,27 @@ impl Messenger {
                 direct(self, to)?;
             }
         }
-        let Exchange { common, mail, asked, .. } = &mut self.exchange;
-        asked.ask(now, common, to, name, topic, payload, timeout);
+        let Exchange { common, mail, outbound, .. } = &mut self.exchange;
+        outbound.register(now, common, to, name, topic, payload, timeout);
         if let Some(to) = by_mail {
-            if !asked.mail_early(now, common, mail, number) {
+            if !outbound.mail_early(now, common, mail, number) {
                 direct(self, to).inspect_err(|_| self.end_request(number))?;
             }
-            self.follow_exchange(now);
+            self.run_exchange_actions(now);
         }
         Ok(number)
     }
 
     /// The caller waits for this request no longer.
     pub fn end_request(&mut self, number: u64) {
-        self.exchange.asked.end(number, &mut self.exchange.mail);
+        self.exchange.outbound.end(number, &mut self.exchange.mail);
     }
 
     /// Repeats requests that have no answer. The answer to `ExchangeEvent::RetryDue`.
     pub fn repeat_requests(&mut self, now: Mono) {
-        let Exchange { common, mail, asked, .. } = &mut self.exchange;
-        asked.repeat(now, common, mail);
-        self.follow_exchange(now);
+        let Exchange { common, mail, outbound, .. } = &mut self.exchange;
+        outbound.retry(now, common, mail);
+        self.run_exchange_actions(now);
     }
 
     /// Answers `ExchangeEvent::Request` with its number. `status` is one of [`status`], and `load` says how many other requests the responder has.
@@ -206,7 +206,7 @@ impl Messenger {
     pub fn answer_request(
         &mut self,
         now: Mono,
-        run: u64,
+        ticket: u64,
         status: u8,
         load: u32,
         payload: &[u8],
@@ -215,9 +215,9 @@ impl Messenger {
         if status == status::OK {
             self.check_payload(payload)?;
         }
-        let Exchange { common, mail, answers, .. } = &mut self.exchange;
-        answers.answer(now, (common, mail), run, (status, load), payload);
-        self.follow_exchange(now);
+        let Exchange { common, mail, inbound, .. } = &mut self.exchange;
+        inbound.answer(now, (common, mail), ticket, (status, load), payload);
+        self.run_exchange_actions(now);
         Ok(())
     }
 
@@ -229,12 +229,12 @@ impl Messenger {
     }
 
     /// Handles what the engine has for messages, from `Gossip::take_for_messages`.
-    pub fn handle_engine(&mut self, now: Mono, news: FromEngine) {
-        if let FromEngine::Gone { id, left: true } = &news {
-            self.note_left(*id);
+    pub fn handle_engine(&mut self, now: Mono, input: FromEngine) {
+        if let FromEngine::Gone { id, left: true } = &input {
+            self.record_left(*id);
         }
-        self.exchange.handle_engine(now, news);
-        self.follow_exchange(now);
+        self.exchange.handle_engine(now, input);
+        self.run_exchange_actions(now);
     }
 
     /// Takes out what is for the engine. Each is for `Gossip::handle_messages`.
@@ -248,58 +248,59 @@ impl Messenger {
     }
 
     /// Takes a message to this member alone.
-    pub(super) fn take_direct(
+    pub(super) fn handle_direct(
         &mut self,
         now: Mono,
         (from, name): (MemberId, &str),
-        (use_of, number): (u8, u64),
+        (kind, number): (u8, u64),
         topic: &str,
         payload: &[u8],
         sink: &mut dyn Sink,
     ) {
-        if use_of == REQUEST
+        if kind == REQUEST
             && let Some(incoming) = self.incoming.get_mut(&from)
         {
-            incoming.requested = Some(now);
+            incoming.last_request_at = Some(now);
         }
-        if use_of == PLAIN {
-            self.exchange.hear_plain(now, (from, name), payload);
+        if kind == PLAIN {
+            self.exchange.handle_plain(now, (from, name), payload);
         } else {
-            let heard = self.exchange.handle(now, (from, name), (use_of, number), topic, payload, false);
-            if let Some(told) = heard.exchange_event(name, number, topic, payload) {
-                sink.exchange_event(told);
+            let outcome =
+                self.exchange.handle_direct(now, (from, name), (kind, number), topic, payload, false);
+            if let Some(event) = outcome.exchange_event(name, number, topic, payload) {
+                sink.exchange_event(event);
             }
         }
-        self.follow_exchange(now);
+        self.run_exchange_actions(now);
     }
 
     /// Does what is due, and tells the user what could not be told before.
-    pub(super) fn look_after_exchange(&mut self, now: Mono, sink: &mut dyn Sink) {
+    pub(super) fn tick_exchange(&mut self, now: Mono, sink: &mut dyn Sink) {
         for (query, context) in self.topics.take_queries() {
-            self.exchange.hear_query(now, &query, &context);
+            self.exchange.handle_query(now, &query, &context);
         }
         self.exchange.handle_timeout(now);
-        self.follow_exchange(now);
-        for waiting in std::mem::take(&mut self.to_tell) {
-            if let Some(told) = waiting.exchange_event() {
-                sink.exchange_event(told);
+        self.run_exchange_actions(now);
+        for deferred in std::mem::take(&mut self.deferred_events) {
+            if let Some(event) = deferred.exchange_event() {
+                sink.exchange_event(event);
             }
         }
     }
 
     /// Carries out what the exchange wants.
-    pub(super) fn follow_exchange(&mut self, now: Mono) {
+    pub(super) fn run_exchange_actions(&mut self, now: Mono) {
         while let Some(action) = self.exchange.poll() {
             match action {
                 Action::Direct(direct) => {
-                    let (about, topic) = ((direct.use_of, direct.number), &direct.topic);
+                    let (about, topic) = ((direct.kind, direct.number), &direct.topic);
                     let sent = self.send_direct(now, direct.to, about, topic, &direct.payload, direct.until);
                     // A member that has just started may ask before this one knows it. After any other error it is gone, and nobody waits.
                     let is_new = || self.incoming.get(&direct.to).is_some_and(Incoming::is_open);
                     match sent {
-                        Err(CallError::TooMany { .. }) => self.exchange.answers.put_back(now, direct),
+                        Err(CallError::TooMany { .. }) => self.exchange.inbound.retry_later(now, direct),
                         Err(CallError::UnknownMember) if is_new() => {
-                            self.exchange.answers.put_back(now, direct)
+                            self.exchange.inbound.retry_later(now, direct)
                         }
                         _ => {}
                     }
@@ -314,11 +315,11 @@ impl Messenger {
                     }
                 }
                 Action::Engine(ToEngine::Busy(is_busy)) => {
-                    let farewell = self.farewell.as_mut();
-                    self.for_engine.extend(farewell.map(|farewell| farewell.set_answers(is_busy)));
+                    let drain = self.drain.as_mut();
+                    self.for_engine.extend(drain.map(|drain| drain.set_answering(is_busy)));
                 }
                 Action::Engine(wanted) => self.for_engine.push(wanted),
-                Action::Tell(waiting) => self.to_tell.push(waiting),
+                Action::Defer(deferred) => self.deferred_events.push(deferred),
                 Action::Event(event) => self.actions.push_back(MessengerAction::Emit(event)),
             }
         }

@@ -9,7 +9,7 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::Messenger;
-use crate::chunk::{Chunk, Malformed, Said, Seal, read, topic_hash};
+use crate::chunk::{Chunk, ChunkMessage, Malformed, Seal, read, topic_hash};
 use crate::context::CONTEXT_TOPIC;
 use crate::frames::{Announced, ChunkHead, DatagramMessage, Head};
 use crate::host::{Delivery, MessengerAction, Sink};
@@ -34,11 +34,11 @@ impl Messenger {
         self.streams += 1;
         let incoming = self.incoming.entry(from).or_default();
         let (topics, has_more) = incoming.reopen(now, self.streams, self.topics.turn, self.topics.hashes());
-        self.urgent |= incoming.can_name() || !self.ring.is_direct();
+        self.urgent |= incoming.can_send_topics() || !self.ring.is_direct();
         if has_more {
             self.actions.push_back(MessengerAction::WriteReverse(from));
         }
-        let (lived_ms, next) = (self.lived_ms(now), self.others.next(from));
+        let (lived_ms, next) = (self.lived_ms(now), self.remote.next(from));
         Ok((self.streams, Head::Welcome { lived_ms, next, topics }.encode()))
     }
 
@@ -77,7 +77,7 @@ impl Messenger {
         sink: &mut dyn Sink,
     ) -> Result<Option<Announced>, Malformed> {
         if let Some(incoming) = self.incoming.get_mut(&from) {
-            incoming.heard = now;
+            incoming.received_at = now;
         }
         let to = &mut Delivery { now, seal, sink };
         match Head::decode(frame).ok_or(Malformed)? {
@@ -86,37 +86,37 @@ impl Messenger {
                 let fits = bytes <= self.settings.payload_bytes_max + CHUNK_ROOM;
                 return if fits { Ok(Some(Announced { bytes, head })) } else { Err(Malformed) };
             }
-            Head::Direct { name, use_of, number, topic, payload } => {
+            Head::Direct { name, kind, number, topic, payload } => {
                 self.metrics.directs_received += 1;
-                self.take_direct(now, (from, name), (use_of, number), topic, payload, to.sink);
+                self.handle_direct(now, (from, name), (kind, number), topic, payload, to.sink);
             }
             Head::Lost { sender, until, mut lost } if sender == from => {
-                let next = self.others.log(now, sender).next;
+                let next = self.remote.log(now, sender).next;
                 let is_new = until > 0 && next.is_none_or(|next| next < until);
                 // Chunks that wait behind a gap are delivered. Nobody knows whether what was lost lies in the gap, so all that is not here counts,
                 // unless only the sender knows where its log begins for this member.
-                while is_new && self.others.get(sender).is_some_and(|log| log.has_early(until)) {
-                    self.skip(sender, to)?;
-                    let missing = until.saturating_sub(self.others.next(sender).unwrap_or(0));
+                while is_new && self.remote.get(sender).is_some_and(|log| log.has_early(until)) {
+                    self.skip_gap(sender, to)?;
+                    let missing = until.saturating_sub(self.remote.next(sender).unwrap_or(0));
                     lost = next.map_or(lost, |_| missing);
                 }
                 if is_new || until == 0 {
-                    self.lose(lost);
+                    self.report_lagged(lost);
                 }
                 if is_new {
-                    self.go_to(sender, until, to)?;
+                    self.advance_to(sender, until, to)?;
                 }
             }
             Head::Mark { base, until } => {
-                let next = self.others.log(now, from).next;
+                let next = self.remote.log(now, from).next;
                 if next.is_none_or(|next| next >= until) {
                     return Ok(None);
                 }
                 if self.incoming.get(&from).is_some_and(Incoming::is_unsure) {
-                    self.others.miss(now, from, from, until, Duration::ZERO);
+                    self.remote.record_gap(now, from, from, until, Duration::ZERO);
                 } else if next.is_some_and(|next| base <= next) {
-                    self.go_to(from, until, to)?;
-                    self.tell_held(from);
+                    self.advance_to(from, until, to)?;
+                    self.send_held(from);
                 }
             }
             Head::Skipped { sender, base, until, topics, span } => {
@@ -125,15 +125,15 @@ impl Messenger {
                 self.handle_skipped(from, sender, skipped, to)?;
             }
             Head::Begin { sender, next } => {
-                if self.others.log(now, sender).begin(next) {
+                if self.remote.log(now, sender).begin(next) {
                     if let Some(incoming) = self.incoming.get_mut(&sender) {
                         incoming.begin(next);
                     }
-                    self.follow(sender, to)?;
+                    self.deliver_buffered(sender, to)?;
                 }
             }
             Head::End { sender, next } => {
-                let log = self.others.get_mut(sender).filter(|log| log.next.unwrap_or(0) == next);
+                let log = self.remote.get_mut(sender).filter(|log| log.next.unwrap_or(0) == next);
                 if let Some(log) = log {
                     log.refuse(now, sender == from, self.ring.others().len());
                 }
@@ -142,8 +142,8 @@ impl Messenger {
                 let answered =
                     self.incoming.get_mut(&from).and_then(|incoming| incoming.answered(topic, turn));
                 if let Some(since) = answered {
-                    self.others.log(now, from).repeated(topic, since);
-                    self.catch_up(from, topic, since, to)?;
+                    self.remote.log(now, from).repeated(topic, since);
+                    self.deliver_held_back(from, topic, since, to)?;
                 }
             }
             Head::Lost { .. }
@@ -171,39 +171,39 @@ impl Messenger {
     ) -> Result<(), Malformed> {
         let sealed = sealed.into();
         let ChunkHead { name, again, span, .. } = announced.head;
-        let log = self.others.get(name.sender);
+        let log = self.remote.get(name.sender);
         let is_read = log.is_some_and(|log| log.next >= Some(name.end()));
-        let is_kept = is_read && log.is_some_and(|log| !log.lacks(&name));
-        if name.sender == self.me || (again.is_none() && span.is_none() && is_kept) {
+        let is_retained = is_read && log.is_some_and(|log| !log.lacks(&name));
+        if name.sender == self.me || (again.is_none() && span.is_none() && is_retained) {
             return Ok(());
         }
         let mut space = Vec::new();
-        let (sender_name, said) = read(&name, &sealed, seal, &mut space)?;
+        let (sender_name, messages) = read(&name, &sealed, seal, &mut space)?;
         // Only who passes chunks on needs to know their topics.
         let has_topics = span.is_some() || !self.is_direct();
-        let topics = if has_topics { topics_of(&said) } else { Vec::new() };
-        let made = Mono(now.0.saturating_sub(u64::from(announced.head.age_ms) * 1_000_000));
-        let chunk = |sealed, topics| Arc::new(Chunk { name, sealed, made, topics });
+        let topics = if has_topics { topics_of(&messages) } else { Vec::new() };
+        let created_at = Mono(now.0.saturating_sub(u64::from(announced.head.age_ms) * 1_000_000));
+        let chunk = |sealed, topics| Arc::new(Chunk { name, sealed, created_at, topics });
         if let Some(again) = again {
-            self.take_repeated(from, again, &announced.head, (sender_name, &said), sink);
-            if is_read && !is_kept {
-                self.keep_skipped(chunk(sealed.into_owned(), topics));
+            self.handle_replayed(from, again, &announced.head, (sender_name, &messages), sink);
+            if is_read && !is_retained {
+                self.retain_skipped(chunk(sealed.into_owned(), topics));
             }
             return Ok(());
         }
-        let mut kept = None;
+        let mut retained = None;
         if let Some(span) = span {
-            let chunk = kept.insert(chunk(sealed.to_vec(), topics.clone()));
-            self.note_relay(from);
+            let chunk = retained.insert(chunk(sealed.to_vec(), topics.clone()));
+            self.mark_relay(from);
             for (to, span) in self.ring.divide(span) {
-                self.metrics.chunks_relayed += u64::from(self.pass_on(now, to, span, chunk));
+                self.metrics.chunks_relayed += u64::from(self.forward(now, to, span, chunk));
             }
         }
-        let next = self.others.log(now, name.sender).hear(now, name.first);
+        let next = self.remote.log(now, name.sender).record_received(now, name.first);
         if next >= Some(name.end()) {
-            if !is_kept {
+            if !is_retained {
                 self.metrics.chunks_received += 1;
-                self.keep_skipped(kept.unwrap_or_else(|| chunk(sealed.into_owned(), topics)));
+                self.retain_skipped(retained.unwrap_or_else(|| chunk(sealed.into_owned(), topics)));
             }
             return Ok(());
         }
@@ -214,47 +214,47 @@ impl Messenger {
         let next = next.filter(|next| base <= *next);
         let to = &mut Delivery { now, seal, sink };
         if let Some(next) = next {
-            self.hand_on(name.sender, (sender_name, &said), next, to.sink);
+            self.deliver_chunk(name.sender, (sender_name, &messages), next, to.sink);
         }
         // The messages are read, so a chunk that belongs to this call need not be copied.
-        let chunk = kept.unwrap_or_else(|| chunk(sealed.into_owned(), topics));
+        let chunk = retained.unwrap_or_else(|| chunk(sealed.into_owned(), topics));
         if next.is_none() {
-            return self.put_aside(from, base, chunk, to);
+            return self.buffer_early(from, base, chunk, to);
         }
-        self.others.keep(chunk, self.settings.log_bytes_max);
-        self.news.grew(name.sender);
-        if self.others.gaps.contains(&name.sender) {
-            self.follow(name.sender, to)?;
+        self.remote.retain(chunk, self.settings.log_bytes_max);
+        self.announcer.grew(name.sender);
+        if self.remote.gaps.contains(&name.sender) {
+            self.deliver_buffered(name.sender, to)?;
         }
-        self.tell_held(name.sender);
+        self.send_held(name.sender);
         Ok(())
     }
 
     /// A sender repeats a chunk for a new topic of this member.
-    fn take_repeated(
+    fn handle_replayed(
         &mut self,
         from: MemberId,
         again: (u32, u32),
         head: &ChunkHead,
-        (sender_name, said): (&str, &[Said<'_>]),
+        (sender_name, messages): (&str, &[ChunkMessage<'_>]),
         sink: &mut dyn Sink,
     ) {
         let incoming = self.incoming.get_mut(&head.name.sender).filter(|_| head.name.sender == from);
         if let Some(since) = incoming.and_then(|incoming| incoming.repeated(again, head.name.end())) {
             let is_due = |_, topic| topic == again.0;
-            self.metrics.delivered += self.topics.deliver((sender_name, said), since, is_due, sink);
+            self.metrics.delivered += self.topics.deliver((sender_name, messages), since, is_due, sink);
         }
     }
 
     /// Keeps a chunk that was not for this member, which is now one of its sender's keepers.
-    fn keep_skipped(&mut self, chunk: Arc<Chunk>) {
-        self.others.keep(chunk, self.settings.log_bytes_max);
+    fn retain_skipped(&mut self, chunk: Arc<Chunk>) {
+        self.remote.retain(chunk, self.settings.log_bytes_max);
         // It may be the only chunk kept, and [`Messenger::tick`] must drop it in time.
         self.urgent = true;
     }
 
     /// A chunk has come before earlier ones: others are asked for these.
-    fn put_aside(
+    fn buffer_early(
         &mut self,
         from: MemberId,
         base: u64,
@@ -262,106 +262,116 @@ impl Messenger {
         to: &mut Delivery<'_>,
     ) -> Result<(), Malformed> {
         let sender = chunk.name.sender;
-        let is_full = self.others.put_early(base, chunk);
-        self.others.miss(to.now, sender, from, 0, Duration::ZERO);
+        let is_full = self.remote.put_early(base, chunk);
+        self.remote.record_gap(to.now, sender, from, 0, Duration::ZERO);
         if !self.ring.has(sender) {
-            self.news.grew(sender);
+            self.announcer.grew(sender);
         }
-        if is_full { self.skip(sender, to) } else { Ok(()) }
+        if is_full { self.skip_gap(sender, to) } else { Ok(()) }
     }
 
     /// Delivers the new messages of a sender's next chunk, from the number `next` on.
-    fn hand_on(&mut self, sender: MemberId, said: (&str, &[Said<'_>]), next: u64, sink: &mut dyn Sink) {
-        let Some(log) = self.others.get_mut(sender) else { return };
+    fn deliver_chunk(
+        &mut self,
+        sender: MemberId,
+        messages: (&str, &[ChunkMessage<'_>]),
+        next: u64,
+        sink: &mut dyn Sink,
+    ) {
+        let Some(log) = self.remote.get_mut(sender) else { return };
         let incoming = self.incoming.get(&sender);
         let is_due = |number, topic| {
             log.is_new(number, topic) && incoming.is_none_or(|incoming| !incoming.awaits(topic))
         };
-        self.metrics.delivered += self.topics.deliver(said, next, is_due, sink);
-        if let Some(last) = said.1.last() {
-            log.go_to(last.number + 1);
+        self.metrics.delivered += self.topics.deliver(messages, next, is_due, sink);
+        if let Some(last) = messages.1.last() {
+            log.advance_to(last.number + 1);
         }
     }
 
     /// A sender has repeated its messages of a new topic with numbers below `since`. Delivers the later ones, held back until now.
-    fn catch_up(
+    fn deliver_held_back(
         &mut self,
         sender: MemberId,
         topic: u32,
         since: u64,
         to: &mut Delivery<'_>,
     ) -> Result<(), Malformed> {
-        for chunk in self.others.get(sender).into_iter().flat_map(|log| log.kept.since(since)) {
+        for chunk in self.remote.get(sender).into_iter().flat_map(|log| log.retained.since(since)) {
             let mut space = Vec::new();
-            let (name, said) = read(&chunk.name, &chunk.sealed, to.seal, &mut space)?;
+            let (name, messages) = read(&chunk.name, &chunk.sealed, to.seal, &mut space)?;
             let is_due = |_, other| other == topic;
-            self.metrics.delivered += self.topics.deliver((name, &said), since, is_due, to.sink);
+            self.metrics.delivered += self.topics.deliver((name, &messages), since, is_due, to.sink);
         }
         Ok(())
     }
 
     /// What a sender has said before this number is known, lost or not for this member.
-    pub(super) fn go_to(
+    pub(super) fn advance_to(
         &mut self,
         sender: MemberId,
         next: u64,
         to: &mut Delivery<'_>,
     ) -> Result<(), Malformed> {
-        let log = self.others.log(to.now, sender);
-        log.heard = to.now;
-        log.go_to(next);
-        log.kept.pass(to.now, next);
-        self.follow(sender, to)
+        let log = self.remote.log(to.now, sender);
+        log.received_at = to.now;
+        log.advance_to(next);
+        log.retained.record_skipped(to.now, next);
+        self.deliver_buffered(sender, to)
     }
 
     /// The next number of a sender has grown: delivers the early chunks that waited for that.
-    pub(super) fn follow(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
-        while let Some(chunk) = self.others.pop_early(sender) {
-            let next = self.others.next(sender).unwrap_or(0);
+    pub(super) fn deliver_buffered(
+        &mut self,
+        sender: MemberId,
+        to: &mut Delivery<'_>,
+    ) -> Result<(), Malformed> {
+        while let Some(chunk) = self.remote.pop_early(sender) {
+            let next = self.remote.next(sender).unwrap_or(0);
             if next >= chunk.name.end() {
                 continue;
             }
             let mut space = Vec::new();
-            let (name, said) = read(&chunk.name, &chunk.sealed, to.seal, &mut space)?;
-            self.hand_on(sender, (name, &said), next, to.sink);
-            self.others.keep(chunk, self.settings.log_bytes_max);
+            let (name, messages) = read(&chunk.name, &chunk.sealed, to.seal, &mut space)?;
+            self.deliver_chunk(sender, (name, &messages), next, to.sink);
+            self.remote.retain(chunk, self.settings.log_bytes_max);
         }
-        self.others.progress(to.now, sender);
+        self.remote.progress(to.now, sender);
         Ok(())
     }
 
     /// Gives up what is missing before the first early chunk of a sender.
-    pub(super) fn skip(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
-        let log = self.others.log(to.now, sender);
+    pub(super) fn skip_gap(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
+        let log = self.remote.log(to.now, sender);
         let lost = log.skip();
-        log.kept.pass(to.now, log.next.unwrap_or(0));
-        self.lose(lost);
-        self.follow(sender, to)
+        log.retained.record_skipped(to.now, log.next.unwrap_or(0));
+        self.report_lagged(lost);
+        self.deliver_buffered(sender, to)
     }
 
     /// Tells a sender that has asked how far this member holds its log now.
-    pub(super) fn tell_held(&mut self, sender: MemberId) {
-        if self.incoming.get_mut(&sender).is_some_and(Incoming::pay) {
-            let next = self.others.next(sender).unwrap_or(0);
-            self.note(sender, &DatagramMessage::Held(vec![(sender, next)]));
+    pub(super) fn send_held(&mut self, sender: MemberId) {
+        if self.incoming.get_mut(&sender).is_some_and(Incoming::take_ack) {
+            let next = self.remote.next(sender).unwrap_or(0);
+            self.send_datagram(sender, &DatagramMessage::Held(vec![(sender, next)]));
         }
     }
 
     /// For how long this member has lived.
     pub(super) fn lived_ms(&self, now: Mono) -> u64 {
-        u64::try_from(now.since(self.born).as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(now.since(self.started_at).as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Whether the member `id` brings its log itself: on its open stream to this one a frame has come within the last three seconds.
-    pub(super) fn hears(&self, now: Mono, id: MemberId) -> bool {
+    pub(super) fn is_streaming_from(&self, now: Mono, id: MemberId) -> bool {
         self.is_direct() && self.incoming.get(&id).is_some_and(|incoming| incoming.is_fresh(now))
     }
 }
 
 /// The hashes of the topics in a chunk.
-fn topics_of(said: &[Said<'_>]) -> Vec<u32> {
-    let messages = said.iter().filter(|said| said.topic != CONTEXT_TOPIC);
-    let mut topics: Vec<u32> = messages.map(|said| topic_hash(said.topic)).collect();
+fn topics_of(messages: &[ChunkMessage<'_>]) -> Vec<u32> {
+    let messages = messages.iter().filter(|message| message.topic != CONTEXT_TOPIC);
+    let mut topics: Vec<u32> = messages.map(|message| topic_hash(message.topic)).collect();
     topics.sort_unstable();
     topics.dedup();
     topics

@@ -18,18 +18,18 @@ use crate::skipped::Skipped;
 
 /// Time until members are told what was skipped: this much for each member of the cluster, within these limits. So a member hears at most
 /// 1,000 such frames a second when all others send.
-const PAUSE_EACH: Duration = Duration::from_millis(1);
-const PAUSE: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
+const SKIPPED_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
+const SKIPPED_DELAY_RANGE: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 
 impl Messenger {
     /// How long members wait to be told what was skipped for them.
-    pub(super) fn skipped_pause(&self) -> Duration {
-        let [least, most] = PAUSE;
-        (PAUSE_EACH * u32::try_from(self.ring.len()).unwrap_or(u32::MAX)).clamp(least, most)
+    pub(super) fn skipped_delay(&self) -> Duration {
+        let [least, most] = SKIPPED_DELAY_RANGE;
+        (SKIPPED_DELAY_PER_MEMBER * u32::try_from(self.ring.len()).unwrap_or(u32::MAX)).clamp(least, most)
     }
 
     /// Sends a chunk to a member that wants it, or reaches others that do: those of `span`. False if it was skipped.
-    pub(super) fn pass_on(
+    pub(super) fn forward(
         &mut self,
         now: Mono,
         to: MemberId,
@@ -41,10 +41,10 @@ impl Messenger {
         }
         // A member knows the topics of its own block only.
         let must = !self.settings.interest
-            || (chunk.name.sender == self.me && self.keeps(to))
+            || (chunk.name.sender == self.me && self.is_backup(to))
             || span.is_some_and(|span| self.ring.is_long(span));
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
-        let is_sent = link.pass_on(self.me, chunk, span, must, self.settings.queue_bytes_max);
+        let is_sent = link.forward(self.me, chunk, span, must, self.settings.queue_bytes_max);
         if is_sent {
             self.wake(to);
         } else {
@@ -54,29 +54,29 @@ impl Messenger {
     }
 
     /// Tells members what was skipped for them, if that is due. Those behind with reading are told later.
-    pub(super) fn tell_skipped(&mut self, now: Mono) {
+    pub(super) fn tick_skipped(&mut self, now: Mono) {
         let has_skips = self.links.values().any(Link::has_skips);
-        let at = if has_skips { self.skipped_at.min(now + self.skipped_pause()) } else { Mono::FAR };
+        let at = if has_skips { self.skipped_at.min(now + self.skipped_delay()) } else { Mono::FAR };
         self.skipped_at = if at <= now { Mono::FAR } else { at };
         if at <= now {
             let free = self.links.iter_mut().filter(|(_, link)| link.is_free());
-            let told = free.filter_map(|(id, link)| link.say_skipped().then_some(*id));
-            told.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
+            let event = free.filter_map(|(id, link)| link.send_skipped().then_some(*id));
+            event.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
         }
     }
 
     /// Somebody waits until all members know that they have what they want of this member's log: they are told at once.
-    pub(super) fn hurry_skipped(&mut self) {
+    pub(super) fn flush_skipped(&mut self) {
         if self.is_direct() {
             return;
         }
-        let end = self.own.end();
+        let end = self.local.end();
         for &(to, span) in self.ring.plan().iter() {
             let Some(link) = self.links.get_mut(&to) else { continue };
             if link.is_free() {
                 // Who passes chunks on hears this even if nothing was skipped for it, and hurries as well.
                 link.skip(self.me, Skipped { base: end, until: end, topics: Some(BTreeSet::new()), span });
-                link.say_skipped();
+                link.send_skipped();
                 self.wake(to);
             }
         }
@@ -98,12 +98,12 @@ impl Messenger {
             return Ok(());
         }
         if let Some(span) = skipped.span {
-            self.note_relay(from);
+            self.mark_relay(from);
             for (to, span) in self.ring.divide(span) {
                 if let Some(link) = self.links.get_mut(&to) {
                     link.skip(sender, Skipped { span, ..skipped.clone() });
                     if link.is_free() {
-                        link.say_skipped();
+                        link.send_skipped();
                         self.wake(to);
                     }
                 }
@@ -111,30 +111,30 @@ impl Messenger {
         }
         let Skipped { base, until, topics, .. } = skipped;
         let wants = topics.is_none_or(|topics| topics.iter().any(|topic| self.topics.has_hash(*topic)));
-        let next = self.others.log(to.now, sender).hear(to.now, base);
+        let next = self.remote.log(to.now, sender).record_received(to.now, base);
         if next.is_some_and(|next| until <= next) {
             return Ok(());
         }
         if next.is_none_or(|next| next < base) || (wants && self.settings.judges) {
-            self.others.miss(to.now, sender, from, until, Duration::ZERO);
+            self.remote.record_gap(to.now, sender, from, until, Duration::ZERO);
             return Ok(());
         }
-        if self.others.gaps.contains(&sender) {
+        if self.remote.gaps.contains(&sender) {
             // Others may lack it, too, and the sender may have ended before it could tell them.
-            self.news.grew(sender);
+            self.announcer.grew(sender);
         }
-        self.go_to(sender, until, to)?;
-        self.tell_held(sender);
+        self.advance_to(sender, until, to)?;
+        self.send_held(sender);
         Ok(())
     }
 
     /// The sender of this stream reaches others by way of this member.
-    pub(super) fn note_relay(&mut self, from: MemberId) {
-        self.urgent |= self.incoming.get_mut(&from).is_some_and(|incoming| incoming.note_relay());
+    pub(super) fn mark_relay(&mut self, from: MemberId) {
+        self.urgent |= self.incoming.get_mut(&from).is_some_and(|incoming| incoming.mark_relay());
     }
 
     /// Tells senders what this member and those around it subscribe to, as far as they need it.
-    pub(super) fn look_after_block(&mut self, now: Mono) {
+    pub(super) fn tick_block(&mut self, now: Mono) {
         let relays = !self.is_direct() && self.incoming.values().any(|incoming| incoming.relays);
         if !relays && self.block.stop() {
             self.links.values_mut().for_each(|link| link.watched = false);
@@ -144,13 +144,13 @@ impl Messenger {
         }
         let judges = || Head::Interest { scope: Scope::Unknown, words: Vec::new() }.encode();
         for (&from, incoming) in &mut self.incoming {
-            if incoming.say_judges(judges) {
+            if incoming.send_self_check(judges) {
                 self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }
         if relays {
             self.watch_block(now);
-            self.tell_block(now);
+            self.send_block_interest(now);
         }
     }
 
@@ -163,19 +163,20 @@ impl Messenger {
         }
         let links = || near.iter().filter_map(|id| self.links.get(id));
         if self.block.is_stale(now, links().all(|link| link.was_open)) {
-            let count = self.topics.hashes().len() + links().map(|link| link.wants.len()).sum::<usize>();
-            let topics = self.topics.hashes().chain(links().flat_map(|link| link.wants.topics()));
+            let count =
+                self.topics.hashes().len() + links().map(|link| link.peer_topics.len()).sum::<usize>();
+            let topics = self.topics.hashes().chain(links().flat_map(|link| link.peer_topics.topics()));
             self.block.collect(count, topics);
         }
     }
 
-    fn tell_block(&mut self, now: Mono) {
+    fn send_block_interest(&mut self, now: Mono) {
         if !self.block.built {
             return;
         }
-        let changed = self.block.news(now);
+        let changed = self.block.take_updates(now);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.relays) {
-            if incoming.say_block(|| self.block.whole(), &changed) {
+            if incoming.send_block_interest(|| self.block.whole(), &changed) {
                 self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }

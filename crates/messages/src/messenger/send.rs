@@ -51,7 +51,7 @@ impl Messenger {
         (payload, context): (&[u8], &[u8]),
         seal: &dyn Seal,
     ) -> Published {
-        let (number, full) = self.own.add(&self.name, topic, payload, context);
+        let (number, full) = self.local.add(&self.name, topic, payload, context);
         self.metrics.sent += 1;
         if full {
             self.flush(now, seal);
@@ -72,17 +72,17 @@ impl Messenger {
 
     /// Sends what was published since the last flush, as one chunk.
     pub fn flush(&mut self, now: Mono, seal: &dyn Seal) {
-        let Some(chunk) = self.own.close(self.me, now, seal, self.settings.log_bytes_max) else { return };
+        let Some(chunk) = self.local.close(self.me, now, seal, self.settings.log_bytes_max) else { return };
         self.metrics.chunks_sent += 1;
         if self.ring.is_alone() {
             return;
         }
-        self.news.grew(self.me);
+        self.announcer.grew(self.me);
         if self.is_direct() {
             for id in self.ring.others().collect::<Vec<_>>() {
-                let (keeps, bytes_max) = (self.keeps(id), self.settings.queue_bytes_max);
+                let (is_backup, bytes_max) = (self.is_backup(id), self.settings.queue_bytes_max);
                 let link = self.links.entry(id).or_insert_with(|| Link::new(now));
-                if link.offer(self.me, &chunk, keeps, bytes_max) {
+                if link.offer(self.me, &chunk, is_backup, bytes_max) {
                     self.wake(id);
                 } else {
                     self.metrics.chunks_skipped += 1;
@@ -90,15 +90,15 @@ impl Messenger {
             }
         } else {
             for (id, span) in self.ring.plan().iter() {
-                self.pass_on(now, *id, *span, &chunk);
+                self.forward(now, *id, *span, &chunk);
             }
         }
-        if !self.reached.is_empty() {
+        if !self.delivery_acks.is_empty() {
             // A wait of [`Messenger::wait_for_delivery`] can only end once members know that a skipped chunk was not for them.
             self.mark();
-            self.hurry_skipped();
+            self.flush_skipped();
         }
-        self.note_backlog();
+        self.update_backlog();
     }
 
     /// Has the host write what waits for this member.
@@ -111,17 +111,17 @@ impl Messenger {
     }
 
     /// Whether the member `id` is a keeper of this member's log, and gets every chunk.
-    pub(super) fn keeps(&self, id: MemberId) -> bool {
-        !self.settings.interest || self.ring.keepers(self.me).any(|keeper| keeper == id)
+    pub(super) fn is_backup(&self, id: MemberId) -> bool {
+        !self.settings.interest || self.ring.backups(self.me).any(|backup| backup == id)
     }
 
     /// Sends a new keeper the chunks that were skipped for it, so that it holds the whole log; with `until` only those before that number.
-    pub(super) fn fill(&mut self, to: MemberId, until: Option<u64>) {
-        if !self.keeps(to) {
+    pub(super) fn backfill(&mut self, to: MemberId, until: Option<u64>) {
+        if !self.is_backup(to) {
             return;
         }
         let Some(link) = self.links.get_mut(&to) else { return };
-        if let Some(count) = link.fill(self.me, &self.own.kept, until, self.settings.queue_bytes_max) {
+        if let Some(count) = link.fill(self.me, &self.local.retained, until, self.settings.queue_bytes_max) {
             self.metrics.chunks_repeated += count as u64;
             self.wake(to);
         }
@@ -136,7 +136,7 @@ impl Messenger {
         &mut self,
         now: Mono,
         to: MemberId,
-        (use_of, number): (u8, u64),
+        (kind, number): (u8, u64),
         topic: &str,
         payload: &[u8],
         until: Mono,
@@ -149,8 +149,8 @@ impl Messenger {
         if !link.has_room(now, max) {
             return Err(CallError::TooMany { what: "bytes waiting for a member", max });
         }
-        let head = Head::Direct { name: &self.name, use_of, number, topic, payload }.encode();
-        link.queue.direct(head, until, (use_of == REQUEST).then_some(number));
+        let head = Head::Direct { name: &self.name, kind, number, topic, payload }.encode();
+        link.queue.direct(head, until, (kind == REQUEST).then_some(number));
         self.metrics.directs_sent += 1;
         self.wake(to);
         Ok(())
@@ -183,13 +183,13 @@ impl Messenger {
         self.bucket.left -= frame.len() as f64;
         self.metrics.bytes_sent += frame.len() as u64;
         if self.backlogged {
-            self.note_backlog();
+            self.update_backlog();
         }
         Some(frame)
     }
 
     /// Updates `backlogged` by what waits for the slowest member that is not suspect.
-    pub(super) fn note_backlog(&mut self) {
+    pub(super) fn update_backlog(&mut self) {
         let awaited = self.links.iter().filter(|(id, _)| self.ring.is_awaited(**id));
         let behind = awaited.map(|(_, link)| link.behind()).max().unwrap_or(0);
         let (was, max) = (self.backlogged, self.settings.backlog_bytes);

@@ -14,11 +14,11 @@ impl Messenger {
     /// The end of this member's log, if others get it over their own stream alone. One that lacks what is no longer kept
     /// needs a stream too, on which it hears how much it has lost.
     pub(super) fn direct_end(&self) -> Option<u64> {
-        self.is_direct().then(|| self.own.end())
+        self.is_direct().then(|| self.local.end())
     }
 
     /// Opens streams that are wanted, closes those that nobody uses, marks what was skipped.
-    pub(super) fn look_after_links(&mut self, now: Mono) {
+    pub(super) fn tick_links(&mut self, now: Mono) {
         let is_freed = self.throttled && self.bucket.fill(now) >= 0.0;
         self.throttled &= !is_freed;
         let (end, mut wake) = (self.direct_end(), Vec::new());
@@ -61,22 +61,22 @@ impl Messenger {
         let Some(Head::Welcome { lived_ms, next, topics }) = Head::decode(answer) else {
             return Err(Malformed);
         };
-        let (direct, keeps) = (self.is_direct(), self.keeps(to));
+        let (direct, is_backup) = (self.is_direct(), self.is_backup(to));
         let link = self.links.get_mut(&to).filter(|link| link.stream == stream).ok_or(Malformed)?;
         if topics.len() > TOPICS_MAX {
             return Err(Malformed);
         }
-        let born = link.open(now, lived_ms, next, topics);
+        let started_at = link.open(now, lived_ms, next, topics);
         if link.watched {
-            self.urgent |= self.block.add(&link.wants.topics().collect::<Vec<_>>());
+            self.urgent |= self.block.add(&link.peer_topics.topics().collect::<Vec<_>>());
             self.block.renew(now);
         }
-        let from = link.resume(self.me, &self.own, next, born, direct, keeps);
-        self.fill(to, Some(from));
-        let questions = self.links.get_mut(&to).map(Link::greet).unwrap_or_default();
+        let from = link.resume(self.me, &self.local, next, started_at, direct, is_backup);
+        self.backfill(to, Some(from));
+        let questions = self.links.get_mut(&to).map(Link::send_capabilities).unwrap_or_default();
         questions.into_iter().for_each(|sender| self.repeat(now, to, sender, None));
         self.wake(to);
-        self.note_backlog();
+        self.update_backlog();
         Ok(())
     }
 
@@ -97,28 +97,28 @@ impl Messenger {
         };
         if let Head::Interest { scope, words } = head {
             if scope != Scope::Unknown {
-                link.wants.learn(scope, &words);
+                link.peer_topics.learn(scope, &words);
                 // Some of what was skipped may be wanted there.
-                link.say_skipped();
+                link.send_skipped();
                 self.wake(from);
             }
             return Ok(());
         }
-        link.used = now;
+        link.used_at = now;
         match head {
             Head::Topics(topics) => {
                 self.urgent |= link.watched && self.block.add(&topics);
                 link.subscribe_many(topics)
             }
             Head::Topic { wanted: false, topic, .. } => {
-                link.wants.unsubscribe(topic);
+                link.peer_topics.unsubscribe(topic);
                 self.block.stale = true;
                 Ok(())
             }
             Head::Topic { wanted: true, topic, turn, since } => {
                 self.urgent |= link.watched && self.block.add(&[topic]);
                 let max = self.settings.queue_bytes_max;
-                link.subscribe(self.me, (topic, turn, since), &self.own.kept, max)?;
+                link.subscribe(self.me, (topic, turn, since), &self.local.retained, max)?;
                 self.wake(from);
                 Ok(())
             }
@@ -129,8 +129,8 @@ impl Messenger {
     /// A stream that this member opened is gone, or could not be opened.
     pub fn handle_closed(&mut self, now: Mono, to: MemberId, stream: u64) {
         let link = self.links.get_mut(&to).filter(|link| link.stream == stream);
-        if link.is_some_and(|link| link.lose(now, self.me)) {
-            self.note_backlog();
+        if link.is_some_and(|link| link.handle_closed(now, self.me)) {
+            self.update_backlog();
         }
     }
 }

@@ -15,35 +15,35 @@ impl Messenger {
     pub fn subscribe(&mut self, topic: &str) -> Result<(), CallError> {
         if let Some(hash) = self.topics.add(topic)? {
             self.urgent |= self.block.add(&[hash]);
-            self.tell_topic(hash, true);
+            self.send_topic(hash, true);
         }
         Ok(())
     }
 
     pub fn unsubscribe(&mut self, topic: &str) {
         if let Some(hash) = self.topics.remove(topic) {
-            self.others.forget_topic(hash);
+            self.remote.forget_topic(hash);
             self.block.stale = true;
-            self.tell_topic(hash, false);
+            self.send_topic(hash, false);
         }
     }
 
     /// Tells all senders of a subscription or of its end. For a new topic they repeat the chunks that they keep, from the number up to
     /// which this member has read their log. Until a sender has done so, this member ignores the topic in other chunks, as their messages
     /// come again (`M10`).
-    fn tell_topic(&mut self, topic: u32, wanted: bool) {
+    fn send_topic(&mut self, topic: u32, wanted: bool) {
         let (turn, repeats) = (self.topics.turn, self.is_direct() && self.settings.interest);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.is_open()) {
-            if incoming.tell(topic, wanted, turn, repeats, self.others.get_mut(from)) {
+            if incoming.send_topic(topic, wanted, turn, repeats, self.remote.get_mut(from)) {
                 self.actions.push_back(MessengerAction::WriteReverse(from));
             }
         }
     }
 
     /// Names the topics that senders were not told of when they were subscribed to.
-    pub(super) fn name_topics(&mut self) {
-        for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.can_name()) {
-            incoming.name_rest(self.topics.next_turn());
+    pub(super) fn send_remaining_topics(&mut self) {
+        for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.can_send_topics()) {
+            incoming.send_remaining_topics(self.topics.next_turn());
             self.actions.push_back(MessengerAction::WriteReverse(from));
         }
     }
@@ -53,7 +53,7 @@ impl Messenger {
     pub(super) fn read_again(&mut self, now: Mono, from: MemberId) {
         let pending = self.incoming.get_mut(&from).map(|incoming| incoming.give_up()).unwrap_or_default();
         if !pending.is_empty() {
-            self.others.read_again(now, from, pending);
+            self.remote.read_again(now, from, pending);
         }
     }
 

@@ -5,11 +5,11 @@ mod client;
 mod exits;
 #[cfg(feature = "explore")]
 mod explore;
-mod former;
 mod founding;
-mod meeting;
+mod merge;
 mod probation;
 mod revival;
+mod saved_votes;
 mod succession;
 mod voter;
 
@@ -19,16 +19,16 @@ use std::time::Duration;
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 
-use crate::ballots::{Campaign, Handover, HeirPromise, Proposal, Start, Vote};
-use crate::founder::{Founding, GREET_FOR, GROUPS_MAX, Joined};
-use crate::keeper::{Collect, Context, Keeper, Peer};
+use crate::ballots::{Campaign, Handover, HeirPromise, Proposal, TermStart, Vote};
+use crate::founder::{EXITED_PING_TIMEOUT, Founding, GROUPS_MAX, Joined};
+use crate::keeper::{Context, Keeper, Peer, Recovery};
 use crate::message::{Body, Holders, LockMessage};
 use crate::requests::Client;
-use crate::runs::Former;
+use crate::runs::SavedVotes;
 use crate::types::*;
 
 /// Time for which a leaving keeper waits before it chooses the next one, so that it hears which others leave at the same moment.
-const TOGETHER: Time = 20 * MS;
+const SUCCESSOR_DELAY: Time = 20 * MS;
 /// Members that are told of a new term at once. Others hear of it beside heartbeats.
 const ANNOUNCED_MAX: usize = 64;
 /// Ended members to remember; beyond this number the oldest one that is no voter is forgotten.
@@ -44,7 +44,7 @@ pub struct Locks {
     rng: Rng,
     now: Time,
     /// When this member last did what was due. Other inputs, such as [`Locks::attend`], must not put off what is due later.
-    worked: Time,
+    ticked_at: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
     /// Members whose exit could not be witnessed yet (`L12`).
@@ -57,14 +57,14 @@ pub struct Locks {
     keeper: Option<Keeper>,
     client: Client,
     founding: Founding,
-    former: Former,
+    saved_votes: SavedVotes,
     /// When this member has left at the latest; `None` if it does not leave.
-    leaving: Option<Time>,
+    leave_by: Option<Time>,
     /// This member has given back its locks, and never becomes keeper again.
     has_left: bool,
     handover: Option<Handover>,
     inbox: VecDeque<(MemberId, LockMessage)>,
-    out: VecDeque<(MemberId, LockMessage)>,
+    outbox: VecDeque<(MemberId, LockMessage)>,
     events: VecDeque<LockEvent>,
 }
 
@@ -96,7 +96,7 @@ impl Locks {
             config,
             rng,
             now: 0,
-            worked: 0,
+            ticked_at: 0,
             wall_ms: 0,
             peers: BTreeMap::new(),
             unwatched: BTreeSet::new(),
@@ -108,12 +108,12 @@ impl Locks {
             keeper: None,
             client: Client::new(1),
             founding: Founding::default(),
-            former: Former::default(),
-            leaving: None,
+            saved_votes: SavedVotes::default(),
+            leave_by: None,
             has_left: false,
             handover: None,
             inbox: VecDeque::new(),
-            out: VecDeque::new(),
+            outbox: VecDeque::new(),
             events: VecDeque::new(),
         }
     }
@@ -121,8 +121,8 @@ impl Locks {
     /// This process goes on under another id. To the others the member of the old id has ended, so it gives up its locks and its vote
     /// (`L14`). Requests that still wait are refused.
     pub fn renew(&mut self, now: Time, id: MemberId) {
-        self.begin(now);
-        self.client_lose();
+        self.begin_input(now);
+        self.lose_own_locks();
         for request in self.client.waiting() {
             self.events.push_back(LockEvent::Refused { request, why: Refusal::NoQuorum });
         }
@@ -134,22 +134,22 @@ impl Locks {
         self.peers = before.peers;
         self.unwatched = before.unwatched;
         self.founding.joined = before.founding.joined;
-        self.keep_former(before.former);
+        self.inherit_saved_votes(before.saved_votes);
         self.events = before.events;
     }
 
     /// A message of another member. Call [`Locks::poll_message`] and [`Locks::poll_event`] after each input.
     pub fn handle(&mut self, now: Time, from: MemberId, message: LockMessage) {
-        self.begin(now);
+        self.begin_input(now);
         self.inbox.push_back((from, message));
-        self.work();
+        self.process();
     }
 
     /// Does what is due by now. Call it at [`Locks::deadline`] or later.
     pub fn handle_timeout(&mut self, now: Time) {
-        self.begin(now);
+        self.begin_input(now);
         self.presume_ended();
-        self.work();
+        self.process();
     }
 
     /// The wall clock in milliseconds, from which numbers of groups and their first tokens follow (`L11`).
@@ -165,9 +165,9 @@ impl Locks {
 
     /// The gossip reports the presence of another member.
     pub fn handle_peer(&mut self, now: Time, id: MemberId, presence: Presence) {
-        self.begin(now);
-        if self.note_peer(id, presence) && !self.is_idle() {
-            self.work();
+        self.begin_input(now);
+        if self.record_peer(id, presence) && !self.is_idle() {
+            self.process();
         }
     }
 
@@ -178,12 +178,12 @@ impl Locks {
             self.unwatched.insert(id);
         } else if self.unwatched.remove(&id) && self.keeper.is_some() {
             // Makes the next timeout due, at which the keeper may propose the member.
-            self.worked = 0;
+            self.ticked_at = 0;
         }
     }
 
     /// Enters what is known of another member. Returns whether that is new.
-    fn note_peer(&mut self, id: MemberId, presence: Presence) -> bool {
+    fn record_peer(&mut self, id: MemberId, presence: Presence) -> bool {
         let before = self.peers.get(&id).copied();
         // A member that was wrongly taken for ended can come back alive. A report that it is dead says nothing new.
         let ended = before.is_some_and(|p| p.presence == Presence::Ended);
@@ -204,7 +204,7 @@ impl Locks {
             // It may have come to know a group while it was away.
             self.founding.groupless.remove(&id);
         } else {
-            self.founding.greets_until = self.now + GREET_FOR;
+            self.founding.ping_until = self.now + EXITED_PING_TIMEOUT;
         }
         if has_ended {
             if self.term.as_ref().is_some_and(|t| t.keeper == id) {
@@ -212,7 +212,7 @@ impl Locks {
                 self.vote.campaign_at = None;
             }
             if let Some(keeper) = &mut self.keeper {
-                keeper.looked = 0;
+                keeper.sessions_checked_at = 0;
             }
             self.forget_ended();
         }
@@ -221,17 +221,18 @@ impl Locks {
 
     /// The user says that a member has ended, which is known already or reported just before (`L14`).
     pub fn give_up(&mut self, now: Time, id: MemberId) {
-        self.begin(now);
+        self.begin_input(now);
         if let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presence == Presence::Ended) {
             peer.given_up = true;
-            self.work();
+            self.process();
         }
     }
 
     /// The gossip has forgotten a member that was dead or has left.
     pub fn forget(&mut self, id: MemberId) {
         self.unwatched.remove(&id);
-        if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id)) && !self.vote.next.contains(&id) {
+        if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id)) && !self.vote.named_voters.contains(&id)
+        {
             self.peers.remove(&id);
         }
     }
@@ -266,21 +267,21 @@ impl Locks {
 
     /// Gives up all locks at once, and lets another member be keeper. [`LockEvent::Left`] follows within a second (`L16`).
     pub fn leave(&mut self, now: Time) {
-        self.begin(now);
-        self.client_leave();
-        self.leaving = Some(self.now + SECOND);
+        self.begin_input(now);
+        self.release_all();
+        self.leave_by = Some(self.now + SECOND);
         if self.term.is_some() {
-            let told = self.told();
-            self.post_all(told, &Body::Leaves);
+            let targets = self.announce_targets();
+            self.send_all(targets, &Body::Leaves);
         }
-        self.work();
+        self.process();
     }
 
     /// Gives up all locks at once, because this process stops: no message is repeated.
     pub fn abandon(&mut self, now: Time) {
-        self.begin(now);
-        self.client_leave();
-        self.work();
+        self.begin_input(now);
+        self.release_all();
+        self.process();
     }
 
     pub fn holds_any(&self) -> bool {
@@ -289,11 +290,11 @@ impl Locks {
 
     /// Whether this member has no requests and knows no group, so that it has nothing to do.
     pub fn is_idle(&self) -> bool {
-        self.term.is_none() && self.client.is_done() && self.leaving.is_none()
+        self.term.is_none() && self.client.is_done() && self.leave_by.is_none()
     }
 
     pub fn poll_message(&mut self) -> Option<(MemberId, LockMessage)> {
-        self.out.pop_front()
+        self.outbox.pop_front()
     }
 
     pub fn poll_event(&mut self) -> Option<LockEvent> {
@@ -307,7 +308,7 @@ impl Locks {
     /// The voters and the keeper, and which voters are missing. `None` if this member knows no group, or one that has too few members for
     /// its first lock. If that waits for another group, it is the state of that one (`L23`).
     pub fn state(&self) -> Option<LocksState> {
-        let term = self.rival().or(self.term.as_ref().filter(|_| !self.lacks_most()))?;
+        let term = self.rival().or(self.term.as_ref().filter(|_| !self.lacks_majority()))?;
         let voter = |&id: &MemberId| {
             let peer = self.peers.get(&id).filter(|_| id != self.id);
             let unknown = if id == self.id { Presence::Alive } else { Presence::Dead };
@@ -315,39 +316,39 @@ impl Locks {
             VoterState { id, presence: peer.map_or(unknown, |p| p.presence), since }
         };
         let voters = term.voters.iter().map(voter).collect();
-        let can_decide = term.decides(&Default::default(), |id| self.lives(id));
+        let can_decide = term.decides(&Default::default(), |id| self.is_alive(id));
         let dead =
             self.peers.iter().filter(|(_, p)| p.presence == Presence::Dead).map(|(id, _)| *id).collect();
         Some(LocksState { group: term.group, keeper: term.keeper, voters, can_decide, dead })
     }
 
     /// Every input begins with this: locks that have run out end before anything else happens (`L6`).
-    fn begin(&mut self, now: Time) {
+    fn begin_input(&mut self, now: Time) {
         self.now = self.now.max(now);
         if !self.config.lacks(LockRule::LookFirst) {
-            self.client_expire();
+            self.expire_own_locks();
         }
     }
 
-    fn work(&mut self) {
-        self.worked = self.now;
+    fn process(&mut self) {
+        self.ticked_at = self.now;
         for _ in 0..ROUNDS_MAX {
             while let Some((from, message)) = self.inbox.pop_front() {
                 self.dispatch(from, message);
             }
-            self.former_tend();
-            self.confirm_ends();
-            self.found_tend();
-            self.client_tend();
-            self.keeper_tend();
-            self.probation_tend();
-            self.vote_tend();
-            self.leave_tend();
+            self.tick_saved_votes();
+            self.tick_revival();
+            self.tick_founding();
+            self.tick_client();
+            self.tick_keeper();
+            self.tick_probation();
+            self.tick_election();
+            self.tick_leave();
             if self.inbox.is_empty() {
                 break;
             }
         }
-        self.client_expire();
+        self.expire_own_locks();
     }
 
     /// The next time at which something is due.
@@ -356,37 +357,37 @@ impl Locks {
             return Time::MAX;
         }
         [
-            self.found_deadline(),
+            self.founding_deadline(),
             self.probation_deadline(),
             self.client_deadline(),
-            self.keeper.as_ref().map_or(Time::MAX, |keeper| keeper.deadline(self.worked)),
-            self.vote_deadline(),
+            self.keeper.as_ref().map_or(Time::MAX, |keeper| keeper.deadline(self.ticked_at)),
+            self.election_deadline(),
             self.leave_deadline(),
             self.presume_deadline(),
-            self.former_deadline(),
+            self.saved_votes_deadline(),
             self.poll_deadline(),
         ]
         .into_iter()
         .min()
         .unwrap_or(Time::MAX)
-        .max(self.worked + MS)
+        .max(self.ticked_at + MS)
     }
 
-    fn post(&mut self, to: MemberId, body: Body) {
+    fn send(&mut self, to: MemberId, body: Body) {
         let (group, term) = self.term.as_ref().map_or((0, 0), |t| (t.group, t.number));
         let message = LockMessage { group, term, body };
         if to == self.id {
             self.inbox.push_back((to, message));
         } else {
-            self.out.push_back((to, message));
+            self.outbox.push_back((to, message));
         }
     }
 
-    fn post_all(&mut self, to: Vec<MemberId>, body: &Body) {
-        to.into_iter().for_each(|id| self.post(id, body.clone()));
+    fn send_all(&mut self, to: Vec<MemberId>, body: &Body) {
+        to.into_iter().for_each(|id| self.send(id, body.clone()));
     }
 
-    fn lives(&self, id: MemberId) -> bool {
+    fn is_alive(&self, id: MemberId) -> bool {
         id == self.id || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)
     }
 
@@ -395,53 +396,53 @@ impl Locks {
         self.peers.get(&id).is_some_and(|p| p.presence == Presence::Ended)
     }
 
-    fn living(&self) -> Vec<MemberId> {
+    fn live_peers(&self) -> Vec<MemberId> {
         self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive).map(|(id, _)| *id).collect()
     }
 
-    fn any_living(&mut self) -> Option<MemberId> {
-        let living = self.living();
+    fn random_live_peer(&mut self) -> Option<MemberId> {
+        let living = self.live_peers();
         living.get(self.rng.below(living.len())).copied()
     }
 
     /// A time from `low` up to `high`.
-    fn between(&mut self, low: Time, high: Time) -> Time {
+    fn random_between(&mut self, low: Time, high: Time) -> Time {
         low + self.rng.below((high - low) as usize) as Time
     }
 
     fn dispatch(&mut self, from: MemberId, message: LockMessage) {
         let LockMessage { group, term, body } = message;
-        self.probation_hear(from, group);
-        self.poll_hear(from, group, term);
+        self.record_probation_answer(from, group);
+        self.record_poll_answer(from, group, term);
         match body {
             Body::Known => return self.handle_known(from, group, term),
             Body::Former(vote) => return self.handle_former(vote),
             Body::Leaves => {
                 if let Some(peer) = self.peers.get_mut(&from) {
-                    peer.leaves = true;
+                    peer.is_leaving = true;
                 }
                 return;
             }
             Body::Ask { urgent, founds } => return self.handle_ask(from, (group, term), urgent, founds),
             Body::Nothing { agrees } => return self.handle_nothing(from, agrees),
             Body::Withdraw { asked } => return self.founding.handle_withdraw(from, asked),
-            Body::Term(term) => return self.learn(from, group, term, None),
-            Body::Handover(term, holders) => return self.learn(from, group, term, Some(holders)),
+            Body::Term(term) => return self.learn_term(from, group, term, None),
+            Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),
             Body::Absorb { above } => return self.handle_absorb(from, above),
-            Body::Absorbed(term) => return self.with_keeper(|keeper, _| keeper.absorbed(term)),
+            Body::Absorbed(term) => return self.with_keeper(|keeper, _| keeper.handle_absorbed(term)),
             _ => {}
         }
         let Some(mine) = &self.term else {
-            return self.post(from, Body::Ask { urgent: false, founds: None });
+            return self.send(from, Body::Ask { urgent: false, founds: None });
         };
         let old_grant = matches!(body, Body::Grant { .. }) && self.config.lacks(LockRule::OldMessages);
         if group != mine.group || term < mine.number && !old_grant {
             // A sender that is behind learns the term that counts, and then repeats its message.
             let counts = self.last_term(group).unwrap_or_else(|| mine.clone());
-            return self.post(from, Body::Term(counts));
+            return self.send(from, Body::Term(counts));
         }
         if term > mine.number {
-            return self.post(from, Body::Ask { urgent: false, founds: None });
+            return self.send(from, Body::Ask { urgent: false, founds: None });
         }
         match body {
             body @ Body::Renew { .. } => self.handle_renew(from, body),
@@ -463,7 +464,7 @@ impl Locks {
             | Body::Queued { .. }
             | Body::Ended { .. }
             | Body::Full { .. }
-            | Body::Call { .. } => self.handle_keeper(from, &body),
+            | Body::Call { .. } => self.handle_keeper_message(from, &body),
             body => self.with_keeper(|keeper, context| keeper.handle(context, from, body)),
         }
     }
@@ -479,16 +480,16 @@ impl Locks {
             term,
             peers: &self.peers,
             unwatched: &self.unwatched,
-            proposes: self.proposal.is_some(),
-            ends: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
-            leaves: self.leaving.is_some(),
+            is_proposing: self.proposal.is_some(),
+            is_ending_group: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
+            is_leaving: self.leave_by.is_some(),
             is_held_back,
-            said: Vec::new(),
+            outbox: Vec::new(),
         };
         work(keeper, &mut context);
-        let said = context.said;
-        for (to, body) in said {
-            self.post(to, body);
+        let outbox = context.outbox;
+        for (to, body) in outbox {
+            self.send(to, body);
         }
     }
 
@@ -501,15 +502,15 @@ impl Locks {
     }
 
     /// Another member has told a term. `group` is the group to which that member belongs.
-    fn learn(&mut self, from: MemberId, group: u64, term: Term, holders: Option<Holders>) {
-        if self.puts_off(from, &term) || self.is_bound_against(from, group, &term) {
+    fn learn_term(&mut self, from: MemberId, group: u64, term: Term, holders: Option<Holders>) {
+        if self.defers_term(from, &term) || self.is_bound_against(from, group, &term) {
             return;
         }
         if from != self.id {
-            self.founding.note_early_voters(self.now, &term);
+            self.founding.record_early_voters(self.now, &term);
         }
         match &self.term {
-            Some(mine) if mine.group != term.group => self.meet(from, group, term),
+            Some(mine) if mine.group != term.group => self.handle_rival_term(from, group, term),
             Some(mine) if mine.number > term.number => {}
             Some(mine) if mine.number == term.number => match (&mut self.keeper, holders) {
                 (Some(keeper), Some(holders)) => keeper.learn_holders(holders),
@@ -523,43 +524,46 @@ impl Locks {
                     Some(Holders::These(holders)) => Some(holders),
                     _ => None,
                 };
-                self.adopt(term, Start { first: 0, holders, until, goes_on: false });
+                self.adopt_term(
+                    term,
+                    TermStart { proposed_at: 0, holders, old_locks_until: until, keeps_state: false },
+                );
             }
         }
     }
 
     /// Takes over a new term.
-    fn adopt(&mut self, term: Term, start: Start) {
+    fn adopt_term(&mut self, term: Term, start: TermStart) {
         // A keeper keeps its memory only in direct succession: in a term that it missed, another keeper may have granted something (`L9`).
         let follows = |t: &Term| {
-            let is_next = t.number + 1 == term.number || start.goes_on;
+            let is_next = t.number + 1 == term.number || start.keeps_state;
             t.keeper == self.id && t.group == term.group && is_next
         };
-        let goes_on = self.term.as_ref().is_some_and(follows);
+        let keeps_state = self.term.as_ref().is_some_and(follows);
         let fresh_until = self.fresh_in(&term);
-        self.vote.begin(self.now, &term, &self.config, fresh_until);
+        self.vote.begin_term(self.now, &term, &self.config, fresh_until);
         // The holders of a group that ends are not those of the group that stays.
         if term.keeper != self.id && term.heir.is_none() {
             self.vote.inherited.clone_from(&start.holders);
         }
         self.campaign = None;
         self.proposal = None;
-        self.founding.end();
-        self.founding.works = self.now;
+        self.founding.finish();
+        self.founding.working_at = self.now;
         if let Some(left) = self.term.as_ref().filter(|t| t.group != term.group) {
-            self.founding.left.insert(0, (left.group, left.number));
-            self.founding.left.truncate(GROUPS_MAX.min(self.config.tables));
+            self.founding.left_groups.insert(0, (left.group, left.number));
+            self.founding.left_groups.truncate(GROUPS_MAX.min(self.config.tables));
         }
         let heir = term.heir.clone();
         let before = self.term.as_ref().map(|t| t.group);
         if heir.is_some() {
-            self.founding.ended.insert(0, term.clone());
-            self.founding.ended.truncate(GROUPS_MAX.min(self.config.tables));
+            self.founding.merged_terms.insert(0, term.clone());
+            self.founding.merged_terms.truncate(GROUPS_MAX.min(self.config.tables));
         }
         let begun = heir.as_deref().unwrap_or(&term).clone();
         let is_other_group = before.is_some_and(|group| group != begun.group);
         if is_other_group {
-            self.client.tells_past = !self.config.lacks(LockRule::NewTokens);
+            self.client.must_send_history = !self.config.lacks(LockRule::NewTokens);
         }
         self.founding.first_term_at.get_or_insert(self.now);
         self.founding.early_voters.retain(|id| begun.voters.contains(id));
@@ -567,74 +571,83 @@ impl Locks {
         self.term = Some(begun);
         self.probation_adopt(is_other_group, start.holders.is_some());
         // Nobody has been told of earlier runs under this term.
-        self.former.told = 0;
-        if self.votes() {
-            self.note_vote();
+        self.saved_votes.next_report_at = 0;
+        if self.is_voter() {
+            self.save_vote();
         }
-        if term.keeper == self.id && heir.is_none() && self.votes() && !self.has_left {
-            let first_until = if start.first > 0 { start.first + self.config.lease } else { 0 };
+        if term.keeper == self.id && heir.is_none() && self.is_voter() && !self.has_left {
+            let first_lease_until =
+                if start.proposed_at > 0 { start.proposed_at + self.config.lease } else { 0 };
             match &mut self.keeper {
-                Some(keeper) if goes_on => keeper.go_on(self.now, &term, first_until),
+                Some(keeper) if keeps_state => keeper.continue_in(self.now, &term, first_lease_until),
                 _ => {
                     let missing = start.holders.map(|holders| holders.into_iter().collect());
-                    let from = self.now + self.ahead(term.base);
-                    let (until, is_probation) = (start.until, self.founding.probation.is_some());
-                    let collect = Collect { missing, until, asked: 0, from, founded: None, is_probation };
-                    let collect = (!self.config.lacks(LockRule::Collect)).then_some(collect);
-                    let own_until =
-                        if self.config.lacks(LockRule::ListSelf) { 0 } else { self.client_keeps() };
-                    let mut keeper = Keeper::new(self.now, &term, first_until, own_until, collect);
+                    let from = self.now + self.time_until_token(term.base);
+                    let (until, is_probation) = (start.old_locks_until, self.founding.probation.is_some());
+                    let recovery = Recovery {
+                        missing,
+                        until,
+                        queried_at: 0,
+                        grant_from: from,
+                        founded_at: None,
+                        is_probation,
+                    };
+                    let recovery = (!self.config.lacks(LockRule::Collect)).then_some(recovery);
+                    let own_locks_until =
+                        if self.config.lacks(LockRule::ListSelf) { 0 } else { self.inherited_locks_until() };
+                    let mut keeper =
+                        Keeper::new(self.now, &term, first_lease_until, own_locks_until, recovery);
                     keeper.holders_max = HOLDERS_MAX.min(self.config.tables);
                     self.keeper = Some(keeper);
-                    self.client_switch();
+                    self.switch_keeper();
                 }
             }
         } else {
             if self.keeper.take().is_some() && !self.config.lacks(LockRule::KeeperEndsFirst) {
-                self.client_lose();
+                self.lose_own_locks();
             }
-            self.client_switch();
+            self.switch_keeper();
         }
     }
 
     /// The members that hear of something at once: all living ones, or the voters and some others.
-    fn told(&mut self) -> Vec<MemberId> {
-        let mut told = self.living();
-        if told.len() > ANNOUNCED_MAX {
-            let first = self.rng.below(told.len());
-            told.rotate_left(first);
-            told.truncate(ANNOUNCED_MAX);
+    fn announce_targets(&mut self) -> Vec<MemberId> {
+        let mut targets = self.live_peers();
+        if targets.len() > ANNOUNCED_MAX {
+            let first = self.rng.below(targets.len());
+            targets.rotate_left(first);
+            targets.truncate(ANNOUNCED_MAX);
             let voters = self.term.as_ref().map_or(&[][..], |term| &term.voters);
-            told.retain(|id| !voters.contains(id));
-            told.extend(voters.iter().filter(|id| **id != self.id));
+            targets.retain(|id| !voters.contains(id));
+            targets.extend(voters.iter().filter(|id| **id != self.id));
         }
-        told
+        targets
     }
 
     /// Tells others of the present term.
     fn announce(&mut self) {
         let Some(term) = self.term.clone() else { return };
-        let told = self.told();
+        let targets = self.announce_targets();
         // Whoever takes over from a keeper that has ended already needs to know who may hold locks (`L9`).
         let holders = self.vote.inherited.clone().filter(|_| self.has_ended(term.keeper));
-        let news = match holders {
+        let body = match holders {
             Some(holders) => Body::Handover(term, Holders::These(holders)),
             None => Body::Term(term),
         };
-        self.post_all(told, &news);
+        self.send_all(targets, &body);
     }
 
-    fn leave_tend(&mut self) {
-        let Some(until) = self.leaving else { return };
+    fn tick_leave(&mut self) {
+        let Some(until) = self.leave_by else { return };
         // The next keeper is told until it speaks as keeper.
         if let Some(handover) = &mut self.handover {
             let known = self.term.clone().filter(|t| t.keeper == handover.to);
             match known {
                 Some(term) if self.now < until => {
-                    if handover.next <= self.now {
-                        handover.next = self.now + 2 * self.config.retry;
+                    if handover.retry_at <= self.now {
+                        handover.retry_at = self.now + 2 * self.config.retry;
                         let (to, holders) = (handover.to, handover.holders.clone());
-                        self.post(to, Body::Handover(term, holders));
+                        self.send(to, Body::Handover(term, holders));
                     }
                     return;
                 }
@@ -644,7 +657,7 @@ impl Locks {
         let lives = self.peers.values().any(|p| p.presence == Presence::Alive);
         let is_keeper = self.term.as_ref().is_some_and(|t| t.keeper == self.id) && lives;
         if self.now >= until || !is_keeper && self.client.is_done() {
-            self.leaving = None;
+            self.leave_by = None;
             self.has_left = true;
             // It still votes, and may be the only one of the next majority that knows who holds locks.
             self.step_down();
@@ -653,9 +666,9 @@ impl Locks {
     }
 
     fn leave_deadline(&self) -> Time {
-        let Some(until) = self.leaving else { return Time::MAX };
-        let chosen = until - SECOND + TOGETHER;
+        let Some(until) = self.leave_by else { return Time::MAX };
+        let chosen = until - SECOND + SUCCESSOR_DELAY;
         let next = if self.now < chosen { chosen } else { until };
-        next.min(self.handover.as_ref().map_or(until, |h| h.next))
+        next.min(self.handover.as_ref().map_or(until, |h| h.retry_at))
     }
 }

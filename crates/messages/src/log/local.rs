@@ -5,25 +5,25 @@ use std::sync::Arc;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
+use super::Retained;
 use crate::chunk::{Chunk, Open, Seal};
 use crate::context::{CONTEXT_TOPIC, is_sendable};
-use crate::kept::Kept;
 
 /// Length of text, in bytes, from which on a chunk is closed before the end of the turn.
 const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
-pub struct OwnLog {
+pub struct LocalLog {
     /// Number of the next message.
     next: u64,
     /// The chunk that is being written.
     open: Open,
-    pub kept: Kept,
+    pub retained: Retained,
     /// Bytes of all kept chunks.
     pub bytes: usize,
 }
 
-impl OwnLog {
+impl LocalLog {
     /// Adds a message, after its trace context unless that is empty (`O3`). Returns its number, and whether its chunk is full.
     pub fn add(&mut self, name: &str, topic: &str, payload: &[u8], context: &[u8]) -> (u64, bool) {
         if is_sendable(context) {
@@ -46,33 +46,33 @@ impl OwnLog {
     ) -> Option<Arc<Chunk>> {
         let chunk = self.open.close(me, self.next, now, seal)?;
         self.bytes += chunk.sealed.len();
-        self.kept.put(Arc::clone(&chunk));
-        while self.bytes > bytes_max && self.kept.len() > 1 {
+        self.retained.put(Arc::clone(&chunk));
+        while self.bytes > bytes_max && self.retained.len() > 1 {
             self.drop_oldest();
         }
         Some(chunk)
     }
 
     fn drop_oldest(&mut self) {
-        let first = self.kept.iter().next().map(|chunk| chunk.name.first);
-        self.bytes -= first.map_or(0, |first| self.kept.drop(first));
+        let first = self.retained.iter().next().map(|chunk| chunk.name.first);
+        self.bytes -= first.map_or(0, |first| self.retained.drop(first));
     }
 
     /// Drops chunks written before `since`.
     pub fn expire(&mut self, since: Mono) {
-        while self.oldest().is_some_and(|made| made < since) {
+        while self.oldest().is_some_and(|created_at| created_at < since) {
             self.drop_oldest();
         }
     }
 
     /// When the oldest kept chunk was written.
     pub fn oldest(&self) -> Option<Mono> {
-        self.kept.iter().next().map(|chunk| chunk.made)
+        self.retained.iter().next().map(|chunk| chunk.created_at)
     }
 
     /// When the newest kept chunk was written.
     pub fn newest(&self) -> Option<Mono> {
-        self.kept.iter().next_back().map(|chunk| chunk.made)
+        self.retained.iter().next_back().map(|chunk| chunk.created_at)
     }
 
     /// The number after the last message of the newest chunk.
@@ -82,13 +82,13 @@ impl OwnLog {
 
     /// Whether others may lack something: a chunk is kept, or being written.
     pub fn has_any(&self) -> bool {
-        self.open.count > 0 || !self.kept.is_empty()
+        self.open.count > 0 || !self.retained.is_empty()
     }
 
     /// Begins a new log. What is written but not closed yet becomes its first chunk. Returns the end of the old one, and what was kept.
-    pub fn renew(&mut self) -> (u64, Kept) {
+    pub fn renew(&mut self) -> (u64, Retained) {
         let end = self.end();
         (self.next, self.bytes) = (u64::from(self.open.count), 0);
-        (end, std::mem::take(&mut self.kept))
+        (end, std::mem::take(&mut self.retained))
     }
 }

@@ -7,128 +7,130 @@ use hearsay_base::MemberId;
 
 use super::{ANNOUNCED_MAX, Locks};
 use crate::message::{Body, LockMessage};
-use crate::runs::Former;
+use crate::runs::SavedVotes;
 use crate::types::*;
 
 /// Time between two messages about earlier runs, while the others need them.
-const TELL_EVERY: Time = 2 * SECOND;
+const REPORT_INTERVAL: Time = 2 * SECOND;
 
 impl Locks {
     /// From now on this member saves how it votes, by [`Locks::unsaved_votes`], before others learn of it.
     pub fn persist_votes(&mut self) {
-        self.former.keeps = true;
+        self.saved_votes.has_disk = true;
         // Others may make it a voter without its hearing of that, and then need to know that it has accepted nothing.
         let vote = LastVote { id: self.id, group: 0, number: 0, accepted: false };
-        self.former.note(SavedVote { vote, terms: None });
+        self.saved_votes.record(SavedVote { vote, terms: None });
     }
 
     /// An earlier run in the folder of this one, which has therefore ended. They may come in any order.
     pub fn restore_vote(&mut self, mut saved: SavedVote) {
         saved.terms.take_if(|_| self.config.lacks(LockRule::SavedTerms));
         if saved.vote.id != self.id {
-            self.former.add(saved);
+            self.saved_votes.add(saved);
         }
     }
 
     /// All votes are restored. `last` is the run before this one, or the one that ran in the folder of which this is a copy.
     pub fn end_restore(&mut self, last: MemberId) {
-        self.former.trim(last);
+        self.saved_votes.trim(last);
     }
 
     /// Whether rows wait to be saved, and how many changes were made so far.
     pub fn unsaved_votes(&self) -> (bool, u64) {
-        (self.former.keeps && !self.former.unsaved.is_empty(), self.former.noted)
+        (self.saved_votes.has_disk && !self.saved_votes.unsaved.is_empty(), self.saved_votes.changes_made)
     }
 
     /// The rows that have changed since the last call.
     pub fn take_unsaved_votes(&mut self) -> Vec<VoteRow> {
-        std::mem::take(&mut self.former.unsaved)
+        std::mem::take(&mut self.saved_votes.unsaved)
     }
 
-    /// The first `noted` changes are on the disk, so answers that waited for them are sent.
-    pub fn handle_saved(&mut self, noted: u64) {
-        self.former.saved = self.former.saved.max(noted);
-        while self.former.held.front().is_some_and(|(change, ..)| *change <= noted)
-            && let Some((_, to, message)) = self.former.held.pop_front()
+    /// The first `changes` changes are on the disk, so answers that waited for them are sent.
+    pub fn handle_saved(&mut self, changes: u64) {
+        self.saved_votes.changes_saved = self.saved_votes.changes_saved.max(changes);
+        while self.saved_votes.deferred.front().is_some_and(|(change, ..)| *change <= changes)
+            && let Some((_, to, message)) = self.saved_votes.deferred.pop_front()
         {
-            let queue = if to == self.id { &mut self.inbox } else { &mut self.out };
+            let queue = if to == self.id { &mut self.inbox } else { &mut self.outbox };
             queue.push_back((to, message));
         }
     }
 
     /// Saves the term in which this member votes, and the proposal that it has accepted.
-    pub(super) fn note_vote(&mut self) {
-        let Some(term) = self.term.as_ref().filter(|_| self.former.keeps) else { return };
+    pub(super) fn save_vote(&mut self) {
+        let Some(term) = self.term.as_ref().filter(|_| self.saved_votes.has_disk) else { return };
         let accepted = self.vote.accepted.clone();
         let vote =
             LastVote { id: self.id, group: term.group, number: term.number, accepted: accepted.is_some() };
-        self.former.note(SavedVote { vote, terms: Some(VotedTerms { current: term.clone(), accepted }) });
+        self.saved_votes
+            .record(SavedVote { vote, terms: Some(VotedTerms { current: term.clone(), accepted }) });
     }
 
     /// Says that this member has accepted a term, once its disk says so too.
-    pub(super) fn post_accepted(&mut self, to: MemberId, ballot: Ballot) {
+    pub(super) fn send_accepted(&mut self, to: MemberId, ballot: Ballot) {
         let body = Body::Accepted { ballot };
-        if !self.former.keeps
-            || self.former.saved >= self.former.required
+        if !self.saved_votes.has_disk
+            || self.saved_votes.changes_saved >= self.saved_votes.changes_required
             || self.config.lacks(LockRule::SaveFirst)
         {
-            return self.post(to, body);
+            return self.send(to, body);
         }
         let Some((group, term)) = self.term.as_ref().map(|t| (t.group, t.number)) else { return };
         let message = LockMessage { group, term, body };
-        if !self.former.held.iter().any(|(_, other, held)| *other == to && *held == message) {
-            self.former.held.push_back((self.former.required, to, message));
+        if !self.saved_votes.deferred.iter().any(|(_, other, held)| *other == to && *held == message) {
+            self.saved_votes.deferred.push_back((self.saved_votes.changes_required, to, message));
         }
     }
 
     /// Takes over the votes of `before`, this member under its former id.
-    pub(super) fn keep_former(&mut self, mut before: Former) {
-        before.held.clear();
+    pub(super) fn inherit_saved_votes(&mut self, mut before: SavedVotes) {
+        before.deferred.clear();
         if let Some(saved) = before.mine.take() {
             let id = saved.vote.id;
             before.add(saved);
             before.trim(id);
         }
-        self.former = before;
-        if self.former.keeps {
+        self.saved_votes = before;
+        if self.saved_votes.has_disk {
             self.persist_votes();
         }
     }
 
     /// Whether the live voters of this term are too few to decide.
     fn lacks_quorum(&self, term: &Term) -> bool {
-        !term.decides(&BTreeSet::new(), |id| self.lives(id))
+        !term.decides(&BTreeSet::new(), |id| self.is_alive(id))
     }
 
     /// Whether this voter needs to know how voters that have ended voted last.
     pub(super) fn lacks_voters(&self) -> bool {
-        self.votes() && self.term.as_ref().is_some_and(|term| self.lacks_quorum(term))
+        self.is_voter() && self.term.as_ref().is_some_and(|term| self.lacks_quorum(term))
     }
 
     /// Earlier runs that the voters of this term need to hear of: those among them and, without a quorum, any that may have been proposed
     /// as a voter of the next term.
     fn needed_runs<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = &'a SavedVote> {
-        let can_revive = || self.lacks_quorum(term) && term.voters.iter().any(|id| self.lives(*id));
+        let can_revive = || self.lacks_quorum(term) && term.voters.iter().any(|id| self.is_alive(*id));
         let is_needed = move |run: &&SavedVote| {
             term.voters.contains(&run.vote.id) || run.vote.is_silent_after(term) && can_revive()
         };
-        self.former.runs.iter().filter(is_needed)
+        self.saved_votes.runs.iter().filter(is_needed)
     }
 
     /// Adopts and announces a later term that an earlier run saved, because no running member may know that term any more.
     fn recall_term(&mut self) {
-        let Some(saved) = self.term.as_ref().and_then(|term| self.former.term_after(term)).cloned() else {
+        let Some(saved) = self.term.as_ref().and_then(|term| self.saved_votes.term_after(term)).cloned()
+        else {
             return;
         };
-        self.learn(self.id, saved.group, saved.clone(), None);
+        self.learn_term(self.id, saved.group, saved.clone(), None);
         if self.term == Some(saved) {
             self.announce();
         }
     }
 
     /// Tells those who need it that voters of their term were earlier runs of this member, or asks others for that.
-    pub(super) fn former_tend(&mut self) {
-        if self.now < self.former.told {
+    pub(super) fn tick_saved_votes(&mut self) {
+        if self.now < self.saved_votes.next_report_at {
             return;
         }
         self.recall_term();
@@ -142,10 +144,10 @@ impl Locks {
         if reports.is_empty() && !lacks_voters {
             return;
         }
-        let voters = term.voters.iter().copied().filter(|id| *id != self.id && self.lives(*id));
+        let voters = term.voters.iter().copied().filter(|id| *id != self.id && self.is_alive(*id));
         let voters: Vec<MemberId> = voters.collect();
-        self.former.told = self.now + TELL_EVERY;
-        let mut others = self.living();
+        self.saved_votes.next_report_at = self.now + REPORT_INTERVAL;
+        let mut others = self.live_peers();
         if others.len() > ANNOUNCED_MAX {
             let first = self.rng.below(others.len());
             others.rotate_left(first);
@@ -153,41 +155,41 @@ impl Locks {
         }
         if lacks_voters {
             // A member that has the folder of a voter learns so that it is needed.
-            self.post_all(others.clone(), &Body::Known);
+            self.send_all(others.clone(), &Body::Known);
         }
         // If no voter is left, all others must learn that.
-        let told = if voters.is_empty() { others } else { voters.clone() };
+        let targets = if voters.is_empty() { others } else { voters.clone() };
         for (vote, accepted) in reports {
             if let Some(accepted) = accepted {
                 self.handle_saved_proposal(vote.id, accepted.clone());
                 // An exited voter accepts nothing more, so its directory is as good as its promise. Older releases ignore this message.
                 let (ballot, accepted) = (Ballot(0, vote.id), Some(accepted));
-                self.post_all(
+                self.send_all(
                     voters.clone(),
                     &Body::Promise { ballot, accepted, holders: None, forgot: false },
                 );
             }
             self.handle_former(vote);
-            self.post_all(told.clone(), &Body::Former(vote));
+            self.send_all(targets.clone(), &Body::Former(vote));
         }
     }
 
-    pub(super) fn former_deadline(&self) -> Time {
+    pub(super) fn saved_votes_deadline(&self) -> Time {
         if !self.inbox.is_empty() {
             return self.now;
         }
         let is_needed = self.term.as_ref().is_some_and(|term| self.needed_runs(term).next().is_some());
-        if is_needed || self.lacks_voters() { self.former.told } else { Time::MAX }
+        if is_needed || self.lacks_voters() { self.saved_votes.next_report_at } else { Time::MAX }
     }
 
     /// A member has the folder of another one, which has therefore ended (`L14`).
     pub(super) fn handle_former(&mut self, vote: LastVote) {
         let is_needed =
             |term: &Term| term.voters.contains(&vote.id) || self.vote.heirs(term).contains(&vote.id);
-        if !self.term.as_ref().is_some_and(is_needed) || self.lives(vote.id) {
+        if !self.term.as_ref().is_some_and(is_needed) || self.is_alive(vote.id) {
             return;
         }
-        self.note_peer(vote.id, Presence::Ended);
+        self.record_peer(vote.id, Presence::Ended);
         if let Some(peer) = self.peers.get_mut(&vote.id) {
             peer.last_vote = Some(vote);
         }
@@ -198,7 +200,7 @@ impl Locks {
         let follows = |term: &Term| {
             term.voters.contains(&voter) && next.group == term.group && next.number > term.number
         };
-        if self.votes()
+        if self.is_voter()
             && self.term.as_ref().is_some_and(follows)
             && self.vote.saved.insert(voter, (ballot, next)).is_none()
         {
@@ -217,6 +219,6 @@ impl Locks {
         let has_reported = |id: &MemberId| {
             self.has_ended(*id) && self.peers.get(id).and_then(|peer| peer.last_vote).is_some_and(is_reported)
         };
-        term.voters.iter().all(|id| self.lives(*id) || has_reported(id))
+        term.voters.iter().all(|id| self.is_alive(*id) || has_reported(id))
     }
 }

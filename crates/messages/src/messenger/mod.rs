@@ -23,39 +23,37 @@ use hearsay_proto::metrics::LogMetrics;
 use hearsay_proto::output::Event;
 
 use crate::chunk::Seal;
-use crate::exchange::{Exchange, Waiting};
-use crate::farewell::Farewell;
+use crate::delivery_acks::{DeliveryAcks, WAITS_MAX};
+use crate::drain::Drain;
+use crate::exchange::{DeferredEvent, Exchange};
 use crate::frames::DatagramMessage;
 use crate::host::{Delivery, MessengerAction, Sink};
 use crate::incoming::Incoming;
 use crate::interest::Block;
 use crate::link::Link;
-use crate::news::News;
-use crate::others::{Log, OtherLogs};
-use crate::own::OwnLog;
-use crate::reached::{Reached, WAITS_MAX};
+use crate::log::{Announcer, LocalLog, RemoteLog, RemoteLogs};
 use crate::ring::Ring;
 use crate::settings::Settings;
 use crate::subscriptions::{QUERIES, Subscriptions};
 
 /// Period of [`Messenger::tick`] while something is under way, and while somebody waits for an answer.
-const TICK: Duration = Duration::from_millis(100);
-const TICK_SHORT: Duration = Duration::from_millis(20);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
+const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(20);
 /// Time that a living sender has to bring a message itself which other members already hold.
-const BRING: Duration = Duration::from_secs(1);
+const SENDER_GRACE_DELAY: Duration = Duration::from_secs(1);
 
 /// All messages of one member: its own log, those of others, and the exchange with single members.
 pub struct Messenger {
     settings: Settings,
     me: MemberId,
     name: Arc<str>,
-    born: Mono,
+    started_at: Mono,
     /// Whether this member's log has ended.
     closed: bool,
     rng: Rng,
     ring: Ring,
-    own: OwnLog,
-    others: OtherLogs,
+    local: LocalLog,
+    remote: RemoteLogs,
     /// The members that left last, of whose logs nothing was known then. A responder there may still broadcast.
     left: VecDeque<MemberId>,
     /// The streams to other members, and theirs to this one. `streams`: number of the newest.
@@ -72,15 +70,15 @@ pub struct Messenger {
     block: Block,
     /// When members are told what was skipped for them.
     skipped_at: Mono,
-    news: News,
-    reached: Reached,
-    farewell: Option<Farewell>,
+    announcer: Announcer,
+    delivery_acks: DeliveryAcks,
+    drain: Option<Drain>,
     exchange: Exchange,
     for_engine: Vec<ToEngine>,
     /// What the user is told of requests by the next [`Messenger::tick`].
-    to_tell: Vec<Waiting>,
+    deferred_events: Vec<DeferredEvent>,
     actions: VecDeque<MessengerAction>,
-    planned: Mono,
+    next_tick_at: Mono,
     /// Whether [`Messenger::tick`] is due at once.
     urgent: bool,
     metrics: LogMetrics,
@@ -93,11 +91,11 @@ impl Messenger {
         let mut messenger = Messenger {
             settings,
             me,
-            born: now,
+            started_at: now,
             closed: false,
             ring: Ring::new(me, settings.fanout),
-            own: OwnLog::default(),
-            others: OtherLogs::default(),
+            local: LocalLog::default(),
+            remote: RemoteLogs::default(),
             left: VecDeque::new(),
             links: BTreeMap::new(),
             incoming: BTreeMap::new(),
@@ -110,14 +108,14 @@ impl Messenger {
             topics: Subscriptions::default(),
             block: Block::default(),
             skipped_at: Mono::FAR,
-            news: News::new(now),
-            reached: Reached::default(),
-            farewell: None,
+            announcer: Announcer::new(now),
+            delivery_acks: DeliveryAcks::default(),
+            drain: None,
             exchange: Exchange::new(settings, me, Arc::clone(&name), rng.clone()),
             for_engine: Vec::new(),
-            to_tell: Vec::new(),
+            deferred_events: Vec::new(),
             actions: VecDeque::new(),
-            planned: Mono::FAR,
+            next_tick_at: Mono::FAR,
             urgent: false,
             metrics: LogMetrics::default(),
             name,
@@ -146,34 +144,38 @@ impl Messenger {
         self.exchange.set_view(&view);
         let Some(turnover) = self.ring.set(view.peers) else { return };
         for id in turnover.gone {
-            self.lose_member(now, id);
+            self.handle_member_gone(now, id);
         }
         if turnover.has_moved {
             self.block.renew(now);
             if turnover.turns_direct {
                 self.links.values_mut().for_each(Link::forget_base);
             }
-            self.ring.others().collect::<Vec<_>>().into_iter().for_each(|id| self.fill(id, None));
+            self.ring.others().collect::<Vec<_>>().into_iter().for_each(|id| self.backfill(id, None));
         }
         for peer in turnover.came {
             self.exchange.leaving.forget(peer.id);
-            self.others.ask_anew(now, peer.id);
-            self.greet(now, peer.id, Duration::from_millis(view.now.wall.0.saturating_sub(peer.started.0)));
+            self.remote.retry_gaps(now, peer.id);
+            self.catch_up_member(
+                now,
+                peer.id,
+                Duration::from_millis(view.now.wall.0.saturating_sub(peer.started.0)),
+            );
         }
-        self.note_backlog();
+        self.update_backlog();
     }
 
     /// A member has died or left.
-    fn lose_member(&mut self, now: Mono, id: MemberId) {
-        self.reached.gone(id);
+    fn handle_member_gone(&mut self, now: Mono, id: MemberId) {
+        self.delivery_acks.gone(id);
         // What waited for a stream to it has never left.
         let unsent = self.links.get(&id).into_iter().flat_map(|link| link.queue.requests()).collect();
-        self.exchange.asked.unsent(&mut self.exchange.common, unsent);
+        self.exchange.outbound.fail_unsent(&mut self.exchange.common, unsent);
         // The engine says so too, but perhaps just before the last message was sent.
-        self.exchange.gone(now, id, true);
-        if self.others.get(id).is_some_and(Log::is_kept) {
+        self.exchange.handle_member_gone(now, id, true);
+        if self.remote.get(id).is_some_and(RemoteLog::has_chunks) {
             // The member that is gone sends its log to nobody any more, so this one tells others of it.
-            self.news.grew(id);
+            self.announcer.grew(id);
         }
         self.miss_rest(now, id);
         if let Some(stream) = self.links.remove(&id).and_then(|link| link.live_stream()) {
@@ -184,10 +186,10 @@ impl Messenger {
     /// Begins a new run under a new id, with new numbers. What the old run said is kept like the log of another sender.
     fn renew(&mut self, now: Mono, me: MemberId) {
         let old = std::mem::replace(&mut self.me, me);
-        let (end, kept) = self.own.renew();
+        let (end, retained) = self.local.renew();
         if end > 0 {
-            self.others.adopt(now, old, end, kept, self.settings.log_bytes_max);
-            self.news.grew(old);
+            self.remote.adopt(now, old, end, retained, self.settings.log_bytes_max);
+            self.announcer.grew(old);
         }
         for (to, link) in std::mem::take(&mut self.links) {
             self.actions.push_back(MessengerAction::Close { to, stream: link.stream });
@@ -202,16 +204,16 @@ impl Messenger {
 
     /// When [`Messenger::tick`] is due.
     pub fn deadline(&self) -> Mono {
-        self.planned
+        self.next_tick_at
     }
 
     /// Whether [`Messenger::tick`] is due sooner than [`Messenger::deadline`] said, or has something for the host to do.
     pub fn needs_tick(&self, now: Mono) -> bool {
         self.is_urgent()
-            || !self.to_tell.is_empty()
+            || !self.deferred_events.is_empty()
             || self.topics.has_queries()
-            || self.exchange.deadline() < self.planned
-            || (self.planned > now + TICK && self.is_busy())
+            || self.exchange.deadline() < self.next_tick_at
+            || (self.next_tick_at > now + TICK_INTERVAL && self.is_busy())
     }
 
     /// Whether [`Messenger::tick`] is due now, which [`Messenger::next_frame`] can cause.
@@ -222,62 +224,63 @@ impl Messenger {
     /// Whether anything is under way for which [`Messenger::tick`] must be called at short intervals.
     fn is_busy(&self) -> bool {
         let end = self.direct_end();
-        !self.reached.is_empty()
-            || !self.news.is_empty()
+        !self.delivery_acks.is_empty()
+            || !self.announcer.is_empty()
             || self.throttled
             || self.links.values().any(|link| link.is_busy(end))
-            || self.others.has_gaps()
-            || self.incoming.values().any(|incoming| incoming.is_pending() || incoming.can_name())
+            || self.remote.has_gaps()
+            || self.incoming.values().any(|incoming| incoming.is_pending() || incoming.can_send_topics())
     }
 
     /// Does what is due, and returns what the host must do. Gaps are given up here, so messages may be delivered.
     pub fn tick(&mut self, now: Mono, seal: &dyn Seal, sink: &mut dyn Sink) -> Vec<MessengerAction> {
-        self.look_after_farewell(now, seal);
+        self.tick_drain(now, seal);
         self.urgent = false;
         let retention = u64::try_from(self.settings.retention.as_nanos()).unwrap_or(u64::MAX);
         let since = Mono(now.0.saturating_sub(retention));
-        self.others.expire(since);
-        self.own.expire(since);
+        self.remote.expire(since);
+        self.local.expire(since);
         self.read_stuck_again(now);
-        self.name_topics();
-        self.look_after_block(now);
-        self.look_after_links(now);
-        self.tell_skipped(now);
-        self.look_after_gaps(now);
-        self.greet_again(now);
-        self.tell_others(now);
-        self.look_after_reached(now);
-        self.planned = self.next_turn(now);
+        self.send_remaining_topics();
+        self.tick_block(now);
+        self.tick_links(now);
+        self.tick_skipped(now);
+        self.tick_gaps(now);
+        self.tick_catch_ups(now);
+        self.tick_announcements(now);
+        self.tick_delivery_acks(now);
+        self.next_tick_at = self.next_tick(now);
         self.report_lost(now);
         self.skip_gaps(&mut Delivery { now, seal, sink });
-        self.look_after_exchange(now, sink);
-        self.planned = self.planned.min(self.exchange.deadline());
+        self.tick_exchange(now, sink);
+        self.next_tick_at = self.next_tick_at.min(self.exchange.deadline());
         self.actions.drain(..).collect()
     }
 
     /// When the next turn is due, but for the exchange.
-    fn next_turn(&self, now: Mono) -> Mono {
-        if !self.reached.is_empty() || self.throttled {
-            return now + TICK_SHORT;
+    fn next_tick(&self, now: Mono) -> Mono {
+        if !self.delivery_acks.is_empty() || self.throttled {
+            return now + SHORT_TICK_INTERVAL;
         }
         if self.is_busy() {
-            return now + TICK;
+            return now + TICK_INTERVAL;
         }
-        let oldest = self.own.oldest().into_iter().chain(self.others.oldest()).min();
-        let retained = oldest.map(|made| (made + self.settings.retention).min(self.news.remind_at));
+        let oldest = self.local.oldest().into_iter().chain(self.remote.oldest()).min();
+        let retained =
+            oldest.map(|created_at| (created_at + self.settings.retention).min(self.announcer.remind_at));
         let idle = self.links.values().filter_map(Link::idle_at);
-        idle.chain(retained).chain(self.block.due()).min().map_or(Mono::FAR, |at| at.max(now + TICK))
+        idle.chain(retained).chain(self.block.due()).min().map_or(Mono::FAR, |at| at.max(now + TICK_INTERVAL))
     }
 
-    fn note(&mut self, to: MemberId, note: &DatagramMessage) {
+    fn send_datagram(&mut self, to: MemberId, datagram: &DatagramMessage) {
         if let Some(peer) = self.ring.get(to) {
             self.metrics.notes_sent += 1;
-            self.actions.push_back(MessengerAction::Send { to: peer.address, message: note.encode() });
+            self.actions.push_back(MessengerAction::Send { to: peer.address, message: datagram.encode() });
         }
     }
 
     /// Messages that others have sent are lost.
-    fn lose(&mut self, dropped: u64) {
+    fn report_lagged(&mut self, dropped: u64) {
         if dropped > 0 {
             self.metrics.lost = self.metrics.lost.saturating_add(dropped);
             self.actions.push_back(MessengerAction::Emit(Event::BroadcastsLagged { dropped }));
@@ -287,27 +290,27 @@ impl Messenger {
     /// Waits until all living members hold the message with this number of this member's log. [`Event::Confirmed`] with the returned
     /// number follows, at the latest after `timeout`. `None`: there are too many waits.
     pub fn wait_for_delivery(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
-        if self.reached.len() >= WAITS_MAX {
+        if self.delivery_acks.len() >= WAITS_MAX {
             return None;
         }
-        let wait = self.reached.wait(number, self.ring.others().collect(), now + timeout);
+        let wait = self.delivery_acks.wait(number, self.ring.others().collect(), now + timeout);
         self.mark();
-        self.hurry_skipped();
-        self.planned = Mono::FAR;
+        self.flush_skipped();
+        self.next_tick_at = Mono::FAR;
         Some(wait)
     }
 
     /// Ends a wait of [`Messenger::wait_for_delivery`] without an event.
     pub fn cancel_delivery_wait(&mut self, wait: u64) {
-        self.reached.cancel(wait);
+        self.delivery_acks.cancel(wait);
     }
 
     /// Asks how far others hold this member's log, and ends waits.
-    fn look_after_reached(&mut self, now: Mono) {
-        for id in self.reached.asks(now) {
-            self.note(id, &DatagramMessage::AskHeld);
+    fn tick_delivery_acks(&mut self, now: Mono) {
+        for id in self.delivery_acks.due_polls(now) {
+            self.send_datagram(id, &DatagramMessage::AskHeld);
         }
-        for (waiter, count, of) in self.reached.ended(now) {
+        for (waiter, count, of) in self.delivery_acks.ended(now) {
             self.actions.push_back(MessengerAction::Emit(Event::Confirmed {
                 waiter,
                 count,
@@ -322,7 +325,7 @@ impl Messenger {
         LogMetrics {
             streams_open: self.links.values().filter(|link| link.is_open()).count() as i64,
             bytes_waiting: self.links.values().map(|link| link.queue.bytes).max().unwrap_or(0) as i64,
-            bytes_kept: (self.own.bytes + self.others.bytes) as i64,
+            bytes_kept: (self.local.bytes + self.remote.bytes) as i64,
             ..self.metrics
         }
     }

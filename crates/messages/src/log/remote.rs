@@ -7,8 +7,8 @@ use std::time::Duration;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
+use super::Retained;
 use crate::chunk::{Chunk, ChunkName};
-use crate::kept::Kept;
 use crate::ring::Ring;
 
 /// Most senders remembered; beyond it the one heard longest ago is forgotten.
@@ -16,73 +16,73 @@ const SENDERS_MAX: usize = 16_384;
 /// Most bytes of chunks that wait for earlier ones, of all senders together; beyond it a sender's gap is skipped at once.
 const EARLY_BYTES_MAX: usize = 32 << 20;
 /// Time until a first member is asked for missing messages, and time until the next one is asked.
-const ASK: Duration = Duration::from_millis(20);
-pub const ASK_AGAIN: Duration = Duration::from_millis(300);
+const REPAIR_DELAY: Duration = Duration::from_millis(20);
+pub const REPAIR_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Time after which missing messages are skipped, if enough other members have said that they lack them too.
-const GAP: Duration = Duration::from_secs(5);
+const GAP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of members that must have said that they lack the missing messages too before these are skipped.
 const REFUSALS: usize = 8;
 
 /// Missing messages of one sender: later chunks have come, or another member holds more.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
-    ask_at: Mono,
+    request_at: Mono,
     skip_at: Mono,
     /// A member that probably holds the missing messages.
     holder: MemberId,
     /// How often other members were asked, and how often one answered that it lacks the messages too.
-    asked: usize,
+    requests: usize,
     refused: usize,
     /// Whether the sender itself has answered that it lacks them.
     denied: bool,
     /// When something of the log came last, and since when the log has had gaps.
-    since: Mono,
-    begun: Mono,
+    progress_at: Mono,
+    opened_at: Mono,
 }
 
 impl Gap {
     fn new(now: Mono, wait: Duration, holder: MemberId) -> Gap {
         Gap {
-            ask_at: now + wait,
-            skip_at: now + GAP,
+            request_at: now + wait,
+            skip_at: now + GAP_TIMEOUT,
             holder,
-            asked: 0,
+            requests: 0,
             refused: 0,
             denied: false,
-            since: now,
-            begun: now,
+            progress_at: now,
+            opened_at: now,
         }
     }
 
     /// The member to ask next: first the keepers of the sender's log, then one known to have more, the sender itself, and any other.
     /// `begins`: the question is where the log begins. The sender knows that best, so it is asked first if it serves all members itself.
-    fn whom_to_ask(&self, sender: MemberId, ring: &Ring, begins: bool) -> Option<MemberId> {
+    fn next_source(&self, sender: MemberId, ring: &Ring, begins: bool) -> Option<MemberId> {
         let first = (begins && ring.is_direct()).then_some(sender).into_iter();
         let mut known =
-            first.chain(ring.keepers(sender)).chain([self.holder, sender]).filter(|id| ring.has(*id));
+            first.chain(ring.backups(sender)).chain([self.holder, sender]).filter(|id| ring.has(*id));
         // The other members are asked in turn.
-        let anybody = (self.since.0 as usize).wrapping_add(self.asked) % ring.others().len().max(1);
-        known.nth(self.asked - 1).or_else(|| ring.others().nth(anybody))
+        let anybody = (self.progress_at.0 as usize).wrapping_add(self.requests) % ring.others().len().max(1);
+        known.nth(self.requests - 1).or_else(|| ring.others().nth(anybody))
     }
 }
 
-/// Key of a kept chunk in `OtherLogs::order`.
-fn place(chunk: &Chunk) -> (Mono, MemberId, u64) {
-    (chunk.made, chunk.name.sender, chunk.name.first)
+/// Key of a kept chunk in `RemoteLogs::order`.
+fn order_key(chunk: &Chunk) -> (Mono, MemberId, u64) {
+    (chunk.created_at, chunk.name.sender, chunk.name.first)
 }
 
 /// What this member has of one sender's log.
 #[derive(Default)]
-pub struct Log {
+pub struct RemoteLog {
     /// Number of the next message to deliver. `None`: nothing of this sender is known, and other members are asked where to begin.
     pub next: Option<u64>,
     /// Whether the log is known from its first message on.
     pub whole: bool,
-    pub kept: Kept,
+    pub retained: Retained,
     /// Chunks that came before earlier ones, by first number, each with its base (see `ChunkHead`).
     early: BTreeMap<u64, (u64, Arc<Chunk>)>,
     /// Number up to which some other member holds the log.
-    told: u64,
+    advertised_end: u64,
     /// Number up to which others have said that they hold the log, while the sender's stream was bringing it. It counts only when that stream
     /// ends, because a slow reader would otherwise ask them all the time.
     pub overheard: u64,
@@ -95,7 +95,7 @@ pub struct Log {
     /// How far the log goes, if the sender has said that after its leave, while nothing else of it was known.
     last: u64,
     /// When something of the log came last.
-    pub heard: Mono,
+    pub received_at: Mono,
     /// While the log is read again for new topics: `read` is the number up to which it was read before, and `again` has the number from
     /// which each of these topics is wanted.
     read: u64,
@@ -104,16 +104,16 @@ pub struct Log {
     ahead: BTreeMap<u32, u64>,
 }
 
-impl Log {
+impl RemoteLog {
     /// All chunks, the early ones last.
     pub fn chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {
-        self.kept.iter().chain(self.early.values().map(|(_, chunk)| chunk))
+        self.retained.iter().chain(self.early.values().map(|(_, chunk)| chunk))
     }
 
     /// Something that begins at `first` has come. The first message of each log has number 0, so this member has the log from its beginning on
     /// if it begins there. Returns the next number to deliver.
-    pub fn hear(&mut self, now: Mono, first: u64) -> Option<u64> {
-        self.heard = now;
+    pub fn record_received(&mut self, now: Mono, first: u64) -> Option<u64> {
+        self.received_at = now;
         if self.next.is_none() && first == 0 {
             (self.next, self.whole) = (Some(0), true);
         }
@@ -122,16 +122,16 @@ impl Log {
 
     /// Whether the log was heard within this time.
     pub fn is_recent(&self, now: Mono, time: Duration) -> bool {
-        self.heard + time > now
+        self.received_at + time > now
     }
 
     /// Another member holds the log up to this number.
-    pub fn tell(&mut self, until: u64) {
-        self.told = self.told.max(until);
+    pub fn record_advertised(&mut self, until: u64) {
+        self.advertised_end = self.advertised_end.max(until);
     }
 
     /// Messages before this number are delivered, not for this member, or lost.
-    pub fn go_to(&mut self, next: u64) {
+    pub fn advance_to(&mut self, next: u64) {
         self.next = self.next.max(Some(next));
     }
 
@@ -146,8 +146,8 @@ impl Log {
     }
 
     /// Whether this member holds chunks that others may lack.
-    pub fn is_kept(&self) -> bool {
-        !self.kept.is_empty() || !self.early.is_empty()
+    pub fn has_chunks(&self) -> bool {
+        !self.retained.is_empty() || !self.early.is_empty()
     }
 
     /// Whether a chunk from before this number waits for earlier ones.
@@ -164,7 +164,7 @@ impl Log {
     /// How many messages others hold that this member does not, as far as it knows where the log begins.
     pub fn missing(&self) -> u64 {
         let early = self.early.values().map(|(_, chunk)| u64::from(chunk.name.count)).sum();
-        self.next.map_or(0, |next| self.told.saturating_sub(next).saturating_sub(early))
+        self.next.map_or(0, |next| self.advertised_end.saturating_sub(next).saturating_sub(early))
     }
 
     /// Notes that the sender has repeated this topic up to `until`.
@@ -187,14 +187,14 @@ impl Log {
         let begins = self.next.is_none();
         if begins {
             (self.next, self.whole) = (Some(next), next == 0);
-            self.kept.begin(next);
+            self.retained.begin(next);
         }
         begins
     }
 
     /// Whether a chunk from before the next number was skipped because it was not for this member: it is neither kept nor too old.
     pub fn lacks(&self, name: &ChunkName) -> bool {
-        !self.early.contains_key(&name.first) && self.kept.lacks(name.first)
+        !self.early.contains_key(&name.first) && self.retained.lacks(name.first)
     }
 
     /// Another member has asked for what this one lacks too. `denied`: it is the sender itself. Everybody is asked once without delay.
@@ -203,19 +203,19 @@ impl Log {
             gap.refused += 1;
             gap.denied |= denied;
             if gap.refused <= others {
-                gap.ask_at = now;
+                gap.request_at = now;
             }
         }
     }
 
     /// The sender has left, and says only now that it has a log. All of it counts as lost unless somebody says where to begin.
-    pub fn hear_last(&mut self, end: u64) {
+    pub fn record_final_end(&mut self, end: u64) {
         (self.has_left, self.last) = (true, end);
     }
 
     /// Counts what a member that has left said last as lost, if nobody has brought it within `pause`. Returns how many messages these are.
     pub fn report(&mut self, now: Mono, pause: Duration) -> u64 {
-        if self.has_left && self.reported == 0 && self.gap.is_some_and(|gap| gap.since + pause <= now) {
+        if self.has_left && self.reported == 0 && self.gap.is_some_and(|gap| gap.progress_at + pause <= now) {
             self.reported = if self.next.is_some() { self.missing() } else { self.last };
             return self.reported;
         }
@@ -226,9 +226,9 @@ impl Log {
     /// many messages are lost of which the user was not told.
     pub fn skip(&mut self) -> u64 {
         let early = self.early.first_key_value().map(|(first, _)| *first);
-        let until = early.or(self.next.map(|next| next.max(self.told)));
+        let until = early.or(self.next.map(|next| next.max(self.advertised_end)));
         // What others hold behind the early chunks is still missing then.
-        self.told = if early.is_some() { self.told } else { 0 };
+        self.advertised_end = if early.is_some() { self.advertised_end } else { 0 };
         let Some(until) = until else { return 0 };
         let lost = self.next.map_or(0, |next| until.saturating_sub(next));
         self.next = Some(until);
@@ -245,14 +245,14 @@ impl Log {
 
     /// Whether the first early chunk is so old that nobody keeps what is missing before it.
     pub fn is_hopeless(&self, now: Mono, retention: Duration) -> bool {
-        self.early.first_key_value().is_some_and(|(_, (_, chunk))| chunk.made + retention <= now)
+        self.early.first_key_value().is_some_and(|(_, (_, chunk))| chunk.created_at + retention <= now)
     }
 }
 
 /// The logs of all other senders.
 #[derive(Default)]
-pub struct OtherLogs {
-    logs: BTreeMap<MemberId, Log>,
+pub struct RemoteLogs {
+    logs: BTreeMap<MemberId, RemoteLog>,
     /// Senders of whom something is missing.
     pub gaps: BTreeSet<MemberId>,
     /// Bytes of kept chunks.
@@ -262,12 +262,12 @@ pub struct OtherLogs {
     order: BTreeSet<(Mono, MemberId, u64)>,
 }
 
-impl OtherLogs {
-    pub fn get(&self, sender: MemberId) -> Option<&Log> {
+impl RemoteLogs {
+    pub fn get(&self, sender: MemberId) -> Option<&RemoteLog> {
         self.logs.get(&sender)
     }
 
-    pub fn get_mut(&mut self, sender: MemberId) -> Option<&mut Log> {
+    pub fn get_mut(&mut self, sender: MemberId) -> Option<&mut RemoteLog> {
         self.logs.get_mut(&sender)
     }
 
@@ -277,7 +277,7 @@ impl OtherLogs {
     }
 
     /// All logs with their senders, by id from this one on.
-    pub fn from(&self, first: MemberId) -> impl Iterator<Item = (MemberId, &Log)> {
+    pub fn from(&self, first: MemberId) -> impl Iterator<Item = (MemberId, &RemoteLog)> {
         self.logs.range(first..).chain(self.logs.range(..first)).map(|(id, log)| (*id, log))
     }
 
@@ -292,31 +292,31 @@ impl OtherLogs {
 
     /// Since when something of this sender has been missing.
     pub fn gap_since(&self, sender: MemberId) -> Option<Mono> {
-        Some(self.get(sender)?.gap?.begun)
+        Some(self.get(sender)?.gap?.opened_at)
     }
 
     /// The log of a sender, made if it is unknown.
-    pub fn log(&mut self, now: Mono, sender: MemberId) -> &mut Log {
+    pub fn log(&mut self, now: Mono, sender: MemberId) -> &mut RemoteLog {
         if self.logs.len() >= SENDERS_MAX && !self.logs.contains_key(&sender) {
-            let oldest = self.logs.iter().min_by_key(|(_, log)| log.heard).map(|(id, _)| *id);
+            let oldest = self.logs.iter().min_by_key(|(_, log)| log.received_at).map(|(id, _)| *id);
             if let Some((id, gone)) = oldest.and_then(|id| self.logs.remove_entry(&id)) {
                 self.gaps.remove(&id);
-                for chunk in gone.kept.iter() {
-                    self.order.remove(&place(chunk));
+                for chunk in gone.retained.iter() {
+                    self.order.remove(&order_key(chunk));
                 }
-                self.bytes -= gone.kept.iter().map(|chunk| chunk.sealed.len()).sum::<usize>();
+                self.bytes -= gone.retained.iter().map(|chunk| chunk.sealed.len()).sum::<usize>();
                 self.early_bytes -= gone.early.values().map(|(_, chunk)| chunk.sealed.len()).sum::<usize>();
             }
         }
-        self.logs.entry(sender).or_insert_with(|| Log { heard: now, ..Log::default() })
+        self.logs.entry(sender).or_insert_with(|| RemoteLog { received_at: now, ..RemoteLog::default() })
     }
 
     /// Takes over the whole log of a sender, which ends before `end`.
-    pub fn adopt(&mut self, now: Mono, sender: MemberId, end: u64, mut kept: Kept, bytes_max: usize) {
-        let chunks = kept.take();
+    pub fn adopt(&mut self, now: Mono, sender: MemberId, end: u64, mut retained: Retained, bytes_max: usize) {
+        let chunks = retained.take();
         let log = self.log(now, sender);
-        (log.next, log.whole, log.kept) = (Some(end), true, kept);
-        chunks.into_iter().for_each(|chunk| self.keep(chunk, bytes_max));
+        (log.next, log.whole, log.retained) = (Some(end), true, retained);
+        chunks.into_iter().for_each(|chunk| self.retain(chunk, bytes_max));
     }
 
     /// Reads a log again for these topics, each from its number on. The chunks kept of it then wait until nothing is missing before them.
@@ -336,15 +336,15 @@ impl OtherLogs {
         log.read = log.known();
         log.again.extend(topics.into_iter().filter(|(_, since)| *since < log.read));
         let Some(&since) = log.again.values().min().filter(|since| **since < next) else { return };
-        while let Some(chunk) = log.kept.pop_since(since) {
+        while let Some(chunk) = log.retained.pop_since(since) {
             self.bytes -= chunk.sealed.len();
             self.early_bytes += chunk.sealed.len();
-            self.order.remove(&place(&chunk));
+            self.order.remove(&order_key(&chunk));
             log.early.insert(chunk.name.first, (chunk.name.first, chunk));
         }
         log.next = Some(since);
         let read = log.read;
-        self.miss(now, sender, sender, read, Duration::ZERO);
+        self.record_gap(now, sender, sender, read, Duration::ZERO);
     }
 
     /// Stops reading logs again for this topic, because this member no longer subscribes to it.
@@ -356,38 +356,48 @@ impl OtherLogs {
 
     /// Notes that messages of `sender` are missing which `holder` has, perhaps all up to `until`. The first question for them follows after
     /// `wait`.
-    pub fn miss(&mut self, now: Mono, sender: MemberId, holder: MemberId, until: u64, wait: Duration) {
+    pub fn record_gap(&mut self, now: Mono, sender: MemberId, holder: MemberId, until: u64, wait: Duration) {
         if let Some(log) = self.logs.get_mut(&sender) {
-            log.tell(until);
+            log.record_advertised(until);
             if log.gap.is_none() {
-                log.gap = Some(Gap::new(now, wait.max(ASK), holder));
+                log.gap = Some(Gap::new(now, wait.max(REPAIR_DELAY), holder));
                 self.gaps.insert(sender);
             }
         }
     }
 
     /// Asks again for all missing messages, because `holder` came or came back and may have what nobody else had.
-    pub fn ask_anew(&mut self, now: Mono, holder: MemberId) {
+    pub fn retry_gaps(&mut self, now: Mono, holder: MemberId) {
         for sender in &self.gaps {
             if let Some(gap) = self.logs.get_mut(sender).and_then(|log| log.gap.as_mut()) {
-                *gap = Gap { since: gap.since, begun: gap.begun, ..Gap::new(now, ASK, holder) };
+                *gap = Gap {
+                    progress_at: gap.progress_at,
+                    opened_at: gap.opened_at,
+                    ..Gap::new(now, REPAIR_DELAY, holder)
+                };
             }
         }
     }
 
     /// Senders of whom messages are missing for which somebody is to be asked now.
-    pub fn to_ask(&self, now: Mono) -> impl Iterator<Item = MemberId> {
-        let is_due = move |id: &MemberId| self.logs.get(id)?.gap.filter(|gap| gap.ask_at <= now).map(|_| *id);
+    pub fn due_gaps(&self, now: Mono) -> impl Iterator<Item = MemberId> {
+        let is_due =
+            move |id: &MemberId| self.logs.get(id)?.gap.filter(|gap| gap.request_at <= now).map(|_| *id);
         self.gaps.iter().filter_map(is_due)
     }
 
     /// Asks for the missing messages of a sender. Returns whom, and from which number on.
-    pub fn ask(&mut self, now: Mono, sender: MemberId, ring: &Ring) -> Option<(MemberId, Option<u64>)> {
+    pub fn request_repair(
+        &mut self,
+        now: Mono,
+        sender: MemberId,
+        ring: &Ring,
+    ) -> Option<(MemberId, Option<u64>)> {
         let log = self.logs.get_mut(&sender)?;
         let gap = log.gap.as_mut()?;
-        gap.ask_at = now + ASK_AGAIN * (1 << (gap.asked / 8).min(4));
-        gap.asked += 1;
-        Some((gap.whom_to_ask(sender, ring, log.next.is_none())?, log.next))
+        gap.request_at = now + REPAIR_RETRY_DELAY * (1 << (gap.requests / 8).min(4));
+        gap.requests += 1;
+        Some((gap.next_source(sender, ring, log.next.is_none())?, log.next))
     }
 
     /// Senders of whom nothing is missing any more before an early chunk, and those whose missing messages nobody will bring. A member that
@@ -395,9 +405,10 @@ impl OtherLogs {
     /// bring what nobody here has.
     pub fn settled(&self, now: Mono, retention: Duration, ring: &Ring) -> (Vec<MemberId>, Vec<MemberId>) {
         let enough = REFUSALS.min(ring.others().len()).max(1);
-        let is_over = |id: &MemberId, log: &Log| {
+        let is_over = |id: &MemberId, log: &RemoteLog| {
             let Some(gap) = log.gap.filter(|gap| gap.skip_at <= now) else { return false };
-            let first = log.early.first_key_value().map_or(gap.since, |(_, (_, chunk))| chunk.made);
+            let first =
+                log.early.first_key_value().map_or(gap.progress_at, |(_, (_, chunk))| chunk.created_at);
             let is_old = first + retention <= now;
             // Who left last has nobody to ask.
             let is_reported = is_old && log.reported > 0;
@@ -412,11 +423,11 @@ impl OtherLogs {
     pub fn progress(&mut self, now: Mono, sender: MemberId) {
         let Some(log) = self.logs.get_mut(&sender) else { return };
         let Some(gap) = log.gap else { return };
-        if log.early.is_empty() && log.next.unwrap_or(0) >= log.told {
+        if log.early.is_empty() && log.next.unwrap_or(0) >= log.advertised_end {
             (log.gap, log.reported) = (None, 0);
             self.gaps.remove(&sender);
         } else {
-            log.gap = Some(Gap { begun: gap.begun, ..Gap::new(now, ASK_AGAIN, gap.holder) });
+            log.gap = Some(Gap { opened_at: gap.opened_at, ..Gap::new(now, REPAIR_RETRY_DELAY, gap.holder) });
         }
     }
 
@@ -430,12 +441,12 @@ impl OtherLogs {
 
     /// Keeps a chunk for whoever lacks it, if it is not kept yet; over `bytes_max` the oldest of all go. Its messages were delivered, or
     /// are not wanted here.
-    pub fn keep(&mut self, chunk: Arc<Chunk>, bytes_max: usize) {
-        let (place, bytes) = (place(&chunk), chunk.sealed.len());
+    pub fn retain(&mut self, chunk: Arc<Chunk>, bytes_max: usize) {
+        let (order_key, bytes) = (order_key(&chunk), chunk.sealed.len());
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return };
-        if let Some(is_late) = log.kept.put(chunk) {
+        if let Some(is_late) = log.retained.put(chunk) {
             self.bytes += bytes;
-            self.order.insert(place);
+            self.order.insert(order_key);
             log.late += u64::from(is_late);
         }
         while self.bytes > bytes_max && self.drop_oldest() {}
@@ -443,20 +454,20 @@ impl OtherLogs {
 
     fn drop_oldest(&mut self) -> bool {
         let Some((_, id, first)) = self.order.pop_first() else { return false };
-        self.bytes -= self.logs.get_mut(&id).map_or(0, |log| log.kept.drop(first));
+        self.bytes -= self.logs.get_mut(&id).map_or(0, |log| log.retained.drop(first));
         true
     }
 
     /// Drops chunks written before `since`.
     pub fn expire(&mut self, since: Mono) {
-        while self.oldest().is_some_and(|made| made < since) {
+        while self.oldest().is_some_and(|created_at| created_at < since) {
             self.drop_oldest();
         }
     }
 
     /// When the oldest kept chunk was written.
     pub fn oldest(&self) -> Option<Mono> {
-        self.order.first().map(|(made, ..)| *made)
+        self.order.first().map(|(created_at, ..)| *created_at)
     }
 
     /// Puts a chunk aside that came too early; true if there is no room to wait for what is missing.
@@ -467,7 +478,7 @@ impl OtherLogs {
         let known = log.early.remove(&first).map(|(_, known)| known);
         self.early_bytes -= known.as_ref().map_or(0, |known| known.sealed.len());
         // A copy that was long under way seems younger than it is, and members may send each other copies for as long as they lack something.
-        let chunk = known.filter(|known| known.made <= chunk.made).unwrap_or(chunk);
+        let chunk = known.filter(|known| known.created_at <= chunk.created_at).unwrap_or(chunk);
         self.early_bytes += chunk.sealed.len();
         log.early.insert(first, (base, chunk));
         self.early_bytes > EARLY_BYTES_MAX

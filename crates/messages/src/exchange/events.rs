@@ -34,7 +34,7 @@ pub enum Ended {
 /// What the user is told about requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExchangeEvent<'a> {
-    /// Run the responder of this topic, and call [`Messenger::answer_request`](crate::Messenger::answer_request) with the number `run`.
+    /// Run the responder of this topic, and call [`Messenger::answer_request`](crate::Messenger::answer_request) with the number `ticket`.
     Request { ticket: u64, from: &'a str, topic: &'a str, payload: &'a [u8] },
     /// The request with this number was answered, and is over.
     Answered {
@@ -53,25 +53,25 @@ pub enum ExchangeEvent<'a> {
 }
 
 /// What the user is to be told as soon as the host lets the logs do so.
-pub enum Waiting {
+pub enum DeferredEvent {
     /// What a message that came by mail means.
     Mail {
         from: Arc<str>,
         mail: Arc<[u8]>,
-        heard: Heard,
+        outcome: Outcome,
     },
-    Ended(u64, Ended),
-    Silent,
+    Failed(u64, Ended),
+    RetryDue,
 }
 
-impl Waiting {
+impl DeferredEvent {
     pub fn exchange_event(&self) -> Option<ExchangeEvent<'_>> {
         match self {
-            Waiting::Ended(number, why) => Some(ExchangeEvent::Failed { number: *number, why: *why }),
-            Waiting::Silent => Some(ExchangeEvent::RetryDue),
-            Waiting::Mail { from, mail, heard } => {
+            DeferredEvent::Failed(number, why) => Some(ExchangeEvent::Failed { number: *number, why: *why }),
+            DeferredEvent::RetryDue => Some(ExchangeEvent::RetryDue),
+            DeferredEvent::Mail { from, mail, outcome } => {
                 let mail = RequestMail::decode(mail)?;
-                heard.exchange_event(from, mail.number, mail.topic, mail.payload)
+                outcome.exchange_event(from, mail.number, mail.topic, mail.payload)
             }
         }
     }
@@ -79,10 +79,10 @@ impl Waiting {
 
 /// What a message that has come means for the user.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Heard {
+pub enum Outcome {
     Nothing,
     /// Run the responder, and answer under this number.
-    Run(u64),
+    Request(u64),
     /// A request of this member was answered.
     Answered {
         status: u8,
@@ -90,7 +90,7 @@ pub enum Heard {
     },
 }
 
-impl Heard {
+impl Outcome {
     pub fn exchange_event<'a>(
         self,
         from: &'a str,
@@ -99,9 +99,9 @@ impl Heard {
         payload: &'a [u8],
     ) -> Option<ExchangeEvent<'a>> {
         match self {
-            Heard::Nothing => None,
-            Heard::Run(run) => Some(ExchangeEvent::Request { ticket: run, from, topic, payload }),
-            Heard::Answered { status, load } => {
+            Outcome::Nothing => None,
+            Outcome::Request(ticket) => Some(ExchangeEvent::Request { ticket, from, topic, payload }),
+            Outcome::Answered { status, load } => {
                 Some(ExchangeEvent::Answered { number, status, load, payload })
             }
         }

@@ -7,19 +7,19 @@ use crate::message::Body;
 use crate::types::*;
 
 /// Time without an answer of the older group's keeper after which the younger group stays after all.
-const GIVE_WAY: Time = 3 * SECOND;
+const ABSORB_TIMEOUT: Time = 3 * SECOND;
 
 impl Keeper {
     /// The term of the group that stays, once nobody holds a lock of this one any more.
     pub fn heir(&self, now: Time) -> Option<Term> {
         let closing = self.closing.as_ref().filter(|c| c.absorbed)?;
         let held = self.locks.values().any(|l| l.holder.is_some());
-        (!held && self.collect.as_ref().is_none_or(|collect| collect.is_complete(now)))
+        (!held && self.recovery.as_ref().is_none_or(|recovery| recovery.is_complete(now)))
             .then(|| closing.rival.clone())
     }
 
     /// Begins to give way to `rival`, a group with a smaller number.
-    pub fn give_way(&mut self, now: Time, rival: Term) {
+    pub fn yield_to(&mut self, now: Time, rival: Term) {
         // First this group must have tokens above those of a group that gives way to it. The two groups meet again soon.
         if self.absorbing.is_some() {
             return;
@@ -31,33 +31,33 @@ impl Keeper {
                     closing.rival = rival;
                 }
             }
-            _ => self.closing = Some(Closing { rival, absorbed: false, since: now, asked: 0 }),
+            _ => self.closing = Some(Closing { rival, absorbed: false, since: now, sent_at: 0 }),
         }
     }
 
-    pub fn merge_tend(&mut self, context: &mut Context<'_>) {
+    pub fn tick_merge(&mut self, context: &mut Context<'_>) {
         if let Some(Absorbing { above, from }) = self.absorbing
             && self.next_token > above
         {
             self.absorbing = None;
             self.absorb(context, from, above);
         }
-        self.renew_tokens(context);
+        self.revoke_outdated(context);
         // A group whose voters have all ended cannot go on with the locks of this one.
         let is_over = |closing: &Closing| closing.rival.voters.iter().all(|v| context.has_ended(*v));
         if self.closing.as_ref().is_some_and(is_over) {
             self.closing = None;
         }
-        if self.closing.is_some() && self.is_valid(context) {
+        if self.closing.is_some() && self.has_lease(context) {
             self.close(context);
         }
     }
 
     /// Ends locks that were granted before another group gave way to this one, if somebody there has had the key with a larger token. They are
     /// granted anew, with tokens above all of that group.
-    fn renew_tokens(&mut self, context: &mut Context<'_>) {
-        if self.collect.is_none() && self.closing.is_none() {
-            let foreign = self.foreign.take();
+    fn revoke_outdated(&mut self, context: &mut Context<'_>) {
+        if self.recovery.is_none() && self.closing.is_none() {
+            let foreign = self.foreign_tokens.take();
             if let Some(largest) = foreign.values().max().copied().filter(|token| *token >= self.next_token) {
                 // The other group had no keeper any more that could have said so.
                 self.absorb(context, context.me, largest);
@@ -68,15 +68,15 @@ impl Keeper {
                 }
             }
         }
-        if self.outdated.is_empty() || context.now < self.outdated_told + 2 * context.config.retry {
+        if self.outdated.is_empty() || context.now < self.revoked_at + 2 * context.config.retry {
             return;
         }
-        self.outdated_told = context.now;
+        self.revoked_at = context.now;
         let mut outdated = std::mem::take(&mut self.outdated);
         outdated.retain(|key, (member, request)| self.holder(key).is_some_and(|h| h.is(*member, *request)));
         self.outdated = outdated;
         for (member, request) in self.outdated.values() {
-            context.say(*member, Body::Ended { request: *request });
+            context.send(*member, Body::Ended { request: *request });
         }
     }
 
@@ -84,39 +84,39 @@ impl Keeper {
     fn close(&mut self, context: &mut Context<'_>) {
         let above = self.next_token.max(context.term.base + context.config.tokens);
         let Some(closing) = &mut self.closing else { return };
-        if context.now < closing.asked + 2 * context.config.retry {
+        if context.now < closing.sent_at + 2 * context.config.retry {
             return;
         }
-        closing.asked = context.now;
+        closing.sent_at = context.now;
         if !closing.absorbed {
-            context.say(closing.rival.keeper, Body::Absorb { above });
-            if context.now >= closing.since + GIVE_WAY {
+            context.send(closing.rival.keeper, Body::Absorb { above });
+            if context.now >= closing.since + ABSORB_TIMEOUT {
                 self.closing = None;
             }
             return;
         }
         for holder in self.locks.values().filter_map(|l| l.holder.as_ref()) {
-            context.say(holder.member, Body::Ended { request: holder.request });
+            context.send(holder.member, Body::Ended { request: holder.request });
         }
     }
 
     pub fn absorb(&mut self, context: &mut Context<'_>, from: MemberId, above: u64) {
         // The group to which this one gives way knows the highest token of this one already.
-        if self.closing.is_some() || context.ends {
+        if self.closing.is_some() || context.is_ending_group {
             return;
         }
         if self.next_token > above {
-            context.say(from, Body::Absorbed(context.term.clone()));
+            context.send(from, Body::Absorbed(context.term.clone()));
         } else if above < context.term.base + context.config.tokens {
             self.next_token = above + 1;
-            context.say(from, Body::Absorbed(context.term.clone()));
+            context.send(from, Body::Absorbed(context.term.clone()));
         } else {
             self.absorbing = Some(Absorbing { above, from });
         }
     }
 
     /// The keeper of the group that stays has confirmed that it grants only tokens above those of this group.
-    pub fn absorbed(&mut self, term: Term) {
+    pub fn handle_absorbed(&mut self, term: Term) {
         if let Some(closing) = self.closing.as_mut().filter(|closing| closing.rival.group == term.group) {
             closing.absorbed = true;
             closing.rival = term;

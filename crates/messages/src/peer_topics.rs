@@ -10,7 +10,7 @@ use crate::interest::Interest;
 const NUMBERED_MAX: usize = 4_096;
 
 #[derive(Default)]
-pub struct Wants {
+pub struct PeerTopics {
     /// Hashes of the topics to which the peer subscribes, each with the number before which it may lack messages of the topic.
     topics: BTreeMap<u32, u64>,
     /// Hashes of further topics to which the peer subscribes, beyond [`NUMBERED_MAX`].
@@ -19,7 +19,7 @@ pub struct Wants {
     pub block: Option<Interest>,
 }
 
-impl Wants {
+impl PeerTopics {
     /// A new stream is open: the peer has named its topics. It may lack messages of new ones with numbers below `since`.
     pub fn renew(&mut self, topics: Vec<u32>, since: u64) {
         self.many = BTreeSet::new();

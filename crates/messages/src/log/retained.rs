@@ -9,7 +9,7 @@ use hearsay_base::time::Mono;
 use crate::chunk::Chunk;
 
 /// Least time between two marks. Older ones may be as far apart as their age divided by [`MARKS`].
-const MARK_EVERY: Duration = Duration::from_secs(1);
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const MARKS: u32 = 8;
 
 /// A chunk that is no longer kept: when it was written, and the number after its last message.
@@ -17,7 +17,7 @@ type Mark = (Mono, u64);
 
 /// Chunks of one sender in the order of their numbers.
 #[derive(Default)]
-pub struct Kept {
+pub struct Retained {
     chunks: VecDeque<Arc<Chunk>>,
     /// Where the log begins.
     first: u64,
@@ -29,7 +29,7 @@ pub struct Kept {
     passed: Mark,
 }
 
-impl Kept {
+impl Retained {
     /// The log begins at this number: what was said before is older than this member.
     pub fn begin(&mut self, next: u64) {
         (self.first, self.dropped) = (next, (Mono(0), next));
@@ -55,15 +55,15 @@ impl Kept {
 
     /// The first number that may have been sent since then. Messages between two kept chunks may be as young as the later chunk.
     pub fn first_since(&self, since: Mono) -> u64 {
-        let kept = self.chunks.iter().take_while(|chunk| chunk.made < since).last();
-        let gone = || self.marks.iter().chain([&self.dropped]).rfind(|(made, _)| *made < since);
-        let held = kept.map(|chunk| chunk.name.end()).or_else(|| Some(gone()?.1)).unwrap_or(self.first);
+        let retained = self.chunks.iter().take_while(|chunk| chunk.created_at < since).last();
+        let gone = || self.marks.iter().chain([&self.dropped]).rfind(|(created_at, _)| *created_at < since);
+        let held = retained.map(|chunk| chunk.name.end()).or_else(|| Some(gone()?.1)).unwrap_or(self.first);
         let (passed_at, passed) = self.passed;
         if passed_at < since { held.max(passed) } else { held }
     }
 
     /// Notes that the messages before this number were not for this member, or are lost. They are older than whoever starts later.
-    pub fn pass(&mut self, now: Mono, next: u64) {
+    pub fn record_skipped(&mut self, now: Mono, next: u64) {
         if next > self.passed.1 {
             self.passed = (now, next);
         }
@@ -72,7 +72,7 @@ impl Kept {
     /// Remembers the last dropped chunk. The older marks are, the fewer are kept.
     fn mark(&mut self) {
         let (now, _) = self.dropped;
-        if self.marks.last().is_some_and(|(made, _)| now < *made + MARK_EVERY) {
+        if self.marks.last().is_some_and(|(created_at, _)| now < *created_at + MARK_INTERVAL) {
             return;
         }
         self.marks.push(self.dropped);
@@ -88,11 +88,11 @@ impl Kept {
 
     /// Whether the chunk that begins here is neither kept nor too old.
     pub fn lacks(&self, first: u64) -> bool {
-        first >= self.dropped.1 && self.place(first).is_err()
+        first >= self.dropped.1 && self.index_of(first).is_err()
     }
 
     /// Where the chunk with this first number is kept, or would be.
-    fn place(&self, first: u64) -> Result<usize, usize> {
+    fn index_of(&self, first: u64) -> Result<usize, usize> {
         match self.chunks.back() {
             Some(last) if last.name.first >= first => {
                 self.chunks.binary_search_by_key(&first, |chunk| chunk.name.first)
@@ -103,7 +103,7 @@ impl Kept {
 
     /// Keeps a chunk. Returns whether later ones were kept before; `None` if it is kept already.
     pub fn put(&mut self, chunk: Arc<Chunk>) -> Option<bool> {
-        let at = self.place(chunk.name.first).err()?;
+        let at = self.index_of(chunk.name.first).err()?;
         let is_late = at < self.chunks.len();
         self.chunks.insert(at, chunk);
         Some(is_late)
@@ -117,9 +117,9 @@ impl Kept {
 
     /// Drops the chunk that begins here, and returns its length in bytes.
     pub fn drop(&mut self, first: u64) -> usize {
-        let Some(gone) = self.place(first).ok().and_then(|at| self.chunks.remove(at)) else { return 0 };
+        let Some(gone) = self.index_of(first).ok().and_then(|at| self.chunks.remove(at)) else { return 0 };
         if gone.name.end() > self.dropped.1 {
-            self.dropped = (gone.made, gone.name.end());
+            self.dropped = (gone.created_at, gone.name.end());
             self.mark();
         }
         gone.sealed.len()
@@ -140,20 +140,25 @@ mod tests {
 
     #[test]
     fn what_was_dropped_long_ago_is_still_counted() {
-        let mut kept = Kept::default();
+        let mut retained = Retained::default();
         let at = |second: u64| Mono(second * 1_000_000_000);
         // Ten messages a second for a day.
         for second in 1..=86_400 {
             let name = ChunkName { sender: MemberId(1), first: (second - 1) * 10, count: 10 };
-            kept.put(Arc::new(Chunk { name, sealed: Vec::new(), made: at(second), topics: Vec::new() }));
+            retained.put(Arc::new(Chunk {
+                name,
+                sealed: Vec::new(),
+                created_at: at(second),
+                topics: Vec::new(),
+            }));
             if second > 60 {
-                kept.drop((second - 61) * 10);
+                retained.drop((second - 61) * 10);
             }
         }
-        assert!(kept.marks.len() < 200, "{}", kept.marks.len());
-        assert_eq!(kept.first_since(at(0)), 0);
+        assert!(retained.marks.len() < 200, "{}", retained.marks.len());
+        assert_eq!(retained.first_since(at(0)), 0);
         for ago in [10, 59, 61, 100, 1_000, 10_000, 80_000] {
-            let (first, exact) = (kept.first_since(at(86_400 - ago)), (86_399 - ago) * 10);
+            let (first, exact) = (retained.first_since(at(86_400 - ago)), (86_399 - ago) * 10);
             assert!(first <= exact, "{ago} s: none is left out");
             assert!((exact - first) * 4 <= ago * 10, "{ago} s: {} too many", exact - first);
         }

@@ -9,10 +9,10 @@ use hearsay_proto::member::MemberId;
 /// Waits at once; more are refused.
 pub const WAITS_MAX: usize = 1_024;
 /// Most members asked in one turn of 20 ms, enough to ask 1,000 within half a second.
-const ASKS_MAX: usize = 50;
+const POLLS_MAX: usize = 50;
 /// Time until a member is asked again, doubling up to the last.
-const AGAIN: Duration = Duration::from_millis(20);
-const AGAIN_MAX: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// The numbers of these waits begin here, above those of waits for keys of the state.
 const FIRST: u64 = 1 << 52;
 
@@ -28,21 +28,21 @@ struct Wait {
 pub type Ended = (u64, u64, u64);
 
 #[derive(Default)]
-pub struct Reached {
+pub struct DeliveryAcks {
     waits: BTreeMap<u64, Wait>,
     /// When each member was asked last, and how long it has until it is asked again.
-    asked: BTreeMap<MemberId, (Mono, Duration)>,
-    made: u64,
+    polls: BTreeMap<MemberId, (Mono, Duration)>,
+    created_at: u64,
 }
 
-impl Reached {
+impl DeliveryAcks {
     /// Begins a wait until `members` hold the message with this number of this member's log.
     pub fn wait(&mut self, number: u64, members: BTreeSet<MemberId>, until: Mono) -> u64 {
-        self.made += 1;
-        let wait = FIRST + self.made;
+        self.created_at += 1;
+        let wait = FIRST + self.created_at;
         // The sender itself holds the message.
         let of = members.len() as u64 + 1;
-        self.asked.retain(|id, _| !members.contains(id));
+        self.polls.retain(|id, _| !members.contains(id));
         self.waits.insert(wait, Wait { number, missing: members, counted: 1, of, until });
         wait
     }
@@ -79,7 +79,7 @@ impl Reached {
         for wait in self.waits.values_mut() {
             wait.missing.remove(&id);
         }
-        self.asked.remove(&id);
+        self.polls.remove(&id);
     }
 
     /// Removes the waits that have ended, and returns them.
@@ -89,20 +89,20 @@ impl Reached {
         let ended =
             over.into_iter().filter_map(|id| self.waits.remove(&id).map(|w| (id, w.counted, w.of))).collect();
         if self.waits.is_empty() {
-            self.asked.clear();
+            self.polls.clear();
         }
         ended
     }
 
-    pub fn asks(&mut self, now: Mono) -> Vec<MemberId> {
+    pub fn due_polls(&mut self, now: Mono) -> Vec<MemberId> {
         let missing: BTreeSet<MemberId> =
             self.waits.values().flat_map(|wait| &wait.missing).copied().collect();
-        let asked = &mut self.asked;
+        let polls = &mut self.polls;
         let mut due = Vec::new();
         for id in missing {
-            let (at, gap) = asked.get(&id).copied().unwrap_or((Mono(0), Duration::ZERO));
-            if due.len() < ASKS_MAX && (gap.is_zero() || at + gap <= now) {
-                asked.insert(id, (now, (gap * 2).clamp(AGAIN, AGAIN_MAX)));
+            let (at, gap) = polls.get(&id).copied().unwrap_or((Mono(0), Duration::ZERO));
+            if due.len() < POLLS_MAX && (gap.is_zero() || at + gap <= now) {
+                polls.insert(id, (now, (gap * 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)));
                 due.push(id);
             }
         }

@@ -11,8 +11,8 @@ use hearsay_proto::member::MemberId;
 
 /// How long a number is remembered, and at least if the table is full. Mail that comes for the first time after later mail of its sender was
 /// forgotten is not taken, and its sender hears that it was not confirmed.
-const REMEMBERED: Duration = Duration::from_secs(60);
-const REMEMBERED_LEAST: Duration = Duration::from_secs(5);
+const NUMBER_TTL: Duration = Duration::from_secs(60);
+const NUMBER_TTL_MIN: Duration = Duration::from_secs(5);
 /// Most numbers remembered. When all of them are young, new mail is neither taken nor confirmed.
 const NUMBERS_MAX: usize = 65_536;
 /// Runs of members whose bounds are remembered. Beyond it the one heard longest ago goes.
@@ -20,24 +20,24 @@ const SENDERS_MAX: usize = 16_384;
 
 /// What to do with mail that has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Taking {
+pub enum Verdict {
     /// It is new: deliver and confirm it.
     New,
     /// It was delivered before: confirm it again.
-    Known,
+    Duplicate,
     /// It may have been delivered before, or there is no room for its number: without a confirmation its sender tries again.
-    Refused,
+    Rejected,
 }
 
 struct Sender {
     numbers: BTreeSet<u32>,
     /// Lower numbers are not taken any more.
     below: Option<u32>,
-    heard: Mono,
+    received_at: Mono,
 }
 
 #[derive(Default)]
-pub struct Taken {
+pub struct Dedup {
     senders: BTreeMap<MemberId, Sender>,
     /// All remembered numbers, oldest first.
     order: VecDeque<(Mono, MemberId, u32)>,
@@ -50,33 +50,33 @@ fn is_before(number: u32, other: u32) -> bool {
     ((number << 1).wrapping_sub(other << 1) as i32) < 0
 }
 
-impl Taken {
-    pub fn new(forgets: bool) -> Taken {
-        Taken { forgets, ..Taken::default() }
+impl Dedup {
+    pub fn new(forgets: bool) -> Dedup {
+        Dedup { forgets, ..Dedup::default() }
     }
 
     /// Mail with this number has come from this run of a member.
-    pub fn take(&mut self, now: Mono, from: MemberId, number: u32) -> Taking {
+    pub fn check(&mut self, now: Mono, from: MemberId, number: u32) -> Verdict {
         self.forget_old(now);
-        make_room(&mut self.senders, &from, SENDERS_MAX, |sender| sender.heard);
-        let new = || Sender { numbers: BTreeSet::new(), below: None, heard: now };
+        make_room(&mut self.senders, &from, SENDERS_MAX, |sender| sender.received_at);
+        let new = || Sender { numbers: BTreeSet::new(), below: None, received_at: now };
         let sender = self.senders.entry(from).or_insert_with(new);
-        sender.heard = now;
+        sender.received_at = now;
         if sender.numbers.contains(&number) {
-            return Taking::Known;
+            return Verdict::Duplicate;
         }
         if self.order.len() >= NUMBERS_MAX || sender.below.is_some_and(|below| is_before(number, below)) {
-            return Taking::Refused;
+            return Verdict::Rejected;
         }
         sender.numbers.insert(number);
         self.order.push_back((now, from, number));
-        Taking::New
+        Verdict::New
     }
 
     fn forget_old(&mut self, now: Mono) {
         while let Some(&(at, from, number)) = self.order.front() {
             let age = now.since(at);
-            if age < REMEMBERED && (self.order.len() < NUMBERS_MAX || age < REMEMBERED_LEAST) {
+            if age < NUMBER_TTL && (self.order.len() < NUMBERS_MAX || age < NUMBER_TTL_MIN) {
                 return;
             }
             self.order.pop_front();
@@ -98,39 +98,39 @@ mod tests {
     #[test]
     fn a_copy_is_known_for_a_minute_and_refused_ever_after() {
         // The last two numbers, and the first one after them.
-        let (mut taken, a, b) = (Taken::default(), MemberId(1), MemberId(2));
+        let (mut dedup, a, b) = (Dedup::default(), MemberId(1), MemberId(2));
         let numbers = [u32::MAX - 1, u32::MAX, 1 << 31];
         for (second, number) in (0..).zip(numbers) {
-            assert_eq!(taken.take(Mono(0) + SECOND * second, a, number), Taking::New);
+            assert_eq!(dedup.check(Mono(0) + SECOND * second, a, number), Verdict::New);
         }
         for second in [3, 59, 70, 600, 86_400] {
             let now = Mono(0) + SECOND * second;
-            let known = if second < 60 { Taking::Known } else { Taking::Refused };
-            assert_eq!(numbers.map(|number| taken.take(now, a, number)), [known; 3], "after {second} s");
+            let known = if second < 60 { Verdict::Duplicate } else { Verdict::Rejected };
+            assert_eq!(numbers.map(|number| dedup.check(now, a, number)), [known; 3], "after {second} s");
         }
         let now = Mono(0) + SECOND * 86_400;
-        assert_eq!(taken.take(now, a, (1 << 31) + 1), Taking::New);
-        assert_eq!(taken.take(now, b, u32::MAX), Taking::New, "each run of a member has its own numbers");
+        assert_eq!(dedup.check(now, a, (1 << 31) + 1), Verdict::New);
+        assert_eq!(dedup.check(now, b, u32::MAX), Verdict::New, "each run of a member has its own numbers");
     }
 
     #[test]
     fn mail_that_others_overtake_is_taken_as_long_as_these_are_remembered() {
-        let (mut taken, a) = (Taken::default(), MemberId(1));
-        assert_eq!(taken.take(Mono(0), a, 9), Taking::New);
-        assert_eq!(taken.take(Mono(0) + SECOND * 50, a, 7), Taking::New);
-        assert_eq!(taken.take(Mono(0) + SECOND * 61, a, 8), Taking::Refused);
-        assert_eq!(taken.take(Mono(0) + SECOND * 61, a, 7), Taking::Known);
+        let (mut dedup, a) = (Dedup::default(), MemberId(1));
+        assert_eq!(dedup.check(Mono(0), a, 9), Verdict::New);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 50, a, 7), Verdict::New);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 61, a, 8), Verdict::Rejected);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 61, a, 7), Verdict::Duplicate);
     }
 
     #[test]
     fn a_full_table_takes_nothing_new_until_its_numbers_are_old_enough() {
-        let (mut taken, a) = (Taken::default(), MemberId(1));
+        let (mut dedup, a) = (Dedup::default(), MemberId(1));
         for number in 0..NUMBERS_MAX as u32 {
-            assert_eq!(taken.take(Mono(0), a, number), Taking::New);
+            assert_eq!(dedup.check(Mono(0), a, number), Verdict::New);
         }
         let next = NUMBERS_MAX as u32;
-        assert_eq!(taken.take(Mono(0) + SECOND * 4, a, next), Taking::Refused);
-        assert_eq!(taken.take(Mono(0) + SECOND * 5, a, next), Taking::New);
-        assert_eq!(taken.take(Mono(0) + SECOND * 5, a, 0), Taking::Refused, "it made room");
+        assert_eq!(dedup.check(Mono(0) + SECOND * 4, a, next), Verdict::Rejected);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 5, a, next), Verdict::New);
+        assert_eq!(dedup.check(Mono(0) + SECOND * 5, a, 0), Verdict::Rejected, "it made room");
     }
 }

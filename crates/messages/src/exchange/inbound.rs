@@ -1,0 +1,373 @@
+//! Requests of others. Each runs at most once, however often it comes: its number is remembered from its arrival on, also if it is refused,
+//! and its answer is kept for a while.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_base::time::Mono;
+use hearsay_proto::member::MemberId;
+
+use super::common::{
+    ANSWER, ANSWER_TTL, Action, Common, Direct, MAIL_TIMEOUT, NUMBERS_PER_RUN, Request, STILL_RUNNING,
+    extra_time,
+};
+use super::events::status;
+use super::format::{REQUEST_TOPIC, RequestMail, load_topic};
+use super::mail::{Mail, Purpose};
+
+/// Requests of others that run or wait for their responder at a time.
+const RUNNING_MAX: usize = 65_536;
+/// Answers kept for repeated requests, at most: how many, and their bytes.
+const CACHE_MAX: usize = 65_536;
+const CACHE_BYTES_MAX: usize = 64 << 20;
+/// Messages that wait for room on a stream, at most, and their bytes. Further ones are dropped: their requests are repeated by mail, and
+/// answered in the same way.
+const UNSENT_MAX: usize = 65_536;
+const UNSENT_BYTES_MAX: usize = 256 << 20;
+/// Numbers of answered requests that are remembered after their answers, at most, and for how long after the answer.
+const NUMBERS_MAX: usize = 262_144;
+const NUMBER_TTL: Duration = Duration::from_secs(60);
+/// Runs of members whose requests are remembered.
+const REQUESTERS_MAX: usize = 16_384;
+/// How long the numbers of an asker count after its last request. No copy of one is as late: TCP gives up within 20 minutes.
+const REQUESTER_TTL: Duration = Duration::from_secs(3_600);
+/// Pause before an answer is sent again for which a stream had no room.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Old answers are forgotten this often.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
+
+/// An answer of a responder.
+#[derive(Clone)]
+struct Reply {
+    status: u8,
+    load: u32,
+    payload: Arc<[u8]>,
+}
+
+impl Reply {
+    fn lost() -> Reply {
+        Reply { status: status::LOST, load: 0, payload: Arc::default() }
+    }
+}
+
+enum State {
+    /// Its responder has the request.
+    Running,
+    /// The answer is kept. The number is its place in `Inbound::kept`.
+    Cached(Reply, u64),
+    /// The answer is no longer kept. The number is its place in `Inbound::numbers`.
+    Evicted(u64),
+}
+
+struct InboundRequest {
+    /// The request came by mail, and the answer goes that way too: streams may not work.
+    by_mail: bool,
+    state: State,
+}
+
+/// One run of a member that asks.
+struct Requester {
+    name: Arc<str>,
+    run: u64,
+    /// The id under which it asked last, and when.
+    id: MemberId,
+    last_request_at: Mono,
+    requests: BTreeMap<u64, InboundRequest>,
+    /// Numbers below are settled or forgotten: their requests do not run again.
+    settled_below: u64,
+}
+
+#[derive(Default)]
+pub struct Inbound {
+    /// Numbers of the askers here: by name, and by the run of the name.
+    names: BTreeMap<Arc<str>, BTreeMap<u64, u64>>,
+    requesters: BTreeMap<u64, Requester>,
+    running: BTreeMap<u64, Request>,
+    /// Answers that are kept, oldest first, with the time at which they were given.
+    cache: BTreeMap<u64, (Mono, Request)>,
+    cache_bytes: usize,
+    /// Requests without an answer whose numbers are remembered, oldest first.
+    evicted: BTreeMap<u64, (Mono, Request)>,
+    /// The last number given to an asker, to a run of a responder, or to an answer.
+    last_id: u64,
+    sweep_at: Option<Mono>,
+    /// Messages for which the streams to their members had no room, their bytes, and when they are sent again.
+    unsent: Vec<Direct>,
+    unsent_bytes: usize,
+    retry_at: Option<Mono>,
+    forgets: bool,
+}
+
+impl Inbound {
+    pub fn new(forgets: bool) -> Inbound {
+        Inbound { forgets, ..Inbound::default() }
+    }
+
+    pub fn deadline(&self) -> Mono {
+        [self.sweep_at, self.retry_at].into_iter().flatten().min().unwrap_or(Mono::FAR)
+    }
+
+    /// Whether messages wait for room on a stream, or for a member that is not known yet.
+    pub fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// Whether responders have requests of others.
+    pub fn are_running(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    /// How many answers are kept, and their bytes.
+    #[cfg(test)]
+    pub fn cache_size(&self) -> (usize, usize) {
+        (self.cache.len(), self.cache_bytes)
+    }
+
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// The asker that numbers its requests like this.
+    fn requester_id(&mut self, now: Mono, id: MemberId, name: &str, number: u64) -> u64 {
+        let run = number / NUMBERS_PER_RUN;
+        if let Some(&requester) = self.names.get(name).and_then(|runs| runs.get(&run)) {
+            if let Some(known) = self.requesters.get_mut(&requester) {
+                if known.requests.is_empty() && known.last_request_at + REQUESTER_TTL <= now {
+                    // Runs of a name have only 20 random bits, so this may be another one, which numbers from the beginning again.
+                    known.settled_below = 0;
+                }
+                (known.id, known.last_request_at) = (id, now);
+            }
+            return requester;
+        }
+        if self.requesters.len() >= REQUESTERS_MAX {
+            // The one heard longest ago for which nothing is kept. If a copy of its requests came now, it would run again.
+            let idle = self.requesters.iter().filter(|(_, requester)| requester.requests.is_empty());
+            let idle =
+                idle.min_by_key(|(_, requester)| requester.last_request_at).map(|(requester, _)| *requester);
+            if let Some(old) = idle.and_then(|idle| self.requesters.remove(&idle))
+                && let Some(runs) = self.names.get_mut(&old.name)
+            {
+                runs.remove(&old.run);
+                if runs.is_empty() {
+                    self.names.remove(&old.name);
+                }
+            }
+        }
+        let (requester, name) = (self.next_id(), Arc::<str>::from(name));
+        self.names.entry(Arc::clone(&name)).or_default().insert(run, requester);
+        self.requesters.insert(
+            requester,
+            Requester { name, run, id, last_request_at: now, requests: BTreeMap::new(), settled_below: 0 },
+        );
+        requester
+    }
+
+    /// The asker has settled all its requests with numbers lower than `below`.
+    pub fn settle(&mut self, now: Mono, from: MemberId, name: &str, below: u64) {
+        let requester = self.requester_id(now, from, name, below);
+        let Some(requester) = self.requesters.get_mut(&requester) else { return };
+        requester.settled_below = requester.settled_below.max(below);
+        let rest = requester.requests.split_off(&below);
+        for entry in std::mem::replace(&mut requester.requests, rest).into_values() {
+            match entry.state {
+                State::Running => {}
+                State::Cached(reply, position) => {
+                    self.cache_bytes -= reply.payload.len();
+                    self.cache.remove(&position);
+                }
+                State::Evicted(position) => {
+                    self.evicted.remove(&position);
+                }
+            }
+        }
+    }
+
+    fn request_mut(&mut self, (requester, number): Request) -> Option<&mut InboundRequest> {
+        self.requesters.get_mut(&requester)?.requests.get_mut(&number)
+    }
+
+    /// Keeps an answer, and forgets the oldest ones if these are too many.
+    fn cache_reply(&mut self, now: Mono, request: Request, reply: Reply) {
+        let (position, bytes) = (self.next_id(), reply.payload.len());
+        let Some(entry) = self.request_mut(request) else { return };
+        entry.state = State::Cached(reply, position);
+        self.cache.insert(position, (now, request));
+        self.cache_bytes += bytes;
+        while self.cache.len() > CACHE_MAX || self.cache_bytes > CACHE_BYTES_MAX {
+            self.evict_oldest();
+        }
+        self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
+    }
+
+    /// Forgets the oldest answer, but not the number of its request.
+    fn evict_oldest(&mut self) {
+        let Some((_, (at, request))) = self.cache.pop_first() else { return };
+        let position = self.next_id();
+        let Some(entry) = self.request_mut(request) else { return };
+        if let State::Cached(reply, _) = std::mem::replace(&mut entry.state, State::Evicted(position)) {
+            self.cache_bytes -= reply.payload.len();
+        }
+        self.evicted.insert(position, (at, request));
+        if self.evicted.len() > NUMBERS_MAX {
+            self.forget_oldest();
+        }
+    }
+
+    /// Forgets the number of the oldest request. It and all before it do not run any more.
+    fn forget_oldest(&mut self) {
+        let Some((_, (_, (requester, number)))) = self.evicted.pop_first() else { return };
+        if let Some(requester) = self.requesters.get_mut(&requester) {
+            requester.requests.remove(&number);
+            requester.settled_below = requester.settled_below.max(number.saturating_add(1));
+        }
+    }
+
+    fn sweep(&mut self, now: Mono) {
+        while self.cache.first_key_value().is_some_and(|(_, (at, _))| *at + ANSWER_TTL <= now) {
+            self.evict_oldest();
+        }
+        while self.evicted.first_key_value().is_some_and(|(_, (at, _))| *at + NUMBER_TTL <= now) {
+            self.forget_oldest();
+        }
+        self.sweep_at = (!self.cache.is_empty() || !self.evicted.is_empty()).then(|| now + SWEEP_INTERVAL);
+    }
+
+    /// A request has come. Returns the number under which its responder is to answer; none if it does not run, now or again.
+    pub fn handle_request(
+        &mut self,
+        now: Mono,
+        (common, mail): (&mut Common, &mut Mail),
+        (from, name): (MemberId, &str),
+        number: u64,
+        by_mail: bool,
+        is_leaving: bool,
+    ) -> Option<u64> {
+        let requester = self.requester_id(now, from, name, number);
+        let (request, forgets) = ((requester, number), self.forgets);
+        if let Some(before) = self.request_mut(request).filter(|_| !forgets) {
+            before.by_mail |= by_mail;
+            if !self.is_in_flight(now, common, request) {
+                self.send_reply(now, common, mail, request);
+            }
+            return None;
+        }
+        if self.requesters.get(&requester).is_some_and(|requester| number < requester.settled_below) {
+            send_by_stream(now, common, (from, number), &Reply::lost());
+            return None;
+        }
+        let ticket = self.next_id();
+        let is_full = self.running.len() >= RUNNING_MAX;
+        if let Some(requester) = self.requesters.get_mut(&requester) {
+            requester.requests.insert(number, InboundRequest { by_mail, state: State::Running });
+        }
+        if is_leaving || is_full {
+            let status = if is_leaving { status::LEFT } else { status::BUSY };
+            self.cache_reply(now, request, Reply { status, load: 0, payload: Arc::default() });
+            self.send_reply(now, common, mail, request);
+            return None;
+        }
+        self.running.insert(ticket, request);
+        common.metrics.requests_received += 1;
+        Some(ticket)
+    }
+
+    /// The responder that runs under this number has ended.
+    pub fn answer(
+        &mut self,
+        now: Mono,
+        (common, mail): (&mut Common, &mut Mail),
+        ticket: u64,
+        (status, load): (u8, u32),
+        payload: &[u8],
+    ) {
+        let Some(request) = self.running.remove(&ticket) else { return };
+        // If the number is forgotten, the asker does not wait any more.
+        if self.request_mut(request).is_some() {
+            self.cache_reply(now, request, Reply { status, load, payload: Arc::from(payload) });
+            self.send_reply(now, common, mail, request);
+        }
+    }
+
+    /// The member that waits for the answer to a request that runs.
+    pub fn requester_of(&self, ticket: u64) -> Option<MemberId> {
+        self.requesters.get(&self.running.get(&ticket)?.0).map(|requester| requester.id)
+    }
+
+    /// Whether a long answer may still be on its way, so that another copy would only hold it up.
+    fn is_in_flight(&self, now: Mono, common: &Common, (requester, number): Request) -> bool {
+        let entry = self.requesters.get(&requester).and_then(|requester| requester.requests.get(&number));
+        let Some(InboundRequest { state: State::Cached(reply, position), .. }) = entry else { return false };
+        let given = self.cache.get(position).map_or(now, |(at, _)| *at);
+        given + extra_time(reply.payload.len(), common.settings.network_bytes_per_second) > now
+    }
+
+    /// Sends the answer to a request, if there is one.
+    pub fn send_reply(&self, now: Mono, common: &mut Common, mail: &mut Mail, request: Request) {
+        let Some(requester) = self.requesters.get(&request.0) else { return };
+        let Some(entry) = requester.requests.get(&request.1) else { return };
+        let (to, number) = (requester.id, request.1);
+        match &entry.state {
+            State::Running => {}
+            State::Cached(reply, _) if entry.by_mail => {
+                let kind = ANSWER.saturating_add(reply.status);
+                let plain = RequestMail { kind, number, topic: "", payload: &reply.payload };
+                let payload = Arc::from(plain.encode());
+                if mail
+                    .send(now, common, to, REQUEST_TOPIC, payload, MAIL_TIMEOUT, Purpose::Answer(request))
+                    .is_err()
+                {
+                    // Too much mail is under way, or the answer is too long for mail.
+                    send_by_stream(now, common, (to, number), reply);
+                }
+            }
+            State::Cached(reply, _) => send_by_stream(now, common, (to, number), reply),
+            // This goes over the stream, behind the answer itself, which may still wait there.
+            State::Evicted(_) => send_by_stream(now, common, (to, number), &Reply::lost()),
+        }
+    }
+
+    /// The stream to a member has no room for this message, so it is sent again later.
+    pub fn retry_later(&mut self, now: Mono, direct: Direct) {
+        let bytes = self.unsent_bytes + direct.payload.len();
+        if direct.until > now && self.unsent.len() < UNSENT_MAX && bytes <= UNSENT_BYTES_MAX {
+            self.unsent_bytes = bytes;
+            self.unsent.push(direct);
+            self.retry_at.get_or_insert(now + RETRY_DELAY);
+        }
+    }
+
+    /// Forgets old answers, and sends again what had no room.
+    pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
+        if self.sweep_at.is_some_and(|at| at <= now) {
+            self.sweep(now);
+        }
+        if self.retry_at.is_some_and(|at| at <= now) {
+            self.retry_at = None;
+            self.unsent_bytes = 0;
+            common.actions.extend(std::mem::take(&mut self.unsent).into_iter().map(Action::Direct));
+        }
+    }
+
+    /// Tells the members that wait for responders of this one that these go on for at most `timeout`.
+    pub fn send_still_running(&self, now: Mono, common: &mut Common, timeout: Duration) {
+        let ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+        let payload: Arc<[u8]> = Arc::from(&ms.to_le_bytes()[..]);
+        for (requester, number) in self.running.values() {
+            let Some(requester) = self.requesters.get(requester) else { continue };
+            let (topic, payload) = (REQUEST_TOPIC.to_owned(), Arc::clone(&payload));
+            let (to, number, until) = (requester.id, *number, now + ANSWER_TTL);
+            let direct = Direct { to, kind: STILL_RUNNING, number, topic, payload, until };
+            common.act(Action::Direct(direct));
+        }
+    }
+}
+
+/// Sends an answer over the stream.
+fn send_by_stream(now: Mono, common: &mut Common, (to, number): (MemberId, u64), reply: &Reply) {
+    let (kind, topic) = (ANSWER.saturating_add(reply.status), load_topic(reply.load));
+    let (payload, until) = (Arc::clone(&reply.payload), now + ANSWER_TTL);
+    common.act(Action::Direct(Direct { to, kind, number, topic, payload, until }));
+}
