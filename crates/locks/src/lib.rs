@@ -14,17 +14,13 @@
 
 #![forbid(unsafe_code)]
 
-mod ballots;
-mod founder;
 mod keeper;
 mod locks;
 mod message;
 mod peer;
 mod requests;
-mod runs;
 mod token_history;
 pub mod types;
 
-pub use founder::Joined;
-pub use locks::{Locks, LocksState, VoterState};
+pub use locks::{Joined, Locks, LocksState, VoterState};
 pub use message::{Body, Holders, LockMessage};

@@ -4,7 +4,7 @@
 //! envelope   context (u16 length) | topic (u16 length, UTF-8) | payload
 //! ```
 
-use hearsay_proto::wire::Sink;
+use hearsay_proto::wire::{Sink, TOPIC_BYTES_MAX};
 
 /// Topic of an envelope, and of the context that precedes a message in a chunk. No user can have one of this form.
 pub const CONTEXT_TOPIC: &str = "\0hearsay/context\0";
@@ -29,6 +29,17 @@ pub fn envelope(context: &[u8], topic: &str, payload: &[u8]) -> Vec<u8> {
     out.topic(topic);
     out.put(payload);
     out
+}
+
+/// Bytes that mail adds to an envelope when it repeats a request: use, number and topic.
+const MAIL_BYTES: usize = 11 + CONTEXT_TOPIC.len();
+
+/// The envelope for a message to one member. `None` if it would exceed `bytes_max` or hide an invalid topic, so that a context never changes
+/// the outcome of a call.
+pub fn wrap(context: &[u8], topic: &str, payload: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
+    let is_topic_valid = (1..=TOPIC_BYTES_MAX).contains(&topic.len());
+    let fits = 4 + context.len() + topic.len() + payload.len() + MAIL_BYTES <= bytes_max;
+    (fits && is_sendable(context) && is_topic_valid).then(|| envelope(context, topic, payload))
 }
 
 #[cfg(test)]
@@ -104,5 +115,15 @@ mod tests {
             let received: Vec<_> = chunks.iter().flat_map(|chunk| deliver(chunk, 0)).collect();
             assert_eq!(received, [0, 1, 2].map(|n| (n, vec![n; 8])));
         }
+    }
+
+    #[test]
+    fn a_message_is_wrapped_only_within_all_limits() {
+        assert_eq!(wrap(b"c", "t", b"p", 100).unwrap(), b"\x01\0c\x01\0tp");
+        assert!(wrap(b"c", "t", &[0; 66], 100).is_some());
+        assert_eq!(wrap(b"c", "t", &[0; 67], 100), None, "mail could not repeat it");
+        assert_eq!(wrap(b"", "t", b"p", 100), None);
+        assert_eq!(wrap(&[b'c'; CONTEXT_BYTES_MAX + 1], "t", b"p", 10_000), None);
+        assert_eq!(wrap(b"c", &"t".repeat(257), b"p", 10_000), None);
     }
 }

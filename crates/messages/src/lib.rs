@@ -39,7 +39,6 @@ mod ring;
 mod settings;
 mod skipped;
 mod subscriptions;
-mod wrap;
 
 pub use chunk::{Chunk, ChunkName, Malformed, Seal, topic_hash};
 pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};

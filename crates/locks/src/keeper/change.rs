@@ -2,7 +2,9 @@
 
 use hearsay_base::MemberId;
 
-use super::{Change, Context, Keeper, Peer, Progress};
+use super::lease::Progress;
+use super::{Context, Keeper};
+use crate::peer::Peer;
 use crate::types::*;
 
 /// Time for which a member must have been alive before it can become a voter (`L12`).
@@ -16,6 +18,15 @@ const CHANGE_TIMEOUT: Time = 1_500 * MS;
 const CHANGE_RETRY_DELAY: Time = SECOND;
 /// Time for which a member that did not answer is not asked again to become a voter.
 const UNFIT_TTL: Time = 10 * SECOND;
+
+/// A change of the voters, while the current and the future ones are asked whether they agree.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Change {
+    pub since: Time,
+    /// The future voters. If the group is to end, the keeper names only itself, so that no voter that has agreed revives it later (`L15`).
+    pub voters: Vec<MemberId>,
+    pub ends_group: bool,
+}
 
 impl Keeper {
     /// Voters that this keeper would like to have, if they differ from those of the term.

@@ -4,9 +4,33 @@ use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
-use super::{Context, Keeper, Progress, Recovery, Session};
-use crate::message::{Body, Holders};
+use super::session::Session;
+use super::{Context, Keeper};
+use crate::message::Body;
 use crate::types::*;
+
+/// What the keeper knows of a voter's support.
+#[derive(Clone, Copy, Default)]
+#[cfg_attr(feature = "explore", derive(Hash))]
+pub struct Progress {
+    /// When the newest RENEW was sent that the voter has answered.
+    pub acked_sent_at: Time,
+    /// `last_ack_at`: when the voter's last answer came. `at`: the newest time in its answers, by its own clock.
+    pub ack_received_at: Time,
+    pub voter_time: Time,
+    /// Version of the list of holders that the voter has.
+    pub list_version: u64,
+    /// The voter has answered a RENEW that names other voters, so it knows that they may change.
+    pub agrees: bool,
+    /// The voter was told that one of its answers has come. From that it knows that it is still a voter (`L13`).
+    pub confirmed: bool,
+    /// When the last RENEW was sent to the voter, with which list of holders, and whether it left the voters as they are.
+    pub renew_sent_at: Time,
+    pub sent_list_version: u64,
+    pub sent_steady: bool,
+    /// The last RENEW said that somebody holds or wants a lock. The voter then expects the next one soon.
+    pub sent_busy: bool,
+}
 
 impl Keeper {
     /// Until when this keeper may grant: one lease after it sent the newest RENEW that enough voters have answered (`L3`).
@@ -51,62 +75,6 @@ impl Keeper {
         let waits =
             || self.sessions.get(&context.me).is_some_and(waits) && self.grantable.iter().any(is_mine);
         context.now >= until || !Keeper::covers_own_lock(context, until) && waits()
-    }
-
-    /// Whether the keeper knows which members may hold locks, and may tell that.
-    pub fn knows_holders(&self) -> bool {
-        !matches!(self.recovery, Some(Recovery { missing: None, .. } | Recovery { is_probation: true, .. }))
-    }
-
-    /// Other members that may hold locks, also those that have not told this keeper yet, and this one for as long as it holds locks by its
-    /// session with the keeper before (`L7`). `None` if it does not know all of them: then it must send no list, because the next keeper
-    /// would take it for complete.
-    pub fn holders(&self, me: MemberId) -> Option<Holders> {
-        let missing = match &self.recovery {
-            Some(Recovery { missing: None, .. } | Recovery { is_probation: true, .. }) => return None,
-            Some(Recovery { missing: Some(missing), .. }) => missing.clone(),
-            None => BTreeSet::new(),
-        };
-        let listed = self.sessions.iter().filter(|(_, s)| s.listed_in.is_some()).map(|(id, _)| *id);
-        let own = (self.own_locks_until > 0).then_some(me);
-        let all: BTreeSet<MemberId> = listed.chain(missing).filter(|id| *id != me).chain(own).collect();
-        Some(if all.len() > self.holders_max {
-            Holders::TooMany
-        } else {
-            Holders::These(all.into_iter().collect())
-        })
-    }
-
-    /// The former keeper has told who may hold locks, after others had told of the new term.
-    pub fn learn_holders(&mut self, holders: Holders) {
-        if let Some(recovery) = self.recovery.as_mut().filter(|c| c.missing.is_none())
-            && let Holders::These(holders) = holders
-        {
-            let known = |id: &MemberId| self.sessions.contains_key(id);
-            recovery.missing = Some(holders.into_iter().filter(|id| !known(id)).collect());
-        }
-    }
-
-    /// Version of the newest list of holders that enough voters have.
-    pub fn committed_list_version(&self, context: &Context<'_>) -> u64 {
-        let none_gone = BTreeSet::new();
-        let hold = stretch(context.config.hold);
-        // Of two voters the keeper alone decides. If the keeper ends, the other voter goes on with its own list of holders. So that list
-        // must be complete for as long as this voter may believe that it still is one (`L8`).
-        let may_lack =
-            |s: &Progress| context.term.voters.len() == 2 && context.now < s.ack_received_at + hold;
-        let has = |list: u64| {
-            let knows = |v: MemberId| {
-                v == context.me || self.progress.get(&v).is_some_and(|s| s.list_version >= list)
-            };
-            let lacks = |v: &MemberId| {
-                !knows(*v) && !context.has_exited(*v) && self.progress.get(v).is_some_and(may_lack)
-            };
-            context.term.decides(&none_gone, knows) && !context.term.voters.iter().any(lacks)
-        };
-        let lists: BTreeSet<u64> =
-            self.progress.values().map(|s| s.list_version).chain([self.list_version]).collect();
-        lists.into_iter().rev().find(|list| has(*list)).unwrap_or(0)
     }
 
     pub fn handle_renewed(

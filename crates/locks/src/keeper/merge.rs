@@ -2,12 +2,29 @@
 
 use hearsay_base::MemberId;
 
-use super::{Absorbing, Closing, Context, Keeper};
+use super::{Context, Keeper};
 use crate::message::Body;
 use crate::types::*;
 
 /// Time without an answer of the older group's keeper after which the younger group stays after all.
 const ABSORB_TIMEOUT: Time = 3 * SECOND;
+
+/// State of a keeper whose group gives way to another one.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Closing {
+    rival: Term,
+    /// The keeper of the other group has confirmed that it grants only tokens above those of this group.
+    absorbed: bool,
+    since: Time,
+    sent_at: Time,
+}
+
+/// Another group gives way to this one. Once this keeper's tokens are above `above`, it confirms that to the other keeper, `from`.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Absorbing {
+    pub above: u64,
+    from: MemberId,
+}
 
 impl Keeper {
     /// The term of the group that stays, once nobody holds a lock of this one any more.

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearsay_base::MemberId;
 
 use super::Locks;
-use crate::ballots::{Campaign, Handover, Promised, Proposal, TermStart};
+use super::leave::Handover;
+use super::terms::TermStart;
 use crate::message::{Body, Holders};
 use crate::types::*;
 
@@ -17,6 +18,35 @@ const CAMPAIGN_TIMEOUT: Time = 600 * MS;
 
 /// Time in which the news that a member has ended reaches all voters.
 const EXIT_SPREAD_DELAY: Time = 100 * MS;
+
+/// What a voter's promise says: the proposal that it had accepted, its list of holders with the version, and whether it had forgotten one.
+pub type Promised = (Option<(Ballot, Term)>, Option<(u64, Holders)>, bool);
+
+/// The first phase of Paxos: this member asks the voters for promises.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Campaign {
+    pub ballot: Ballot,
+    /// Voters that have ended for certain, without which the others decide (`L15`). Empty in an ordinary campaign.
+    pub gone: BTreeSet<MemberId>,
+    /// Members that the voters in `gone` may have made voters of a later term. Each must say that it knows of no such term.
+    pub heirs: BTreeSet<MemberId>,
+    pub promises: BTreeMap<MemberId, Promised>,
+    pub sent_at: Time,
+    pub until: Time,
+}
+
+/// The second phase of Paxos: this member asks the voters to accept a term.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Proposal {
+    pub ballot: Ballot,
+    pub term: Term,
+    pub gone: BTreeSet<MemberId>,
+    pub accepted: BTreeSet<MemberId>,
+    pub start: TermStart,
+    pub sent_at: Time,
+    pub tries: u32,
+    pub until: Time,
+}
 
 impl Locks {
     /// Whether this member is a voter that has a reason to replace the keeper.

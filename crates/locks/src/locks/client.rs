@@ -8,7 +8,8 @@ use hearsay_base::MemberId;
 
 use super::Locks;
 use crate::message::Body;
-use crate::requests::{Request, State};
+use crate::requests::{Request, Requests, State};
+use crate::token_history::TokenHistory;
 use crate::types::*;
 
 /// Time without an answer of the keeper after which the member tells the voters that it misses the keeper.
@@ -19,6 +20,73 @@ const SILENCE_REPORTS_MAX: usize = VOTERS_MAX + 1;
 const ATTENDS_PER_BLOCK: Time = 8;
 /// Time after which a request with a timeout of zero ends if no keeper has answered.
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
+
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Client {
+    pub next: u64,
+    pub requests: Requests,
+    /// When all locks that this member holds end, if the keeper does not answer before.
+    pub held_until: Time,
+    /// Timestamp of the newest message to the keeper; it differs from all earlier ones.
+    pub last_timestamp: Time,
+    /// The current keeper must get a SYNC with all requests.
+    pub needs_sync: bool,
+    pub synced_at: Time,
+    /// Number of the first request that was made after the last SYNC had left.
+    pub synced_next: u64,
+    /// When the last SYNC left; 0 if it no longer holds, and the next one is due at once.
+    pub sync_sent_at: Time,
+    /// Since when this member has had requests and has sent the keeper no sum over them.
+    pub checksum_sent_at: Time,
+    /// `beat`: when this member last sent a BEAT or got a lock. `beats`: the keeper has not answered the BEAT yet.
+    pub beat_at: Time,
+    pub is_beat_pending: bool,
+    /// When the oldest message was sent that the keeper has not answered; `None` if it owes no answer.
+    pub unanswered_since: Option<Time>,
+    /// When the voters were last told that the keeper does not answer.
+    pub silence_reported_at: Time,
+    /// When the last message of the keeper came.
+    pub received_at: Time,
+    /// When the event loop of the user's process last turned (`L21`).
+    pub event_loop_seen_at: Time,
+    pub token_history: TokenHistory,
+    /// The keeper of another group than before must still learn `past`.
+    pub must_send_history: bool,
+}
+
+impl Client {
+    /// `next`: number of the first request. A process that takes a new id goes on counting, so that no number is used twice.
+    pub fn new(next: u64) -> Client {
+        Client { next: next.max(1), ..Client::default() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.requests.all.is_empty()
+    }
+
+    pub fn holds(&self) -> bool {
+        !self.requests.held.is_empty()
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.is_empty() && !self.needs_sync
+    }
+
+    pub fn wants(&self) -> bool {
+        !self.requests.waiting.is_empty()
+    }
+
+    /// Requests that have neither been granted nor ended.
+    pub fn waiting(&self) -> Vec<u64> {
+        self.requests.waiting.iter().map(|(_, id)| *id).collect()
+    }
+
+    pub fn next_timestamp(&mut self, now: Time) -> Time {
+        self.last_timestamp = now.max(self.last_timestamp + 1);
+        self.last_timestamp
+    }
+}
 
 impl Locks {
     /// Asks for a lock. [`LockEvent::Granted`] or [`LockEvent::Refused`] follows, at the latest after `timeout`. With a timeout of zero

@@ -3,7 +3,7 @@
 use hearsay_base::MemberId;
 
 use super::Locks;
-use crate::ballots::TermStart;
+use super::terms::TermStart;
 use crate::message::Body;
 use crate::types::*;
 

@@ -1,12 +1,13 @@
 //! A new group is on probation until it may grant its first lock (`L23`). Those who agreed to its founder may have ended or met another group
 //! since, so its keeper counts once more who is with it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hearsay_base::MemberId;
 
 use super::Locks;
-use crate::founder::Probation;
-use crate::keeper::Peer;
 use crate::message::{Body, LockMessage};
+use crate::peer::Peer;
 use crate::types::*;
 
 /// Time between two questions to a member of which the keeper does not know whether it is in the group.
@@ -17,6 +18,27 @@ const ANSWERS_NEEDED: u32 = 8;
 const ANSWER_INTERVAL_MIN: Time = 250 * MS;
 /// Time in which this member hears of the voters of another group if they live. The news of their term may be quicker.
 const RIVAL_VOTER_TIMEOUT: Time = 5 * SECOND;
+
+/// What a voter of a group's first term knows, until a keeper of the group knows who may hold locks (`L23`).
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Probation {
+    /// Members that have sent something under a term of this group: how often, with a pause in between, and when last.
+    pub answers: BTreeMap<MemberId, (u32, Time)>,
+    /// Members that had said that they knew no group, as this one began.
+    pub groupless: BTreeSet<MemberId>,
+    /// The newest known term of another group, and when this member first heard of it.
+    pub rival: Option<(Term, Time)>,
+    /// When the keeper next asks those that have not joined.
+    pub next_query_at: Time,
+}
+
+impl Probation {
+    /// Whether this member has sent something under a term of this group.
+    pub fn has_joined(&self, id: MemberId) -> bool {
+        self.answers.contains_key(&id)
+    }
+}
 
 impl Locks {
     /// This member has taken over a term. `knows_holders`: an earlier keeper of the group has told who may hold locks.

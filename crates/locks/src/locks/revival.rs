@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 use hearsay_base::MemberId;
 
 use super::{ANNOUNCED_MAX, Locks};
-use crate::ballots::{HeirPromise, Poll};
-use crate::keeper::Peer;
 use crate::message::Body;
+use crate::peer::Peer;
 use crate::types::*;
 
 /// Time between two rounds of a poll.
@@ -16,6 +15,28 @@ const POLL_INTERVAL: Time = 150 * MS;
 /// Rounds after which a poll stops waiting for members that do not answer. That is longer than the failure detector needs to declare them
 /// dead. Rounds are counted because time also passes during a pause.
 const POLL_ROUNDS: u32 = 100;
+
+/// A voter asks the live members for a later term, before it revives the group on an operator's word (`L15`).
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Poll {
+    /// Members that have shown since the poll began that they know no later term.
+    pub answered: BTreeSet<MemberId>,
+    /// When the last round of requests was sent.
+    pub sent_at: Time,
+    pub rounds: u32,
+}
+
+/// The promise of a proposed voter not to adopt a term that a revival overrules (`L15`).
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct HeirPromise {
+    /// The term whose voters revive the group.
+    pub term: Term,
+    /// The voters that have received the promise and may still rely on it.
+    pub candidates: BTreeSet<MemberId>,
+    /// Until this time only the candidates can release the promise.
+    pub firm_until: Time,
+}
 
 impl Locks {
     /// Marks the exited voters and heirs that a revival may leave out.

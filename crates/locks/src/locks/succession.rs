@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
-use super::{Locks, SUCCESSOR_DELAY};
-use crate::ballots::TermStart;
+use super::Locks;
+use super::leave::SUCCESSOR_DELAY;
+use super::terms::TermStart;
 use crate::types::*;
 
 /// A keeper that needs a lease and has had none for this time must be elected again (`L4`).

@@ -1,10 +1,90 @@
 //! A voter. It promises the keeper a lease (`L3`), and takes part in one decision for each term: which term comes next (`L1`).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hearsay_base::MemberId;
 
 use super::Locks;
+use super::revival::Poll;
 use crate::message::{Body, Holders};
 use crate::types::*;
+
+/// What a voter remembers of the current term.
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Vote {
+    pub promised: Ballot,
+    /// Highest ballot number that this voter has heard of.
+    pub highest_ballot: u32,
+    pub accepted: Option<(Ballot, Term)>,
+    /// When the member that is to be keeper in the accepted term last asked this voter to accept it. `None` if only others have.
+    pub keeper_proposed_at: Option<Time>,
+    /// Until when this voter does not stand for election, because the keeper may have a lease (`L3`).
+    pub lease_until: Time,
+    /// That lease may rest on an answer of this voter, so until then it promises its vote to nobody else either.
+    pub is_bound: bool,
+    /// Until when this voter knows that the voters of this term have not been replaced (`L13`).
+    pub fresh_until: Time,
+    /// Members that the keeper has named as future voters, and that may have replaced the current ones (`L13`).
+    pub named_voters: Vec<MemberId>,
+    /// When the keeper last asked whether the voters may change, by the keeper's clock. Its earlier messages no longer count.
+    pub change_requested_at: Time,
+    /// The keeper has said that somebody holds or wants a lock.
+    pub busy: bool,
+    /// Until when this voter tries to replace a missing keeper, because some member needs one.
+    pub wanted_until: Time,
+    /// The keeper's last list of members that may hold locks, after its version.
+    pub holders: Option<(u64, Holders)>,
+    /// The members that may hold locks as this term began, if this voter proposed it for another keeper, which may have ended.
+    pub inherited: Option<Vec<MemberId>>,
+    /// This voter may have had a newer list of holders than the one that it has now.
+    pub forgot: bool,
+    /// When this voter will try to replace the keeper.
+    pub campaign_at: Option<Time>,
+    /// The proposals that exited voters had accepted, as their directories report them (`L22`).
+    pub saved: BTreeMap<MemberId, (Ballot, Term)>,
+    pub poll: Option<Poll>,
+}
+
+impl Vote {
+    /// The voters of the proposals that this voter or an exited one has accepted.
+    pub fn proposed_voters(&self) -> impl Iterator<Item = MemberId> {
+        self.accepted.iter().chain(self.saved.values()).flat_map(|(_, next)| &next.voters).copied()
+    }
+
+    /// The members outside `term` that may have become voters of the next term (`L15`).
+    pub fn heirs(&self, term: &Term) -> BTreeSet<MemberId> {
+        self.named_voters
+            .iter()
+            .copied()
+            .chain(self.proposed_voters())
+            .filter(|id| !term.voters.contains(id))
+            .collect()
+    }
+
+    /// Accepts a term that `from` proposes.
+    pub fn accept(&mut self, now: Time, from: MemberId, ballot: Ballot, term: Term) {
+        self.keeper_proposed_at = if from == term.keeper { Some(now) } else { self.proposal_time(&term) };
+        self.promised = ballot;
+        self.accepted = Some((ballot, term));
+    }
+
+    /// When the keeper of this term last asked this voter to accept it, if ever.
+    fn proposal_time(&self, term: &Term) -> Option<Time> {
+        self.keeper_proposed_at
+            .filter(|_| self.accepted.as_ref().is_some_and(|(_, accepted)| accepted == term))
+    }
+
+    /// Begins a new term. The first lease of its keeper counts from the proposal, which was made before this voter heard of it (`L3`).
+    pub fn begin_term(&mut self, now: Time, term: &Term, config: &LocksConfig, fresh_until: Time) {
+        let proposed_at = self.proposal_time(term).filter(|_| term.heir.is_none());
+        let first_until = proposed_at.unwrap_or(now) + stretch(config.lease);
+        // A keeper that runs gets the time to ask for its next lease.
+        let lease_until = first_until.max(self.lease_until).max(now + 2 * config.retry);
+        let (is_bound, busy, wanted_until) = (proposed_at.is_some(), self.busy, self.wanted_until);
+        *self = Vote { lease_until, is_bound, fresh_until, busy, wanted_until, ..Vote::default() };
+    }
+}
 
 impl Locks {
     /// Whether this member votes in the current term.

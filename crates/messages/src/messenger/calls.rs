@@ -50,7 +50,7 @@ impl Messenger {
     /// The payload that carries a message with its trace context to one member, under [`CONTEXT_TOPIC`](crate::CONTEXT_TOPIC) (`O2`). `None`:
     /// send the message without the context.
     pub fn wrap(&self, context: &[u8], topic: &str, payload: &[u8]) -> Option<Vec<u8>> {
-        crate::wrap::wrap(context, topic, payload, self.settings.payload_bytes_max)
+        context::wrap(context, topic, payload, self.settings.payload_bytes_max)
     }
 
     /// The run of the member that waits for the answer to `ExchangeEvent::Request` with this number.

@@ -1,15 +1,11 @@
 //! Messenger of messages where a sender ends before it has told others all that they need.
 
-#![allow(clippy::unwrap_used)]
-
-mod common;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::Plain;
+use crate::common::Plain;
 use hearsay_messages::{Ended, ExchangeEvent, Messenger, MessengerAction, Settings, Sink, hello, status};
 use hearsay_proto::border::{FromEngine, Peer, ToEngine, View};
 use hearsay_proto::config::Config;

@@ -1,16 +1,11 @@
 //! How the keeper replaces voters (`L12`, `L13`).
 
-#![allow(clippy::unwrap_used)]
-
-mod common;
-mod network;
-
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::types::{LockEvent, LocksConfig, MS, Presence, Term, Time};
 use hearsay_locks::{Body, Joined, LockMessage, Locks};
 
-use network::{DELAY, Net, SECOND, TICK};
+use crate::network::{DELAY, Net, SECOND, TICK};
 
 /// A newcomer is to become a voter and ends before it has agreed, together with a voter. If the keeper waited for it, the next end would leave
 /// too few voters to choose another keeper.

@@ -1,10 +1,5 @@
 //! What voters and keepers may rely on: who holds locks, and who the voters are (`L8`, `L9`, `L13`, `L15`, `L18`).
 
-#![allow(clippy::unwrap_used)]
-
-mod common;
-mod network;
-
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::types::{
@@ -12,7 +7,7 @@ use hearsay_locks::types::{
 };
 use hearsay_locks::{Body, Holders, Joined, LockMessage, Locks};
 
-use network::{Net, SECOND, TICK};
+use crate::network::{Net, SECOND, TICK};
 
 const START: Time = 60 * SECOND;
 

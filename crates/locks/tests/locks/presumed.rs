@@ -1,16 +1,11 @@
 //! A voter that has only lost its address may still run, so its presumed exit shortens no lease and no certainty (`L13`, `L14`).
 
-#![allow(clippy::unwrap_used)]
-
-mod common;
-mod network;
-
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::types::{Ballot, LocksConfig, MS, Presence, Term, Time};
 use hearsay_locks::{Body, LockMessage, Locks};
 
-use network::{Net, SECOND};
+use crate::network::{Net, SECOND};
 
 /// The first member takes a lock, which makes it keeper. Then the second one is partitioned, and another instance answers at its address.
 fn displace_second(net: &mut Net) {

@@ -1,9 +1,5 @@
 //! Thousands of locks that members ask for in one turn.
 
-#![allow(clippy::unwrap_used)]
-
-mod common;
-
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -11,7 +7,7 @@ use hearsay_base::MemberId;
 use hearsay_locks::types::{LockEvent, MS, Time};
 use hearsay_locks::{LockMessage, Locks};
 
-use common::three_members;
+use crate::common::three_members;
 
 const SECOND: Time = 1_000 * MS;
 

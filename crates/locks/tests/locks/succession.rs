@@ -1,16 +1,11 @@
 //! A keeper stands still just as it proposes a term with other voters, and another voter lets that term be decided (`L3`).
 
-#![allow(clippy::unwrap_used)]
-
-mod common;
-mod network;
-
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::types::{LockEvent, LocksConfig, Presence};
 use hearsay_locks::{Body, Joined, Locks};
 
-use network::{DELAY, Net, SECOND, TICK};
+use crate::network::{DELAY, Net, SECOND, TICK};
 
 const KEY: u128 = 7;
 

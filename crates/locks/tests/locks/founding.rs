@@ -1,7 +1,5 @@
 //! Who founds a group when members are out of sight (`L17`), and when it grants its first lock (`L23`).
 
-#![allow(clippy::unwrap_used)]
-
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::types::{LockEvent, LocksConfig, MS, Presence, Term, Time};

@@ -1,14 +1,10 @@
 //! What callers are told while more waits for a member than should.
 
-#![allow(clippy::unwrap_used)]
-
-mod common;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::Plain;
+use crate::common::Plain;
 use hearsay_messages::{ExchangeEvent, Messenger, MessengerAction, Settings, Sink, hello};
 use hearsay_proto::border::{Peer, View};
 use hearsay_proto::config::Config;

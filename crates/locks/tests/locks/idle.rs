@@ -1,13 +1,8 @@
 //! Locks that a keeper takes itself after it was idle (`L7`).
 
-#![allow(clippy::unwrap_used)]
-
-mod common;
-mod network;
-
 use hearsay_locks::types::{LockEvent, MS};
 
-use network::{DELAY, Net, SECOND, TICK};
+use crate::network::{DELAY, Net, SECOND, TICK};
 
 #[test]
 fn a_keeper_that_was_idle_does_not_lose_the_lock_that_it_has_just_taken() {

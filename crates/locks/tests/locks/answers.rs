@@ -1,7 +1,5 @@
 //! What a member makes of late answers about its locks. The keeper is played by the test.
 
-#![allow(clippy::unwrap_used)]
-
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::Locks;

@@ -1,0 +1,211 @@
+//! TODO
+
+use std::collections::VecDeque;
+
+use hearsay_base::MemberId;
+
+use super::session::{checksum_part, session_ttl};
+use super::{Context, Keeper};
+use crate::message::Body;
+use crate::types::*;
+
+/// A member that was heard within this time gets a lock at once. Others are called first, as they may have crashed (`L5`).
+const LIVENESS_TTL: Time = 500 * MS;
+
+/// Time that a waiting member has to answer a CALL before it loses its turn (`L5`).
+const CALL_TIMEOUT: Time = 400 * MS;
+
+/// So many keys are looked at with each input. If there are more, the time between two looks at all of them grows with their number, because
+/// thousands of locks that are asked for at once come in thousands of inputs.
+const SCAN_ALWAYS_MAX: usize = 64;
+
+/// The part of that time for one key, and the longest time.
+const SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
+
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Holder {
+    pub member: MemberId,
+    pub request: u64,
+    pub token: u64,
+    /// When the grant was last sent, and how often it was repeated; `None` if no confirmation is awaited.
+    pub(super) unconfirmed: Option<(Time, u32)>,
+}
+
+impl Holder {
+    pub(super) fn is(&self, member: MemberId, request: u64) -> bool {
+        self.member == member && self.request == request
+    }
+}
+
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Lock {
+    pub holder: Option<Holder>,
+    pub(super) queue: VecDeque<(MemberId, u64)>,
+    /// When the first member of the queue got its first CALL, and when its last.
+    pub(super) called_at: Option<(Time, Time)>,
+}
+
+impl Keeper {
+    pub fn holder(&self, key: &LockKey) -> Option<&Holder> {
+        self.locks.get(key)?.holder.as_ref()
+    }
+
+    /// Gives the lock of this key to `holder`, or frees it if that is `None`.
+    pub(super) fn set_holder(&mut self, key: LockKey, holder: Option<Holder>) {
+        let Some(lock) = self.locks.get_mut(&key) else { return };
+        let (before, after) = (lock.holder.take(), holder);
+        for (holder, holds) in [(&before, false), (&after, true)] {
+            if let Some(holder) = holder
+                && let Some(session) = self.sessions.get_mut(&holder.member)
+            {
+                let (was, is) = (checksum_part(holder.request, !holds), checksum_part(holder.request, holds));
+                session.checksum = session.checksum.wrapping_sub(was).wrapping_add(is);
+                session.held_count =
+                    if holds { session.held_count + 1 } else { session.held_count.saturating_sub(1) };
+            }
+        }
+        lock.holder = after;
+    }
+
+    fn may_grant(&self, context: &Context<'_>, lease_until: Time) -> bool {
+        context.now < lease_until
+            && !context.is_leaving
+            && !context.is_ending_group
+            && self.recovery.is_none()
+            && self.closing.is_none()
+            && self.absorbing.is_none()
+            && self.next_token < context.term.base + context.config.tokens
+    }
+
+    pub(super) fn grant_pending(&mut self, context: &mut Context<'_>) {
+        if self.grantable.is_empty() {
+            return;
+        }
+        let lease_until = self.lease_until(context.me, context.term, context.config);
+        if !self.may_grant(context, lease_until) {
+            return;
+        }
+        let (last_scan, committed) = (self.last_scan, self.committed_list_version(context));
+        if (lease_until, committed) == (last_scan.1, last_scan.2)
+            && context.now < last_scan.0 + scan_interval(self.grantable.len())
+        {
+            return;
+        }
+        self.last_scan = (context.now, lease_until, committed);
+        for key in self.grantable.clone() {
+            self.grant_next(context, key, None);
+        }
+    }
+
+    /// Gives a free lock to the first member that waits for it. `requester` has just asked, and repeats its request until it has the answer, so
+    /// it need not confirm the grant.
+    pub(super) fn grant_next(
+        &mut self,
+        context: &mut Context<'_>,
+        key: LockKey,
+        requester: Option<(MemberId, u64)>,
+    ) {
+        let free = self.locks.get(&key).filter(|l| l.holder.is_none());
+        if let Some((next, _)) = free.and_then(|l| l.queue.front()).copied()
+            && next != context.me
+        {
+            self.list_holder(next);
+        }
+        let lease_until = self.lease_until(context.me, context.term, context.config);
+        if !self.may_grant(context, lease_until) {
+            return;
+        }
+        let (committed, covers_own_lock) =
+            (self.committed_list_version(context), Keeper::covers_own_lock(context, lease_until));
+        while let Some(lock) = self.locks.get_mut(&key).filter(|l| l.holder.is_none())
+            && let Some((member, request)) = lock.queue.front().copied()
+        {
+            let Some(session) = self.sessions.get_mut(&member) else {
+                lock.queue.pop_front();
+                continue;
+            };
+            if member != context.me {
+                if context.now > session.received_at + LIVENESS_TTL {
+                    let (since, last) = lock.called_at.unwrap_or((context.now, 0));
+                    if context.now >= since + CALL_TIMEOUT {
+                        lock.queue.pop_front();
+                        lock.called_at = None;
+                        self.forget_request(member, request);
+                        context.send(member, Body::Ended { request });
+                        continue;
+                    }
+                    if context.now >= last + context.config.retry {
+                        lock.called_at = Some((since, context.now));
+                        context.send(member, Body::Call { request });
+                    }
+                    return;
+                }
+                if session.listed_in.is_none_or(|list| list > committed)
+                    && !context.config.lacks(LockRule::HolderList)
+                {
+                    return self.list_holder(member);
+                }
+            } else if !covers_own_lock {
+                return;
+            }
+            lock.queue.pop_front();
+            lock.called_at = None;
+            let token = self.next_token;
+            self.next_token += 1;
+            session.expires_at = session.expires_at.max(session.received_at + session_ttl(context.config));
+            let at = session.client_time;
+            let confirm = requester != Some((member, request));
+            let unconfirmed = confirm.then_some((context.now, 0));
+            self.set_holder(key, Some(Holder { member, request, token, unconfirmed }));
+            if confirm {
+                self.unconfirmed.insert(key);
+            }
+            context.send(member, Body::Grant { at, request, token, confirm });
+        }
+        self.grantable.remove(&key);
+        if self.locks.get(&key).is_some_and(|l| l.holder.is_none() && l.queue.is_empty()) {
+            self.locks.remove(&key);
+        }
+    }
+
+    /// Repeats grants that were not answered.
+    pub(super) fn resend_grants(&mut self, context: &mut Context<'_>) {
+        let is_due = context.now >= self.resent_at + scan_interval(self.unconfirmed.len());
+        if self.unconfirmed.is_empty() || !is_due || !self.has_lease(context) {
+            return;
+        }
+        self.resent_at = context.now;
+        for key in self.unconfirmed.clone() {
+            let Some(holder) = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut()) else {
+                self.unconfirmed.remove(&key);
+                continue;
+            };
+            let Some((last, times)) = holder.unconfirmed else { continue };
+            if last > 0 && context.now < last + (context.config.retry << times.min(3)) {
+                continue;
+            }
+            let Some(session) = self.sessions.get_mut(&holder.member) else { continue };
+            holder.unconfirmed = Some((context.now, times + 1));
+            session.expires_at = session.expires_at.max(session.received_at + session_ttl(context.config));
+            let (request, token) = (holder.request, holder.token);
+            context
+                .send(holder.member, Body::Grant { at: session.client_time, request, token, confirm: true });
+        }
+    }
+
+    pub(super) fn handle_got(&mut self, from: MemberId, request: u64) {
+        let Some(key) = self.sessions.get(&from).and_then(|s| s.requests.get(&request)) else { return };
+        if let Some(holder) = self.locks.get_mut(key).and_then(|l| l.holder.as_mut())
+            && holder.is(from, request)
+        {
+            holder.unconfirmed = None;
+            self.unconfirmed.remove(key);
+        }
+    }
+}
+
+/// Time between two looks at so many keys.
+fn scan_interval(keys: usize) -> Time {
+    if keys <= SCAN_ALWAYS_MAX { 0 } else { (keys as Time * SCAN_INTERVAL.0).min(SCAN_INTERVAL.1) }
+}

@@ -1,0 +1,267 @@
+//! TODO
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hearsay_base::MemberId;
+
+use super::grant::Holder;
+use super::{Context, Keeper};
+use crate::message::Body;
+use crate::types::*;
+
+/// Time between two searches for sessions that have run out.
+pub(super) const SESSION_CHECK_INTERVAL: Time = 100 * MS;
+
+/// The requests of one member, as the keeper knows them.
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Session {
+    /// `at`: newest timestamp in the member's messages, by its clock. `last_ack_at`: when its last message came.
+    pub(super) client_time: Time,
+    pub(super) received_at: Time,
+    /// Until when the member may believe that it holds its locks; 0 if it was never told that it holds any.
+    pub(super) expires_at: Time,
+    /// First version of the list of holders that names this member; `None` if it is not on the list.
+    pub listed_in: Option<u64>,
+    pub(super) requests: BTreeMap<u64, LockKey>,
+    /// Checksum over the member's requests, to compare with the one in its BEAT.
+    pub(super) checksum: u64,
+    pub(super) held_count: usize,
+    /// Timestamp of the member's message that the keeper has yet to answer.
+    pub(super) pending_ack: Option<Time>,
+}
+
+impl Keeper {
+    /// Handles a message in which a member tells of its requests.
+    pub fn handle(&mut self, context: &mut Context<'_>, from: MemberId, body: Body) {
+        let (Body::Sync { at, .. }
+        | Body::Beat { at, .. }
+        | Body::Lock { at, .. }
+        | Body::Done { at, .. }
+        | Body::Got { at, .. }) = body
+        else {
+            return;
+        };
+        if let Body::Sync { next, live, .. } = &body {
+            return self.handle_sync(context, from, at, *next, live);
+        }
+        let Some(session) = self.sessions.get_mut(&from) else {
+            return context.send(from, Body::Answer { at, holds: false, sync: true });
+        };
+        let newest = at >= session.client_time;
+        session.client_time = session.client_time.max(at);
+        session.received_at = context.now;
+        match body {
+            Body::Beat { sum, .. } if newest && sum != session.checksum => {
+                context.send(from, Body::Answer { at, holds: false, sync: true });
+            }
+            Body::Beat { .. } => self.queue_ack(from, at),
+            Body::Lock { request, key, .. } => self.handle_lock(context, from, request, key),
+            Body::Done { request, .. } => {
+                let key = session.requests.get(&request).copied();
+                self.end_request(from, request);
+                context.send(from, Body::Ended { request });
+                if let Some(key) = key.filter(|key| self.grantable.contains(key)) {
+                    self.grant_next(context, key, None);
+                }
+            }
+            Body::Got { request, .. } => self.handle_got(from, request),
+            _ => {}
+        }
+    }
+
+    fn handle_sync(&mut self, context: &mut Context<'_>, from: MemberId, at: Time, next: u64, live: &[Live]) {
+        let session = self.sessions.entry(from).or_default();
+        if at < session.client_time {
+            return;
+        }
+        session.client_time = at;
+        session.received_at = context.now;
+        let reported: BTreeSet<u64> = live.iter().map(|l| l.request).collect();
+        let ended: Vec<u64> =
+            session.requests.keys().copied().filter(|r| *r < next && !reported.contains(r)).collect();
+        self.queue_ack(from, at);
+        for request in ended {
+            self.end_request(from, request);
+        }
+        for live in live {
+            if live.request == 0 {
+                self.foreign_tokens.record(live.key, live.token);
+            } else {
+                self.sync_request(context, from, *live);
+            }
+        }
+        if let Some(missing) = self.recovery.as_mut().and_then(|c| c.missing.as_mut()) {
+            missing.remove(&from);
+        }
+    }
+
+    fn sync_request(&mut self, context: &mut Context<'_>, from: MemberId, live: Live) {
+        let Live { request, key, token } = live;
+        let holder = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut());
+        if self.sessions.get(&from).is_some_and(|s| s.requests.contains_key(&request)) {
+            if token > 0 {
+                self.handle_got(from, request);
+            } else if let Some(holder) = holder.filter(|h| h.is(from, request)) {
+                // The grant was lost.
+                holder.unconfirmed = Some((0, 0));
+                self.unconfirmed.insert(key);
+            }
+            return;
+        }
+        let is_free = holder.is_none();
+        if token > 0 && !(self.recovery.is_some() && is_free) {
+            // The lock ran out before the member told this keeper of it.
+            return context.send(from, Body::Ended { request });
+        }
+        if !self.add_request(from, request, key, token > 0) {
+            return context.send(from, Body::Full { request });
+        }
+        let lock = self.locks.entry(key).or_default();
+        if token == 0 {
+            lock.queue.push_back((from, request));
+            self.grantable.insert(key);
+        } else {
+            self.set_holder(key, Some(Holder { member: from, request, token, unconfirmed: None }));
+        }
+    }
+
+    fn handle_lock(&mut self, context: &mut Context<'_>, from: MemberId, request: u64, key: LockKey) {
+        let is_new = self.sessions.get(&from).is_some_and(|s| !s.requests.contains_key(&request));
+        if is_new {
+            if !self.add_request(from, request, key, false) {
+                return context.send(from, Body::Full { request });
+            }
+            self.locks.entry(key).or_default().queue.push_back((from, request));
+            self.grantable.insert(key);
+            self.grant_next(context, key, Some((from, request)));
+        }
+        let holder = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut());
+        match holder {
+            Some(holder) if holder.is(from, request) => {
+                if !is_new {
+                    // The grant was lost. From now on it is repeated until the member confirms it.
+                    holder.unconfirmed = Some((0, 0));
+                    self.unconfirmed.insert(key);
+                }
+            }
+            holder => {
+                let holder = holder.map(|h| h.member);
+                context.send(from, Body::Queued { request, holder });
+            }
+        }
+    }
+
+    /// Takes on a request. False if there are too many. A lock that an earlier keeper has granted is taken on nevertheless, because its key
+    /// would seem free otherwise (`L9`).
+    fn add_request(&mut self, from: MemberId, request: u64, key: LockKey, is_held: bool) -> bool {
+        if self.request_count >= KEEPER_REQUESTS_MAX && !is_held {
+            return false;
+        }
+        let Some(session) = self.sessions.get_mut(&from).filter(|s| s.requests.len() < REQUESTS_MAX) else {
+            return false;
+        };
+        session.requests.insert(request, key);
+        session.checksum = session.checksum.wrapping_add(checksum_part(request, false));
+        self.request_count += 1;
+        true
+    }
+
+    fn end_request(&mut self, from: MemberId, request: u64) {
+        let Some(session) = self.sessions.get_mut(&from) else { return };
+        let Some(key) = session.requests.get(&request).copied() else { return };
+        let held = self.holder(&key).is_some_and(|h| h.is(from, request));
+        if held {
+            self.set_holder(key, None);
+        }
+        self.forget_request(from, request);
+        let Some(lock) = self.locks.get_mut(&key) else { return };
+        if lock.queue.front() == Some(&(from, request)) {
+            lock.queue.pop_front();
+            lock.called_at = None;
+        } else if !held {
+            lock.queue.retain(|waits| *waits != (from, request));
+        }
+        if lock.holder.is_none() && lock.queue.is_empty() {
+            self.locks.remove(&key);
+            self.grantable.remove(&key);
+            self.unconfirmed.remove(&key);
+        } else {
+            self.grantable.insert(key);
+        }
+    }
+
+    pub(super) fn forget_request(&mut self, from: MemberId, request: u64) {
+        if let Some(session) = self.sessions.get_mut(&from)
+            && session.requests.remove(&request).is_some()
+        {
+            session.checksum = session.checksum.wrapping_sub(checksum_part(request, false));
+            self.request_count -= 1;
+        }
+    }
+
+    /// Frees what a member held. The caller must end all sessions that are over before it grants anything.
+    pub(super) fn end_session(&mut self, id: MemberId) {
+        let requests: Vec<u64> =
+            self.sessions.get(&id).map_or(Vec::new(), |s| s.requests.keys().copied().collect());
+        for request in requests {
+            self.end_request(id, request);
+        }
+        self.pending_acks.remove(&id);
+        if self.sessions.remove(&id).is_some_and(|s| s.listed_in.is_some()) {
+            self.list_version += 1;
+        }
+    }
+
+    fn queue_ack(&mut self, to: MemberId, at: Time) {
+        if let Some(session) = self.sessions.get_mut(&to) {
+            session.pending_ack = Some(at);
+            self.pending_acks.insert(to);
+        }
+    }
+
+    /// Answers members. A holder's session lasts longer with the answer, so the keeper gives it only while it has its lease.
+    pub(super) fn send_acks(&mut self, context: &mut Context<'_>) {
+        if self.pending_acks.is_empty() {
+            return;
+        }
+        let has_lease = self.has_lease(context);
+        let committed = self.committed_list_version(context);
+        let is_list_unknown = !self.knows_holders();
+        for id in self.pending_acks.clone() {
+            let Some((at, session)) = self.sessions.get(&id).and_then(|s| s.pending_ack.map(|at| (at, s)))
+            else {
+                self.pending_acks.remove(&id);
+                continue;
+            };
+            let holds = (session.listed_in.is_some() || session.held_count > 0) && id != context.me;
+            if holds {
+                self.list_holder(id);
+            }
+            let Some(session) = self.sessions.get_mut(&id) else { continue };
+            if holds
+                && !(has_lease
+                    && (is_list_unknown || session.listed_in.is_some_and(|list| list <= committed)))
+            {
+                continue;
+            }
+            session.pending_ack = None;
+            if holds {
+                session.expires_at =
+                    session.expires_at.max(session.received_at + session_ttl(context.config));
+            }
+            self.pending_acks.remove(&id);
+            context.send(id, Body::Answer { at, holds, sync: false });
+        }
+    }
+}
+
+/// How long after a holder's last message the keeper frees its locks.
+pub(super) fn session_ttl(config: &LocksConfig) -> Time {
+    if config.lacks(LockRule::Stretch) { config.session - config.margin } else { stretch(config.session) }
+}
+
+/// The part of one request in the sum of a BEAT.
+pub(super) fn checksum_part(request: u64, holds: bool) -> u64 {
+    mix(request << 1 | u64::from(holds))
+}

@@ -1,0 +1,74 @@
+//! TODO
+
+use hearsay_base::MemberId;
+
+use super::Locks;
+use crate::message::{Body, Holders};
+use crate::types::*;
+
+/// Time for which a leaving keeper waits before it chooses the next one, so that it hears which others leave at the same moment.
+pub(super) const SUCCESSOR_DELAY: Time = 20 * MS;
+
+/// A keeper that leaves tells the next one who may hold locks, until that one speaks as keeper.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Handover {
+    pub to: MemberId,
+    pub holders: Holders,
+    pub retry_at: Time,
+}
+
+impl Locks {
+    /// Gives up all locks at once, and lets another member be keeper. [`LockEvent::Left`] follows within a second (`L16`).
+    pub fn leave(&mut self, now: Time) {
+        self.begin_input(now);
+        self.release_all();
+        self.leave_by = Some(self.now + SECOND);
+        if self.term.is_some() {
+            let targets = self.announce_targets();
+            self.send_all(targets, &Body::Leaves);
+        }
+        self.process();
+    }
+
+    /// Gives up all locks at once, because this process stops: no message is repeated.
+    pub fn abandon(&mut self, now: Time) {
+        self.begin_input(now);
+        self.release_all();
+        self.process();
+    }
+
+    pub(super) fn tick_leave(&mut self) {
+        let Some(until) = self.leave_by else { return };
+        // The next keeper is told until it speaks as keeper.
+        if let Some(handover) = &mut self.handover {
+            let known = self.term.clone().filter(|t| t.keeper == handover.to);
+            match known {
+                Some(term) if self.now < until => {
+                    if handover.retry_at <= self.now {
+                        handover.retry_at = self.now + 2 * self.config.retry;
+                        let (to, holders) = (handover.to, handover.holders.clone());
+                        self.send(to, Body::Handover(term, holders));
+                    }
+                    return;
+                }
+                _ => self.handover = None,
+            }
+        }
+        let lives = self.peers.values().any(|p| p.presence == Presence::Alive);
+        let is_keeper = self.term.as_ref().is_some_and(|t| t.keeper == self.id) && lives;
+        if self.now >= until || !is_keeper && self.client.is_done() {
+            self.leave_by = None;
+            self.has_left = true;
+            // It still votes, and may be the only one of the next majority that knows who holds locks.
+            self.step_down();
+            self.events.push_back(LockEvent::Left);
+        }
+    }
+
+    pub(super) fn leave_deadline(&self) -> Time {
+        let Some(until) = self.leave_by else { return Time::MAX };
+        let chosen = until - SECOND + SUCCESSOR_DELAY;
+        let next = if self.now < chosen { chosen } else { until };
+        next.min(self.handover.as_ref().map_or(until, |h| h.retry_at))
+    }
+}

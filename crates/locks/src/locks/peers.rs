@@ -1,0 +1,169 @@
+//! TODO
+
+use hearsay_base::MemberId;
+
+use super::Locks;
+use super::founding::EXITED_PING_TIMEOUT;
+use crate::peer::Peer;
+use crate::types::*;
+
+/// Ended members to remember; beyond this number the oldest one that is no voter is forgotten.
+const ENDED_MAX: usize = 1_024;
+
+impl Locks {
+    /// The gossip reports the presence of another member.
+    pub fn handle_peer(&mut self, now: Time, id: MemberId, presence: Presence) {
+        self.begin_input(now);
+        if self.record_peer(id, presence) && !self.is_idle() {
+            self.process();
+        }
+    }
+
+    /// Reports whether a liveness connection to this member is expected and not open. Without one, its exit would have no witness, so
+    /// a newcomer does not become a voter yet (`L12`). Call it before [`Locks::handle_peer`] reports the newcomer.
+    pub fn set_unwatched(&mut self, id: MemberId, is_unwatched: bool) {
+        if is_unwatched {
+            self.unwatched.insert(id);
+        } else if self.unwatched.remove(&id) && self.keeper.is_some() {
+            // Makes the next timeout due, at which the keeper may propose the member.
+            self.ticked_at = 0;
+        }
+    }
+
+    /// Enters what is known of another member. Returns whether that is new.
+    pub(super) fn record_peer(&mut self, id: MemberId, presence: Presence) -> bool {
+        let before = self.peers.get(&id).copied();
+        // A member that was wrongly taken for ended can come back alive. A report that it is dead says nothing new.
+        let ended = before.is_some_and(|p| p.presence == Presence::Ended);
+        if presence == Presence::Ended
+            && let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presumed)
+        {
+            peer.presumed = false;
+            return true;
+        }
+        let is_known = before.is_some_and(|p| p.presence == presence) || ended && presence == Presence::Dead;
+        if id == self.id || is_known {
+            return false;
+        }
+        let has_ended = presence == Presence::Ended;
+        let fresh = has_ended && self.is_fresh();
+        self.peers.insert(id, Peer { fresh, ..Peer::new(presence, self.now) });
+        if presence == Presence::Alive {
+            // It may have come to know a group while it was away.
+            self.founding.groupless.remove(&id);
+        } else {
+            self.founding.ping_until = self.now + EXITED_PING_TIMEOUT;
+        }
+        if has_ended {
+            if self.term.as_ref().is_some_and(|t| t.keeper == id) {
+                // Nobody needs to wait for the end of the lease of a keeper that has ended.
+                self.vote.campaign_at = None;
+            }
+            if let Some(keeper) = &mut self.keeper {
+                keeper.sessions_checked_at = 0;
+            }
+            self.forget_ended();
+        }
+        true
+    }
+
+    /// The user says that a member has ended, which is known already or reported just before (`L14`).
+    pub fn give_up(&mut self, now: Time, id: MemberId) {
+        self.begin_input(now);
+        if let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presence == Presence::Ended) {
+            peer.given_up = true;
+            self.process();
+        }
+    }
+
+    /// The gossip has forgotten a member that was dead or has left.
+    pub fn forget(&mut self, id: MemberId) {
+        self.unwatched.remove(&id);
+        if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id)) && !self.vote.named_voters.contains(&id)
+        {
+            self.peers.remove(&id);
+        }
+    }
+
+    /// Members that have been dead for `presume_dead_after` count as ended (`L14`).
+    pub(super) fn presume_ended(&mut self) {
+        let Some(after) = self.config.presume_dead_after else { return };
+        let over = |p: &Peer| p.presence == Presence::Dead && self.now >= p.since + after;
+        let ended: Vec<MemberId> = self.peers.iter().filter(|(_, p)| over(p)).map(|(id, _)| *id).collect();
+        for id in ended {
+            self.handle_peer(self.now, id, Presence::Ended);
+            self.give_up(self.now, id);
+        }
+    }
+
+    pub(super) fn presume_deadline(&self) -> Time {
+        let Some(after) = self.config.presume_dead_after else { return Time::MAX };
+        let dead = self.peers.values().filter(|p| p.presence == Presence::Dead);
+        dead.map(|p| p.since.saturating_add(after)).min().unwrap_or(Time::MAX)
+    }
+
+    fn forget_ended(&mut self) {
+        let ended = self.peers.iter().filter(|(_, p)| p.presence == Presence::Ended);
+        if ended.clone().count() > ENDED_MAX.min(self.config.tables) {
+            let voters = self.term.as_ref().map_or(&[][..], |t| &t.voters);
+            let oldest = ended.filter(|(id, _)| !voters.contains(id)).min_by_key(|(_, p)| p.since);
+            if let Some(id) = oldest.map(|(id, _)| *id) {
+                self.peers.remove(&id);
+            }
+        }
+    }
+
+    pub(super) fn is_alive(&self, id: MemberId) -> bool {
+        id == self.id || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)
+    }
+
+    /// Whether this member counts as exited, by evidence or by presumption.
+    pub fn has_ended(&self, id: MemberId) -> bool {
+        self.peers.get(&id).is_some_and(|p| p.presence == Presence::Ended)
+    }
+
+    pub(super) fn live_peers(&self) -> Vec<MemberId> {
+        self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive).map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn random_live_peer(&mut self) -> Option<MemberId> {
+        let living = self.live_peers();
+        living.get(self.rng.below(living.len())).copied()
+    }
+
+    /// Another instance has answered at the address of this member at `since`, and all leases from that time have expired. The member then
+    /// counts as exited for revival (`L15`), but a lease that it still renews is not shortened.
+    pub fn presume_exit(&mut self, now: Time, id: MemberId, since: Time) {
+        self.begin_input(now);
+        if self.has_ended(id) || !self.record_peer(id, Presence::Ended) {
+            return;
+        }
+        // The wait for the leases must not use up the time in which this member is certain of the voters (`L13`).
+        let was_certain = since < self.certain_until();
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.presumed = true;
+            peer.fresh |= was_certain;
+        }
+        if !self.is_idle() {
+            self.process();
+        }
+    }
+
+    /// A member that counts as exited has proved that it runs. It counts as dead until the gossip reports it alive.
+    pub fn clear_exit(&mut self, now: Time, id: MemberId) {
+        self.begin_input(now);
+        if self.has_ended(id) {
+            self.peers.insert(id, Peer::new(Presence::Dead, self.now));
+        }
+    }
+
+    /// The members that count as exited, by evidence or by presumption.
+    pub fn exited(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.peers.iter().filter(|(_, p)| p.presence == Presence::Ended).map(|(id, _)| *id)
+    }
+
+    /// Whether there is evidence that this member has exited. Only then are its leases over early.
+    pub fn has_exited(&self, id: MemberId) -> bool {
+        self.peers.get(&id).is_some_and(Peer::has_exited)
+    }
+}

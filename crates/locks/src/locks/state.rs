@@ -1,0 +1,48 @@
+//! TODO
+
+use std::time::Duration;
+
+use hearsay_base::MemberId;
+
+use super::Locks;
+use crate::types::*;
+
+/// What health reports tell of the locks of a member.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LocksState {
+    pub group: u64,
+    pub keeper: MemberId,
+    pub voters: Vec<VoterState>,
+    /// Whether enough voters are alive to choose a keeper.
+    pub can_decide: bool,
+    /// Members, voters or not, of which nobody knows whether they still run. Locks may wait for the user to give them up (`L15`).
+    pub dead: Vec<MemberId>,
+}
+
+/// A voter as another member sees it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct VoterState {
+    pub id: MemberId,
+    pub presence: Presence,
+    /// How long the voter has had this `presence`.
+    pub since: Duration,
+}
+
+impl Locks {
+    /// The voters and the keeper, and which voters are missing. `None` if this member knows no group, or one that has too few members for
+    /// its first lock. If that waits for another group, it is the state of that one (`L23`).
+    pub fn state(&self) -> Option<LocksState> {
+        let term = self.rival().or(self.term.as_ref().filter(|_| !self.lacks_majority()))?;
+        let voter = |&id: &MemberId| {
+            let peer = self.peers.get(&id).filter(|_| id != self.id);
+            let unknown = if id == self.id { Presence::Alive } else { Presence::Dead };
+            let since = Duration::from_micros(peer.map_or(0, |p| self.now.saturating_sub(p.since)));
+            VoterState { id, presence: peer.map_or(unknown, |p| p.presence), since }
+        };
+        let voters = term.voters.iter().map(voter).collect();
+        let can_decide = term.decides(&Default::default(), |id| self.is_alive(id));
+        let dead =
+            self.peers.iter().filter(|(_, p)| p.presence == Presence::Dead).map(|(id, _)| *id).collect();
+        Some(LocksState { group: term.group, keeper: term.keeper, voters, can_decide, dead })
+    }
+}

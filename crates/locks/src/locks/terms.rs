@@ -1,0 +1,161 @@
+//! TODO
+
+use hearsay_base::MemberId;
+
+use super::founding::GROUPS_MAX;
+use super::{ANNOUNCED_MAX, Locks};
+use crate::keeper::{Keeper, Recovery};
+use crate::message::{Body, Holders};
+use crate::types::*;
+
+/// What a new keeper knows when its term begins.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct TermStart {
+    /// When this member proposed the term. If it is the new keeper, its first lease counts from then. If this is 0, it has no lease yet,
+    /// because the term may have begun earlier.
+    pub proposed_at: Time,
+    /// Members that may hold locks; `None` if that is unknown.
+    pub holders: Option<Vec<MemberId>>,
+    /// By this time every lock that an earlier keeper granted has run out.
+    pub old_locks_until: Time,
+    /// The keeper of the last term proposed this one while it still had its lease, so it keeps its memory.
+    pub keeps_state: bool,
+}
+
+impl Locks {
+    /// Another member has told a term. `group` is the group to which that member belongs.
+    pub(super) fn learn_term(&mut self, from: MemberId, group: u64, term: Term, holders: Option<Holders>) {
+        if self.defers_term(from, &term) || self.is_bound_against(from, group, &term) {
+            return;
+        }
+        if from != self.id {
+            self.founding.record_early_voters(self.now, &term);
+        }
+        match &self.term {
+            Some(mine) if mine.group != term.group => self.handle_rival_term(from, group, term),
+            Some(mine) if mine.number > term.number => {}
+            Some(mine) if mine.number == term.number => match (&mut self.keeper, holders) {
+                (Some(keeper), Some(holders)) => keeper.learn_holders(holders),
+                (None, Some(Holders::These(holders))) => self.vote.inherited = Some(holders),
+                _ => {}
+            },
+            _ => {
+                // A keeper that learns of its term from others has no lease yet, and must ask the voters for it.
+                let until = self.now + stretch(self.config.session);
+                let holders = match holders {
+                    Some(Holders::These(holders)) => Some(holders),
+                    _ => None,
+                };
+                self.adopt_term(
+                    term,
+                    TermStart { proposed_at: 0, holders, old_locks_until: until, keeps_state: false },
+                );
+            }
+        }
+    }
+
+    /// Takes over a new term.
+    pub(super) fn adopt_term(&mut self, term: Term, start: TermStart) {
+        // A keeper keeps its memory only in direct succession: in a term that it missed, another keeper may have granted something (`L9`).
+        let follows = |t: &Term| {
+            let is_next = t.number + 1 == term.number || start.keeps_state;
+            t.keeper == self.id && t.group == term.group && is_next
+        };
+        let keeps_state = self.term.as_ref().is_some_and(follows);
+        let fresh_until = self.fresh_in(&term);
+        self.vote.begin_term(self.now, &term, &self.config, fresh_until);
+        // The holders of a group that ends are not those of the group that stays.
+        if term.keeper != self.id && term.heir.is_none() {
+            self.vote.inherited.clone_from(&start.holders);
+        }
+        self.campaign = None;
+        self.proposal = None;
+        self.founding.finish();
+        self.founding.working_at = self.now;
+        if let Some(left) = self.term.as_ref().filter(|t| t.group != term.group) {
+            self.founding.left_groups.insert(0, (left.group, left.number));
+            self.founding.left_groups.truncate(GROUPS_MAX.min(self.config.tables));
+        }
+        let heir = term.heir.clone();
+        let before = self.term.as_ref().map(|t| t.group);
+        if heir.is_some() {
+            self.founding.merged_terms.insert(0, term.clone());
+            self.founding.merged_terms.truncate(GROUPS_MAX.min(self.config.tables));
+        }
+        let begun = heir.as_deref().unwrap_or(&term).clone();
+        let is_other_group = before.is_some_and(|group| group != begun.group);
+        if is_other_group {
+            self.client.must_send_history = !self.config.lacks(LockRule::NewTokens);
+        }
+        self.founding.first_term_at.get_or_insert(self.now);
+        self.founding.early_voters.retain(|id| begun.voters.contains(id));
+        self.promise = None;
+        self.term = Some(begun);
+        self.probation_adopt(is_other_group, start.holders.is_some());
+        // Nobody has been told of earlier runs under this term.
+        self.saved_votes.next_report_at = 0;
+        if self.is_voter() {
+            self.save_vote();
+        }
+        if term.keeper == self.id && heir.is_none() && self.is_voter() && !self.has_left {
+            let first_lease_until =
+                if start.proposed_at > 0 { start.proposed_at + self.config.lease } else { 0 };
+            match &mut self.keeper {
+                Some(keeper) if keeps_state => keeper.continue_in(self.now, &term, first_lease_until),
+                _ => {
+                    let missing = start.holders.map(|holders| holders.into_iter().collect());
+                    let from = self.now + self.time_until_token(term.base);
+                    let (until, is_probation) = (start.old_locks_until, self.founding.probation.is_some());
+                    let recovery = Recovery {
+                        missing,
+                        until,
+                        queried_at: 0,
+                        grant_from: from,
+                        founded_at: None,
+                        is_probation,
+                    };
+                    let recovery = (!self.config.lacks(LockRule::Collect)).then_some(recovery);
+                    let own_locks_until =
+                        if self.config.lacks(LockRule::ListSelf) { 0 } else { self.inherited_locks_until() };
+                    let mut keeper =
+                        Keeper::new(self.now, &term, first_lease_until, own_locks_until, recovery);
+                    keeper.holders_max = HOLDERS_MAX.min(self.config.tables);
+                    self.keeper = Some(keeper);
+                    self.switch_keeper();
+                }
+            }
+        } else {
+            if self.keeper.take().is_some() && !self.config.lacks(LockRule::KeeperEndsFirst) {
+                self.lose_own_locks();
+            }
+            self.switch_keeper();
+        }
+    }
+
+    /// The members that hear of something at once: all living ones, or the voters and some others.
+    pub(super) fn announce_targets(&mut self) -> Vec<MemberId> {
+        let mut targets = self.live_peers();
+        if targets.len() > ANNOUNCED_MAX {
+            let first = self.rng.below(targets.len());
+            targets.rotate_left(first);
+            targets.truncate(ANNOUNCED_MAX);
+            let voters = self.term.as_ref().map_or(&[][..], |term| &term.voters);
+            targets.retain(|id| !voters.contains(id));
+            targets.extend(voters.iter().filter(|id| **id != self.id));
+        }
+        targets
+    }
+
+    /// Tells others of the present term.
+    pub(super) fn announce(&mut self) {
+        let Some(term) = self.term.clone() else { return };
+        let targets = self.announce_targets();
+        // Whoever takes over from a keeper that has ended already needs to know who may hold locks (`L9`).
+        let holders = self.vote.inherited.clone().filter(|_| self.has_ended(term.keeper));
+        let body = match holders {
+            Some(holders) => Body::Handover(term, Holders::These(holders)),
+            None => Body::Term(term),
+        };
+        self.send_all(targets, &body);
+    }
+}
