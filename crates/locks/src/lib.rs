@@ -1,16 +1,22 @@
-//! Locks that end with their process (`L1` to `L23`, `docs/protocol/locks.md`), as a component without I/O.
+//! Distributed locks with fencing tokens, as a state machine without I/O (`L1` to `L23` in `docs/protocol/locks.md`). A lock is released
+//! when its process exits.
 //!
-//! [`Locks`] is the state of one member, and `locks/` what it does with each input:
-//! - `voter.rs`, `campaign.rs`, `succession.rs`: a few voters choose the keeper, term after term; `ballots.rs` has their votes
-//! - `client.rs`: what each member holds and waits for, in `requests.rs`. This is the only lasting record of it
-//! - `founding.rs`: how a group of voters begins, with `founder.rs`; `probation.rs`: when it may grant its first lock; `meeting.rs`: how two groups that meet become one
+//! A *group* has up to five *voters*. They decide one *term* after another by Paxos, and each term names a *keeper*: the leader that grants
+//! locks. A member is *dead* if the failure detector cannot reach it, and has *exited* (`Presence::Ended`) if its process is known to be
+//! gone. A *run* is one process instance of a member.
+//!
+//! [`Locks`] is the state of one member. In `locks/`:
+//! - `client.rs`: the member's own requests (indexed in `requests.rs`), which are the only lasting record of who holds what
+//! - `voter.rs`, `campaign.rs`, `succession.rs`: the acceptor, the proposer, and the keeper's own proposals; `terms.rs` adopts the result
+//! - `founding.rs`, `probation.rs`: bootstrap of a group, and the check before its first grant
+//! - `merge.rs`: two groups that were bootstrapped separately
 //! - `revival.rs`: when the remaining voters may continue without a quorum
-//! - `former.rs`: what voters keep on disk, in `runs.rs`
+//! - `saved_votes.rs`: votes on disk
+//! - `peers.rs`, `leave.rs`, `state.rs`: liveness of other members, graceful leave, and health reports
 //!
-//! `keeper.rs` grants locks, from its memory alone: `keeper/lease.rs` says whether it may, `keeper/change.rs` which term follows,
-//! `keeper/merging.rs` what becomes of another group. `past.rs` knows which tokens that outdates, and `message.rs` has what members tell each other.
+//! `keeper/` grants the locks, `token_history.rs` keeps tokens increasing across a merge, and `message.rs` has the wire format.
 //!
-//! A cluster in which nobody has ever asked for a lock has no group, and sends nothing.
+//! A cluster in which no lock was ever requested has no group, and sends no lock messages.
 
 #![forbid(unsafe_code)]
 

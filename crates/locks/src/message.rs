@@ -1,5 +1,5 @@
-//! What members tell each other about locks, as LOCKS messages carry it (`docs/protocol/locks.md`). Times are microseconds of the clock of the
-//! member to which they return, which is the only one to interpret them.
+//! The wire format of LOCKS messages (`docs/protocol/locks.md`). A time is in microseconds of the clock of the member to which it is
+//! echoed, and only that member interprets it.
 
 use hearsay_base::codec::*;
 use hearsay_base::{MemberId, layout, messages};

@@ -11,13 +11,13 @@ pub struct Peer {
     pub since: Time,
     /// The member has said that it is about to leave.
     pub is_leaving: bool,
-    /// The member has ended, and when this was learned, the voters known here were certainly the current ones (`L15`).
+    /// The member has exited, and when this was learned, the known voters were certainly the current ones (`L15`).
     pub fresh: bool,
-    /// The user has said that the member has ended, by `forceLeave` or `locks.presumeDeadAfterMs` (`L14`).
+    /// An operator has asserted the exit, by `forceLeave` or `locks.presumeDeadAfterMs` (`L14`).
     pub given_up: bool,
     /// There is no evidence of the exit, so it shortens no lease (`L14`).
     pub presumed: bool,
-    /// What the disk of the ended member says about its vote (`L22`).
+    /// The last vote in the directory of the exited member (`L22`).
     pub last_vote: Option<LastVote>,
 }
 

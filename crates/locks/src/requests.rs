@@ -1,4 +1,4 @@
-//! The requests of a member for locks, and what it knows of the keeper's answers.
+//! The table of a member's own lock requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,14 @@ use crate::types::*;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum State {
-    /// `queued`: the keeper knows of the request.
+    /// `queued`: the keeper has acknowledged the request.
     Waiting {
         queued: bool,
     },
     Held {
         token: u64,
     },
-    /// Released or given up; the keeper must still be told.
+    /// Released or cancelled; the keeper has not acknowledged that yet.
     Finished,
 }
 
@@ -24,13 +24,13 @@ pub enum State {
 pub struct Request {
     pub key: LockKey,
     pub state: State,
-    /// When the request is given up if it still waits.
+    /// When the request times out if it is still waiting.
     pub until: Time,
-    /// The request is given up as soon as the keeper says that somebody else has the lock.
+    /// A try-lock: it fails as soon as the keeper reports another holder.
     pub only_free: bool,
     /// The member that the keeper last named as holder of the lock.
     pub holder: Option<MemberId>,
-    /// When the keeper must next be told of the request.
+    /// When the next LOCK or DONE for the request is due.
     pub resend_at: Time,
     pub tries: u32,
 }
@@ -53,15 +53,15 @@ impl Request {
     }
 }
 
-/// The requests of a member, with an index for each question that comes up at every input.
+/// The requests of a member, with indexes for the lookups that every input needs.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Requests {
     pub all: BTreeMap<u64, Request>,
     pub held: BTreeSet<u64>,
-    /// Requests of which the keeper does not know the current state, by the time of the next message about them.
+    /// Requests whose current state the keeper has not acknowledged, by resend time.
     pub unacked: BTreeSet<(Time, u64)>,
-    /// Requests that wait, by the time at which they are given up.
+    /// Waiting requests, by timeout.
     pub waiting: BTreeSet<(Time, u64)>,
     pub checksum: u64,
 }
@@ -101,7 +101,7 @@ impl Requests {
         self.all.get(&id).map(|request| request.state)
     }
 
-    /// Removes requests that are over.
+    /// Removes the finished requests.
     pub fn drop_finished(&mut self) {
         let over = |(_, id): &(Time, u64)| (self.state(*id) == Some(State::Finished)).then_some(*id);
         for id in self.unacked.iter().filter_map(over).collect::<Vec<_>>() {

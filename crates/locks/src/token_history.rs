@@ -1,5 +1,5 @@
-//! Which keys a member has held lately, and with which tokens. It tells them when it goes over to another group, because a holder there may
-//! have a smaller token, which a database refuses by now (`L18`).
+//! The keys that a member has held recently, with their tokens. It reports them when it joins another group, because a holder there may
+//! have a smaller token, which a database would now reject (`L18`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use crate::types::*;
 
 /// Keys that a member remembers; beyond this number the one with the smallest token is forgotten.
 const HISTORY_MAX: usize = 1_024;
-/// Keys that a keeper notes of members that have come from other groups.
+/// Most keys that a keeper records for members from other groups.
 const FOREIGN_MAX: usize = 65_536;
 
 /// The keys that this member has held, each with its largest token.
@@ -37,7 +37,7 @@ impl TokenHistory {
         }
     }
 
-    /// Tokens above `least` with their keys, as a SYNC tells them: no request has the number 0.
+    /// The tokens from `least` up with their keys, as entries of a SYNC. They have the request number 0, which no request uses.
     pub fn above(&self, least: u64) -> impl Iterator<Item = Live> {
         self.order.range((least, 0)..).map(|(token, key)| Live { request: 0, key: *key, token: *token })
     }

@@ -31,10 +31,10 @@ pub const VOTERS_MAX: usize = 5;
 pub const REQUESTS_MAX: usize = 65_536;
 /// Most requests that a keeper knows.
 pub const KEEPER_REQUESTS_MAX: usize = 1 << 20;
-/// Most members on the list of holders. If there are more, a takeover takes a session longer (`L9`).
+/// Most members on the holder list. With more, a failover takes one session longer (`L9`).
 pub const HOLDERS_MAX: usize = 128;
 
-/// Lengthens by 5 % the time for which a member waits until another member's lease or session is over, because clocks differ (`L20`).
+/// Adds 5 % to a wait for another member's lease or session to expire, to allow for clock drift (`L20`).
 pub fn stretch(time: Time) -> Time {
     time + time / 20
 }
@@ -45,23 +45,23 @@ pub fn stretch(time: Time) -> Time {
 pub struct LocksConfig {
     /// Time after a member's last message until the keeper frees its locks; default 5 s (`L6`).
     pub session: Time,
-    /// How much earlier than the keeper the holder itself ends its locks; default 0.5 s.
+    /// How much earlier than the keeper a holder expires its own locks; default 0.5 s.
     pub margin: Time,
     /// Time between two messages of a holder to the keeper; default 2 s.
     pub beat: Time,
     /// Time between two messages to the keeper of a member that waits and holds nothing; default 5 s.
     pub poll: Time,
-    /// Time for which a keeper may grant after it sent the last RENEW that enough voters have answered; default 2.5 s (`L3`).
+    /// The keeper's lease, counted from the send time of the last RENEW that a quorum acknowledged; default 2.5 s (`L3`).
     pub lease: Time,
-    /// Time between two RENEWs while somebody holds or wants a lock; default 0.75 s.
+    /// Interval between RENEWs while locks are in use; default 0.75 s.
     pub renew: Time,
     /// Time after a voter's last answer in which it cannot be replaced without its consent; default 15 s (`L13`).
     pub hold: Time,
     /// Time until a message without an answer is first repeated; default 100 ms.
     pub retry: Time,
-    /// Time for which the event loop of a process may stand still before it gives its locks back; default 30 s (`L21`).
+    /// How long a process's event loop may be blocked before its locks are released; default 30 s (`L21`).
     pub blocked_max: Time,
-    /// Time after which a dead member counts as ended; default never (`L14`).
+    /// Time after which a dead member counts as exited; default never (`L14`).
     pub presume_dead_after: Option<Time>,
     /// Number of tokens of one term; fewer in tests.
     #[doc(hidden)]
@@ -215,7 +215,7 @@ impl LockRule {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Term {
-    /// Number of the group, from the wall clock when it was founded. Where two groups meet, the one with the smaller number stays (`L18`).
+    /// Number of the group, from the wall clock at its bootstrap. In a merge, the group with the smaller number survives (`L18`).
     pub group: u64,
     pub number: u64,
     pub keeper: MemberId,
@@ -223,13 +223,13 @@ pub struct Term {
     pub voters: Vec<MemberId>,
     /// The first token of this term.
     pub base: u64,
-    /// Set in the last term of a group that gave way to another one: the term of the group that stays (`L18`).
+    /// Set in the last term of a group that merged into another one: the term of the surviving group (`L18`).
     pub heir: Option<Box<Term>>,
 }
 
 impl Term {
-    /// Whether the voters for which `have` is true can decide: more than half can, and exactly half if the keeper is among them (`L2`).
-    /// Voters in `gone` do not count.
+    /// Whether the voters for which `have` is true are a quorum: more than half, or exactly half with the keeper (`L2`). Voters in `gone`
+    /// do not count.
     pub(crate) fn decides(&self, gone: &BTreeSet<MemberId>, have: impl Fn(MemberId) -> bool) -> bool {
         let rest = || self.voters.iter().copied().filter(|voter| !gone.contains(voter));
         let (all, yes) = (rest().count(), rest().filter(|voter| have(*voter)).count());
@@ -242,7 +242,7 @@ impl Term {
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Ballot(pub u32, pub MemberId);
 
-/// A request as its member tells it to a keeper. `token` is 0 while the request waits.
+/// A request as a SYNC lists it. `token` is 0 while the request waits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Live {
@@ -298,11 +298,11 @@ pub enum VoteRow {
     Remove(MemberId),
 }
 
-/// Why a request ended without a grant.
+/// Why a request failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Refusal {
-    /// Somebody else has the lock: the member that the keeper last named as its holder.
+    /// The lock is held, by the member that the keeper last reported.
     Held(Option<MemberId>),
     /// No keeper could grant.
     NoQuorum,
@@ -310,7 +310,7 @@ pub enum Refusal {
     Full,
 }
 
-/// What the locks tell the user of a member.
+/// The events of the locks for the application.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum LockEvent {
@@ -318,7 +318,7 @@ pub enum LockEvent {
         request: u64,
         token: u64,
     },
-    /// The signal is aborted: somebody else may hold the lock soon.
+    /// The lock is lost and its signal is aborted: another member may hold it soon.
     Lost {
         request: u64,
     },
@@ -328,7 +328,7 @@ pub enum LockEvent {
     },
     /// [`crate::locks::Locks::leave`] is done.
     Left,
-    /// A new term, told by the member that decided it; for tests.
+    /// A new term, emitted by the member that decided it; for tests.
     Began(Term),
 }
 
@@ -338,7 +338,7 @@ pub enum LockEvent {
 pub enum Presence {
     Alive,
     Dead,
-    /// The member's process has ended for certain (`L14`).
+    /// The member's process has exited (`L14`).
     Ended,
 }
 

@@ -1,4 +1,5 @@
-//! Chunks: the messages that a member broadcasts in one turn, numbered, sealed together once, and passed on unchanged.
+//! Chunks: batches of the messages that a member broadcasts in one turn of the event loop. A chunk is numbered, sealed (encrypted) once,
+//! and forwarded unchanged.
 
 use std::sync::Arc;
 
@@ -29,19 +30,19 @@ impl ChunkName {
     }
 }
 
-/// A frame or chunk that is not what it should be: close its stream.
+/// An invalid frame or chunk. The host must close its stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Malformed;
 
-/// Seals chunks and opens them: the host's keys. A sender seals each number once, so `first` may serve as a nonce.
+/// Encrypts and decrypts chunks with the host's keys. A sender seals each number once, so `first` may serve as a nonce.
 pub trait Seal {
     /// Encrypts `text` in place and appends the tag that authenticates it.
     fn seal(&self, name: &ChunkName, text: &mut Vec<u8>);
-    /// The text of a sealed chunk, if it is authentic. `space` may be used for it.
+    /// The plaintext of a sealed chunk, if it is authentic. `space` is a scratch buffer.
     fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], space: &'a mut Vec<u8>) -> Option<&'a [u8]>;
 }
 
-/// A sealed chunk as it is kept and sent.
+/// A sealed chunk, as it is retained and sent.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Chunk {
     pub name: ChunkName,
@@ -53,8 +54,7 @@ pub struct Chunk {
     pub(crate) topics: Vec<u32>,
 }
 
-/// Members name topics to each other by 32 bits of a hash (FNV-1a). If two topics share one, a member gets chunks that it does not
-/// need, and nothing else happens.
+/// Members identify topics by a 32-bit hash (FNV-1a). A collision only makes a member receive chunks that it does not need.
 pub fn topic_hash(topic: &str) -> u32 {
     topic.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
@@ -73,7 +73,7 @@ impl Open {
         if self.count == 0 {
             self.text.short_text(name);
         }
-        // The seal is appended later, for which a long text would otherwise be copied.
+        // Reserves room for the seal too, so that appending it does not copy a long text.
         self.text.reserve(6 + topic.len() + payload.len() + SEAL_ROOM);
         self.text.u32(u32::try_from(payload.len()).unwrap_or(0));
         self.text.topic(topic);
@@ -115,7 +115,7 @@ pub struct ChunkMessage<'a> {
     pub payload: &'a [u8],
 }
 
-/// Opens a chunk: the name of its sender, and its messages. `space` may be used for its text.
+/// Decrypts and parses a chunk into its sender's name and its messages. `space` is a scratch buffer.
 ///
 /// # Errors
 /// [`Malformed`]: it is not authentic or not well-formed.

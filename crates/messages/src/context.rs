@@ -31,7 +31,7 @@ pub fn envelope(context: &[u8], topic: &str, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Bytes that mail adds to an envelope when it repeats a request: use, number and topic.
+/// Bytes that mail adds to an envelope when it retries a request: kind, number and topic.
 const MAIL_BYTES: usize = 11 + CONTEXT_TOPIC.len();
 
 /// The envelope for a message to one member. `None` if it would exceed `bytes_max` or hide an invalid topic, so that a context never changes

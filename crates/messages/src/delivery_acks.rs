@@ -1,4 +1,5 @@
-//! Which members hold a message that this one broadcast: they are asked how far they hold its log, until all do or the time is over.
+//! Delivery acknowledgements for broadcasts. Peers are polled for how far they have this member's log, until all have the message or the
+//! wait times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,14 +7,14 @@ use std::time::Duration;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-/// Waits at once; more are refused.
+/// Most concurrent waits; further ones are rejected.
 pub const WAITS_MAX: usize = 1_024;
-/// Most members asked in one turn of 20 ms, enough to ask 1,000 within half a second.
+/// Most members polled in one tick of 20 ms, enough for 1,000 within half a second.
 const POLLS_MAX: usize = 50;
-/// Time until a member is asked again, doubling up to the last.
+/// Interval between polls of one member. It doubles up to the maximum.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// The numbers of these waits begin here, above those of waits for keys of the state.
+/// Wait ids start here, above those of waits for state keys.
 const FIRST: u64 = 1 << 52;
 
 struct Wait {
@@ -24,19 +25,19 @@ struct Wait {
     until: Mono,
 }
 
-/// A wait that has ended: its number, how many hold the message, of how many.
+/// A finished wait: its id, how many members have the message, and out of how many.
 pub type Ended = (u64, u64, u64);
 
 #[derive(Default)]
 pub struct DeliveryAcks {
     waits: BTreeMap<u64, Wait>,
-    /// When each member was asked last, and how long it has until it is asked again.
+    /// When each member was last polled, and the interval until its next poll.
     polls: BTreeMap<MemberId, (Mono, Duration)>,
     created_at: u64,
 }
 
 impl DeliveryAcks {
-    /// Begins a wait until `members` hold the message with this number of this member's log.
+    /// Starts a wait until `members` have the message with this number in this member's log.
     pub fn wait(&mut self, number: u64, members: BTreeSet<MemberId>, until: Mono) -> u64 {
         self.created_at += 1;
         let wait = FIRST + self.created_at;
@@ -64,7 +65,8 @@ impl DeliveryAcks {
         self.waits.is_empty()
     }
 
-    /// Notes that a member has this member's log up to `next`, except what it has missed because it was too slow. True if that ends a wait.
+    /// Records that a member has this member's log up to `next`, except for messages that it lost by lagging. True if that completes a
+    /// wait.
     pub fn held(&mut self, from: MemberId, next: u64, has_missed: impl Fn(u64) -> bool) -> bool {
         let mut ends = false;
         for wait in self.waits.values_mut().filter(|wait| wait.number < next) {
@@ -82,7 +84,7 @@ impl DeliveryAcks {
         self.polls.remove(&id);
     }
 
-    /// Removes the waits that have ended, and returns them.
+    /// Removes and returns the waits that have completed or timed out.
     pub fn ended(&mut self, now: Mono) -> Vec<Ended> {
         let is_over = |wait: &Wait| wait.missing.is_empty() || wait.until <= now;
         let over: Vec<u64> = self.waits.iter().filter(|(_, wait)| is_over(wait)).map(|(id, _)| *id).collect();

@@ -1,5 +1,5 @@
-//! How a member leaves (`M22`). Its broadcasts reach the others before these hear of the leave, as they take nothing back from a member that
-//! has left. Those that are too slow are told how far the log goes, so that they can report what they miss.
+//! Draining on a graceful leave (`M22`). The member's broadcasts must arrive before its leave is announced, because peers request no
+//! repairs from a member that has left. Peers that are too slow are sent the end of the log, so that they can report what they lost.
 
 use std::time::Duration;
 
@@ -10,34 +10,36 @@ use hearsay_proto::member::MemberId;
 use crate::delivery_acks::DeliveryAcks;
 use crate::ring::Ring;
 
-/// How often members that lack broadcasts are told how far the log goes.
+/// Interval at which peers that lack broadcasts are sent the end of the log.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(100);
-/// How often all are told of broadcasts that follow the leave. Members of the last release answer no questions of one that has left.
+/// How many times all peers are notified of broadcasts made after the leave. Members of the last release do not respond to polls from a
+/// member that has left.
 const LATE_NOTICES: u32 = 3;
 
 pub struct Drain {
-    /// Others hear of the leave at this time, even if some of them lack broadcasts.
+    /// The leave is announced at this time, even if some peers still lack broadcasts.
     announce_by: Mono,
     until: Mono,
-    /// Whether others may lack broadcasts of this member, and the wait for them with the end of the log for which it was begun.
+    /// Whether peers may still lack broadcasts. `wait` is the end of the log for which a delivery wait was started, and the id of that
+    /// wait.
     is_draining: bool,
     wait: Option<(u64, u64)>,
     notify_at: Mono,
-    /// The end of the log when the others heard of the leave, or of which they were told since, and how often they are still told.
+    /// The end of the log that peers were last notified of, and how many notices remain.
     notified: (u64, u32),
-    /// Whether the exchange is busy, and whether anything else waits to be written.
+    /// Whether the exchange is busy, and whether other frames are still queued.
     is_answering: bool,
     is_writing: bool,
 }
 
-/// What a member that leaves does next, so that all get its log.
+/// What a leaving member must do next so that all peers get its log.
 #[derive(Default)]
 pub struct Step {
-    /// The wait for the others has begun, so they must all be told what was skipped.
+    /// A delivery wait has started, so all peers must be sent what was skipped for them.
     pub begins: bool,
-    /// These must be told how far the log goes.
+    /// The peers that must be sent the end of the log.
     pub targets: Vec<MemberId>,
-    /// All have the log, or the time is over.
+    /// All peers have the log, or the drain has timed out.
     pub is_over: bool,
 }
 
@@ -58,7 +60,7 @@ impl Drain {
         }
     }
 
-    /// Looks who lacks the log, which ends before `end`.
+    /// Checks which peers lack the log, which ends before `end`.
     pub fn step(&mut self, now: Mono, end: u64, acks: &mut DeliveryAcks, ring: &Ring) -> Step {
         if !self.is_draining {
             return Step { targets: self.late_broadcast_targets(now, end, ring), ..Step::default() };
@@ -83,7 +85,7 @@ impl Drain {
         Step { begins: known.is_none(), targets, is_over }
     }
 
-    /// Who must be told now of broadcasts that followed the leave, because responders still run.
+    /// The peers to notify now of broadcasts that still-running responders made after the leave.
     fn late_broadcast_targets(&mut self, now: Mono, end: u64, ring: &Ring) -> Vec<MemberId> {
         if self.notified.0 < end {
             (self.notified, self.notify_at) = ((end, LATE_NOTICES), now);
@@ -95,18 +97,18 @@ impl Drain {
         ring.others().collect()
     }
 
-    /// Whether others may still need what waits to be written.
+    /// Whether queued frames may still be useful to peers.
     pub fn may_write(&self, now: Mono) -> bool {
         self.until > now
     }
 
-    /// Something waits to be written, or nothing any more. What the engine must hear, if that is new.
+    /// Records whether frames are queued. Returns the update for the engine, if that changed.
     pub fn set_writing(&mut self, writes: bool) -> Option<ToEngine> {
         let is_new = std::mem::replace(&mut self.is_writing, writes) != writes;
         is_new.then_some(ToEngine::Busy(writes || self.is_answering))
     }
 
-    /// The exchange is busy, or has finished. What the engine must hear.
+    /// Records whether the exchange is busy. Returns the update for the engine.
     pub fn set_answering(&mut self, answers: bool) -> ToEngine {
         self.is_answering = answers;
         ToEngine::Busy(answers || self.is_writing)

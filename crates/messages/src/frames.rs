@@ -1,7 +1,7 @@
-//! The messages that members exchange for their logs: frames on streams of their own, and three kinds of datagram messages.
+//! The messenger's wire format: the frames on its streams, and three kinds of datagram.
 //!
-//! A frame has the header that every frame has, then a [`Head`]; the host seals it. After a CHUNK the sealed chunk follows, whose text is
-//! `name (u8 length, UTF-8) | (payload bytes u32 | topic bytes u16 | topic | payload)*`.
+//! A frame has the common header, then a [`Head`]; the host seals it. After a CHUNK the sealed chunk follows, whose text is `name (u8
+//! length, UTF-8) | (payload bytes u32 | topic bytes u16 | topic | payload)*`.
 
 use hearsay_base::codec::*;
 use hearsay_base::{MemberId, layout, messages};
@@ -11,34 +11,34 @@ use crate::chunk::ChunkName;
 use crate::ring::Span;
 use crate::skipped::{SKIPPED_MAX, Skipped};
 
-/// Message kinds of datagrams that are for the logs. Members of a version without them skip these kinds.
+/// The message kinds of datagrams for the messenger. Releases without it skip these kinds.
 pub const KINDS: std::ops::RangeInclusive<u8> = 32..=39;
 /// Most logs named in one HELD. With header and seal they fit the smallest datagram that can be configured, of 1,200 B.
 pub const HELD_MAX: usize = 72;
-/// In place of a sender in REPEAT: the receiver is to name its logs, for a member that has lived for `next` ms. Members of the last release
-/// ignore it, as they know no such sender.
+/// As the sender in REPEAT: the receiver must list its logs, for a member whose uptime is `next` ms. Members of the last release ignore it,
+/// as they know no such sender.
 pub const ALL_SENDERS: MemberId = MemberId(u64::MAX);
 
-/// A sender says ANSWERED for this topic and turn when its stream is open. For members of the last release it means that the sender takes any
-/// number of topics, and knows SKIPPED.
+/// A sender sends ANSWERED with this topic and turn when its stream opens. To members of the last release it means that the sender accepts
+/// any number of topics, and supports SKIPPED.
 pub const MANY: (u32, u32) = (0x796e_616d, u32::MAX);
 
 /// Words of 32 bits in an `Interest`: 128 KiB.
 pub const WORDS: usize = 1 << 15;
 
-/// The frame that stands before a chunk on a stream.
+/// The frame that precedes a chunk on a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChunkHead {
     pub name: ChunkName,
     /// Bytes of the sealed chunk.
     pub bytes: u32,
-    /// Messages from this number up to the chunk are not for the receiver, so it does not miss them.
+    /// Messages from this number up to the chunk are not for the receiver, so they are not a gap.
     pub base: u64,
     /// Age of the chunk when it is sent.
     pub age_ms: u32,
-    /// If the chunk is repeated for a new subscription: the topic's hash, and the turn of the TOPIC frame that asked for it.
+    /// If the chunk is replayed for a new subscription: the topic's hash, and the turn (sequence number) of its TOPIC frame.
     pub again: Option<(u32, u32)>,
-    /// Part of the ring to which the receiver must pass the chunk on.
+    /// The part of the ring to which the receiver must forward the chunk.
     pub span: Option<Span>,
 }
 
@@ -72,10 +72,10 @@ layout! {
 }
 
 messages! {
-    /// How much INTEREST says.
+    /// What an INTEREST frame covers.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Scope {
-        /// The receiver judges by itself whether it wants what was skipped. What the members around it want is not known.
+        /// The receiver checks by itself whether it needs skipped messages. The topics of its block are unknown.
         0 Unknown,
         /// These are the topics of the members around the receiver.
         1 Block,
@@ -85,14 +85,14 @@ messages! {
 }
 
 messages! {
-    /// A frame taken apart.
+    /// A decoded frame.
     #[derive(Clone, PartialEq, Debug)]
     pub enum Head<'a> {
         /// First frame of the opener.
         1 Hello,
-        /// The first answer. What follows goes the same way.
+        /// The response to HELLO. It and later frames of the receiver travel in the reverse direction.
         2 Welcome { lived_ms: u64, next: Option<u64> as Known, topics: Vec<u32> as Rest },
-        /// Receiver to sender: subscribes to a topic, or no longer.
+        /// Receiver to sender: subscribes to a topic, or unsubscribes.
         3 Topic { wanted: bool, topic: u32, turn: u32, since: u64 },
         /// A chunk follows.
         4 Chunk(head: ChunkHead),
@@ -100,7 +100,7 @@ messages! {
         5 Lost { sender: MemberId, until: u64, lost: u64 },
         /// The messages between these numbers of the sender's log are not for the receiver.
         6 Mark { base: u64, until: u64 },
-        /// All that the TOPIC of this turn asked for was repeated.
+        /// The replay for the TOPIC of this turn is complete.
         7 Answered { topic: u32, turn: u32 },
         /// A message to one member.
         8 Direct {
@@ -110,9 +110,9 @@ messages! {
             topic: &'a str as U16<TOPIC_BYTES_MAX>,
             payload: &'a [u8] as Rest,
         },
-        /// The number at which a receiver begins that knows nothing of this sender's log.
+        /// The number at which a receiver starts that knows nothing of this sender's log.
         9 Begin { sender: MemberId, next: u64 },
-        /// A repetition is over: there are no more chunks of this sender from the requested number on.
+        /// The response to REPEAT is complete: there are no more chunks of this sender from the requested number on.
         10 End { sender: MemberId, next: u64 },
         /// Receiver to sender: more topics to which it subscribes, beside those in its WELCOME.
         11 Topics(topics: Vec<u32> as Rest),
@@ -125,25 +125,25 @@ messages! {
             [span]: Span,
             [topics]: Vec<u32> as Rest<SKIPPED_MAX>,
         } if base <= until => Order,
-        /// Receiver to sender: words of an `Interest`, each with its place.
+        /// Receiver to sender: words of an `Interest`, each with its index.
         13 Interest { scope: Scope, words: Vec<(u16, u32)> as Rest }
             if words.iter().all(|(word, _)| usize::from(*word) < WORDS) => Position,
     }
 }
 
 messages! {
-    /// A datagram message taken apart.
+    /// A decoded datagram of the messenger.
     #[derive(Clone, PartialEq, Debug)]
     pub enum DatagramMessage {
-        /// Logs that the sender of the datagram holds, each with the number up to which it does.
+        /// The logs that the datagram's sender has, each with the number up to which it has it.
         32 Held(logs: Vec<(MemberId, u64)> as Rest),
-        /// Asks how far the receiver holds the log of the sender.
+        /// Requests a HELD for the sender's log.
         33 AskHeld,
-        /// Asks for the chunks of `sender` from number `next` on or, without a number, since the asker started.
+        /// Requests the chunks of `sender` from number `next` on or, without a number, since the requester started.
         34 Repeat {
             sender: MemberId,
             next: Option<u64> as Known,
-            /// Always 0. Members of the last release expect these bytes, and do not look at them.
+            /// Always 0. Members of the last release expect these bytes, and ignore their value.
             unused: u64,
         },
     }
@@ -167,7 +167,7 @@ pub fn hello() -> Vec<u8> {
     Head::Hello.encode()
 }
 
-/// The frame that tells what was skipped of a sender's log.
+/// The frame that reports skipped messages of a sender's log.
 pub fn skipped(sender: MemberId, skipped: Skipped) -> Vec<u8> {
     let Skipped { base, until, topics, span } = skipped;
     let topics = topics.map(|topics| topics.into_iter().collect());
@@ -181,7 +181,7 @@ impl Head<'_> {
         out
     }
 
-    /// Takes a frame apart; `None` unless it is well-formed as a whole.
+    /// Decodes a frame; `None` unless all of it is well-formed.
     pub fn decode(frame: &[u8]) -> Option<Head<'_>> {
         read_whole(frame).ok()
     }
@@ -195,7 +195,7 @@ impl DatagramMessage {
         out
     }
 
-    /// Takes a datagram message apart; `None` unless it is well-formed and the only one.
+    /// Decodes a datagram message; `None` unless it is well-formed and the only one.
     pub fn decode(message: &[u8]) -> Option<DatagramMessage> {
         let limits = Limits { value_bytes_max: 0 };
         decode_message(message, &limits, Framing::Datagram).ok().flatten()

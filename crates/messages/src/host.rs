@@ -1,4 +1,4 @@
-//! What the host of a messenger gives to it, and does for it.
+//! The interface between the messenger and its host: the runtime or the simulator.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use hearsay_proto::output::Event;
 use crate::chunk::Seal;
 use crate::exchange::ExchangeEvent;
 
-/// Takes the delivered messages, in order.
+/// Receives the delivered messages, in order.
 pub trait Sink {
     /// A message of a topic subscribed to.
     fn message(&mut self, from: &str, topic: &str, payload: &[u8]);
@@ -19,7 +19,7 @@ pub trait Sink {
         let _ = context;
         self.message(from, topic, payload);
     }
-    /// News of a request, of this member or to it.
+    /// An event about an inbound or outbound request.
     fn exchange_event(&mut self, event: ExchangeEvent<'_>) {
         let _ = event;
     }
@@ -32,14 +32,14 @@ pub struct Delivery<'a> {
     pub sink: &'a mut dyn Sink,
 }
 
-/// What the caller of [`Messenger::publish`](crate::Messenger::publish) learns of its message.
+/// The result of [`Messenger::publish`](crate::Messenger::publish).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Published {
     /// Number of the message in this member's log.
     pub number: u64,
     /// The slowest member is far behind: wait for [`MessengerAction::Drained`].
     pub backlogged: bool,
-    /// A chunk is full and leaves at once: look at [`Messenger::take_ready`](crate::Messenger::take_ready).
+    /// A chunk was full and has been flushed: check [`Messenger::take_ready`](crate::Messenger::take_ready).
     pub full: bool,
 }
 
@@ -58,9 +58,10 @@ pub enum MessengerAction {
         to: MemberId,
         stream: u64,
     },
-    /// Frames wait to go back on the stream that this member opened: write [`Messenger::next_reverse_frame`](crate::Messenger::next_back).
+    /// Frames are queued for the reverse direction of the stream that this peer opened: write
+    /// [`Messenger::next_reverse_frame`](crate::Messenger::next_reverse_frame).
     WriteReverse(MemberId),
-    /// End this stream. The member that opened it then opens another one.
+    /// Close this incoming stream. Its opener then opens a new one.
     CloseIncoming {
         /// The member that opened the stream.
         from: MemberId,
@@ -72,8 +73,8 @@ pub enum MessengerAction {
         /// Kind, length and body.
         message: Vec<u8>,
     },
-    /// Tell the user.
+    /// Emit this event to the application.
     Emit(Event),
-    /// The slowest member has taken most of what waited for it: callers may go on.
+    /// The backlog of the slowest member has mostly been written: callers may resume.
     Drained,
 }

@@ -1,5 +1,5 @@
-//! What the members around this one subscribe to. Senders that reach their block by way of this member are told of it, and send it only
-//! chunks that somebody there wants.
+//! The topics of this member's *block*: itself and its neighbours on the ring. Senders that use this member as the relay for the block are
+//! sent these topics, and forward only the chunks that a member of the block wants.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use crate::frames::{Head, Scope, WORDS};
 
 /// With more topics than this in a block, nearly all bits would be set: the block counts as interested in everything.
 const TOPICS_MAX: usize = WORDS * 32;
-/// Words named in one frame.
+/// Most words in one frame.
 const NAMED_MAX: usize = 5_000;
-/// Least time between two messages about changes.
+/// Least interval between two updates.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
-/// Time after which the bits are collected anew: after a neighbour's stream has opened, and after somebody has unsubscribed.
+/// Delays before the set is rebuilt: after a neighbour's stream has opened, and after an unsubscribe.
 const REBUILD_DELAY: Duration = Duration::from_secs(1);
 const UNSUBSCRIBE_REBUILD_DELAY: Duration = Duration::from_secs(10);
-/// How long senders wait at most for the topics of neighbours that cannot be reached. Until then they send everything.
+/// Longest wait for the topics of unreachable neighbours. Until then, senders forward everything.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A set of topics, of a fixed size: each has one of 2^20 bits. A topic that is not in the set may seem to be.
+/// A Bloom filter of topics with one hash function and 2^20 bits. It has false positives, but no false negatives.
 #[derive(Default)]
 pub struct Interest {
     /// Every topic is in the set.
@@ -43,7 +43,7 @@ impl Interest {
         u16::try_from(at).ok()
     }
 
-    /// Sets words by their places; those beyond the size are ignored. With `all` every topic is in the set.
+    /// Sets words by index; indexes out of range are ignored. With `all`, every topic is in the set.
     pub fn learn(&mut self, all: bool, words: &[(u16, u32)]) {
         self.all = all;
         self.words.resize(WORDS, 0);
@@ -67,17 +67,17 @@ impl Interest {
     }
 }
 
-/// The topics of this member and of its neighbours on the ring, while a sender uses this member to reach them.
+/// The topics of this member and its neighbours, maintained while a sender uses this member as a relay.
 pub struct Block {
     wanted: Interest,
-    /// Words that senders have not been told of.
+    /// Words that have changed since the last update.
     changed: BTreeSet<u16>,
     /// Since when a sender has needed this.
     since: Option<Mono>,
     pub built: bool,
-    /// Whether somebody has unsubscribed since the bits were collected.
+    /// Whether a member has unsubscribed since the set was built.
     pub stale: bool,
-    /// When the bits are collected anew, and when senders are told next.
+    /// When the set is rebuilt, and when the next update may be sent.
     build_at: Mono,
     send_at: Mono,
 }
@@ -97,7 +97,7 @@ impl Default for Block {
 }
 
 impl Block {
-    /// A member of the block subscribes to these topics. True if senders must be told.
+    /// A member of the block subscribes to these topics. True if senders need an update.
     pub fn add(&mut self, topics: &[u32]) -> bool {
         let is_new = self.built && !self.wanted.all;
         for topic in topics.iter().filter(|_| is_new) {
@@ -106,12 +106,12 @@ impl Block {
         !self.changed.is_empty()
     }
 
-    /// A neighbour has come, or its stream was opened.
+    /// Schedules a rebuild, because a neighbour has joined or its stream has opened.
     pub fn renew(&mut self, now: Mono) {
         self.build_at = self.build_at.min(now + REBUILD_DELAY);
     }
 
-    /// Nobody needs this any more. False if nobody did before.
+    /// Discards the set, which no sender needs any more. False if none needed it before.
     pub fn stop(&mut self) -> bool {
         let was_needed = self.since.is_some();
         if was_needed {
@@ -120,7 +120,7 @@ impl Block {
         was_needed
     }
 
-    /// Whether the topics are to be collected now. `are_known`: all neighbours have named theirs.
+    /// Whether the set must be rebuilt now. `are_known`: all neighbours have sent their topics.
     pub fn is_stale(&mut self, now: Mono, are_known: bool) -> bool {
         let since = *self.since.get_or_insert(now);
         if self.stale {
@@ -136,7 +136,7 @@ impl Block {
         Some(send_at.min(self.build_at)).filter(|at| *at < Mono::FAR)
     }
 
-    /// Takes over these topics. If they are too many, the block gets everything.
+    /// Rebuilds the set from these topics. If they are too many, the block gets everything.
     pub fn collect(&mut self, count: usize, topics: impl Iterator<Item = u32>) {
         let mut wanted = Interest { all: count > TOPICS_MAX, words: Vec::new() };
         if !wanted.all {
@@ -148,13 +148,13 @@ impl Block {
         let words = (0..=u16::MAX).take(WORDS);
         self.changed.extend(words.filter(|at| was.word(*at) != self.wanted.word(*at)));
         if was.all != self.wanted.all {
-            // Any word makes a message, which says this too.
+            // Any changed word causes an update, which also carries the new scope.
             self.changed.insert(0);
         }
         (self.built, self.stale, self.build_at) = (true, false, Mono::FAR);
     }
 
-    /// What senders that know the block must be told now.
+    /// The updates due now for senders that already have the set.
     pub fn take_updates(&mut self, now: Mono) -> Vec<Vec<u8>> {
         if !self.built || self.changed.is_empty() || self.send_at > now {
             return Vec::new();
@@ -164,7 +164,7 @@ impl Block {
         self.frames(changed.into_iter())
     }
 
-    /// Everything, for senders that do not know the block.
+    /// The whole set, for senders that do not have it.
     pub fn whole(&self) -> Vec<Vec<u8>> {
         self.frames((0..=u16::MAX).take(WORDS).filter(|at| self.wanted.word(*at) != 0))
     }

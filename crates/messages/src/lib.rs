@@ -1,24 +1,26 @@
-//! Messages between members: a log per sender, carried by streams of their own. The rules `M1` to `M21` are in
-//! `docs/protocol/messaging.md`.
+//! Messaging between members: broadcasts (pub/sub), direct messages, requests (RPC) and queries, over dedicated streams. The rules (`M1` to `M22`) are in
+//! `docs/protocol/messaging.md` and `docs/protocol/queries.md`.
 //!
-//! [`Messenger`] is the state machine of all messages of a member, beside [`hearsay_proto::gossip::Gossip`] and without a socket or a clock. It has the
-//! log of this member and those of others, and an `Exchange` for messages to one member, requests and queries. How the host drives it:
-//! - [`Messenger::set_view`] before the first message, sent or received, and then after each change of the living members.
-//! - [`Messenger::turn`] at [`Messenger::deadline`] or when [`Messenger::needs_tick`]. It returns what the host must do.
-//! - [`Messenger::take_for_engine`] and [`Messenger::handle_engine`] after every call of either state machine.
-//! - [`MessengerAction::Open`]: connect, send [`hello`], hand in the answer by [`Messenger::handle_opened`]. What comes back later goes to
+//! [`Messenger`] is a state machine without sockets or a clock. It runs beside the *engine*, [`hearsay_proto::gossip::Gossip`]. A *run* is
+//! one process instance of a member, and *mail* is a direct message that is retried until it is acknowledged.
+//!
+//! The host drives it as follows:
+//! - Call [`Messenger::set_view`] before the first message, sent or received, and after each change of the live members.
+//! - Call [`Messenger::tick`] at [`Messenger::deadline`] or when [`Messenger::needs_tick`]. It returns the actions to carry out.
+//! - Call [`Messenger::take_for_engine`] and [`Messenger::handle_engine`] after every call of either state machine.
+//! - On [`MessengerAction::Open`]: connect, send [`hello`], and pass the response to [`Messenger::handle_opened`]. Pass later frames to
 //!   [`Messenger::handle_reverse_frame`].
-//! - After every call: for each member of [`Messenger::take_ready`] write [`Messenger::next_frame`] until there is none.
-//! - A stream was accepted: answer [`Messenger::accept`], hand in frames by [`Messenger::handle_frame`] and, where it says so, the chunk
-//!   behind them by [`Messenger::handle_chunk`]; write [`Messenger::next_reverse_frame`].
+//! - After every call: for each member of [`Messenger::take_ready`], write [`Messenger::next_frame`] until it returns `None`.
+//! - On an accepted stream: respond with [`Messenger::accept`], pass frames to [`Messenger::handle_frame`] and announced chunks to
+//!   [`Messenger::handle_chunk`], and write [`Messenger::next_reverse_frame`].
 //!
-//! Each component owns its state, and `messenger/` hands inputs to them. What members say goes through these:
-//! - `own.rs` has the log of this member, `others.rs` those of others, `kept.rs` the chunks of both, and `chunk.rs` and `frames.rs` the bytes
-//! - `ring.rs` knows whom a chunk reaches, `link.rs` a stream to another member with its `queue.rs`, `incoming.rs` a stream from one
-//! - `subscriptions.rs` has the topics of this member, `wants.rs` those of others, `interest.rs` and `skipped.rs` what is passed on and what not
-//! - `news.rs`, `reached.rs` and `farewell.rs` see to it that all get what was said
-//! - `exchange/` has messages to one member, requests and queries
-//! - `context.rs` has the trace context that travels with any of them
+//! Each component owns its state, and `messenger/` routes inputs to them:
+//! - `exchange/`: direct messages, requests and queries
+//! - `log/`: the broadcast logs; `chunk.rs` and `frames.rs`: their encoding
+//! - `link.rs` with `queue.rs`: an outgoing stream; `incoming.rs`: an incoming stream; `ring.rs`: the broadcast topology
+//! - `subscriptions.rs`: this member's topics; `peer_topics.rs`: those of a peer; `interest.rs` and `skipped.rs`: filtering by topic
+//! - `delivery_acks.rs`: which peers have a broadcast; `drain.rs`: delivery before a graceful leave
+//! - `context.rs`: the trace context of a message
 #![forbid(unsafe_code)]
 
 mod chunk;

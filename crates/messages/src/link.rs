@@ -1,4 +1,4 @@
-//! The stream to another member, the *peer*: how much of this member's log the peer has, and what it was not sent.
+//! The outgoing stream to one peer: how much of this member's log the peer has, and what was skipped for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use crate::ring::Span;
 use crate::skipped::Skipped;
 use crate::subscriptions::TOPICS_MAX;
 
-/// A peer for which more bytes than this wait gets no repetitions, and with these or more frames it is not told what was skipped.
+/// A peer with more queued bytes than this gets no retransmissions. With this many bytes or frames queued, it gets no SKIPPED frames.
 const BUSY_BYTES: usize = 1 << 20;
 const FRAMES_MAX: usize = 1_024;
-/// Bytes after which a repetition ends; a member that lacks more asks again.
+/// Most bytes of one retransmission; a member that lacks more sends another request.
 const REPEAT_BYTES: usize = 8 << 20;
-/// Most answers to new topics that may wait for a member.
+/// Most subscription acks that may be queued for a peer.
 const ANSWERS_MAX: usize = 8_192;
 /// Time without a frame after which the sender closes a stream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
-/// Time until a stream that could not be opened is tried again, doubling up to the last.
+/// Delay before reconnecting after a failure. It doubles up to the maximum.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -33,18 +33,18 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 enum State {
     /// No stream is open, and none is opened before `retry_at`.
     Closed { retry_at: Mono, failures: u32 },
-    /// The host connects.
+    /// The host is connecting.
     Opening { since: Mono, failures: u32 },
-    /// The receiver has answered.
+    /// The peer has sent WELCOME.
     Open,
 }
 
-/// An answer to a question for missing messages. What it has brought is not repeated when the peer asks again.
+/// The last retransmission of a log. Its chunks are not sent again if the peer repeats the request.
 struct Repeated {
-    /// Number from which on the peer has asked, and the number up to which everything was sent that this member had.
+    /// The number from which the peer requested, and the number up to which all available chunks were sent.
     next: u64,
     until: u64,
-    /// How many chunks had come late by then.
+    /// How many chunks had arrived out of order by then.
     late: u64,
 }
 
@@ -56,39 +56,38 @@ pub enum Due {
 
 pub struct Link {
     state: State,
-    /// Number of the newest stream. What the host still reports of earlier ones is ignored.
+    /// Number of the newest stream. The host's reports about earlier ones are ignored.
     pub stream: u64,
-    /// Whether the host was told that something waits to be written.
+    /// Whether the host has been notified of queued frames.
     pub ready: bool,
     pub used_at: Mono,
     pub queue: Queue,
-    /// Bytes of this member's chunks that came while no stream was open. They are queued once one is.
+    /// Bytes of this member's chunks that were published while no stream was open. They are queued when one opens.
     unsent: usize,
     pub peer_topics: PeerTopics,
     /// While no stream is open: the number up to which the peer is known to have this member's log.
     synced: u64,
-    /// The end of this member's log when the peer had all of it and nothing was kept. A stream that breaks then is not opened again.
+    /// The end of this member's log when the peer had all of it and no chunk was retained. A stream that breaks then is not reopened.
     settled: u64,
     /// While the peer gets this member's log over this stream alone: the number up to which it has all messages that are for it.
     base: Option<u64>,
     /// `passed`: number up to which this member's chunks were sent or skipped. `marked`: number up to which the peer knows that.
     passed: u64,
     marked: u64,
-    /// `skipped`: first number of this member's log that may have been skipped for the peer. `filling`: that number, while the skipped
-    /// chunks are sent after all.
+    /// `skipped`: the first number of this member's log that may have been skipped for the peer. `filling`: that number during a backfill.
     skipped: Option<u64>,
     filling: Option<u64>,
-    /// What was skipped for the peer since it was told last, for each sender.
+    /// For each sender, the skipped messages that are not yet reported to the peer.
     skips: BTreeMap<MemberId, Skipped>,
-    /// What was repeated for the peer on this stream, by the sender of the log.
+    /// The last retransmission on this stream, by the sender of the log.
     repeated: BTreeMap<MemberId, Repeated>,
-    /// Whether the stream is kept open to hear of the peer's topics.
+    /// Whether the stream is kept open to receive the peer's topics.
     pub watched: bool,
     /// Whether a stream to the peer has ever been open, so that its topics are known.
     pub was_open: bool,
-    /// The peer did not start before this time, as it has said when a stream was opened.
+    /// A lower bound on the peer's start time, from its WELCOME.
     started_at: Option<Mono>,
-    /// Senders whose log the peer has asked for without knowing where to begin. The answer waits until `started_at` is known.
+    /// Senders whose log the peer has requested without a start number. The response waits until `started_at` is known.
     deferred_repairs: BTreeSet<MemberId>,
 }
 
@@ -146,12 +145,12 @@ impl Link {
                 || end.is_some_and(|end| self.synced < end))
     }
 
-    /// Whether anything waits that a member which leaves should still write.
+    /// Whether frames are queued that a leaving member should still write.
     pub fn has_unwritten(&self) -> bool {
         self.queue.has_directs() || self.is_open() && !self.queue.is_empty()
     }
 
-    /// Something waits to be written. `Some(true)`: the host must be told; `Some(false)`: a stream is to be opened at once.
+    /// Called when frames are queued. `Some(true)`: the host must be notified; `Some(false)`: a stream must be opened immediately.
     pub fn wake(&mut self) -> Option<bool> {
         match self.state {
             State::Open => (!std::mem::replace(&mut self.ready, true)).then_some(true),
@@ -160,7 +159,7 @@ impl Link {
         }
     }
 
-    /// Whether the stream is to be opened, or was closed because nobody uses it.
+    /// Whether the stream must be opened, or has just been closed as idle.
     pub fn due(&mut self, now: Mono, me: MemberId, end: Option<u64>) -> Option<Due> {
         match self.state {
             State::Closed { retry_at, .. } if retry_at <= now && self.wants_stream(end) => Some(Due::Open),
@@ -186,21 +185,22 @@ impl Link {
         }
     }
 
-    /// The peer has answered the first frame: it has lived for `lived_ms`, has this member's log up to `next`, and subscribes to `topics`.
-    /// Returns when it started, at the earliest.
+    /// Handles the peer's WELCOME: its uptime is `lived_ms`, it has this member's log up to `next`, and it subscribes to `topics`. Returns
+    /// a lower bound on its start time.
     pub fn open(&mut self, now: Mono, lived_ms: u64, next: Option<u64>, topics: Vec<u32>) -> Mono {
-        // The receiver has said how long it had lived when it answered, and that may take seconds to arrive.
+        // The uptime dates from when the WELCOME was sent, which may have been seconds ago. Counting from the connect is the safe side.
         let dialed_at = if let State::Opening { since, .. } = self.state { since } else { now };
         let started_at = Mono(dialed_at.0.saturating_sub(lived_ms.saturating_mul(1_000_000)));
         (self.state, self.used_at, self.unsent) = (State::Open, now, 0);
-        // The receiver lacks messages from before it subscribed to their topic. If it was gone meanwhile, nobody knows when that was.
+        // The receiver lacks messages from before it subscribed to their topic. After a reconnect, the time of that subscription is
+        // unknown.
         let since = if std::mem::replace(&mut self.was_open, true) { next.unwrap_or(0) } else { 0 };
         self.peer_topics.renew(topics, since);
         self.started_at = self.started_at.max(Some(started_at));
         started_at
     }
 
-    /// Queues the chunks that the peer lacks of this member's log, before what waits already. `is_backup`: the peer gets all of it.
+    /// Queues the chunks of this member's log that the peer lacks, ahead of the rest of the queue. `is_backup`: the peer gets all topics.
     pub fn resume(
         &mut self,
         me: MemberId,
@@ -226,7 +226,7 @@ impl Link {
         }
         let retained = local.retained.iter().next().map_or(end, |chunk| chunk.name.first);
         if from < retained {
-            // These messages are no longer kept, because they are too old or too many came after them.
+            // These messages are no longer retained, because of their age or the size limit.
             self.queue.lose(from, retained, if self.peer_topics.len() == 0 { 0 } else { retained - from });
         }
         let (mut base, mut missing) = (from.max(retained), Vec::new());
@@ -244,13 +244,14 @@ impl Link {
         from
     }
 
-    /// Says first that this member takes any number of topics, as members of the last release want to know. Returns the questions that had to wait for the stream.
+    /// Queues, as the first frame, the notice that this member accepts any number of topics, which members of the last release need.
+    /// Returns the repair requests that waited for the stream.
     pub fn send_capabilities(&mut self) -> BTreeSet<MemberId> {
         self.queue.put_first(Some(&Head::Answered { topic: MANY.0, turn: MANY.1 }), Vec::new());
         std::mem::take(&mut self.deferred_repairs)
     }
 
-    /// The stream is gone, or could not be opened. False if that is known.
+    /// The stream has closed, or could not be opened. False if that was already known.
     pub fn handle_closed(&mut self, now: Mono, me: MemberId) -> bool {
         let failures = match self.state {
             State::Closed { .. } => return false,
@@ -278,7 +279,7 @@ impl Link {
         self.skipped = self.filling.take().or(self.skipped);
     }
 
-    /// Members send their chunks in another way now, and `base` only matters while all get this log directly.
+    /// Called when the cluster switches between direct and relayed broadcasts. `base` only applies to direct ones.
     pub fn forget_base(&mut self) {
         (self.base, self.marked) = (None, self.passed);
     }
@@ -299,7 +300,7 @@ impl Link {
         }
     }
 
-    /// Whether no more than `bytes_max` wait, now that old direct messages are dropped.
+    /// Whether at most `bytes_max` are queued, after dropping expired direct messages.
     pub fn has_room(&mut self, now: Mono, bytes_max: usize) -> bool {
         if self.queue.bytes > bytes_max {
             self.queue.drop_late(now);
@@ -307,8 +308,8 @@ impl Link {
         self.queue.bytes <= bytes_max
     }
 
-    /// Queues a new chunk of this member, which all get directly. Without an open stream, the peer gets it from the log later. False if the
-    /// chunk was skipped.
+    /// Queues a new chunk of this member in direct mode. Without an open stream, the peer gets it from the log later. False if the chunk
+    /// was skipped.
     pub fn offer(&mut self, me: MemberId, chunk: &Arc<Chunk>, is_backup: bool, bytes_max: usize) -> bool {
         let (first, end) = (chunk.name.first, chunk.name.end());
         if !self.is_open() {
@@ -325,7 +326,7 @@ impl Link {
         true
     }
 
-    /// Queues a chunk for a peer that wants it, or reaches others that do: those of `span`. False if it was skipped.
+    /// Queues a chunk for a peer that wants it, or that relays to members of `span` that do. False if it was skipped.
     pub fn forward(
         &mut self,
         me: MemberId,
@@ -354,8 +355,8 @@ impl Link {
         !self.is_open() || self.peer_topics.may_want(&chunk.topics, block)
     }
 
-    /// Sends a new keeper the chunks of this member that were skipped for it, so that it holds the whole log; with `until` only those before
-    /// that number. Returns how many; `None` if nothing was skipped, or no stream is open.
+    /// Backfills a new backup replica with the chunks that were skipped for it, so that it has the whole log; with `until`, only those
+    /// before that number. Returns how many; `None` if nothing was skipped or no stream is open.
     pub fn fill(
         &mut self,
         me: MemberId,
@@ -387,7 +388,7 @@ impl Link {
         Some(count)
     }
 
-    /// If chunks were skipped because they were not for the receiver, tells it how far the log has come. False if there were none.
+    /// Queues a MARK with the end of the log, if chunks were skipped for the peer. False if none were.
     pub fn mark(&mut self) -> bool {
         let Some(base) = self.base.filter(|_| self.is_open() && self.passed > self.marked) else {
             return false;
@@ -398,7 +399,7 @@ impl Link {
         true
     }
 
-    /// Notes that the peer was not sent some messages of a sender. It is told so by [`Link::say_skipped`], or before the next chunk.
+    /// Records that some messages of a sender were skipped for the peer. [`Link::send_skipped`] reports that, or else the next chunk does.
     pub fn skip(&mut self, sender: MemberId, skipped: Skipped) {
         let left = match self.skips.get_mut(&sender) {
             Some(before) => before.join(skipped),
@@ -411,12 +412,12 @@ impl Link {
         }
     }
 
-    /// Whether the peer is not behind with reading.
+    /// Whether the stream is open and the peer keeps up with it.
     pub fn is_free(&self) -> bool {
         self.is_open() && self.queue.frames < FRAMES_MAX && self.queue.bytes < BUSY_BYTES
     }
 
-    /// Bytes that wait to be written. Nothing waits for a peer to which no stream can be opened: it may be gone.
+    /// The peer's backlog in bytes. It is 0 while no stream can be opened, because the peer may be gone.
     pub fn behind(&self) -> usize {
         match self.state {
             State::Closed { .. } => 0,
@@ -424,7 +425,7 @@ impl Link {
         }
     }
 
-    /// Whether so much waits that the peer gets no repetitions.
+    /// Whether the backlog is so large that the peer gets no retransmissions.
     pub fn is_behind(&self) -> bool {
         self.queue.bytes > BUSY_BYTES
     }
@@ -439,7 +440,7 @@ impl Link {
         !self.skips.is_empty()
     }
 
-    /// Tells the peer all that was skipped for it. Returns whether there was anything.
+    /// Queues SKIPPED for all unreported skips. Returns whether there were any.
     pub fn send_skipped(&mut self) -> bool {
         let has_skips = self.has_skips();
         for sender in self.skips.keys().copied().collect::<Vec<_>>() {
@@ -450,7 +451,7 @@ impl Link {
         has_skips
     }
 
-    /// The time before which the peer did not start. `None`: it is not known yet, and the question for this sender's log waits for it.
+    /// A lower bound on the peer's start time. `None`: it is not known yet, and the request for this sender's log is deferred.
     pub fn started_at(&mut self, sender: MemberId) -> Option<Mono> {
         if self.started_at.is_none() && self.deferred_repairs.len() < HELD_MAX {
             self.deferred_repairs.insert(sender);
@@ -458,8 +459,8 @@ impl Link {
         self.started_at
     }
 
-    /// Repeats these chunks of a sender's log from the number `next` on, all or what the peer wants. `late`: how many have come after later ones.
-    /// Returns how many were sent.
+    /// Retransmits these chunks of a sender's log from `next` on: all of them, or those that the peer wants. `late` counts the chunks that
+    /// arrived out of order. Returns how many were sent.
     pub fn repeat<'a>(
         &mut self,
         me: MemberId,
@@ -468,12 +469,12 @@ impl Link {
         all: bool,
         bytes_max: usize,
     ) -> u64 {
-        // What was repeated already on this stream, and has not filled the gap, is not sent again.
+        // Chunks that were already retransmitted on this stream, and did not fill the gap, are not sent again.
         let repeated = self.repeated.get(&sender).filter(|before| before.next == next && before.late == late);
         let repeated = repeated.map_or(0, |before| before.until);
         let (mut base, mut bytes, mut count) = (next, 0, 0);
         for chunk in chunks.filter(|chunk| chunk.name.end() > next) {
-            // Behind a hole in this copy the base is the chunk itself, so that the asker does not take the hole for skipped messages.
+            // After a gap in this copy the base is the chunk itself, so that the requester does not mistake the gap for skipped messages.
             let begin = if chunk.name.first <= base { base } else { chunk.name.first };
             base = chunk.name.end();
             if base <= repeated {
@@ -496,10 +497,10 @@ impl Link {
         count
     }
 
-    /// The peer subscribes to a topic, and gets the chunks with it again, from the number `since` on.
+    /// The peer subscribes to a topic: replays the chunks with that topic from the number `since` on.
     ///
     /// # Errors
-    /// [`Malformed`]: it has too many topics, or does not read the answers.
+    /// [`Malformed`]: it has too many topics, or does not read the acks.
     pub fn subscribe(
         &mut self,
         me: MemberId,
@@ -512,10 +513,9 @@ impl Link {
         }
         self.repeated.clear();
         self.peer_topics.subscribe(topic, since);
-        // It may be among what was skipped.
+        // The topic may be among the skipped ones.
         self.send_skipped();
-        // The receiver must learn which messages were skipped so far before it gets the answer. Afterwards it believes that nothing skipped
-        // was for it.
+        // The receiver must learn of all skips so far before it gets the ack. Afterwards it trusts that nothing skipped was for it.
         self.mark();
         for chunk in local.since(since).filter(|chunk| chunk.topics.contains(&topic)) {
             let again = Some((topic, turn));

@@ -1,4 +1,4 @@
-//! What a peer and the members around it subscribe to, as far as this member knows.
+//! The topics of a peer and of its block, as far as this member knows them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +15,12 @@ pub struct PeerTopics {
     topics: BTreeMap<u32, u64>,
     /// Hashes of further topics to which the peer subscribes, beyond [`NUMBERED_MAX`].
     many: BTreeSet<u32>,
-    /// What the members around the peer subscribe to, as the peer says. `None`: unknown, so they get everything.
+    /// The topics of the peer's block, as the peer reports them. `None`: unknown, so the block gets everything.
     pub block: Option<Interest>,
 }
 
 impl PeerTopics {
-    /// A new stream is open: the peer has named its topics. It may lack messages of new ones with numbers below `since`.
+    /// Replaces the topics with those in the WELCOME of a new stream. The peer may lack messages of new ones with numbers below `since`.
     pub fn renew(&mut self, topics: Vec<u32>, since: u64) {
         self.many = BTreeSet::new();
         let known = std::mem::take(&mut self.topics);
@@ -76,7 +76,7 @@ impl PeerTopics {
         since.min().is_some_and(|since| *since < chunk.name.end())
     }
 
-    /// The peer has said what the members around it subscribe to.
+    /// Applies an INTEREST frame of the peer.
     pub fn learn(&mut self, scope: Scope, words: &[(u16, u32)]) {
         self.block.get_or_insert_default().learn(scope == Scope::All, words);
     }

@@ -1,4 +1,4 @@
-//! What waits to be written to a peer: direct messages first, then chunks and frames.
+//! The send queue of one peer: direct messages first, then chunks and frames.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub struct QueuedChunk {
     pub base: u64,
     pub again: Option<(u32, u32)>,
     pub span: Option<Span>,
-    /// Frame that goes before it, and says what was skipped.
+    /// A SKIPPED frame to send before it.
     pub skipped: Option<Vec<u8>>,
 }
 
@@ -68,7 +68,7 @@ impl Item {
 struct Direct {
     head: Vec<u8>,
     until: Mono,
-    /// The number of the request of this member that it is.
+    /// Its number, if it is an outbound request.
     request: Option<u64>,
 }
 
@@ -81,7 +81,7 @@ pub struct Queue {
     pub frames: usize,
     /// Messages of this member that were dropped: from which number on, up to which, and how many.
     pub lost: Option<(u64, u64, u64)>,
-    /// Numbers of such messages of which the peer was told, as ranges, the newest [`MISSED_MAX`] of them.
+    /// The newest [`MISSED_MAX`] ranges of dropped messages that were reported to the peer.
     missed: VecDeque<(u64, u64)>,
 }
 
@@ -101,8 +101,8 @@ impl Queue {
         if first { self.items.push_front(item) } else { self.items.push_back(item) }
     }
 
-    /// Queues a chunk. Over `bytes_max` the oldest chunks are dropped, and the peer is told how many of this member's messages it lost.
-    /// Returns whether any was dropped.
+    /// Queues a chunk. Over `bytes_max` the oldest chunks are dropped, and the peer gets a LOST frame for this member's messages. Returns
+    /// whether any chunk was dropped.
     pub fn add(&mut self, me: MemberId, queued: QueuedChunk, bytes_max: usize) -> bool {
         self.push(Item::Chunk(queued), false);
         let mut drops = false;
@@ -114,7 +114,7 @@ impl Queue {
             if let Item::Chunk(QueuedChunk { chunk, again, .. }) = gone
                 && chunk.name.sender == me
             {
-                // A chunk that is only repeated for a new topic does not change how far the peer has the log.
+                // A chunk that is only replayed for a new topic does not change how far the peer has the log.
                 let name = chunk.name;
                 let (first, until) = if again.is_none() { (name.first, name.end()) } else { (u64::MAX, 0) };
                 self.lose(first, until, u64::from(name.count));
@@ -123,12 +123,12 @@ impl Queue {
         drops
     }
 
-    /// Queues a frame behind what waits.
+    /// Appends a frame to the queue.
     pub fn push_frame(&mut self, frame: Vec<u8>) {
         self.push(Item::Frame(frame), false);
     }
 
-    /// Queues these chunks before all that waits, and the frame before them.
+    /// Puts these chunks at the front of the queue, and the frame before them.
     pub fn put_first(&mut self, frame: Option<&Head<'_>>, chunks: Vec<QueuedChunk>) {
         chunks.into_iter().rev().for_each(|queued| self.push(Item::Chunk(queued), true));
         if let Some(frame) = frame {
@@ -151,7 +151,7 @@ impl Queue {
         self.directs.iter().filter_map(|direct| direct.request)
     }
 
-    /// Drops the oldest direct messages whose time is over. While no stream can be opened, nothing else makes room for new ones.
+    /// Drops expired direct messages from the front. While no stream can be opened, nothing else makes room for new ones.
     pub fn drop_late(&mut self, now: Mono) {
         while self.directs.front().is_some_and(|direct| direct.until <= now) {
             self.bytes -= self.directs.pop_front().map_or(0, |direct| direct.head.len());
@@ -175,19 +175,19 @@ impl Queue {
         })
     }
 
-    /// Notes that `count` messages of this member between `first` and `until` are gone. The peer is told so before it gets more of the log.
+    /// Records that `count` of this member's messages between `first` and `until` were dropped. The peer gets LOST before any more of the
+    /// log.
     pub fn lose(&mut self, first: u64, until: u64, count: u64) {
         let (known, before, lost) = self.lost.unwrap_or((first, 0, 0));
         self.lost = Some((known.min(first), until.max(before), lost + count));
     }
 
-    /// Whether the peer was told that it does not get this message.
+    /// Whether this message was reported to the peer as lost.
     pub fn has_missed(&self, number: u64) -> bool {
         self.missed.iter().any(|(first, until)| (*first..*until).contains(&number))
     }
 
-    /// The peer has this member's log up to `next`, and gets what follows from the log: of that it has missed nothing so far, whatever was
-    /// dropped.
+    /// The peer has this member's log up to `next` and gets the rest from the log, so drops after that number no longer count as losses.
     pub fn has_until(&mut self, next: u64) {
         self.lost = None;
         self.missed.retain(|(first, _)| *first < next);

@@ -1,5 +1,5 @@
-//! The living members on a ring, in the order of their ids: who keeps a log, and how a chunk reaches all. The ring is divided into blocks,
-//! and the middle member of each passes the chunk on to the rest.
+//! The broadcast topology: the live members on a ring, ordered by id. The ring is divided into blocks, and the middle member of each relays
+//! a chunk to the rest of its block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,15 +7,16 @@ use std::sync::Arc;
 use hearsay_proto::border::Peer;
 use hearsay_proto::member::MemberId;
 
-/// Number of keepers: the next members on the ring. They get the whole log, whatever they subscribe to, so that it outlives its sender.
+/// Number of backup replicas: the next members on the ring. They get the whole log, whatever they subscribe to, so that it outlives its
+/// sender.
 const BACKUPS: usize = 2;
 
 /// Part of the ring: from one id to another, clockwise.
 pub type Span = (u64, u64);
-/// A member that gets a chunk, and the span of the ring to which it passes the chunk on.
+/// A member that gets a chunk, and the span of the ring to which it forwards the chunk.
 type Target = (MemberId, Option<Span>);
 
-/// This member and the other living ones.
+/// This member and its live peers.
 pub struct Ring {
     me: MemberId,
     others: BTreeMap<MemberId, Peer>,
@@ -31,7 +32,7 @@ pub struct Ring {
 pub struct Turnover {
     pub gone: Vec<MemberId>,
     pub came: Vec<Peer>,
-    /// Whether the ring differs, and whether members send their chunks in the other way now.
+    /// Whether the ring differs, and whether the cluster has switched between direct and relayed mode.
     pub has_moved: bool,
     pub turns_direct: bool,
 }
@@ -41,13 +42,13 @@ impl Ring {
         Ring { me, others: BTreeMap::new(), ids: vec![me.0], fanout, plan: Arc::default() }
     }
 
-    /// This member goes on under another id, and knows nobody yet.
+    /// This member continues under a new id, with no peers yet.
     pub fn renew(&mut self, me: MemberId) {
         self.me = me;
         self.others.clear();
     }
 
-    /// Sets the other living members. `None`: they are the same.
+    /// Sets the live peers. `None` if they are unchanged.
     pub fn set(&mut self, others: Vec<Peer>) -> Option<Turnover> {
         let others: BTreeMap<MemberId, Peer> = others.into_iter().map(|peer| (peer.id, peer)).collect();
         if others == self.others {
@@ -70,7 +71,7 @@ impl Ring {
         })
     }
 
-    /// Whether each member sends its chunks to all others itself, as there are few enough.
+    /// Whether the cluster is small enough for direct mode, in which each member sends its chunks to all others itself.
     pub fn is_direct(&self) -> bool {
         self.ids.len() <= self.fanout
     }
@@ -93,7 +94,7 @@ impl Ring {
         self.others.get(&id).copied()
     }
 
-    /// Whether callers wait for this member: it lives, and is not suspect.
+    /// Whether callers wait for this member: it is alive and not suspect.
     pub fn is_awaited(&self, id: MemberId) -> bool {
         self.others.get(&id).is_some_and(|peer| !peer.suspect)
     }
@@ -103,7 +104,7 @@ impl Ring {
         self.others.keys().copied()
     }
 
-    /// The keepers of a sender's log.
+    /// The backup replicas of a sender's log.
     pub fn backups(&self, sender: MemberId) -> impl Iterator<Item = MemberId> {
         let at = self.ids.partition_point(|other| *other <= sender.0);
         let (before, after) = self.ids.split_at(at);
@@ -118,18 +119,18 @@ impl Ring {
         near.filter(|id| *id != self.me).collect()
     }
 
-    /// The member that is so many places after this one.
+    /// The member at this distance after this one.
     pub fn at(&self, distance: usize) -> Option<MemberId> {
         let me = self.ids.partition_point(|id| *id < self.me.0);
         self.ids.get((me + distance) % self.len()).map(|id| MemberId(*id))
     }
 
-    /// To whom this member sends its own chunks if it does not send them to all.
+    /// The recipients of this member's chunks in relayed mode.
     pub fn plan(&self) -> Arc<[Target]> {
         Arc::clone(&self.plan)
     }
 
-    /// To whom this member passes on a chunk that must reach a span.
+    /// The recipients when this member forwards a chunk to a span.
     pub fn divide(&self, span: Span) -> Vec<Target> {
         divide(&self.ids, self.me.0, Some(span), self.fanout)
     }
@@ -162,8 +163,8 @@ fn blocks(side: &[u64], clockwise: bool, fanout: usize, out: &mut Vec<Target>) {
     }
 }
 
-/// The members to which `me` sends a chunk that must reach a span of the sorted ring, or all of it, each with the span to which it passes
-/// the chunk on. With `fanout` members or fewer everybody gets the chunk directly.
+/// The members to which `me` sends a chunk that must reach a span of the sorted ring, or all of it, each with the span to which it forwards
+/// the chunk. With `fanout` members or fewer, all get the chunk directly.
 fn divide(ring: &[u64], me: u64, span: Option<Span>, fanout: usize) -> Vec<Target> {
     let mut targets = Vec::new();
     let at = ring.partition_point(|id| *id <= me);

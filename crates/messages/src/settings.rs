@@ -8,16 +8,16 @@ use hearsay_proto::wire::label_hash;
 /// Sizes and rates of messages.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Settings {
-    /// How long chunks are kept for members that lack them; default 60 s.
+    /// How long chunks are retained for members that lack them; default 60 s.
     pub retention: Duration,
-    /// Number of living members up to which each sends its chunks to all others itself; default 33.
+    /// Number of live members up to which each sends its chunks to all others itself; default 33.
     pub fanout: usize,
     /// Longest payload.
     pub payload_bytes_max: usize,
     /// Bytes per second that all streams together may send; default 2 GB/s.
     pub bytes_per_second: u64,
     /// Bytes per second that the network is expected to carry: `bytes_per_second`, but 250 MB/s at most. The longer a message takes at this
-    /// rate, the later it is repeated.
+    /// rate, the later it is retried.
     pub network_bytes_per_second: u64,
     /// Bytes per second that the engine may send, and the longest message that fits a datagram of it.
     pub engine_bytes_per_second: u64,
@@ -26,20 +26,20 @@ pub struct Settings {
     pub rtt_initial: Duration,
     /// Hash of the cluster's label.
     pub label: u16,
-    /// Most bytes that a member keeps of its own log, and most of all other logs together; default 64 MiB each.
+    /// Most bytes that a member retains of its own log, and most of all other logs together; default 64 MiB each.
     pub log_bytes_max: usize,
-    /// Most bytes that wait for one member. Beyond it the oldest messages are dropped, and the member is told how many. Default 64 MiB.
+    /// Most bytes queued for one member. Beyond it the oldest messages are dropped, and the member is sent their count. Default 64 MiB.
     pub queue_bytes_max: usize,
-    /// Callers are told to wait once more bytes than this wait for the slowest member; default 4 MiB.
+    /// Backpressure starts when more bytes than this are queued for the slowest member; default 4 MiB.
     pub backlog_bytes: usize,
     /// Whether a chunk goes only to members that subscribe to one of its topics, and to the next two on the ring; default true.
     pub interest: bool,
-    /// Breaks a rule, so that a simulator can show that it notices: an answered request runs again if it comes again. Default false.
+    /// Fault injection, to check that the simulator detects it: an answered request runs again if it is retried. Default false.
     pub forgets_requests: bool,
-    /// Breaks another one: mail that is no longer remembered is delivered again if a copy of it comes. Default false.
+    /// Fault injection: a duplicate of forgotten mail is delivered again. Default false.
     pub forgets_mail: bool,
-    /// Whether a member asks for skipped messages that have a topic of its own; default true. Simulations switch it off, to prove that they
-    /// notice a sender that knows too little of the receiver.
+    /// Whether a member requests skipped messages of its own topics; default true. Simulations switch it off, to check that they detect a
+    /// sender with outdated subscriptions.
     pub judges: bool,
 }
 

@@ -1,12 +1,12 @@
-//! What a member was not sent. It is told later, in one frame for many chunks, which topics these had, and judges by itself whether it misses
-//! any of it. So what a sender believes of its interest may be wrong: that costs time or traffic, and nothing is lost.
+//! Messages that were filtered out for a member. It later gets one SKIPPED frame with the topics of many chunks, and checks by itself
+//! whether it needs any. A sender's outdated view of its topics therefore costs time or traffic, but loses nothing.
 
 use std::collections::BTreeSet;
 
 use crate::chunk::Chunk;
 use crate::ring::Span;
 
-/// Most topics named as skipped; with more, any topic may be among them.
+/// Most topics listed in SKIPPED. With more, the frame lists none, and any topic may be among them.
 pub const SKIPPED_MAX: usize = 8_192;
 
 /// Messages of one sender that a peer was not sent.
@@ -17,7 +17,7 @@ pub struct Skipped {
     pub until: u64,
     /// Hashes of their topics. `None`: too many.
     pub topics: Option<BTreeSet<u32>>,
-    /// Part of the ring to which the peer must pass this on.
+    /// The part of the ring to which the peer must forward this.
     pub span: Option<Span>,
 }
 
@@ -43,7 +43,7 @@ impl Skipped {
         None
     }
 
-    /// Whether there is nothing to tell.
+    /// Whether there is nothing to report.
     pub fn is_empty(&self) -> bool {
         self.base == self.until && self.span.is_none()
     }

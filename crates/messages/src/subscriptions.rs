@@ -1,4 +1,4 @@
-//! The topics to which this member subscribes, and who gets their messages: the exchange gets queries, the user all others.
+//! This member's subscriptions, and the dispatch of their messages: queries to the exchange, all others to the application.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::host::Sink;
 pub const QUERIES: &str = "\0hearsay/query\0";
 /// Most topics subscribed to: 1,000,000 of the user, and the one of queries.
 pub const TOPICS_MAX: usize = 1_000_001;
-/// Bytes of queries of others that wait for the next turn at most; more are dropped.
+/// Most bytes of received queries that wait for the next tick; more are dropped.
 const QUERY_BYTES_MAX: usize = 32 << 20;
 
 pub fn check_topic(topic: &str) -> Result<(), CallError> {
@@ -27,9 +27,9 @@ pub struct Subscriptions {
     topics: BTreeSet<Arc<str>>,
     /// Hashes of `topics`, each with the number of topics that share it.
     hashes: BTreeMap<u32, u32>,
-    /// Number of the newest subscription, by which answers to it are recognized.
+    /// Sequence number of the newest subscription, by which its acks are matched.
     pub turn: u32,
-    /// Queries that have come, each with its trace context, until the next turn handles them; their bytes, and how many were dropped.
+    /// Received queries with their trace contexts, until the next tick handles them; their bytes, and how many were dropped.
     queries: Vec<(Vec<u8>, Vec<u8>)>,
     query_bytes: usize,
     pub queries_dropped: u64,
@@ -82,8 +82,8 @@ impl Subscriptions {
         self.turn
     }
 
-    /// Hands on the messages of a sender whose topics are subscribed to, from the number `since` on. `is_due` decides by number and hash of
-    /// the topic. Returns how many there were.
+    /// Delivers a sender's messages of subscribed topics, from the number `since` on. `is_due` filters by number and topic hash. Returns
+    /// how many were delivered.
     pub fn deliver(
         &mut self,
         (from, messages): (&str, &[ChunkMessage<'_>]),

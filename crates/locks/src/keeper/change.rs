@@ -1,4 +1,5 @@
-//! Which term the keeper proposes next: with other voters, more tokens, or the group that goes on (`L11` to `L13`).
+//! Decides which term the keeper proposes next: one with other voters (a reconfiguration), with a new token range, or one that merges the
+//! group into another (`L11` to `L13`).
 
 use hearsay_base::MemberId;
 
@@ -9,27 +10,28 @@ use crate::types::*;
 
 /// Time for which a member must have been alive before it can become a voter (`L12`).
 const VOTER_SETTLE_DELAY: Time = 2 * SECOND;
-/// With fewer voters than this, the end of one may leave too few to choose another keeper. Then a newcomer only waits until its exit
+/// With fewer voters than this, one exit may cost the quorum. A newcomer then skips [`VOTER_SETTLE_DELAY`], and only waits until its exit
 /// could be witnessed.
 const SAFE_VOTERS_MIN: usize = 3;
-/// Time in which all must agree to a change of the voters. After that the keeper gives it up, and tries again later.
+/// Time for all current and future voters to agree to a change. After it, the keeper aborts the change and retries later.
 const CHANGE_TIMEOUT: Time = 1_500 * MS;
-/// Time until the next try, unless all voters have answered meanwhile.
+/// Delay before that retry, unless all voters respond earlier.
 const CHANGE_RETRY_DELAY: Time = SECOND;
-/// Time for which a member that did not answer is not asked again to become a voter.
+/// How long a member that did not respond is excluded from becoming a voter.
 const UNFIT_TTL: Time = 10 * SECOND;
 
-/// A change of the voters, while the current and the future ones are asked whether they agree.
+/// A reconfiguration that waits for the agreement of the current and the future voters.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Change {
     pub since: Time,
-    /// The future voters. If the group is to end, the keeper names only itself, so that no voter that has agreed revives it later (`L15`).
+    /// The future voters. If the group is to be dissolved, the keeper names only itself, so that no voter that agreed can revive it later
+    /// (`L15`).
     pub voters: Vec<MemberId>,
     pub ends_group: bool,
 }
 
 impl Keeper {
-    /// Voters that this keeper would like to have, if they differ from those of the term.
+    /// The desired set of voters, if it differs from the current one.
     fn wanted_voters(&self, context: &Context<'_>) -> Option<Vec<MemberId>> {
         let mut wanted: Vec<MemberId> =
             context.term.voters.iter().copied().filter(|v| context.is_alive(*v)).collect();
@@ -54,8 +56,9 @@ impl Keeper {
         (wanted != context.term.voters).then_some(wanted)
     }
 
-    /// Whether every current voter knows that the voters may change. `replied`: the voter has said so; one that exited or was silent for
-    /// `hold` counts as well (`L13`). A voter whose exit is only presumed may still run and be certain of the voters.
+    /// Whether every current voter knows that the voters may change. `replied` tests whether a voter has confirmed it; a voter that has
+    /// exited or was silent for `hold` also counts (`L13`). A presumed exit does not count: that voter may still run and be certain of the
+    /// voters.
     fn all_voters_informed(&self, context: &Context<'_>, replied: impl Fn(&Progress) -> bool) -> bool {
         if context.config.lacks(LockRule::AgreedChange) {
             return true;
@@ -69,7 +72,7 @@ impl Keeper {
         })
     }
 
-    /// The next term, if there should be one.
+    /// The term to propose now, if any. Also starts and aborts reconfigurations.
     pub fn next_term(&mut self, context: &Context<'_>) -> Option<Term> {
         if context.is_leaving {
             // The next keeper chooses the voters.
@@ -79,7 +82,7 @@ impl Keeper {
             return None;
         }
         let term = context.term;
-        // Each term has tokens of its own: the next keeper may not know which of the old ones were used.
+        // Each term has its own token range, because the next keeper may not know which of the old tokens were used.
         let base = (term.base + context.config.tokens).max(self.next_token);
         let base = if context.config.lacks(LockRule::Tokens) { term.base } else { base };
         let next = Term { number: term.number + 1, base, ..term.clone() };
@@ -96,14 +99,14 @@ impl Keeper {
             self.progress.retain(|id, _| term.voters.contains(id));
         }
         if let Some(change) = &self.change {
-            // The voters that go know of it, and the new ones are in this group and have answered.
+            // The outgoing voters must be informed, and the new ones must be in this group and have responded.
             let ready =
                 |id: &MemberId| term.voters.contains(id) || self.progress.get(id).is_some_and(|s| s.agrees);
             if change.voters.iter().all(ready) && self.all_voters_informed(context, |s| s.agrees) {
                 let voters = if heir.is_some() { term.voters.clone() } else { change.voters.clone() };
                 return Some(Term { voters, heir: heir.map(Box::new), ..next });
             }
-            // Without a future voter that is gone, the others may agree at once.
+            // If a future voter is gone, a change without it may succeed immediately.
             let is_futile =
                 change.voters.iter().any(|id| !term.voters.contains(id) && !context.is_alive(*id));
             if !is_futile && context.now < change.since + CHANGE_TIMEOUT {
@@ -118,19 +121,19 @@ impl Keeper {
             self.change = None;
             self.progress.retain(|id, _| term.voters.contains(id));
         }
-        // The pause ends once all voters have answered, because one may have ended since, and must be replaced at once.
+        // The retry delay is cut short once all voters have responded: one may have exited since, and must be replaced immediately.
         let tried = self.change_after.saturating_sub(CHANGE_RETRY_DELAY + CHANGE_TIMEOUT);
         if context.now < self.change_after
             && !self.all_voters_informed(context, |s| s.ack_received_at > tried)
         {
             return None;
         }
-        // New voters would know of no probation (`L23`).
+        // New voters would not know about the probation (`L23`).
         let voters = self.wanted_voters(context).filter(|_| !context.is_held_back);
         if heir.is_none() && voters.is_none() {
             return None;
         }
-        // A change only begins if all voters can agree soon.
+        // A change starts only if all voters can agree soon.
         let hold = stretch(context.config.hold);
         let reachable =
             self.progress.iter().filter(|(id, _)| term.voters.contains(id)).all(|(id, progress)| {
@@ -146,7 +149,8 @@ impl Keeper {
             for id in &voters {
                 self.progress.entry(*id).or_default();
             }
-            // Answers count by the time of their question, and one about the change before may have left at this very moment.
+            // Acks are matched by the send time of their RENEW, and a RENEW for the previous change may have been sent at this same
+            // instant.
             let was_just_sent =
                 self.progress.values().any(|s| s.renew_sent_at == context.now && !s.sent_steady);
             let since = context.now + Time::from(was_just_sent);

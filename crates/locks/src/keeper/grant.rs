@@ -1,4 +1,4 @@
-//! TODO
+//! Grants: a FIFO queue for each key, and a new fencing token for each grant.
 
 use std::collections::VecDeque;
 
@@ -9,17 +9,18 @@ use super::{Context, Keeper};
 use crate::message::Body;
 use crate::types::*;
 
-/// A member that was heard within this time gets a lock at once. Others are called first, as they may have crashed (`L5`).
+/// A waiter that sent a message within this time is granted the lock immediately. Any other may have crashed, and must first answer a CALL
+/// (`L5`).
 const LIVENESS_TTL: Time = 500 * MS;
 
-/// Time that a waiting member has to answer a CALL before it loses its turn (`L5`).
+/// Time for a waiter to answer a CALL before it is dropped from the queue (`L5`).
 const CALL_TIMEOUT: Time = 400 * MS;
 
-/// So many keys are looked at with each input. If there are more, the time between two looks at all of them grows with their number, because
-/// thousands of locks that are asked for at once come in thousands of inputs.
+/// Up to this many keys are scanned on every input. Above it, the interval between scans grows with the number of keys: a burst of
+/// thousands of requests arrives as thousands of inputs, and scanning on each would be quadratic.
 const SCAN_ALWAYS_MAX: usize = 64;
 
-/// The part of that time for one key, and the longest time.
+/// That interval per key, and its maximum.
 const SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
 
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -27,7 +28,7 @@ pub struct Holder {
     pub member: MemberId,
     pub request: u64,
     pub token: u64,
-    /// When the grant was last sent, and how often it was repeated; `None` if no confirmation is awaited.
+    /// When the GRANT was last sent, and the number of resends; `None` if no confirmation (GOT) is expected.
     pub(super) unconfirmed: Option<(Time, u32)>,
 }
 
@@ -42,7 +43,7 @@ impl Holder {
 pub struct Lock {
     pub holder: Option<Holder>,
     pub(super) queue: VecDeque<(MemberId, u64)>,
-    /// When the first member of the queue got its first CALL, and when its last.
+    /// When the head of the queue was sent its first CALL, and its latest.
     pub(super) called_at: Option<(Time, Time)>,
 }
 
@@ -51,7 +52,7 @@ impl Keeper {
         self.locks.get(key)?.holder.as_ref()
     }
 
-    /// Gives the lock of this key to `holder`, or frees it if that is `None`.
+    /// Sets or clears the holder of a lock, and updates the checksums of the sessions involved.
     pub(super) fn set_holder(&mut self, key: LockKey, holder: Option<Holder>) {
         let Some(lock) = self.locks.get_mut(&key) else { return };
         let (before, after) = (lock.holder.take(), holder);
@@ -78,6 +79,7 @@ impl Keeper {
             && self.next_token < context.term.base + context.config.tokens
     }
 
+    /// Scans the keys that may be grantable, unless nothing has changed since a recent scan.
     pub(super) fn grant_pending(&mut self, context: &mut Context<'_>) {
         if self.grantable.is_empty() {
             return;
@@ -98,14 +100,15 @@ impl Keeper {
         }
     }
 
-    /// Gives a free lock to the first member that waits for it. `requester` has just asked, and repeats its request until it has the answer, so
-    /// it need not confirm the grant.
+    /// Grants a free lock to the head of its queue. `requester` is the request that triggered this call: its member retries until it gets a
+    /// response, so it need not confirm the grant.
     pub(super) fn grant_next(
         &mut self,
         context: &mut Context<'_>,
         key: LockKey,
         requester: Option<(MemberId, u64)>,
     ) {
+        context.keys_visited += 1;
         let free = self.locks.get(&key).filter(|l| l.holder.is_none());
         if let Some((next, _)) = free.and_then(|l| l.queue.front()).copied()
             && next != context.me
@@ -169,7 +172,7 @@ impl Keeper {
         }
     }
 
-    /// Repeats grants that were not answered.
+    /// Resends unconfirmed grants, with exponential backoff.
     pub(super) fn resend_grants(&mut self, context: &mut Context<'_>) {
         let is_due = context.now >= self.resent_at + scan_interval(self.unconfirmed.len());
         if self.unconfirmed.is_empty() || !is_due || !self.has_lease(context) {
@@ -177,6 +180,7 @@ impl Keeper {
         }
         self.resent_at = context.now;
         for key in self.unconfirmed.clone() {
+            context.keys_visited += 1;
             let Some(holder) = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut()) else {
                 self.unconfirmed.remove(&key);
                 continue;
@@ -194,6 +198,7 @@ impl Keeper {
         }
     }
 
+    /// Handles GOT, by which a holder confirms its grant.
     pub(super) fn handle_got(&mut self, from: MemberId, request: u64) {
         let Some(key) = self.sessions.get(&from).and_then(|s| s.requests.get(&request)) else { return };
         if let Some(holder) = self.locks.get_mut(key).and_then(|l| l.holder.as_mut())
@@ -205,7 +210,7 @@ impl Keeper {
     }
 }
 
-/// Time between two looks at so many keys.
+/// Least interval between two scans of this many keys.
 fn scan_interval(keys: usize) -> Time {
     if keys <= SCAN_ALWAYS_MAX { 0 } else { (keys as Time * SCAN_INTERVAL.0).min(SCAN_INTERVAL.1) }
 }

@@ -1,4 +1,5 @@
-//! The lease of the keeper: enough voters support it, and know who may hold locks (`L3`, `L8`).
+//! The keeper's leader lease. It sends RENEW to the voters, and may grant only while a quorum has acknowledged a recent one (`L3`). RENEW
+//! also carries the holder list (`L8`) and proposed changes of the voters.
 
 use std::collections::BTreeSet;
 
@@ -9,31 +10,31 @@ use super::{Context, Keeper};
 use crate::message::Body;
 use crate::types::*;
 
-/// What the keeper knows of a voter's support.
+/// The keeper's view of one voter, like `Progress` in Raft.
 #[derive(Clone, Copy, Default)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Progress {
-    /// When the newest RENEW was sent that the voter has answered.
+    /// Send time of the newest RENEW that the voter has acknowledged.
     pub acked_sent_at: Time,
-    /// `last_ack_at`: when the voter's last answer came. `at`: the newest time in its answers, by its own clock.
+    /// When the voter's last ack arrived. `voter_time` is the newest timestamp in its acks, by its own clock.
     pub ack_received_at: Time,
     pub voter_time: Time,
-    /// Version of the list of holders that the voter has.
+    /// The version of the holder list that the voter has.
     pub list_version: u64,
-    /// The voter has answered a RENEW that names other voters, so it knows that they may change.
+    /// The voter has acknowledged a RENEW that names other voters, so it knows that they may change.
     pub agrees: bool,
-    /// The voter was told that one of its answers has come. From that it knows that it is still a voter (`L13`).
+    /// A RENEW has echoed one of the voter's acks, which proves to the voter that it is still one (`L13`).
     pub confirmed: bool,
-    /// When the last RENEW was sent to the voter, with which list of holders, and whether it left the voters as they are.
+    /// When the last RENEW was sent to the voter, with which list version, and whether it was steady (proposed no change of voters).
     pub renew_sent_at: Time,
     pub sent_list_version: u64,
     pub sent_steady: bool,
-    /// The last RENEW said that somebody holds or wants a lock. The voter then expects the next one soon.
+    /// The last RENEW reported that locks are in use, so the voter expects the next one soon.
     pub sent_busy: bool,
 }
 
 impl Keeper {
-    /// Until when this keeper may grant: one lease after it sent the newest RENEW that enough voters have answered (`L3`).
+    /// When the lease expires: `config.lease` after the send time of the newest RENEW that a quorum has acknowledged (`L3`).
     pub fn lease_until(&self, me: MemberId, term: &Term, config: &LocksConfig) -> Time {
         let none_gone = BTreeSet::new();
         if term.decides(&none_gone, |v| v == me) {
@@ -58,13 +59,13 @@ impl Keeper {
         context.now < self.lease_until(context.me, context.term, context.config)
     }
 
-    /// Whether a lease until then is long enough for a lock of the keeper itself. That one ends before the lease (`L7`), so it must not be
-    /// granted just before the voters prolong that.
+    /// Whether a lease with this expiry leaves time for a lock of the keeper itself. Such a lock expires before the lease does (`L7`), so
+    /// it must not be granted just before a renewal.
     pub fn covers_own_lock(context: &Context<'_>, until: Time) -> bool {
         context.now.saturating_add(context.config.margin) < until
     }
 
-    /// Whether something has to wait until the voters have prolonged the lease.
+    /// Whether the lease has expired, or is too short for a lock that the keeper itself waits for.
     fn lacks_lease(&self, context: &Context<'_>) -> bool {
         let is_mine = |key: &LockKey| {
             let first = self.locks.get(key).and_then(|lock| lock.queue.front());
@@ -77,6 +78,7 @@ impl Keeper {
         context.now >= until || !Keeper::covers_own_lock(context, until) && waits()
     }
 
+    /// Handles RENEWED, a voter's ack.
     pub fn handle_renewed(
         &mut self,
         now: Time,
@@ -95,7 +97,7 @@ impl Keeper {
         progress.agrees |= !steady && self.change.as_ref().is_some_and(|change| sent >= change.since);
     }
 
-    /// Asks the voters to prolong the lease: at regular intervals, and at once if something waits for their answer.
+    /// Sends RENEW to the voters: periodically, and immediately if something waits for their acks.
     pub fn renew(&mut self, context: &mut Context<'_>) {
         let busy = self.is_busy();
         if !(self.lacks_lease(context) && busy && self.needs_lease()) {
@@ -103,14 +105,14 @@ impl Keeper {
         } else {
             self.no_lease_since.get_or_insert(context.now);
         }
-        // While the next term is being decided, only that one can prolong the lease.
+        // While the next term is being decided, only that term can extend the lease.
         if context.is_proposing {
             return;
         }
         let next = self.change.as_ref().map_or(Vec::new(), |change| change.voters.clone());
         let steady = next.is_empty();
         let knows = self.knows_holders();
-        // Once the lease is over, another keeper may replace voters that still answer this one (`L13`).
+        // Once the lease has expired, another keeper may replace voters that still respond to this one (`L13`).
         let leased = self.lease_until(context.me, context.term, context.config).min(context.now);
         let mut holders = None;
         let due = |s: &Progress| {

@@ -1,4 +1,5 @@
-//! Two groups that were founded apart and meet: the older one stays, and the keeper of the younger one sees to it (`L18`).
+//! The keeper's part in merging two groups that were bootstrapped separately (a split brain). The older group survives, and the keeper of
+//! the younger one drives the merge (`L18`).
 
 use hearsay_base::MemberId;
 
@@ -6,20 +7,20 @@ use super::{Context, Keeper};
 use crate::message::Body;
 use crate::types::*;
 
-/// Time without an answer of the older group's keeper after which the younger group stays after all.
+/// If the older group's keeper does not respond within this time, the merge is aborted.
 const ABSORB_TIMEOUT: Time = 3 * SECOND;
 
-/// State of a keeper whose group gives way to another one.
+/// State of a keeper whose group is merging into an older one, the rival.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Closing {
     rival: Term,
-    /// The keeper of the other group has confirmed that it grants only tokens above those of this group.
+    /// The rival's keeper has confirmed that it grants only tokens above those of this group.
     absorbed: bool,
     since: Time,
     sent_at: Time,
 }
 
-/// Another group gives way to this one. Once this keeper's tokens are above `above`, it confirms that to the other keeper, `from`.
+/// A younger group is merging into this one. Once this keeper's tokens exceed `above`, it confirms that to the other keeper, `from`.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Absorbing {
     pub above: u64,
@@ -27,7 +28,7 @@ pub struct Absorbing {
 }
 
 impl Keeper {
-    /// The term of the group that stays, once nobody holds a lock of this one any more.
+    /// The term of the surviving group, once no lock of this group is held any more.
     pub fn heir(&self, now: Time) -> Option<Term> {
         let closing = self.closing.as_ref().filter(|c| c.absorbed)?;
         let held = self.locks.values().any(|l| l.holder.is_some());
@@ -35,9 +36,9 @@ impl Keeper {
             .then(|| closing.rival.clone())
     }
 
-    /// Begins to give way to `rival`, a group with a smaller number.
+    /// Starts to merge into `rival`, a group with a smaller number.
     pub fn yield_to(&mut self, now: Time, rival: Term) {
-        // First this group must have tokens above those of a group that gives way to it. The two groups meet again soon.
+        // A merge into this group must finish first, by raising this group's tokens. The rival will be encountered again soon.
         if self.absorbing.is_some() {
             return;
         }
@@ -60,7 +61,7 @@ impl Keeper {
             self.absorb(context, from, above);
         }
         self.revoke_outdated(context);
-        // A group whose voters have all ended cannot go on with the locks of this one.
+        // A rival whose voters have all exited cannot take over the locks of this group.
         let is_over = |closing: &Closing| closing.rival.voters.iter().all(|v| context.has_ended(*v));
         if self.closing.as_ref().is_some_and(is_over) {
             self.closing = None;
@@ -70,13 +71,13 @@ impl Keeper {
         }
     }
 
-    /// Ends locks that were granted before another group gave way to this one, if somebody there has had the key with a larger token. They are
-    /// granted anew, with tokens above all of that group.
+    /// Revokes locks that were granted before another group merged into this one, if that group granted the same key with a larger token.
+    /// They are granted again with tokens above all of that group's.
     fn revoke_outdated(&mut self, context: &mut Context<'_>) {
         if self.recovery.is_none() && self.closing.is_none() {
             let foreign = self.foreign_tokens.take();
             if let Some(largest) = foreign.values().max().copied().filter(|token| *token >= self.next_token) {
-                // The other group had no keeper any more that could have said so.
+                // The other group had no keeper left to send ABSORB.
                 self.absorb(context, context.me, largest);
             }
             for (key, token) in foreign {
@@ -97,7 +98,7 @@ impl Keeper {
         }
     }
 
-    /// Ends all locks of this group, and asks the other keeper to go on above its tokens.
+    /// Sends ABSORB until the rival's keeper has raised its tokens above this group's, then revokes all locks of this group.
     fn close(&mut self, context: &mut Context<'_>) {
         let above = self.next_token.max(context.term.base + context.config.tokens);
         let Some(closing) = &mut self.closing else { return };
@@ -117,8 +118,9 @@ impl Keeper {
         }
     }
 
+    /// Handles ABSORB: raises the next token past `above`, through a new term if necessary, and then confirms it.
     pub fn absorb(&mut self, context: &mut Context<'_>, from: MemberId, above: u64) {
-        // The group to which this one gives way knows the highest token of this one already.
+        // The group into which this one merges already has this group's highest token, which must not grow.
         if self.closing.is_some() || context.is_ending_group {
             return;
         }
@@ -132,7 +134,7 @@ impl Keeper {
         }
     }
 
-    /// The keeper of the group that stays has confirmed that it grants only tokens above those of this group.
+    /// Handles ABSORBED: the surviving group's keeper now grants only tokens above those of this group.
     pub fn handle_absorbed(&mut self, term: Term) {
         if let Some(closing) = self.closing.as_mut().filter(|closing| closing.rival.group == term.group) {
             closing.absorbed = true;

@@ -1,5 +1,14 @@
-//! The keeper grants locks, one after the other for each key, from its memory alone. It may do so while enough voters support it
-//! (`lease.rs`). A new keeper first learns from the holders what they hold (`L9`).
+//! The keeper is the lock coordinator: the leader of a term. It grants the locks of each key in FIFO order, from memory alone. Unlike a
+//! Raft leader it replicates no log, only the list of members that may hold locks; its successor rebuilds the lock table from those
+//! members.
+//!
+//! - `lease.rs`: the leader lease, without which it grants nothing
+//! - `session.rs`: each member's requests, and the session lease under which the member holds its locks
+//! - `grant.rs`: the queue of each key, grants and fencing tokens
+//! - `holder_list.rs`: the replicated list of possible holders
+//! - `recovery.rs`: how a new keeper learns which locks are held (`L9`)
+//! - `change.rs`: reconfiguration of the voters, and other reasons for a new term
+//! - `merge.rs`: the merge of two groups after a split brain
 
 mod change;
 mod grant;
@@ -24,9 +33,10 @@ use merge::{Absorbing, Closing};
 pub use recovery::Recovery;
 use session::{SESSION_CHECK_INTERVAL, Session};
 
-/// Time between two timeouts of a keeper that has sessions, but nothing urgent to do.
+/// Tick interval of a keeper that has sessions but no urgent work.
 const IDLE_TICK_INTERVAL: Time = 250 * MS;
-/// What a member passes to its [`Keeper`] in a call, and the messages that the keeper wants to send in return.
+
+/// The member's state as one call of the [`Keeper`] sees it, and the outbox of that call.
 pub struct Context<'a> {
     pub me: MemberId,
     pub now: Time,
@@ -37,12 +47,14 @@ pub struct Context<'a> {
     pub unwatched: &'a BTreeSet<MemberId>,
     /// This member has proposed the next term, and the voters have not decided yet.
     pub is_proposing: bool,
-    /// That term ends the group (`L18`), so nothing may be granted any more.
+    /// The proposed term dissolves the group (`L18`), so nothing may be granted any more.
     pub is_ending_group: bool,
     pub is_leaving: bool,
-    /// The group is on probation, which cannot end now (`L23`).
+    /// The group is on probation, and does not meet the conditions to pass it (`L23`).
     pub is_held_back: bool,
     pub outbox: Vec<(MemberId, Body)>,
+    /// Number of keys that the keeper examined for a grant or a resend during this call.
+    pub keys_visited: u64,
 }
 
 impl Context<'_> {
@@ -52,55 +64,63 @@ impl Context<'_> {
     pub fn is_alive(&self, id: MemberId) -> bool {
         id == self.me || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)
     }
+    /// Whether there is evidence that the member has exited.
     pub fn has_exited(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(Peer::has_exited)
     }
+    /// Whether the member counts as exited, by evidence or by presumption.
     pub fn has_ended(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(|p| p.presence == Presence::Ended)
     }
 }
 
+/// The state of the member that grants locks in the current term.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Keeper {
+    /// Expiry of the lease that the election itself gave; 0 if it gave none.
     pub first_lease_until: Time,
     pub progress: BTreeMap<MemberId, Progress>,
-    /// A voter has promised its vote to somebody else.
+    /// A voter has promised a higher ballot to a candidate.
     pub is_preempted: bool,
-    /// Since when this keeper needs a lease and has none.
+    /// Since when this keeper has needed a lease without having one.
     pub no_lease_since: Option<Time>,
     pub sessions: BTreeMap<MemberId, Session>,
-    /// Number of requests in all sessions, at most [`KEEPER_REQUESTS_MAX`] beside the locks of earlier keepers.
+    /// Number of requests in all sessions. At most [`KEEPER_REQUESTS_MAX`], plus locks that earlier keepers granted.
     request_count: usize,
-    /// Members with a message that the keeper has yet to answer.
+    /// Members whose last message is not acknowledged yet.
     pub pending_acks: BTreeSet<MemberId>,
-    /// Version of the list of holders.
+    /// Version of the holder list.
     pub list_version: u64,
     pub locks: BTreeMap<LockKey, Lock>,
-    /// Keys that may be free while somebody waits for them.
+    /// Keys that may be free and have waiters.
     pub grantable: BTreeSet<LockKey>,
-    /// When all open keys were last looked at, and the lease and the known list of holders at that time.
+    /// When `grantable` was last scanned, with the lease expiry and the committed list version at that time.
     last_scan: (Time, Time, u64),
+    /// Keys whose holder has not confirmed its grant yet.
     unconfirmed: BTreeSet<LockKey>,
-    /// When all untold grants were last looked at.
+    /// When `unconfirmed` was last scanned.
     resent_at: Time,
+    /// The next fencing token.
     pub next_token: u64,
     pub recovery: Option<Recovery>,
     pub change: Option<Change>,
+    /// No reconfiguration is retried before this time, unless all voters respond.
     pub change_after: Time,
-    /// Members that did not answer when they were to become voters, and until when they are left out.
+    /// Members that did not respond when they were proposed as voters, and until when they are excluded.
     pub unfit: BTreeMap<MemberId, Time>,
     pub closing: Option<Closing>,
     pub absorbing: Option<Absorbing>,
-    /// Until when this member holds locks by its session with the keeper before; 0 if it holds none so (`L7`).
+    /// Until when this member holds locks from its session with the previous keeper; 0 if it holds none (`L7`).
     pub own_locks_until: Time,
-    /// Most members on the list of holders.
+    /// Most members on the holder list.
     pub holders_max: usize,
     pub foreign_tokens: ForeignTokens,
-    /// Locks whose holders have smaller tokens than somebody had in a group that gave way to this one, and their requests (`L18`).
+    /// Locks to revoke, with member and request, because a merged group granted the same key with a larger token (`L18`).
     pub outdated: BTreeMap<LockKey, (MemberId, u64)>,
+    /// When the revocations in `outdated` were last sent.
     pub revoked_at: Time,
-    /// When sessions that have run out were last searched; 0 if that is due at the next call, because a member has ended.
+    /// When sessions were last checked for expiry. Set to 0 to force a check after a member exits.
     pub sessions_checked_at: Time,
 }
 
@@ -124,7 +144,7 @@ impl Keeper {
         keeper
     }
 
-    /// The next term has the same keeper, which keeps what it knows. Its voters must learn the holders.
+    /// Continues as keeper of the next term, with the same lock table. The holder list is replicated again, to the voters of that term.
     pub fn continue_in(&mut self, now: Time, term: &Term, first_lease_until: Time) {
         self.first_lease_until = first_lease_until;
         let last_ack_at = |id: &MemberId| self.progress.get(id).map_or(now, |s| s.ack_received_at);
@@ -142,41 +162,14 @@ impl Keeper {
         self.change = None;
     }
 
-    /// Does all that is due: ends sessions, grants locks, repeats grants, answers members, and asks the voters for the lease.
+    /// Advances recovery, expires sessions, grants locks, resends grants, acknowledges members, and renews the lease.
     pub fn tick(&mut self, context: &mut Context<'_>) {
         if self.own_locks_until > 0 && context.now >= self.own_locks_until {
             self.own_locks_until = 0;
             self.list_version += 1;
         }
-        if let Some(recovery) = &mut self.recovery {
-            if let Some(missing) = &mut recovery.missing {
-                missing.retain(|id| !context.has_exited(*id));
-                if context.now >= recovery.queried_at + 2 * context.config.retry {
-                    recovery.queried_at = context.now;
-                    for id in missing.iter() {
-                        context.outbox.push((*id, Body::Answer { at: 0, holds: false, sync: true }));
-                    }
-                }
-            }
-            if !context.is_held_back
-                && context.now >= recovery.grant_from
-                && recovery.is_complete(context.now)
-            {
-                self.recovery = None;
-            }
-        }
-        if context.now >= self.sessions_checked_at + SESSION_CHECK_INTERVAL {
-            self.sessions_checked_at = context.now;
-            let ended = |(id, s): (&MemberId, &Session)| {
-                let over =
-                    if s.expires_at > 0 { s.expires_at } else { s.received_at + 3 * context.config.poll };
-                let over = context.now >= over && *id != context.me || context.has_exited(*id);
-                (over || s.requests.is_empty() && *id == context.me).then_some(*id)
-            };
-            for id in self.sessions.iter().filter_map(ended).collect::<Vec<_>>() {
-                self.end_session(id);
-            }
-        }
+        self.tick_recovery(context);
+        self.expire_sessions(context);
         self.grant_pending(context);
         self.resend_grants(context);
         self.send_acks(context);
@@ -190,7 +183,7 @@ impl Keeper {
             || self.absorbing.is_some()
     }
 
-    /// When something is due again for a keeper that has worked at this time.
+    /// When the next tick is due, given the time of the last one.
     pub fn deadline(&self, ticked_at: Time) -> Time {
         let waits = self.needs_lease()
             || !self.unconfirmed.is_empty()
@@ -205,7 +198,7 @@ impl Keeper {
         }
     }
 
-    /// Whether something is left to do for which the keeper needs its lease.
+    /// Whether work is pending that needs the lease.
     pub fn needs_lease(&self) -> bool {
         !self.grantable.is_empty() || !self.pending_acks.is_empty() || self.recovery.is_some()
     }

@@ -1,27 +1,28 @@
-//! TODO
+//! Recovery after a failover. A new keeper grants nothing until every possible holder has reported its locks, or until all locks of earlier
+//! keepers have expired (`L9`).
 
 use std::collections::BTreeSet;
 
 use hearsay_base::MemberId;
 
-use super::Keeper;
-use crate::message::Holders;
+use super::{Context, Keeper};
+use crate::message::{Body, Holders};
 use crate::types::*;
 
-/// What a new keeper waits for before it grants anything new.
+/// What a new keeper waits for before its first grant.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Recovery {
-    /// Members that may hold locks and have not said yet which; `None` if nobody knows who these members are.
+    /// Possible holders that have not reported yet; `None` if the holder list is unknown.
     pub missing: Option<BTreeSet<MemberId>>,
-    /// By this time every lock that an earlier keeper granted has run out.
+    /// By this time every lock that an earlier keeper granted has expired.
     pub until: Time,
-    /// When the missing members were last asked. One that holds nothing any more would not speak by itself.
+    /// When the missing members were last queried. A member that no longer holds a lock would not report unprompted.
     pub queried_at: Time,
     /// Nothing is granted before this time, by which the wall clock has reached the first token (`L11`).
     pub grant_from: Time,
-    /// When this keeper founded the group, if only somebody that runs at one of its seeds, and that it did not see then, may hold locks.
+    /// When this keeper bootstrapped the group, if the only possible holders are processes at its seeds that it did not see then.
     pub founded_at: Option<Time>,
-    /// The group is on probation. A list of holders would tell the voters that this is over, so they get none (`L23`).
+    /// The group is on probation. The voters would take a holder list as the end of the probation, so they get none (`L23`).
     pub is_probation: bool,
 }
 
@@ -33,7 +34,28 @@ impl Recovery {
 }
 
 impl Keeper {
-    /// The former keeper has told who may hold locks, after others had told of the new term.
+    /// Requests a SYNC from the possible holders that have not reported yet, and finishes the recovery once it is complete.
+    pub(super) fn tick_recovery(&mut self, context: &mut Context<'_>) {
+        if let Some(recovery) = &mut self.recovery {
+            if let Some(missing) = &mut recovery.missing {
+                missing.retain(|id| !context.has_exited(*id));
+                if context.now >= recovery.queried_at + 2 * context.config.retry {
+                    recovery.queried_at = context.now;
+                    for id in missing.iter() {
+                        context.outbox.push((*id, Body::Answer { at: 0, holds: false, sync: true }));
+                    }
+                }
+            }
+            if !context.is_held_back
+                && context.now >= recovery.grant_from
+                && recovery.is_complete(context.now)
+            {
+                self.recovery = None;
+            }
+        }
+    }
+
+    /// Takes the holder list from the previous keeper's HANDOVER, if that arrives after another member announced the new term.
     pub fn learn_holders(&mut self, holders: Holders) {
         if let Some(recovery) = self.recovery.as_mut().filter(|c| c.missing.is_none())
             && let Holders::These(holders) = holders

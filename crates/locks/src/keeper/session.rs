@@ -1,4 +1,5 @@
-//! TODO
+//! Sessions: the keeper's record of each member's requests. A member holds all its locks under one session lease, which the keeper's acks
+//! extend (`L6`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,30 +10,30 @@ use super::{Context, Keeper};
 use crate::message::Body;
 use crate::types::*;
 
-/// Time between two searches for sessions that have run out.
+/// Interval between two checks for expired sessions.
 pub(super) const SESSION_CHECK_INTERVAL: Time = 100 * MS;
 
 /// The requests of one member, as the keeper knows them.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Session {
-    /// `at`: newest timestamp in the member's messages, by its clock. `last_ack_at`: when its last message came.
+    /// The newest timestamp in the member's messages, by its clock. `received_at` is when its last message arrived.
     pub(super) client_time: Time,
     pub(super) received_at: Time,
-    /// Until when the member may believe that it holds its locks; 0 if it was never told that it holds any.
+    /// Until when the member may believe that it holds its locks; 0 if it was never sent a grant or an extension.
     pub(super) expires_at: Time,
-    /// First version of the list of holders that names this member; `None` if it is not on the list.
+    /// The first version of the holder list that includes this member; `None` if it is not listed.
     pub listed_in: Option<u64>,
     pub(super) requests: BTreeMap<u64, LockKey>,
     /// Checksum over the member's requests, to compare with the one in its BEAT.
     pub(super) checksum: u64,
     pub(super) held_count: usize,
-    /// Timestamp of the member's message that the keeper has yet to answer.
+    /// Timestamp of the member's message that is not acknowledged yet.
     pub(super) pending_ack: Option<Time>,
 }
 
 impl Keeper {
-    /// Handles a message in which a member tells of its requests.
+    /// Handles a member's SYNC, BEAT, LOCK, DONE or GOT.
     pub fn handle(&mut self, context: &mut Context<'_>, from: MemberId, body: Body) {
         let (Body::Sync { at, .. }
         | Body::Beat { at, .. }
@@ -70,6 +71,7 @@ impl Keeper {
         }
     }
 
+    /// Handles SYNC, which replaces the keeper's record of a member's requests.
     fn handle_sync(&mut self, context: &mut Context<'_>, from: MemberId, at: Time, next: u64, live: &[Live]) {
         let session = self.sessions.entry(from).or_default();
         if at < session.client_time {
@@ -96,6 +98,7 @@ impl Keeper {
         }
     }
 
+    /// Applies one request of a SYNC. A held lock that this keeper does not know is accepted only during recovery.
     fn sync_request(&mut self, context: &mut Context<'_>, from: MemberId, live: Live) {
         let Live { request, key, token } = live;
         let holder = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut());
@@ -111,7 +114,7 @@ impl Keeper {
         }
         let is_free = holder.is_none();
         if token > 0 && !(self.recovery.is_some() && is_free) {
-            // The lock ran out before the member told this keeper of it.
+            // The lock expired before the member reported it to this keeper.
             return context.send(from, Body::Ended { request });
         }
         if !self.add_request(from, request, key, token > 0) {
@@ -140,7 +143,7 @@ impl Keeper {
         match holder {
             Some(holder) if holder.is(from, request) => {
                 if !is_new {
-                    // The grant was lost. From now on it is repeated until the member confirms it.
+                    // The grant was lost. From now on it is resent until the member confirms it.
                     holder.unconfirmed = Some((0, 0));
                     self.unconfirmed.insert(key);
                 }
@@ -152,8 +155,8 @@ impl Keeper {
         }
     }
 
-    /// Takes on a request. False if there are too many. A lock that an earlier keeper has granted is taken on nevertheless, because its key
-    /// would seem free otherwise (`L9`).
+    /// Adds a request to its session. False if a limit is reached. A lock that an earlier keeper granted is exempt from the keeper's total
+    /// limit, because its key would otherwise appear free (`L9`).
     fn add_request(&mut self, from: MemberId, request: u64, key: LockKey, is_held: bool) -> bool {
         if self.request_count >= KEEPER_REQUESTS_MAX && !is_held {
             return false;
@@ -200,8 +203,24 @@ impl Keeper {
         }
     }
 
-    /// Frees what a member held. The caller must end all sessions that are over before it grants anything.
-    pub(super) fn end_session(&mut self, id: MemberId) {
+    /// Closes the sessions that have expired or whose members have exited.
+    pub(super) fn expire_sessions(&mut self, context: &Context<'_>) {
+        if context.now >= self.sessions_checked_at + SESSION_CHECK_INTERVAL {
+            self.sessions_checked_at = context.now;
+            let ended = |(id, s): (&MemberId, &Session)| {
+                let over =
+                    if s.expires_at > 0 { s.expires_at } else { s.received_at + 3 * context.config.poll };
+                let over = context.now >= over && *id != context.me || context.has_exited(*id);
+                (over || s.requests.is_empty() && *id == context.me).then_some(*id)
+            };
+            for id in self.sessions.iter().filter_map(ended).collect::<Vec<_>>() {
+                self.end_session(id);
+            }
+        }
+    }
+
+    /// Frees a member's locks. The caller must close all expired sessions before it grants anything.
+    fn end_session(&mut self, id: MemberId) {
         let requests: Vec<u64> =
             self.sessions.get(&id).map_or(Vec::new(), |s| s.requests.keys().copied().collect());
         for request in requests {
@@ -220,7 +239,7 @@ impl Keeper {
         }
     }
 
-    /// Answers members. A holder's session lasts longer with the answer, so the keeper gives it only while it has its lease.
+    /// Sends the pending acks (ANSWER). An ack extends a holder's session, so a holder gets one only while the keeper has its lease.
     pub(super) fn send_acks(&mut self, context: &mut Context<'_>) {
         if self.pending_acks.is_empty() {
             return;
@@ -261,7 +280,7 @@ pub(super) fn session_ttl(config: &LocksConfig) -> Time {
     if config.lacks(LockRule::Stretch) { config.session - config.margin } else { stretch(config.session) }
 }
 
-/// The part of one request in the sum of a BEAT.
+/// The contribution of one request to the checksum in a BEAT.
 pub(super) fn checksum_part(request: u64, holds: bool) -> u64 {
     mix(request << 1 | u64::from(holds))
 }

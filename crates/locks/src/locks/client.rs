@@ -1,6 +1,7 @@
-//! The locks that a member holds and waits for. The member alone knows them for sure, so a new keeper asks it (`L9`).
+//! The client side: the locks that this member holds and waits for. The member is the authority on them, so a new keeper queries it (`L9`).
 //!
-//! A holder counts its session from the time when it sent a message, not from the answer. So a slow answer only ends a lock early (`L6`).
+//! A holder counts its session lease from the time it sent a message, not from the ack. A slow ack can therefore only expire a lock early
+//! (`L6`).
 
 use std::collections::BTreeSet;
 
@@ -12,13 +13,13 @@ use crate::requests::{Request, Requests, State};
 use crate::token_history::TokenHistory;
 use crate::types::*;
 
-/// Time without an answer of the keeper after which the member tells the voters that it misses the keeper.
+/// If the keeper does not respond for this long, the member reports that to the voters.
 const KEEPER_SILENCE_TIMEOUT: Time = 400 * MS;
-/// Most members, voters and others, that are asked for the keeper at once.
+/// Most members, voters and others, that get one such report.
 const SILENCE_REPORTS_MAX: usize = VOTERS_MAX + 1;
-/// So often in `blocked_max` the event loop must say that it turns.
+/// How many times per `blocked_max` the event loop must call [`Locks::attend`].
 const ATTENDS_PER_BLOCK: Time = 8;
-/// Time after which a request with a timeout of zero ends if no keeper has answered.
+/// A try-lock (a request with a timeout of zero) fails after this time if no keeper has responded.
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 
 #[derive(Default)]
@@ -26,37 +27,37 @@ const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 pub struct Client {
     pub next: u64,
     pub requests: Requests,
-    /// When all locks that this member holds end, if the keeper does not answer before.
+    /// When this member's session lease, and with it all its locks, expires unless the keeper extends it.
     pub held_until: Time,
-    /// Timestamp of the newest message to the keeper; it differs from all earlier ones.
+    /// Timestamp of the newest message to the keeper. Timestamps increase strictly.
     pub last_timestamp: Time,
     /// The current keeper must get a SYNC with all requests.
     pub needs_sync: bool,
     pub synced_at: Time,
-    /// Number of the first request that was made after the last SYNC had left.
+    /// Number of the first request made after the last SYNC was sent.
     pub synced_next: u64,
-    /// When the last SYNC left; 0 if it no longer holds, and the next one is due at once.
+    /// When the last SYNC was sent; 0 if it is outdated and the next one is due immediately.
     pub sync_sent_at: Time,
-    /// Since when this member has had requests and has sent the keeper no sum over them.
+    /// When the keeper was last sent a checksum or a SYNC, or when the first of the current requests was made.
     pub checksum_sent_at: Time,
-    /// `beat`: when this member last sent a BEAT or got a lock. `beats`: the keeper has not answered the BEAT yet.
+    /// When this member last sent a BEAT or was granted a lock. `is_beat_pending`: the BEAT is not acknowledged yet.
     pub beat_at: Time,
     pub is_beat_pending: bool,
-    /// When the oldest message was sent that the keeper has not answered; `None` if it owes no answer.
+    /// Send time of the oldest message to which the keeper has not responded; `None` if there is none.
     pub unanswered_since: Option<Time>,
-    /// When the voters were last told that the keeper does not answer.
+    /// When the keeper's silence was last reported to the voters.
     pub silence_reported_at: Time,
-    /// When the last message of the keeper came.
+    /// When the last message from the keeper arrived.
     pub received_at: Time,
-    /// When the event loop of the user's process last turned (`L21`).
+    /// When the application's event loop last ran (`L21`).
     pub event_loop_seen_at: Time,
     pub token_history: TokenHistory,
-    /// The keeper of another group than before must still learn `past`.
+    /// This member has changed groups, and the new keeper has not received `token_history` yet.
     pub must_send_history: bool,
 }
 
 impl Client {
-    /// `next`: number of the first request. A process that takes a new id goes on counting, so that no number is used twice.
+    /// `next` is the number of the first request. A process that takes a new id continues its numbering, so that no number is reused.
     pub fn new(next: u64) -> Client {
         Client { next: next.max(1), ..Client::default() }
     }
@@ -77,7 +78,7 @@ impl Client {
         !self.requests.waiting.is_empty()
     }
 
-    /// Requests that have neither been granted nor ended.
+    /// The requests that wait for a grant.
     pub fn waiting(&self) -> Vec<u64> {
         self.requests.waiting.iter().map(|(_, id)| *id).collect()
     }
@@ -89,8 +90,8 @@ impl Client {
 }
 
 impl Locks {
-    /// Asks for a lock. [`LockEvent::Granted`] or [`LockEvent::Refused`] follows, at the latest after `timeout`. With a timeout of zero
-    /// it is refused as soon as somebody else has the lock. None: this member has [`REQUESTS_MAX`] requests already.
+    /// Requests a lock. [`LockEvent::Granted`] or [`LockEvent::Refused`] follows, at the latest after `timeout`. A timeout of zero is a
+    /// try-lock, which fails if the lock is held. Returns `None` if this member already has [`REQUESTS_MAX`] requests.
     pub fn lock(&mut self, now: Time, key: LockKey, timeout: Time) -> Option<u64> {
         self.begin_input(now);
         if self.client.requests.all.len() >= REQUESTS_MAX {
@@ -113,21 +114,21 @@ impl Locks {
         Some(id)
     }
 
-    /// Gives a lock back, or gives up waiting for it.
+    /// Releases a lock, or cancels a waiting request.
     pub fn release(&mut self, now: Time, request: u64) {
         self.begin_input(now);
         self.finish_request(request);
         self.process();
     }
 
-    /// Says that the event loop of the user's process turns (`L21`). Returns after which time that must be said again.
+    /// Reports that the application's event loop is running (`L21`). Returns the time until the next report is due.
     pub fn attend(&mut self, now: Time) -> Time {
         self.begin_input(now);
         self.client.event_loop_seen_at = self.now;
         self.config.blocked_max / ATTENDS_PER_BLOCK
     }
 
-    /// Until when the event loop may stand still. It was heard up to one period before it began to.
+    /// When the event loop counts as blocked for too long. Its last report may precede the block by one period.
     fn event_loop_deadline(&self) -> Time {
         let longest = self.config.blocked_max.saturating_add(self.config.blocked_max / ATTENDS_PER_BLOCK);
         self.client.event_loop_seen_at.saturating_add(longest)
@@ -145,15 +146,15 @@ impl Locks {
 
     fn held_until(&self) -> Time {
         if self.keeper.is_some() && !self.config.lacks(LockRule::KeeperEndsFirst) {
-            // The next keeper does not ask this member which locks it holds, so they end before its lease (`L7`). It does ask for as long as
-            // the session with the keeper before lasts.
+            // The next keeper does not query its predecessor, so the keeper's own locks expire before its lease (`L7`). The exception lasts
+            // as long as the session with the previous keeper, during which this member is on the holder list.
             let by_session = if self.config.lacks(LockRule::KeepOwn) { 0 } else { self.client.held_until };
             return self.lease_until().saturating_sub(self.config.margin / 2).max(by_session);
         }
         self.client.held_until
     }
 
-    /// Ends all locks of this member if its session is over or its event loop hangs.
+    /// Drops all locks of this member if its session has expired or its event loop is blocked.
     pub(super) fn expire_own_locks(&mut self) {
         let blocked = self.now >= self.event_loop_deadline();
         if self.client.holds() && (blocked || self.now >= self.held_until()) {
@@ -161,7 +162,8 @@ impl Locks {
         }
     }
 
-    /// This member has become keeper. Returns until when it still holds locks by its session with the keeper before, 0 if it holds none.
+    /// Called when this member becomes keeper. Returns until when it holds locks from its session with the previous keeper; 0 if it holds
+    /// none.
     pub(super) fn inherited_locks_until(&mut self) -> Time {
         if !self.client.holds() {
             self.client.held_until = 0;
@@ -169,9 +171,9 @@ impl Locks {
         self.client.held_until
     }
 
-    /// The keys that this member has held in other groups, if the keeper must learn them.
+    /// The keys that this member held in other groups, if the keeper still needs them.
     fn unsent_history(&self) -> impl Iterator<Item = Live> {
-        // Whoever holds a lock in a group's first term has a larger token than its base.
+        // Every token granted in a group's first term is at least that term's base, so smaller tokens cannot outdate it.
         let least = self.term.as_ref().filter(|t| t.number == 1).map_or(0, |t| t.base);
         let room = REQUESTS_MAX.saturating_sub(self.client.requests.all.len());
         self.client.token_history.above(least).take(if self.client.must_send_history { room } else { 0 })
@@ -181,15 +183,15 @@ impl Locks {
         self.client.held_until = 0;
         for request in std::mem::take(&mut self.client.requests.held) {
             self.client.requests.take(request);
-            // A list that is on its way still has this lock, so its answer does not count.
+            // A SYNC in flight still lists this lock, so its ack must not count.
             (self.client.needs_sync, self.client.sync_sent_at) = (true, 0);
             self.events.push_back(LockEvent::Lost { request });
         }
     }
 
-    /// The keeper has changed: the new one must get all requests.
+    /// Called when the keeper changes: the new one needs a SYNC.
     pub(super) fn switch_keeper(&mut self) {
-        // A keeper that never knew of a request need not hear that it is over.
+        // The new keeper never knew the finished requests, so it needs no DONE for them.
         self.client.requests.drop_finished();
         let has_history = self.unsent_history().next().is_some();
         self.client.must_send_history = has_history;
@@ -200,7 +202,7 @@ impl Locks {
         self.client.received_at = 0;
     }
 
-    /// Gives back all locks and gives up all waiting requests.
+    /// Releases all locks and cancels all waiting requests.
     pub(super) fn release_all(&mut self) {
         self.lose_own_locks();
         for request in self.client.requests.all.keys().copied().collect::<Vec<_>>() {
@@ -208,7 +210,7 @@ impl Locks {
         }
     }
 
-    /// Time until a message to a keeper that does not answer is repeated.
+    /// Interval between retries to a keeper that does not respond.
     fn retry_interval(&self) -> Time {
         let long = self.client.unanswered_since.is_some_and(|since| self.now >= since + 2 * SECOND);
         if long { SECOND } else { 2 * self.config.retry }
@@ -264,15 +266,15 @@ impl Locks {
         let client = &self.client;
         let every = if client.holds() { self.config.beat } else { self.config.poll };
         let every = if client.is_beat_pending { self.retry_interval() } else { every };
-        // Each grant prolongs the session, so a member that takes one lock after the other needs no BEAT for that. The keeper must compare
-        // the sum nevertheless. As it may then ask for all requests, a member with many of them sends it less often.
+        // Each grant extends the session, so a member that takes one lock after another needs no BEAT for that. The keeper must still
+        // compare checksums. A mismatch costs a full SYNC, so a member with many requests sends its checksum less often.
         let compare = client.checksum_sent_at + self.config.poll + client.requests.all.len() as Time * MS;
         let next = (client.beat_at + every).min(compare.max(client.beat_at + self.config.retry));
-        // While messages about requests are on their way, the checksum in a BEAT would differ from the keeper's.
+        // While LOCK or DONE messages are in flight, the checksum in a BEAT would differ from the keeper's.
         if client.requests.unacked.is_empty() { next } else { next + self.retry_interval() }
     }
 
-    /// Tells the voters that the keeper does not answer. They may elect another one, or know that there is one.
+    /// Reports to the voters that the keeper does not respond. They may elect another one, or already know a newer term.
     fn report_silent_keeper(&mut self, keeper: MemberId) {
         self.client.silence_reported_at = self.now;
         let mut targets = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
@@ -285,7 +287,7 @@ impl Locks {
         }
     }
 
-    /// Tells the keeper all requests.
+    /// Sends the keeper all requests.
     fn send_sync(&mut self, keeper: MemberId) {
         self.client.requests.drop_finished();
         let live = |(id, r): (&u64, &Request)| {
@@ -302,7 +304,7 @@ impl Locks {
         self.send(keeper, Body::Sync { at, next: self.client.next, live });
     }
 
-    /// Tells the keeper of each request of which it does not know the current state.
+    /// Sends LOCK or DONE for each request whose state the keeper has not acknowledged, with exponential backoff.
     fn send_unacked(&mut self, keeper: MemberId) {
         while let Some((due, id)) = self.client.requests.unacked.first().copied()
             && due <= self.now
@@ -362,7 +364,7 @@ impl Locks {
                 Some(State::Finished) => {
                     self.client.requests.take(request);
                 }
-                // This member had not answered when it was the turn of its request, so it must ask again.
+                // This member missed the CALL for its request and was dropped from the queue, so it requests the lock again.
                 Some(State::Waiting { .. }) => self.client.requests.edit(request, |r| {
                     (r.state, r.resend_at, r.tries) = (State::Waiting { queued: false }, 0, 0);
                 }),
@@ -388,12 +390,12 @@ impl Locks {
         if at >= self.client.synced_at && self.client.needs_sync && self.client.sync_sent_at > 0 {
             self.client.needs_sync = false;
             self.client.must_send_history = false;
-            // The keeper does not know those that were made after the SYNC had left.
+            // The ack does not cover requests made after the SYNC was sent.
             let synced_below =
                 if self.config.lacks(LockRule::OnlyTold) { u64::MAX } else { self.client.synced_next };
             let open = self.client.requests.unacked.iter().map(|(_, id)| *id);
             for id in open.filter(|id| *id < synced_below).collect::<Vec<_>>() {
-                // A request with a timeout of zero stays open, so that the keeper says who has the lock.
+                // A try-lock stays unacknowledged, so that its LOCK makes the keeper report the holder.
                 self.client.requests.edit(id, |r| {
                     if r.is_waiting() && !r.only_free {
                         r.state = State::Waiting { queued: true };
@@ -414,11 +416,11 @@ impl Locks {
 
     fn handle_grant(&mut self, from: MemberId, at: Time, request: u64, token: u64, confirm: bool) {
         let Some(state) = self.client.requests.state(request) else {
-            // The request was given up, and the keeper has not heard of that yet.
+            // The request was cancelled, and the keeper does not know that yet.
             let at = self.client.next_timestamp(self.now);
             return self.send(from, Body::Done { at, request });
         };
-        // The grant of an earlier session may come very late, when the keeper has given the lock to somebody else (`L10`).
+        // A grant from an earlier session may arrive after the keeper has granted the lock to another member (`L10`).
         let stale = at < self.client.synced_at && !self.config.lacks(LockRule::OldMessages);
         match state {
             State::Waiting { .. } if !stale => {
@@ -428,7 +430,7 @@ impl Locks {
                 let counts = from != self.id && !self.config.lacks(LockRule::CountFromQuestion);
                 let late = counts && self.now >= at + self.config.session - self.config.margin;
                 if late || self.now >= self.held_until() {
-                    // The lock would end at once. A BEAT makes the keeper repeat the grant with a newer timestamp.
+                    // The lock would expire immediately. A BEAT makes the keeper resend the grant with a newer timestamp.
                     if from != self.id {
                         self.send_beat(from);
                     }

@@ -31,6 +31,7 @@ impl Hash for Locks {
             inbox,
             outbox: out,
             events,
+            keys_visited: _,
         } = self;
         (id, config, rng.clone().u64(), now, worked, wall_ms, peers, unwatched).hash(state);
         (term, vote, promise, campaign, proposal, keeper, client, founding, former).hash(state);

@@ -1,5 +1,5 @@
-//! How a group of voters begins. The first member that wants a lock founds it, if all living members that it knows agree, these are more
-//! than half of all known, and none of them knows a group whose voters could still decide (`L17`).
+//! Bootstrap (founding) of a group. The first member that needs a lock founds one if all live members that it knows agree, they are a
+//! majority of all known members, and none of them knows a group that could still reach a quorum (`L17`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,59 +14,59 @@ use crate::peer::Peer;
 use crate::types::*;
 
 const ROUND_INTERVAL: Time = 150 * MS;
-/// Time that a member gives its seeds to answer before it founds a group without them.
+/// Time for the seeds to respond before a member founds a group without them.
 const SEED_TIMEOUT: Time = SECOND;
-/// Time for which a member waits for the answer of another one before it joins a new group.
+/// How long a member waits for another member's response before it joins a new group.
 const ANSWER_TIMEOUT: Time = 5 * SECOND;
-/// Of more members than this it greets those that ended last.
+/// Most exited members that are pinged, the most recent first.
 const EXITED_PINGS_MAX: usize = 8;
-/// Time between two heartbeats that name the term.
+/// Interval at which the term is piggybacked on a heartbeat.
 const PIGGYBACK_INTERVAL: Time = 2 * SECOND;
-/// A cluster with more members than this is not asked whole: this many members are asked for the group, and all only if these know none.
-/// A member that does not vote asks no more than these before it joins a new group.
+/// In a larger cluster, a founder first queries a sample of this size, and all members only if the sample knows no group. A non-voter
+/// queries at most this many before it joins a new group.
 const SAMPLE_SIZE: usize = 8;
-/// A token that is further ahead of the wall clock is not waited for.
+/// Longest wait for the wall clock to reach a token. A token that is further ahead causes no wait.
 const TOKEN_DELAY_MAX: Time = 20 * SECOND;
 /// Where tokens begin: 2025-01-01T00:00:00Z, in milliseconds (`L11`).
 const TOKENS_FROM_MS: u64 = 1_735_689_600_000;
 
-/// Time for which the agreement to a founder lasts; the founder counts it from its question.
+/// How long an agreement to a founder lasts. The founder counts it from the time of its request.
 pub const AGREEMENT_TTL: Time = 600 * MS;
 
-/// The keeper greets members that have ended this often, and for this long.
+/// The keeper pings exited members at this interval, for [`EXITED_PING_TIMEOUT`].
 pub const EXITED_PING_INTERVAL: Time = 250 * MS;
 
 pub const EXITED_PING_TIMEOUT: Time = 60 * SECOND;
 
-/// Time for which members wait, once all voters have ended, in case somebody knows of newer voters.
+/// Once all voters have exited, members wait this long in case one of them knows newer voters.
 pub const NEWER_TERM_TIMEOUT: Time = 2 * SECOND;
 
-/// Ended groups to remember, and as many that this member has left.
+/// Most merged groups to remember, and most groups that this member has left.
 pub const GROUPS_MAX: usize = 8;
 
-/// What a member knows of the others at its seeds.
+/// What a member knows about the processes at its seeds.
 #[derive(Clone, Default, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Joined {
     /// This member has finished joining, so it would know of other members. Before that it founds no group (`L17`).
     pub ready: bool,
-    /// When this member had first asked all its seeds.
+    /// When this member had first contacted all its seeds.
     pub at: Time,
-    /// Each seed was a living member when this member last knew no group.
+    /// Every seed was a live member when this member last knew no group.
     pub sees_all: bool,
-    /// Members that live now at seeds where this one saw nobody then.
+    /// Members that are now live at seeds where this member saw none then.
     pub newcomers: Vec<MemberId>,
-    /// After this time, nobody ran at any other such seed; 0 if that is not known, and [`Time::MAX`] if there is no other.
+    /// After this time, no process ran at any other such seed; 0 if unknown, and [`Time::MAX`] if there is no other.
     pub vacant_at: Time,
 }
 
-/// That this member lets another one found the group.
+/// This member's agreement that another one founds the group.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Agreement {
     pub to: MemberId,
     /// When this member agreed.
     pub at: Time,
-    /// The founder's time of asking.
+    /// The timestamp of the founder's request.
     pub requested_at: Time,
 }
 
@@ -77,13 +77,13 @@ impl Agreement {
     }
 }
 
-/// The first term of a group that this member joins once those that it sees have said that they know no other group.
+/// The first term of a new group. This member adopts it once its peers have confirmed that they know no other group.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Offer {
     pub term: Term,
-    /// When it last asked them.
+    /// When the peers were last queried.
     pub queried_at: Time,
-    /// How often it has asked them.
+    /// Number of query rounds so far.
     pub rounds: u64,
 }
 
@@ -91,47 +91,48 @@ pub struct Offer {
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Founding {
     pub joined: Joined,
-    /// At how many seeds somebody may run whom this member has never met.
+    /// Number of seeds at which an unknown process may be running.
     pub strangers: usize,
     pub queried_at: Time,
     pub rounds: u32,
-    /// Members that agree that this one founds the group, and when each was asked.
+    /// The members that agree to this member as founder, each with the time of the request.
     pub agreements: BTreeMap<MemberId, Time>,
-    /// Members that have said that they know no group, since this member last knew one.
+    /// Members that have reported knowing no group, since this member last knew one.
     pub groupless: BTreeSet<MemberId>,
-    /// The last terms of groups that gave way to another one, for members that have not heard of it.
+    /// The last terms of groups that merged into another one, for members that missed the merge.
     pub merged_terms: Vec<Term>,
-    /// Groups that this member has left, each with its term then. What it had promised there is forgotten, so it votes only in later terms.
+    /// Groups that this member has left, each with its term at that time. It has forgotten its promises there, so it votes only in later
+    /// terms.
     pub left_groups: Vec<(u64, u64)>,
-    /// When this member last asked the others to agree; 0 if it has given way to another founder since.
+    /// When this member last requested agreements; 0 if it has yielded to another founder since.
     pub proposed_at: Time,
-    /// Agreements to what this member has asked up to this time no longer count.
+    /// Agreements to requests up to this time are void.
     pub withdrawn_at: Time,
     pub agreed: Option<Agreement>,
     pub offered: Option<Offer>,
     pub probation: Option<Probation>,
-    /// When this voter first and last heard of another group (`L19`).
+    /// When this voter first and last encountered another group (`L19`).
     pub rival_seen_at: Option<(Time, Time)>,
-    /// Of the members that want to found the group, the one with the smallest id, and until when this counts. This member agrees to no
-    /// other, so that one of many founders soon has all agreements.
+    /// The would-be founder with the smallest id, and when that entry expires. This member agrees to no other, so that one of several
+    /// founders soon has all agreements.
     pub preferred_founder: Option<(MemberId, Time)>,
     /// When this member adopted its first term.
     pub first_term_at: Option<Time>,
-    /// Voters that the group already had when this member joined. Those that it does not know had exited before (`L17`).
+    /// Voters that the group already had when this member joined. Any that it does not know had exited before (`L17`).
     pub early_voters: BTreeSet<MemberId>,
     /// A group that this member founds begins above this token, which storage directories have reported (`L11`).
     pub token_floor: u64,
-    /// The voters that the keeper of this term has named when it asked whether this member could become one, and when this member first
-    /// answered that.
+    /// The term number and future voters of the keeper's request that this member become a voter, and when this member first acknowledged
+    /// it.
     pub named: Option<(u64, Vec<MemberId>, Time)>,
     pub next_piggyback_at: Time,
     pub pinged_at: Time,
-    /// Until then a job may wait for this member to meet the others.
+    /// Until this time a job may be waiting for this member to discover its peers.
     pub jobs_wait_until: Time,
-    /// By then, all known ends are longer ago than [`EXITED_PING_TIMEOUT`].
+    /// By this time all known exits are older than [`EXITED_PING_TIMEOUT`].
     pub ping_until: Time,
     pub term_queried_at: Time,
-    /// When this member last knew that its group works.
+    /// When this member last had evidence that its group works.
     pub working_at: Time,
 }
 
@@ -141,14 +142,15 @@ impl Founding {
         self.agreed.as_ref().filter(|agreement| agreement.to == founder).map(|agreement| agreement.at)
     }
 
-    /// Notes the voters of a term that another member has reported. Only terms heard just after the first one count as older than the join.
+    /// Records the voters of a term that another member reported. Only terms received just after the first one count as older than the
+    /// join.
     pub fn record_early_voters(&mut self, now: Time, term: &Term) {
         if now < *self.first_term_at.get_or_insert(now) + NEWER_TERM_TIMEOUT {
             self.early_voters.extend(&term.heir.as_deref().unwrap_or(term).voters);
         }
     }
 
-    /// A founder has given way to another one, to which this member can now agree.
+    /// Handles WITHDRAW: a founder has yielded, so this member can agree to another one.
     pub fn handle_withdraw(&mut self, from: MemberId, asked: Time) {
         self.agreed.take_if(|agreement| agreement.to == from && agreement.requested_at <= asked);
         self.preferred_founder.take_if(|(first, _)| *first == from);
@@ -164,20 +166,20 @@ impl Founding {
 }
 
 impl Locks {
-    /// The message to send beside a heartbeat, if one is due: the term that this member knows.
+    /// The message to piggyback on a heartbeat, if one is due: the term that this member knows.
     pub fn heartbeat_piggyback(&mut self, now: Time) -> Option<LockMessage> {
         let term = self.term.as_ref().filter(|_| now >= self.founding.next_piggyback_at)?;
         self.founding.next_piggyback_at = now + PIGGYBACK_INTERVAL;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
     }
 
-    /// What a newcomer is told at once, if this member knows a group: one that is cut off a moment later must not found another (`L17`).
+    /// The current term, sent with the WELCOME: a newcomer that is partitioned a moment later must not found a second group (`L17`).
     pub fn welcome_piggyback(&self) -> Option<LockMessage> {
         let term = self.term.clone()?;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Term(term) })
     }
 
-    /// A heartbeat names the term of its sender.
+    /// Handles KNOWN, which names the sender's term.
     pub(super) fn handle_known(&mut self, from: MemberId, group: u64, number: u64) {
         match &self.term {
             Some(mine) if (mine.group, mine.number) == (group, number) => {}
@@ -193,8 +195,8 @@ impl Locks {
         }
     }
 
-    /// Whether every voter of this term has ended, so that nobody can decide any more. A voter that this member does not know had ended
-    /// before it joined.
+    /// Whether every voter of this term has exited, so that it can never reach a quorum. A voter that this member does not know is assumed
+    /// to have exited before it joined.
     pub(super) fn is_over(&self, term: &Term) -> bool {
         term.voters.iter().all(|id| match self.peers.get(id) {
             Some(peer) => peer.presence == Presence::Ended && self.now >= peer.since + NEWER_TERM_TIMEOUT,
@@ -203,8 +205,8 @@ impl Locks {
         })
     }
 
-    /// Whether every voter of the term that this member knows has ended. An unknown voter that was chosen after this member joined may run
-    /// behind a partition, so only an operator can give it up.
+    /// Whether every voter of the current term has exited. An unknown voter that was elected after this member joined may be running behind
+    /// a partition, so only an operator can give it up.
     pub(super) fn is_abandoned(&self) -> bool {
         let Some(term) = self.term.as_ref().filter(|term| self.is_over(term)) else { return false };
         let is_accounted_for = |id: &MemberId| {
@@ -217,7 +219,7 @@ impl Locks {
             || self.config.lacks(LockRule::UnknownVoters)
     }
 
-    /// Whether this member knows no group that can still decide, so that it may found one. Groups also end by the passing of time.
+    /// Whether this member knows no group that can still reach a quorum, so that it may found one. The result also depends on the time.
     pub fn lacks_group_at(&mut self, now: Time) -> bool {
         self.now = self.now.max(now);
         self.lacks_group()
@@ -232,8 +234,8 @@ impl Locks {
         (last.base + TOKENS_SKIPPED).max(self.first_token())
     }
 
-    /// Time until the wall clock has reached this token. A new group, whose tokens begin with the clock, then has larger ones even if
-    /// everybody forgets this one (`L11`). 0 if the clock was set back.
+    /// Time until the wall clock reaches this token. After that, a new group, whose tokens start from the clock, has larger ones even if
+    /// all members forget this group (`L11`). 0 if the clock was set back.
     pub(super) fn time_until_token(&self, token: u64) -> Time {
         let ahead = (token.saturating_sub(self.first_token()) * MS) >> 12;
         if ahead <= TOKEN_DELAY_MAX { ahead } else { 0 }
@@ -243,7 +245,7 @@ impl Locks {
         (self.wall_ms.saturating_sub(TOKENS_FROM_MS) << 12).max(1)
     }
 
-    /// Another member asks for the term. `group` and `number` are those of the term that it knows itself.
+    /// Handles ASK, a request for the current term. `group` and `number` are those of the sender's term.
     pub(super) fn handle_ask(
         &mut self,
         from: MemberId,
@@ -282,7 +284,7 @@ impl Locks {
         self.send(from, Body::Nothing { agrees });
     }
 
-    /// Gives up founding a group, and says so to the others: a member that has agreed to it waits for this one no longer.
+    /// Stops founding a group, and releases the members that agreed to it.
     fn withdraw(&mut self) {
         self.founding.agreements.clear();
         let asked = std::mem::take(&mut self.founding.proposed_at);
@@ -304,16 +306,15 @@ impl Locks {
         }
     }
 
-    /// Living members that have not said yet whether they know a group other than the offered one, and are still waited for. The rounds are
-    /// counted because time alone also passes while this process stands still, with their answers unread.
+    /// Live members whose response is still awaited on whether they know a group other than the offered one. Rounds are counted as well as
+    /// time, because time also passes while this process is paused with their responses unread.
     fn unanswered(&self, offer: &Offer) -> Vec<MemberId> {
         let voters = &offer.term.voters;
         let is_other =
             |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
         let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
         if !voters.contains(&self.id) && others.len() > SAMPLE_SIZE {
-            // If all asked all, the messages would grow with the square of the members. Those that this member met last
-            // are the ones that the founder may have missed.
+            // All-to-all queries would be quadratic. The members that this one discovered last are those that the founder may have missed.
             others.select_nth_unstable_by_key(SAMPLE_SIZE, |(id, peer)| (Reverse(peer.since), **id));
             others.truncate(SAMPLE_SIZE);
         }
@@ -325,9 +326,9 @@ impl Locks {
         others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
     }
 
-    /// Whether this member puts off joining a new group until it knows what the others know: the founder may not have seen them.
+    /// Whether this member defers joining a new group until its peers have responded: the founder may not have seen them.
     pub(super) fn defers_term(&mut self, from: MemberId, term: &Term) -> bool {
-        // A member that answers with a group whose voters have all ended knows none that could still grant locks.
+        // A member that responds with a group whose voters have all exited knows none that could still grant locks.
         if self.founding.offered.is_some() && self.is_abandoned() && self.is_over(term) {
             self.founding.groupless.insert(from);
             return false;
@@ -344,7 +345,7 @@ impl Locks {
         self.founding.offered.is_some()
     }
 
-    /// Asks the others, and takes the offered term over once all have answered.
+    /// Queries the peers, and adopts the offered term once all have responded.
     fn tick_offer(&mut self) {
         let Some(offer) = &self.founding.offered else { return };
         let unanswered = self.unanswered(offer);
@@ -360,7 +361,7 @@ impl Locks {
         }
     }
 
-    /// Whether it matters if somebody runs at the seeds that are no living members.
+    /// Whether it matters if a process runs at a seed that is not a live member.
     pub fn awaits_unseen(&self) -> bool {
         let founds = self.lacks_group() && self.client.wants() && self.founding.joined.at > 0;
         let recovery = self.keeper.as_ref().and_then(|keeper| keeper.recovery.as_ref());
@@ -370,14 +371,14 @@ impl Locks {
             || self.now < self.founding.jobs_wait_until
     }
 
-    /// A job waits until this member has met the others, so somebody is to look for those at its seeds.
+    /// Reports that a job waits for this member to discover its peers, so the host must check the seeds.
     pub fn await_unseen(&mut self, now: Time) {
         self.now = self.now.max(now);
         self.founding.jobs_wait_until = self.now + SECOND;
     }
 
-    /// A founder that did not see somebody at each seed finds out who could hold a lock of an earlier group: nobody but the members that
-    /// live there now. Once they have told their locks under this term, it grants new ones.
+    /// For a founder that did not see a member at every seed: once the other seeds are known to be vacant, only the members now at those
+    /// seeds can hold locks of an earlier group. Recovery then waits only for their reports.
     fn narrow_recovery(&mut self) {
         let joined = &self.founding.joined;
         let Some(keeper) = &mut self.keeper else { return };
@@ -400,8 +401,8 @@ impl Locks {
         let bound = self.founding.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
         let first =
             self.founding.preferred_founder.filter(|(first, until)| *first < self.id && self.now < *until);
-        // Members that start together may know each other before they know the rest. One that starts alone may have been the only seed of
-        // others, which then look for it.
+        // Members that start together may discover each other before the rest. A member that starts alone may be the only seed of others,
+        // which need time to find it.
         let joined = &self.founding.joined;
         let is_vacant = joined.newcomers.is_empty() && joined.vacant_at > joined.at;
         let knows_rest =
@@ -430,8 +431,8 @@ impl Locks {
         }
     }
 
-    /// Whether those `here` and this member are more than half of all that may run, strangers at its seeds included, or the half that has the
-    /// smallest id. The half counts only if all others are dead and `groupless`: one that ran before this member may have had a group.
+    /// Whether `here` and this member are a majority of all processes that may be running, including unknown ones at its seeds. Exactly
+    /// half suffices if it has the smallest id and all others are dead and `groupless`: a member older than this one may have had a group.
     pub(super) fn is_majority(&self, here: &[MemberId], groupless: &BTreeSet<MemberId>) -> bool {
         let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Ended).map(|(id, _)| *id);
         let strangers = self.founding.strangers;
@@ -445,7 +446,7 @@ impl Locks {
     }
 
     fn found_group(&mut self, mut voters: Vec<MemberId>) {
-        // Those who have been known for longest, and this member.
+        // The voters are the longest-known members, and this one.
         voters.sort_unstable_by_key(|id| (self.peers.get(id).map_or(0, |p| p.since), *id));
         voters.truncate(VOTERS_MAX - 1);
         // The second of two voters would delay new holders if it exited without a witness (`L8`), so it joins by a change of the voters.
@@ -454,8 +455,8 @@ impl Locks {
         }
         voters.push(self.id);
         voters.sort_unstable();
-        // Locks that the last keeper granted may still be held, also by members that nobody here sees. That keeper, out of sight as well, may
-        // have ended just now, so the wait cannot begin earlier.
+        // Locks of the last keeper may still be held, also by members that are unreachable from here. That keeper may have been unreachable
+        // too and exited just now, so the wait cannot start earlier.
         let nobody_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
         let founded = (self.term.is_none() && nobody_dead).then_some(self.now);
         let base = self.term.as_ref().map_or(self.first_token(), |last| self.fresh_token(last));
@@ -467,7 +468,7 @@ impl Locks {
         let group = self.wall_ms << 16 | self.rng.u64() & 0xffff;
         let term = Term { group, number: 1, keeper: self.id, voters, base, heir: None };
         self.events.push_back(LockEvent::Began(term.clone()));
-        // As keeper, this member grants nothing before most members have taken the term over (`L23`).
+        // As keeper, this member grants nothing until a majority has adopted the term (`L23`).
         self.adopt_term(
             term,
             TermStart { proposed_at: 0, holders, old_locks_until: until, keeps_state: false },
@@ -478,8 +479,8 @@ impl Locks {
         self.announce();
     }
 
-    /// The keeper sends something to the addresses of members that have ended lately, the newest first. A process that starts there without a living seed thereby
-    /// finds the others, before it founds a group of its own.
+    /// The keeper pings the addresses of recently exited members, the most recent first. A process that restarts there without a live seed
+    /// then discovers the cluster before it founds a second group.
     fn ping_exited(&mut self) {
         let pings = self.keeper.is_some() && self.now < self.founding.ping_until;
         if pings && self.now >= self.founding.pinged_at + EXITED_PING_INTERVAL {

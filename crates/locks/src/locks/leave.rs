@@ -1,4 +1,4 @@
-//! TODO
+//! Graceful leave: the member releases its locks and, if it is the keeper, hands the role over (`L16`).
 
 use hearsay_base::MemberId;
 
@@ -6,10 +6,10 @@ use super::Locks;
 use crate::message::{Body, Holders};
 use crate::types::*;
 
-/// Time for which a leaving keeper waits before it chooses the next one, so that it hears which others leave at the same moment.
+/// A leaving keeper waits this long before it picks its successor, to learn which other members are leaving at the same time.
 pub(super) const SUCCESSOR_DELAY: Time = 20 * MS;
 
-/// A keeper that leaves tells the next one who may hold locks, until that one speaks as keeper.
+/// A leaving keeper resends the holder list to its successor until it receives the successor's first RENEW.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Handover {
     pub to: MemberId,
@@ -18,7 +18,7 @@ pub struct Handover {
 }
 
 impl Locks {
-    /// Gives up all locks at once, and lets another member be keeper. [`LockEvent::Left`] follows within a second (`L16`).
+    /// Releases all locks immediately, and hands over the keeper's role. [`LockEvent::Left`] follows within a second (`L16`).
     pub fn leave(&mut self, now: Time) {
         self.begin_input(now);
         self.release_all();
@@ -30,7 +30,7 @@ impl Locks {
         self.process();
     }
 
-    /// Gives up all locks at once, because this process stops: no message is repeated.
+    /// Releases all locks immediately because this process stops. No message is retried.
     pub fn abandon(&mut self, now: Time) {
         self.begin_input(now);
         self.release_all();
@@ -39,7 +39,7 @@ impl Locks {
 
     pub(super) fn tick_leave(&mut self) {
         let Some(until) = self.leave_by else { return };
-        // The next keeper is told until it speaks as keeper.
+        // HANDOVER is resent until the successor acts as keeper.
         if let Some(handover) = &mut self.handover {
             let known = self.term.clone().filter(|t| t.keeper == handover.to);
             match known {
@@ -59,7 +59,7 @@ impl Locks {
         if self.now >= until || !is_keeper && self.client.is_done() {
             self.leave_by = None;
             self.has_left = true;
-            // It still votes, and may be the only one of the next majority that knows who holds locks.
+            // It still votes, and may be the only voter of the next quorum that has the holder list.
             self.step_down();
             self.events.push_back(LockEvent::Left);
         }

@@ -1,4 +1,5 @@
-//! Two groups that were founded apart and meet: the older one stays, and the keeper of the younger one sees to it (`L18`).
+//! What a member does when it encounters a group that was bootstrapped separately. The older group survives, and the keeper of the younger
+//! one drives the merge (`L18`, `keeper/merge.rs`).
 
 use hearsay_base::MemberId;
 
@@ -7,16 +8,16 @@ use super::terms::TermStart;
 use crate::message::Body;
 use crate::types::*;
 
-/// Time without a keeper after which a voter leaves its group for another one that it meets (`L19`).
+/// After this time without a keeper, a voter leaves its group for another one that it encounters (`L19`).
 const ORPHAN_TIMEOUT: Time = 30 * SECOND;
-/// Time that such a voter still gives its own group after it has met an older one. Twice as long for a younger one, so that the voters of two
-/// groups do not change places.
+/// How long such a voter still waits for its own group after it encounters an older one. Twice as long for a younger one, so that the
+/// voters of two groups do not swap places.
 const ORPHAN_GRACE_DELAY: Time = 3 * SECOND;
-/// A meeting counts as a new one after this long without news of another group.
+/// After this time without a message from another group, the next one counts as a new encounter.
 const RIVAL_TTL: Time = 10 * SECOND;
 
 impl Locks {
-    /// A member of another group has sent its term. The group with the smaller number stays (`L18`).
+    /// Handles a term of another group. The group with the smaller number survives (`L18`).
     pub(super) fn handle_rival_term(&mut self, from: MemberId, group: u64, term: Term) {
         let theirs = term.heir.as_deref().unwrap_or(&term).clone();
         let Some(mine) = self.term.clone() else { return };
@@ -30,10 +31,10 @@ impl Locks {
         if self.is_over(&theirs) {
             return;
         }
-        // A group that has lost too many voters for good cannot end by a decision. Its members leave it one by one, voters first, and at
-        // once if all voters have ended.
+        // A group that has permanently lost its quorum cannot decide to dissolve. Its members leave it one by one, voters first, and
+        // immediately if all voters have exited.
         let may_go = if self.is_voter() {
-            // What brought the two groups together may also have brought back its own voters, which could not decide without its vote.
+            // The heal that connected the two groups may also have brought back this group's voters, which may need this vote for a quorum.
             self.now
                 >= self.record_rival()
                     + if theirs.group < mine.group { ORPHAN_GRACE_DELAY } else { 2 * ORPHAN_GRACE_DELAY }
@@ -64,7 +65,7 @@ impl Locks {
         }
     }
 
-    /// Notes news of another group, and returns when this meeting began.
+    /// Records a message from another group, and returns when this encounter began.
     fn record_rival(&mut self) -> Time {
         let going_on = self.founding.rival_seen_at.filter(|(_, last)| self.now < *last + RIVAL_TTL);
         let began = going_on.map_or(self.now, |(began, _)| began);
@@ -72,7 +73,7 @@ impl Locks {
         began
     }
 
-    /// The last term of a group that gave way to another one, if this member remembers it.
+    /// The last term of a group that merged into another one, if this member remembers it.
     pub(super) fn last_term(&self, group: u64) -> Option<Term> {
         self.founding.merged_terms.iter().find(|t| t.group == group).cloned()
     }

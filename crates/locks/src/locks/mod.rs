@@ -1,4 +1,4 @@
-//! The locks of one member: [`Locks`], its state, and what it does with each input.
+//! [`Locks`], the lock state of one member, and the dispatch of its inputs.
 
 mod campaign;
 mod client;
@@ -35,7 +35,7 @@ use saved_votes::SavedVotes;
 pub use state::{LocksState, VoterState};
 use voter::Vote;
 
-/// Members that are told of a new term at once. Others hear of it beside heartbeats.
+/// Most members to which a new term is announced directly. The others learn it from heartbeats.
 const ANNOUNCED_MAX: usize = 64;
 /// Rounds of messages from a member to itself within one input; only a bug could need more.
 const ROUNDS_MAX: u32 = 10_000;
@@ -47,7 +47,7 @@ pub struct Locks {
     config: LocksConfig,
     rng: Rng,
     now: Time,
-    /// When this member last did what was due. Other inputs, such as [`Locks::attend`], must not put off what is due later.
+    /// When this member last ran its ticks. Inputs that run none, such as [`Locks::attend`], must not postpone the next deadline.
     ticked_at: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
@@ -62,14 +62,15 @@ pub struct Locks {
     client: Client,
     founding: Founding,
     saved_votes: SavedVotes,
-    /// When this member has left at the latest; `None` if it does not leave.
+    /// The deadline of this member's leave; `None` if it is not leaving.
     leave_by: Option<Time>,
-    /// This member has given back its locks, and never becomes keeper again.
+    /// This member has released its locks, and never becomes keeper again.
     has_left: bool,
     handover: Option<Handover>,
     inbox: VecDeque<(MemberId, LockMessage)>,
     outbox: VecDeque<(MemberId, LockMessage)>,
     events: VecDeque<LockEvent>,
+    keys_visited: u64,
 }
 
 impl Locks {
@@ -98,11 +99,12 @@ impl Locks {
             inbox: VecDeque::new(),
             outbox: VecDeque::new(),
             events: VecDeque::new(),
+            keys_visited: 0,
         }
     }
 
-    /// This process goes on under another id. To the others the member of the old id has ended, so it gives up its locks and its vote
-    /// (`L14`). Requests that still wait are refused.
+    /// Continues this process under a new id. Its peers consider the old id exited, so it loses its locks and its vote (`L14`). Waiting
+    /// requests are rejected.
     pub fn renew(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
         self.lose_own_locks();
@@ -121,26 +123,26 @@ impl Locks {
         self.events = before.events;
     }
 
-    /// A message of another member. Call [`Locks::poll_message`] and [`Locks::poll_event`] after each input.
+    /// Handles a message from another member. Call [`Locks::poll_message`] and [`Locks::poll_event`] after each input.
     pub fn handle(&mut self, now: Time, from: MemberId, message: LockMessage) {
         self.begin_input(now);
         self.inbox.push_back((from, message));
         self.process();
     }
 
-    /// Does what is due by now. Call it at [`Locks::deadline`] or later.
+    /// Runs the timers. Call it at [`Locks::deadline`] or later.
     pub fn handle_timeout(&mut self, now: Time) {
         self.begin_input(now);
         self.presume_ended();
         self.process();
     }
 
-    /// The wall clock in milliseconds, from which numbers of groups and their first tokens follow (`L11`).
+    /// Sets the wall clock in milliseconds, from which group numbers and first tokens are derived (`L11`).
     pub fn set_wall(&mut self, ms: u64) {
         self.wall_ms = ms;
     }
 
-    /// `strangers`: at how many seeds somebody may run whom this member has never met.
+    /// `strangers` is the number of seeds at which an unknown process may be running.
     pub fn set_joined(&mut self, joined: Joined, strangers: usize) {
         self.founding.joined = joined;
         self.founding.strangers = strangers;
@@ -163,11 +165,16 @@ impl Locks {
         self.events.pop_front()
     }
 
+    /// Number of keys that this member has examined as keeper. Tests use it as a measure of work.
+    pub fn keys_visited(&self) -> u64 {
+        self.keys_visited
+    }
+
     pub fn term(&self) -> Option<&Term> {
         self.term.as_ref()
     }
 
-    /// Every input begins with this: locks that have run out end before anything else happens (`L6`).
+    /// Every input starts here, so that expired locks are dropped before anything else happens (`L6`).
     fn begin_input(&mut self, now: Time) {
         self.now = self.now.max(now);
         if !self.config.lacks(LockRule::LookFirst) {
@@ -232,7 +239,7 @@ impl Locks {
         to.into_iter().for_each(|id| self.send(id, body.clone()));
     }
 
-    /// A time from `low` up to `high`.
+    /// A random time from `low` up to `high`.
     fn random_between(&mut self, low: Time, high: Time) -> Time {
         low + self.rng.below((high - low) as usize) as Time
     }
@@ -264,7 +271,7 @@ impl Locks {
         };
         let old_grant = matches!(body, Body::Grant { .. }) && self.config.lacks(LockRule::OldMessages);
         if group != mine.group || term < mine.number && !old_grant {
-            // A sender that is behind learns the term that counts, and then repeats its message.
+            // A sender with a stale term is sent the current one, and then retries its message.
             let counts = self.last_term(group).unwrap_or_else(|| mine.clone());
             return self.send(from, Body::Term(counts));
         }
@@ -296,7 +303,7 @@ impl Locks {
         }
     }
 
-    /// Calls `work` with the keeper, if this member is one, and sends the messages that come of it.
+    /// Calls `work` with the keeper, if this member is the keeper, and sends the resulting messages.
     fn with_keeper(&mut self, work: impl FnOnce(&mut Keeper, &mut Context<'_>)) {
         let is_held_back = self.is_held_back();
         let (Some(keeper), Some(term)) = (&mut self.keeper, &self.term) else { return };
@@ -312,8 +319,10 @@ impl Locks {
             is_leaving: self.leave_by.is_some(),
             is_held_back,
             outbox: Vec::new(),
+            keys_visited: 0,
         };
         work(keeper, &mut context);
+        self.keys_visited += context.keys_visited;
         let outbox = context.outbox;
         for (to, body) in outbox {
             self.send(to, body);

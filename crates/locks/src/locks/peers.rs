@@ -1,4 +1,4 @@
-//! TODO
+//! The liveness of other members as the locks see it, including exits that are only presumed or turn out to be wrong (`L14`).
 
 use hearsay_base::MemberId;
 
@@ -7,7 +7,7 @@ use super::founding::EXITED_PING_TIMEOUT;
 use crate::peer::Peer;
 use crate::types::*;
 
-/// Ended members to remember; beyond this number the oldest one that is no voter is forgotten.
+/// Most exited members to remember. Beyond it, the oldest non-voter is forgotten.
 const ENDED_MAX: usize = 1_024;
 
 impl Locks {
@@ -30,10 +30,10 @@ impl Locks {
         }
     }
 
-    /// Enters what is known of another member. Returns whether that is new.
+    /// Records the presence of another member. Returns whether that changed anything.
     pub(super) fn record_peer(&mut self, id: MemberId, presence: Presence) -> bool {
         let before = self.peers.get(&id).copied();
-        // A member that was wrongly taken for ended can come back alive. A report that it is dead says nothing new.
+        // A member that was wrongly considered exited can come back alive. A report that it is dead adds nothing.
         let ended = before.is_some_and(|p| p.presence == Presence::Ended);
         if presence == Presence::Ended
             && let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presumed)
@@ -49,14 +49,14 @@ impl Locks {
         let fresh = has_ended && self.is_fresh();
         self.peers.insert(id, Peer { fresh, ..Peer::new(presence, self.now) });
         if presence == Presence::Alive {
-            // It may have come to know a group while it was away.
+            // It may have learned of a group while it was unreachable.
             self.founding.groupless.remove(&id);
         } else {
             self.founding.ping_until = self.now + EXITED_PING_TIMEOUT;
         }
         if has_ended {
             if self.term.as_ref().is_some_and(|t| t.keeper == id) {
-                // Nobody needs to wait for the end of the lease of a keeper that has ended.
+                // The lease of an exited keeper need not be waited out.
                 self.vote.campaign_at = None;
             }
             if let Some(keeper) = &mut self.keeper {
@@ -67,7 +67,7 @@ impl Locks {
         true
     }
 
-    /// The user says that a member has ended, which is known already or reported just before (`L14`).
+    /// Records an operator's assertion that a member has exited. The member must already be reported as exited (`L14`).
     pub fn give_up(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
         if let Some(peer) = self.peers.get_mut(&id).filter(|p| p.presence == Presence::Ended) {
@@ -85,7 +85,7 @@ impl Locks {
         }
     }
 
-    /// Members that have been dead for `presume_dead_after` count as ended (`L14`).
+    /// Members that have been dead for `presume_dead_after` count as exited (`L14`).
     pub(super) fn presume_ended(&mut self) {
         let Some(after) = self.config.presume_dead_after else { return };
         let over = |p: &Peer| p.presence == Presence::Dead && self.now >= p.since + after;
@@ -162,7 +162,7 @@ impl Locks {
         self.peers.iter().filter(|(_, p)| p.presence == Presence::Ended).map(|(id, _)| *id)
     }
 
-    /// Whether there is evidence that this member has exited. Only then are its leases over early.
+    /// Whether there is evidence that this member has exited. Only then do its leases expire early.
     pub fn has_exited(&self, id: MemberId) -> bool {
         self.peers.get(&id).is_some_and(Peer::has_exited)
     }

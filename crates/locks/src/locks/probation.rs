@@ -1,5 +1,5 @@
-//! A new group is on probation until it may grant its first lock (`L23`). Those who agreed to its founder may have ended or met another group
-//! since, so its keeper counts once more who is with it.
+//! A new group is on probation until it may grant its first lock (`L23`). The members that agreed to its founder may have exited or
+//! encountered another group since, so the keeper counts its majority again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,26 +10,26 @@ use crate::message::{Body, LockMessage};
 use crate::peer::Peer;
 use crate::types::*;
 
-/// Time between two questions to a member of which the keeper does not know whether it is in the group.
+/// Interval between queries to a member that is not known to be in the group.
 const QUERY_INTERVAL: Time = 300 * MS;
-/// After so many answers, each this long after the last one, a member has had time to hear of a group at its other seeds. They are counted
-/// because time alone also passes while either process stands still.
+/// After this many responses, at least [`ANSWER_INTERVAL_MIN`] apart, a member has had time to learn of a group at its other seeds.
+/// Responses are counted because time also passes while either process is paused.
 const ANSWERS_NEEDED: u32 = 8;
 const ANSWER_INTERVAL_MIN: Time = 250 * MS;
-/// Time in which this member hears of the voters of another group if they live. The news of their term may be quicker.
+/// Time for the gossip to report the live voters of another group. Their term may arrive earlier.
 const RIVAL_VOTER_TIMEOUT: Time = 5 * SECOND;
 
 /// What a voter of a group's first term knows, until a keeper of the group knows who may hold locks (`L23`).
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Probation {
-    /// Members that have sent something under a term of this group: how often, with a pause in between, and when last.
+    /// Members that have sent messages under a term of this group: the number of counted responses, and the time of the last.
     pub answers: BTreeMap<MemberId, (u32, Time)>,
-    /// Members that had said that they knew no group, as this one began.
+    /// Members that had reported knowing no group when this one was founded.
     pub groupless: BTreeSet<MemberId>,
-    /// The newest known term of another group, and when this member first heard of it.
+    /// The newest known term of another group, and when this member first received it.
     pub rival: Option<(Term, Time)>,
-    /// When the keeper next asks those that have not joined.
+    /// When the keeper next queries the members that have not joined.
     pub next_query_at: Time,
 }
 
@@ -41,7 +41,7 @@ impl Probation {
 }
 
 impl Locks {
-    /// This member has taken over a term. `knows_holders`: an earlier keeper of the group has told who may hold locks.
+    /// Called when this member adopts a term. `knows_holders`: an earlier keeper of the group has sent a holder list.
     pub(super) fn probation_adopt(&mut self, is_other_group: bool, knows_holders: bool) {
         let groupless = std::mem::take(&mut self.founding.groupless);
         let is_first = self.term.as_ref().is_some_and(|term| term.number == 1);
@@ -52,7 +52,7 @@ impl Locks {
         }
     }
 
-    /// A message names the group of its sender.
+    /// Counts a message whose header names this member's group.
     pub(super) fn record_probation_answer(&mut self, from: MemberId, group: u64) {
         if let Some(probation) = &mut self.founding.probation
             && self.term.as_ref().is_some_and(|term| term.group == group)
@@ -65,14 +65,15 @@ impl Locks {
         }
     }
 
-    /// Whether the sender of this message wants to count this member for a new group. It then has to look for an older one at its seeds.
+    /// Whether the sender of this message wants to count this member for a new group. This member must then check its seeds for an older
+    /// group.
     pub fn is_canvassed(&self, from: MemberId, message: &LockMessage) -> bool {
         let is_keeper =
             self.term.as_ref().is_some_and(|term| (term.keeper, term.group) == (from, message.group));
         matches!(message.body, Body::Ask { founds, .. } if founds.is_some() || is_keeper)
     }
 
-    /// Somebody has told a term of another group.
+    /// Records a term of another group.
     pub(super) fn record_probation_rival(&mut self, term: &Term) {
         let is_news =
             self.rival().is_none_or(|known| known.group == term.group && known.number < term.number);
@@ -85,8 +86,8 @@ impl Locks {
         }
     }
 
-    /// The other group of which this member has heard during the probation, as long as that one may grant locks: those of its voters that
-    /// have not come over could decide, if need be without the ended ones (`L15`).
+    /// The other group encountered during the probation, for as long as it may grant locks: its voters that have not joined this group
+    /// could form a quorum, if necessary without the exited ones (`L15`).
     pub(super) fn rival(&self) -> Option<&Term> {
         let probation = self.founding.probation.as_ref()?;
         let (rival, seen_at) = probation.rival.as_ref()?;
@@ -97,20 +98,20 @@ impl Locks {
         rival.decides(&gone, |id| id != self.id && !probation.has_joined(id)).then_some(rival)
     }
 
-    /// Whether the group is on probation, and that cannot end now.
+    /// Whether the group is on probation, and does not meet the conditions to pass it.
     pub(super) fn is_held_back(&self) -> bool {
         let Some(probation) = &self.founding.probation else { return false };
         let (counted, _) = self.partition_by_answers(probation);
         self.rival().is_some() || !self.is_majority(&counted, &probation.groupless)
     }
 
-    /// The living members whose answers count, and the other ones. If somebody may run that could have a group, only those count that have
-    /// had time to look for it.
+    /// Splits the live members into those whose responses count and the rest. If an unseen process could have a group, a member counts only
+    /// after it has had time to find that group.
     fn partition_by_answers(&self, probation: &Probation) -> (Vec<MemberId>, Vec<MemberId>) {
         let has_none = |(id, peer): (&MemberId, &Peer)| {
             peer.presence == Presence::Ended || probation.has_joined(*id) || probation.groupless.contains(id)
         };
-        // Nobody can greet a stranger at a name that has no address.
+        // A seed name without an address cannot be contacted.
         let sees_all = self.founding.strangers == 0 || self.founding.joined.sees_all;
         let is_sure = sees_all && self.peers.iter().all(has_none);
         let needed = if is_sure || self.config.lacks(LockRule::Newcomers) { 1 } else { ANSWERS_NEEDED };
@@ -118,17 +119,17 @@ impl Locks {
         self.live_peers().into_iter().partition(counts)
     }
 
-    /// Whether the group is on probation, and too few members live to end that.
+    /// Whether the group is on probation, and too few members are alive to pass it.
     pub(super) fn lacks_majority(&self) -> bool {
         self.founding.probation.as_ref().is_some_and(|p| !self.is_majority(&self.live_peers(), &p.groupless))
     }
 
-    /// Whether it matters at how many seeds strangers may run: this member may found a group, or has one on probation.
+    /// Whether the number of unknown processes at the seeds matters: this member may found a group, or has one on probation.
     pub fn counts_strangers_at(&mut self, now: Time) -> bool {
         self.lacks_group_at(now) || self.founding.probation.is_some()
     }
 
-    /// The keeper tells the others of the group and asks for theirs, until enough have answered with this one.
+    /// The keeper announces its term and queries the members for theirs, until a majority has responded with this group.
     pub(super) fn tick_probation(&mut self) {
         let (Some(keeper), Some(term)) = (&self.keeper, &self.term) else { return };
         if keeper.recovery.is_none() {

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Time = 150 * MS;
 /// dead. Rounds are counted because time also passes during a pause.
 const POLL_ROUNDS: u32 = 100;
 
-/// A voter asks the live members for a later term, before it revives the group on an operator's word (`L15`).
+/// A voter's query of the live members for a later term, before it revives the group on an operator's assertion (`L15`).
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Poll {
@@ -54,8 +54,8 @@ impl Locks {
         }
         // The directories of the voters say nothing about what the heirs did later.
         let heirs = if is_certain { self.vote.heirs(term) } else { BTreeSet::new() };
-        // A voter of which this member has never heard may live out of its sight. After the last known end it may go on by itself for this long
-        // (`L13`), and later only if others speak for the lost ones. If it lives, it must not be able to decide alone.
+        // An unknown voter may be alive behind a partition. After the last known exit it can revive the group by itself for this long
+        // (`L13`), and later only if others vouch for the lost voters. If it is alive, it must not be a quorum by itself.
         let ended = |id| self.peers.get(id).filter(|p| p.presence == Presence::Ended).map_or(0, |p| p.since);
         let worked = term.voters.iter().map(ended).max().unwrap_or(0).max(self.founding.working_at);
         let alone_until = worked + stretch(self.config.lease + self.config.hold);
@@ -85,7 +85,7 @@ impl Locks {
         self.peers.values().any(|peer| peer.presence == Presence::Dead)
     }
 
-    /// Asks the live members for their term. An operator's word shows that a voter has exited, but not that it had no successors.
+    /// Queries the live members for their term. An operator's assertion shows that a voter has exited, but not that it had no successors.
     fn tick_poll(&mut self) {
         let mut poll = self.vote.poll.take().unwrap_or_default();
         if self.now >= poll.sent_at + POLL_INTERVAL {

@@ -1,5 +1,5 @@
-//! What voters keep on disk (`L22`). A run that finds the folder of an earlier one knows that this one has ended, and how it voted last. The
-//! others then know whether the voters that they still have are the newest.
+//! Votes on disk (`L22`). A run that opens the directory of an earlier run knows that the earlier one has exited, and how it last voted.
+//! From its report, the remaining voters know whether their term is the newest.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -9,13 +9,13 @@ use super::{ANNOUNCED_MAX, Locks};
 use crate::message::{Body, LockMessage, TOKEN_MAX};
 use crate::types::*;
 
-/// Time between two messages about earlier runs, while the others need them.
+/// Interval between reports about earlier runs, while other members need them.
 const REPORT_INTERVAL: Time = 2 * SECOND;
 
-/// Earlier runs of one folder to remember.
+/// Most earlier runs of one directory to remember.
 const RUNS_MAX: usize = 8;
 
-/// The votes of this run and of earlier ones in the same folder.
+/// The votes of this run and of earlier runs in the same directory.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct SavedVotes {
@@ -26,18 +26,18 @@ pub struct SavedVotes {
     /// The last vote of this run; `None` if it has no disk.
     pub mine: Option<SavedVote>,
     pub unsaved: Vec<VoteRow>,
-    /// How many changes were noted, and how many of them are on the disk.
+    /// How many changes were made, and how many of them are on disk.
     pub changes_made: u64,
     pub changes_saved: u64,
     /// How many changes must be on the disk before this run reports that it has accepted a term.
     pub changes_required: u64,
-    /// Answers that must not be sent before so many changes are on the disk.
+    /// ACCEPTED messages that wait until the given number of changes is on disk.
     pub deferred: VecDeque<(u64, MemberId, LockMessage)>,
     pub next_report_at: Time,
 }
 
 impl SavedVotes {
-    /// Notes how this run has voted last, so that it is saved.
+    /// Records this run's latest vote, and queues it for saving.
     pub fn record(&mut self, saved: SavedVote) {
         if self.mine.as_ref() == Some(&saved) {
             return;
@@ -82,15 +82,15 @@ impl SavedVotes {
 }
 
 impl Locks {
-    /// From now on this member saves how it votes, by [`Locks::unsaved_votes`], before others learn of it.
+    /// From now on this member saves each vote, through [`Locks::unsaved_votes`], before it sends it.
     pub fn persist_votes(&mut self) {
         self.saved_votes.has_disk = true;
-        // Others may make it a voter without its hearing of that, and then need to know that it has accepted nothing.
+        // It may be made a voter without learning of it, and the other voters then need to know that it accepted nothing.
         let vote = LastVote { id: self.id, group: 0, number: 0, accepted: false };
         self.saved_votes.record(SavedVote { vote, terms: None });
     }
 
-    /// An earlier run in the folder of this one, which has therefore ended. They may come in any order.
+    /// Restores the vote of an earlier run in this directory, which has therefore exited. The order of calls does not matter.
     pub fn restore_vote(&mut self, mut saved: SavedVote) {
         saved.terms.take_if(|_| self.config.lacks(LockRule::SavedTerms));
         if saved.vote.id != self.id {
@@ -98,7 +98,7 @@ impl Locks {
         }
     }
 
-    /// All votes are restored. `last` is the run before this one, or the one that ran in the folder of which this is a copy.
+    /// Call after all votes are restored. `last` is the previous run, or the run of the directory from which this one was copied.
     pub fn end_restore(&mut self, last: MemberId) {
         self.saved_votes.trim(last);
     }
@@ -113,7 +113,7 @@ impl Locks {
         std::mem::take(&mut self.saved_votes.unsaved)
     }
 
-    /// The first `changes` changes are on the disk, so answers that waited for them are sent.
+    /// The first `changes` changes are on disk: sends the messages that waited for them.
     pub fn handle_saved(&mut self, changes: u64) {
         self.saved_votes.changes_saved = self.saved_votes.changes_saved.max(changes);
         while self.saved_votes.deferred.front().is_some_and(|(change, ..)| *change <= changes)
@@ -134,7 +134,7 @@ impl Locks {
             .record(SavedVote { vote, terms: Some(VotedTerms { current: term.clone(), accepted }) });
     }
 
-    /// Says that this member has accepted a term, once its disk says so too.
+    /// Sends ACCEPTED once the acceptance is on disk.
     pub(super) fn send_accepted(&mut self, to: MemberId, ballot: Ballot) {
         let body = Body::Accepted { ballot };
         if !self.saved_votes.has_disk
@@ -169,13 +169,13 @@ impl Locks {
         !term.decides(&BTreeSet::new(), |id| self.is_alive(id))
     }
 
-    /// Whether this voter needs to know how voters that have ended voted last.
+    /// Whether this member is a voter without a live quorum, and so needs the last votes of the exited voters.
     pub(super) fn lacks_voters(&self) -> bool {
         self.is_voter() && self.term.as_ref().is_some_and(|term| self.lacks_quorum(term))
     }
 
-    /// Earlier runs that the voters of this term need to hear of: those among them and, without a quorum, any that may have been proposed
-    /// as a voter of the next term.
+    /// The earlier runs to report: voters of this term and, without a quorum, any run that may have been proposed as a voter of the next
+    /// term.
     fn needed_runs<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = &'a SavedVote> {
         let can_revive = || self.lacks_quorum(term) && term.voters.iter().any(|id| self.is_alive(*id));
         let is_needed = move |run: &&SavedVote| {
@@ -196,7 +196,7 @@ impl Locks {
         }
     }
 
-    /// Tells those who need it that voters of their term were earlier runs of this member, or asks others for that.
+    /// Reports earlier runs to the members that need their votes, or prompts other members for such reports.
     pub(super) fn tick_saved_votes(&mut self) {
         if self.now < self.saved_votes.next_report_at {
             return;
@@ -222,7 +222,7 @@ impl Locks {
             others.truncate(ANNOUNCED_MAX);
         }
         if lacks_voters {
-            // A member that has the folder of a voter learns so that it is needed.
+            // From this, a member that has the directory of a voter learns that its report is needed.
             self.send_all(others.clone(), &Body::Known);
         }
         // If no voter is left, all others must learn that.
@@ -250,7 +250,7 @@ impl Locks {
         if is_needed || self.lacks_voters() { self.saved_votes.next_report_at } else { Time::MAX }
     }
 
-    /// A member has the folder of another one, which has therefore ended (`L14`).
+    /// Handles FORMER: the sender has the directory of another run, which has therefore exited (`L14`).
     pub(super) fn handle_former(&mut self, vote: LastVote) {
         let is_needed =
             |term: &Term| term.voters.contains(&vote.id) || self.vote.heirs(term).contains(&vote.id);
@@ -272,7 +272,7 @@ impl Locks {
             && self.term.as_ref().is_some_and(follows)
             && self.vote.saved.insert(voter, (ballot, next)).is_none()
         {
-            // A revival that has begun does not ask the voters of this proposal.
+            // A revival in progress does not query the voters of this proposal, so it must restart.
             self.campaign.take_if(|campaign| !campaign.gone.is_empty());
         }
     }

@@ -1,4 +1,4 @@
-//! TODO
+//! The state of the locks for health reports.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use hearsay_base::MemberId;
 use super::Locks;
 use crate::types::*;
 
-/// What health reports tell of the locks of a member.
+/// The group as one member sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocksState {
     pub group: u64,
     pub keeper: MemberId,
     pub voters: Vec<VoterState>,
-    /// Whether enough voters are alive to choose a keeper.
+    /// Whether a quorum of voters is alive.
     pub can_decide: bool,
-    /// Members, voters or not, of which nobody knows whether they still run. Locks may wait for the user to give them up (`L15`).
+    /// Members, voters or not, that are unreachable but may still be running. Locks may wait for an operator to give them up (`L15`).
     pub dead: Vec<MemberId>,
 }
 
@@ -29,8 +29,8 @@ pub struct VoterState {
 }
 
 impl Locks {
-    /// The voters and the keeper, and which voters are missing. `None` if this member knows no group, or one that has too few members for
-    /// its first lock. If that waits for another group, it is the state of that one (`L23`).
+    /// The keeper and the voters with their presence. `None` if this member knows no group, or if its group has too few members for a first
+    /// grant. While a rival group blocks the probation, this is the state of the rival (`L23`).
     pub fn state(&self) -> Option<LocksState> {
         let term = self.rival().or(self.term.as_ref().filter(|_| !self.lacks_majority()))?;
         let voter = |&id: &MemberId| {

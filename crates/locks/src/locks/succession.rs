@@ -1,4 +1,4 @@
-//! The next term, as the keeper proposes it: of the keeper itself, without voters that have ended, or of its successor.
+//! The keeper's own proposals for the next term: with itself as keeper, without exited voters, or with its successor.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::leave::SUCCESSOR_DELAY;
 use super::terms::TermStart;
 use crate::types::*;
 
-/// A keeper that needs a lease and has had none for this time must be elected again (`L4`).
+/// A keeper that has needed a lease for this long without getting one steps down (`L4`).
 const STEP_DOWN_TIMEOUT: Time = SECOND;
 impl Locks {
     pub(super) fn tick_keeper(&mut self) {
@@ -23,7 +23,7 @@ impl Locks {
             keeper.tick(context);
             next = keeper.next_term(context);
             if keeper.change.as_ref().is_some_and(|change| change.since == context.now) {
-                // The voters are asked for this change at once, because another one may end soon.
+                // The change is sent to the voters immediately, because another voter may exit soon.
                 keeper.renew(context);
             }
             gives_up = keeper.no_lease_since.is_some_and(|since| context.now >= since + STEP_DOWN_TIMEOUT);
@@ -52,16 +52,16 @@ impl Locks {
         }
     }
 
-    /// Whether this keeper has no lease and can get none, as too many voters have ended, while the others could go on without them (`L15`).
-    /// They do so at once, although nobody asks for a lock, so that health reports do not name a problem that is solved.
+    /// Whether this keeper has lost its lease and its quorum, while the remaining voters could revive the group (`L15`). They do so
+    /// immediately, even without a lock request, so that health reports do not show a problem that can be solved.
     fn can_revive(&self) -> bool {
         let gone = self.lost_voters();
         let Some(term) = self.term.as_ref().filter(|_| !gone.is_empty()) else { return false };
         self.now >= self.lease_until() && term.decides(&gone, |id| self.is_alive(id))
     }
 
-    /// The next term without the voters that have ended, if the others could never decide again. This keeper still has its lease, so it
-    /// goes on without a gap (`L15`).
+    /// The next term without the exited voters, if the rest can never form a quorum. This keeper still has its lease, so it continues
+    /// without a gap (`L15`).
     fn without_ended(&self) -> Option<(Term, BTreeSet<MemberId>)> {
         let term = self.term.as_ref().filter(|_| self.now < self.lease_until())?;
         let gone = self.lost_voters();
@@ -69,19 +69,19 @@ impl Locks {
             return None;
         }
         let mut next = Term { number: term.number + 1 + TERMS_SKIPPED, heir: None, ..term.clone() };
-        // Nobody else has granted anything since this term began.
+        // No other keeper has granted anything since this term began.
         next.base = (term.base + self.config.tokens).max(self.keeper.as_ref().map_or(0, |k| k.next_token));
         next.voters.retain(|v| !gone.contains(v));
         Some((next, gone))
     }
 
-    /// The term after this keeper has left (`L16`): its keeper is the living voter known longest, or else any member.
+    /// The term after this keeper leaves (`L16`). Its keeper is the longest-known live voter, or else any member.
     fn successor(&self) -> Option<Term> {
         let term = self.term.as_ref()?;
         let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.is_leaving);
         let foreign = |id: &MemberId| !term.voters.contains(id);
         let (foreign, _, keeper) = others.map(|(id, p)| (foreign(id), p.since, *id)).min()?;
-        // A member that does not vote can only become keeper if no other voter is left. It would know of no probation (`L23`).
+        // A non-voter can become keeper only if no other voter is left, and not during a probation, which it would not know about (`L23`).
         let is_last = term.voters.iter().all(|id| *id == self.id || self.has_ended(*id));
         let decides = term.decides(&BTreeSet::new(), |id| id == self.id);
         if foreign && !(is_last && decides && !self.is_held_back()) {

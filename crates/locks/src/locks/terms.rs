@@ -1,4 +1,4 @@
-//! TODO
+//! Learning, adopting and announcing a decided term.
 
 use hearsay_base::MemberId;
 
@@ -11,19 +11,19 @@ use crate::types::*;
 /// What a new keeper knows when its term begins.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TermStart {
-    /// When this member proposed the term. If it is the new keeper, its first lease counts from then. If this is 0, it has no lease yet,
-    /// because the term may have begun earlier.
+    /// When this member proposed the term. If it is the new keeper, its first lease counts from then. 0 means no first lease, because the
+    /// term may have started earlier.
     pub proposed_at: Time,
     /// Members that may hold locks; `None` if that is unknown.
     pub holders: Option<Vec<MemberId>>,
-    /// By this time every lock that an earlier keeper granted has run out.
+    /// By this time every lock that an earlier keeper granted has expired.
     pub old_locks_until: Time,
-    /// The keeper of the last term proposed this one while it still had its lease, so it keeps its memory.
+    /// The previous keeper proposed this term while it still had its lease, so it keeps its lock table.
     pub keeps_state: bool,
 }
 
 impl Locks {
-    /// Another member has told a term. `group` is the group to which that member belongs.
+    /// Handles a term that another member has sent. `group` is the sender's group.
     pub(super) fn learn_term(&mut self, from: MemberId, group: u64, term: Term, holders: Option<Holders>) {
         if self.defers_term(from, &term) || self.is_bound_against(from, group, &term) {
             return;
@@ -40,7 +40,7 @@ impl Locks {
                 _ => {}
             },
             _ => {
-                // A keeper that learns of its term from others has no lease yet, and must ask the voters for it.
+                // A keeper that learns of its term from another member has no lease yet, and must request one.
                 let until = self.now + stretch(self.config.session);
                 let holders = match holders {
                     Some(Holders::These(holders)) => Some(holders),
@@ -54,9 +54,9 @@ impl Locks {
         }
     }
 
-    /// Takes over a new term.
+    /// Switches to a new term, and takes up or gives up the keeper's role.
     pub(super) fn adopt_term(&mut self, term: Term, start: TermStart) {
-        // A keeper keeps its memory only in direct succession: in a term that it missed, another keeper may have granted something (`L9`).
+        // A keeper keeps its lock table only in direct succession: in a term that it missed, another keeper may have granted locks (`L9`).
         let follows = |t: &Term| {
             let is_next = t.number + 1 == term.number || start.keeps_state;
             t.keeper == self.id && t.group == term.group && is_next
@@ -64,7 +64,7 @@ impl Locks {
         let keeps_state = self.term.as_ref().is_some_and(follows);
         let fresh_until = self.fresh_in(&term);
         self.vote.begin_term(self.now, &term, &self.config, fresh_until);
-        // The holders of a group that ends are not those of the group that stays.
+        // The holders of a dissolved group are not those of the surviving group.
         if term.keeper != self.id && term.heir.is_none() {
             self.vote.inherited.clone_from(&start.holders);
         }
@@ -92,7 +92,7 @@ impl Locks {
         self.promise = None;
         self.term = Some(begun);
         self.probation_adopt(is_other_group, start.holders.is_some());
-        // Nobody has been told of earlier runs under this term.
+        // Earlier runs have not been reported under this term yet.
         self.saved_votes.next_report_at = 0;
         if self.is_voter() {
             self.save_vote();
@@ -132,7 +132,7 @@ impl Locks {
         }
     }
 
-    /// The members that hear of something at once: all living ones, or the voters and some others.
+    /// The recipients of an announcement: all live members or, in a large cluster, the voters and a random sample.
     pub(super) fn announce_targets(&mut self) -> Vec<MemberId> {
         let mut targets = self.live_peers();
         if targets.len() > ANNOUNCED_MAX {
@@ -146,11 +146,11 @@ impl Locks {
         targets
     }
 
-    /// Tells others of the present term.
+    /// Announces the current term.
     pub(super) fn announce(&mut self) {
         let Some(term) = self.term.clone() else { return };
         let targets = self.announce_targets();
-        // Whoever takes over from a keeper that has ended already needs to know who may hold locks (`L9`).
+        // If the new keeper has already exited, its successor needs the holder list (`L9`).
         let holders = self.vote.inherited.clone().filter(|_| self.has_ended(term.keeper));
         let body = match holders {
             Some(holders) => Body::Handover(term, Holders::These(holders)),

@@ -1,4 +1,4 @@
-//! A voter. It promises the keeper a lease (`L3`), and takes part in one decision for each term: which term comes next (`L1`).
+//! The voter. It acknowledges the keeper's lease (`L3`), and is a Paxos acceptor for one decision per term: which term comes next (`L1`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,28 +14,28 @@ use crate::types::*;
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Vote {
     pub promised: Ballot,
-    /// Highest ballot number that this voter has heard of.
+    /// The highest ballot number that this voter has seen.
     pub highest_ballot: u32,
     pub accepted: Option<(Ballot, Term)>,
-    /// When the member that is to be keeper in the accepted term last asked this voter to accept it. `None` if only others have.
+    /// When the keeper of the accepted term last sent ACCEPT for it. `None` if only other members did.
     pub keeper_proposed_at: Option<Time>,
-    /// Until when this voter does not stand for election, because the keeper may have a lease (`L3`).
+    /// Until when this voter does not campaign, because the keeper may have a lease (`L3`).
     pub lease_until: Time,
-    /// That lease may rest on an answer of this voter, so until then it promises its vote to nobody else either.
+    /// That lease may rest on an ack of this voter, so until then it also promises nothing to other candidates.
     pub is_bound: bool,
     /// Until when this voter knows that the voters of this term have not been replaced (`L13`).
     pub fresh_until: Time,
     /// Members that the keeper has named as future voters, and that may have replaced the current ones (`L13`).
     pub named_voters: Vec<MemberId>,
-    /// When the keeper last asked whether the voters may change, by the keeper's clock. Its earlier messages no longer count.
+    /// When the keeper last proposed a change of the voters, by the keeper's clock. Its earlier messages no longer count.
     pub change_requested_at: Time,
-    /// The keeper has said that somebody holds or wants a lock.
+    /// The keeper has reported that locks are in use.
     pub busy: bool,
     /// Until when this voter tries to replace a missing keeper, because some member needs one.
     pub wanted_until: Time,
-    /// The keeper's last list of members that may hold locks, after its version.
+    /// The last holder list from the keeper, with its version.
     pub holders: Option<(u64, Holders)>,
-    /// The members that may hold locks as this term began, if this voter proposed it for another keeper, which may have ended.
+    /// The holder list at the start of this term, if this voter proposed the term for another keeper, which may have exited.
     pub inherited: Option<Vec<MemberId>>,
     /// This voter may have had a newer list of holders than the one that it has now.
     pub forgot: bool,
@@ -69,17 +69,18 @@ impl Vote {
         self.accepted = Some((ballot, term));
     }
 
-    /// When the keeper of this term last asked this voter to accept it, if ever.
+    /// When the keeper of this term last sent ACCEPT for it, if ever.
     fn proposal_time(&self, term: &Term) -> Option<Time> {
         self.keeper_proposed_at
             .filter(|_| self.accepted.as_ref().is_some_and(|(_, accepted)| accepted == term))
     }
 
-    /// Begins a new term. The first lease of its keeper counts from the proposal, which was made before this voter heard of it (`L3`).
+    /// Resets the vote for a new term. The keeper's first lease counts from its proposal, which it sent before this voter received it
+    /// (`L3`).
     pub fn begin_term(&mut self, now: Time, term: &Term, config: &LocksConfig, fresh_until: Time) {
         let proposed_at = self.proposal_time(term).filter(|_| term.heir.is_none());
         let first_until = proposed_at.unwrap_or(now) + stretch(config.lease);
-        // A keeper that runs gets the time to ask for its next lease.
+        // A live keeper gets time to request its next lease.
         let lease_until = first_until.max(self.lease_until).max(now + 2 * config.retry);
         let (is_bound, busy, wanted_until) = (proposed_at.is_some(), self.busy, self.wanted_until);
         *self = Vote { lease_until, is_bound, fresh_until, busy, wanted_until, ..Vote::default() };
@@ -106,12 +107,12 @@ impl Locks {
     /// Until when this member knows that it has not been replaced as a voter of its term.
     pub(super) fn certain_until(&self) -> Time {
         if self.keeper.is_some() && self.is_voter() {
-            // A new keeper comes only after the lease of this one, and cannot replace this voter before `hold` is over. Only a proposal of
-            // this keeper itself can do so earlier, if it gives the role to another member or ends the group.
+            // A new keeper is elected only after this lease, and cannot replace this voter before `hold` has passed. Only this keeper's own
+            // proposal can do so earlier, if it hands over the role or dissolves the group.
             let keeps_role = |next: &Term| next.keeper == self.id && next.heir.is_none();
             let changes = self.proposal.as_ref().is_some_and(|p| !keeps_role(&p.term));
-            // A keeper that decides alone can be replaced as soon as it gives that up, so nothing after this moment is certain yet.
-            // A keeper that has no lease yet is as certain as it was as a voter.
+            // A keeper that is a quorum by itself can be replaced as soon as it steps down, so its lease counts only up to now. A keeper
+            // without a lease yet is as certain as it was as a voter.
             let leased = self.lease_until().min(self.now) + self.config.hold;
             return if changes { 0 } else { leased.max(self.vote.fresh_until) };
         }
@@ -121,7 +122,7 @@ impl Locks {
     /// Until when the voters of this new term are certainly not replaced (`L13`), as long as its keeper has not sent a RENEW.
     pub(super) fn fresh_in(&self, term: &Term) -> Time {
         match &self.term {
-            // What this member knew of the group that ends says nothing of the one that stays.
+            // Certainty about the dissolved group says nothing about the surviving one.
             _ if term.heir.is_some() => 0,
             // No keeper can replace a voter before `hold` has passed since its last answer.
             Some(mine) if mine.group == term.group && self.is_voter() => self.certain_until(),
@@ -148,8 +149,8 @@ impl Locks {
         let steady = next.is_empty();
         self.handover = None;
         if !self.is_voter() {
-            // The keeper asks whether this member could become a voter. It could not go on after the end of one that it has never heard
-            // of (`L15`), so it waits for the news of all.
+            // The keeper proposes this member as a voter. It could not revive the group after the exit of a voter that it does not know
+            // (`L15`), so it acknowledges only once the gossip has reported all of them.
             if next.iter().any(|id| *id != self.id && !self.peers.contains_key(id)) {
                 return;
             }
@@ -170,7 +171,7 @@ impl Locks {
         if let (None, None, Some(inherited), Some(term)) =
             (&holders, &self.vote.holders, &self.vote.inherited, &self.term)
         {
-            // Another voter had to begin this term for a keeper that was out of sight, and may have missed who held locks then.
+            // Another voter started this term for an unreachable keeper, which may have missed the holder list.
             let holders = Holders::These(inherited.clone());
             self.send(from, Body::Handover(term.clone(), holders));
         }
@@ -202,7 +203,8 @@ impl Locks {
 
     pub(super) fn handle_prepare(&mut self, from: MemberId, ballot: Ballot, gone: &[MemberId]) {
         if !self.is_voter() && !gone.is_empty() {
-            // A voter that revives the group asks whether this member knows a later term. One that is still on its way must not begin.
+            // A reviving voter checks whether this member knows a later term. Such a term that is still in flight must not be adopted
+            // afterwards.
             self.promise_as_heir(from);
             return self.send(from, Body::Promise { ballot, accepted: None, holders: None, forgot: false });
         }
@@ -211,10 +213,12 @@ impl Locks {
         if ballot < self.vote.promised && !is_pre_vote {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
-        // The lease of a keeper does not matter if it has exited, or if it is the one that asks. `gone` may hold presumed exits (`L14`).
+        // The keeper's lease does not matter if the keeper has exited or is the candidate. `gone` is not used, as it may hold presumed
+        // exits (`L14`).
         let free = from == keeper || self.has_exited(keeper);
         let lease_until = if self.keeper.is_some() { self.lease_until() } else { self.vote.lease_until };
-        // A candidate waits for the first lease by itself. One that heard of the term sooner need not wait for those that heard later.
+        // A candidate waits out the first lease by itself. One that learned of the term earlier need not wait for voters that learned of it
+        // later.
         let is_bound = self.keeper.is_some() || self.vote.is_bound || from == self.id;
         if self.now < lease_until && is_bound && !free && !self.config.lacks(LockRule::Lease) {
             let wait = (lease_until - self.now).min(SECOND);
@@ -239,7 +243,7 @@ impl Locks {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
         if ballot.0 > 0 && from != self.id {
-            // The sender has promises of enough voters, which they give only once the lease of this keeper is over.
+            // The sender has a quorum of promises, which voters give only after this keeper's lease has expired.
             self.step_down();
         }
         self.vote.accept(self.now, from, ballot, term);
@@ -247,13 +251,13 @@ impl Locks {
         self.send_accepted(from, ballot);
     }
 
-    /// This member stops being keeper. It can be elected again.
+    /// Gives up the keeper's role. This member can be elected again.
     pub(super) fn step_down(&mut self) {
-        // What the keeper was certain of, it is still certain of as a voter.
+        // The keeper's certainty about the voters carries over to its role as a voter.
         let fresh_until = self.certain_until();
         if let Some(keeper) = self.keeper.take() {
             self.vote.fresh_until = fresh_until;
-            // As a voter, this member counted among those that have the list of holders, so it must keep the list (`L8`).
+            // This member counted towards the quorum that has the holder list, so it must keep the list (`L8`).
             self.vote.holders = keeper.holders(self.id).map(|holders| (keeper.list_version, holders));
             self.vote.forgot = self.vote.holders.is_none();
             self.lose_own_locks();

@@ -1,7 +1,6 @@
 //! Thousands of locks that members ask for in one turn.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
 
 use hearsay_base::MemberId;
 use hearsay_locks::types::{LockEvent, MS, Time};
@@ -53,16 +52,15 @@ impl Net {
     }
 }
 
-/// Each member asks for `count` locks of its own at once, and gives each back when it has it. Returns how long the members worked, and
+/// Each member asks for `count` locks of its own at once, and gives each back when it has it. Returns how many keys the keeper visited, and
 /// how many locks were lost or refused.
-fn burst(count: u128) -> (Duration, usize) {
+fn burst(count: u128) -> (u64, usize) {
     let mut net = Net::new();
     let first = net.members[0].lock(net.now, 0, 60 * SECOND).unwrap();
     (0..5_000).for_each(|_| drop(net.step()));
     net.members[0].release(net.now, first);
     (0..5_000).for_each(|_| drop(net.step()));
     let (mut done, mut failed) = (0, 0);
-    let began = Instant::now();
     for key in 1..=count {
         for (i, member) in net.members.iter_mut().enumerate() {
             member.lock(net.now, key * 3 + i as u128, 60 * SECOND).unwrap();
@@ -80,18 +78,14 @@ fn burst(count: u128) -> (Duration, usize) {
             }
         }
     }
-    (began.elapsed(), failed)
+    (net.members.iter().map(Locks::keys_visited).sum(), failed)
 }
 
 #[test]
-fn a_lock_costs_as_much_among_thousands_as_among_hundreds() {
-    let (mut few, mut many) = (Duration::MAX, Duration::MAX);
-    for _ in 0..3 {
-        let (hundreds, thousands) = (burst(500), burst(4_000));
-        assert_eq!((hundreds.1, thousands.1), (0, 0), "nobody lost a lock");
-        (few, many) = (few.min(hundreds.0), many.min(thousands.0));
-    }
-    // Eight times as many take eight times as long, or a little more. If the keeper looked at all keys with each message, they would take a
-    // hundred times as long.
-    assert!(many < few * 30, "{few:?} and {many:?}");
+fn slow_a_lock_costs_as_much_among_thousands_as_among_hundreds() {
+    let ((few, few_failed), (many, many_failed)) = (burst(500), burst(4_000));
+    assert_eq!((few_failed, many_failed), (0, 0), "no lock is lost or rejected");
+    assert!(few >= 3 * 500, "each key is visited at least once, but the count is {few}");
+    // Eight times as many locks need about eight times as many visits. If each message made the keeper scan all keys, the factor would be 64.
+    assert!(many < few * 16, "{few} and {many} visits");
 }

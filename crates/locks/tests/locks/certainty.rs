@@ -103,7 +103,7 @@ fn a_keeper_that_has_left_still_tells_a_candidate_who_holds_locks() {
 }
 
 #[test]
-fn a_new_keeper_that_is_full_of_waiting_requests_still_learns_which_locks_are_held() {
+fn slow_a_new_keeper_that_is_full_of_waiting_requests_still_learns_which_locks_are_held() {
     let mine = term(7, &[9]);
     let mut keeper = voter(&Term { number: 1, ..term(7, &[1, 9]) });
     tell(&mut keeper, START, &mine, Body::Handover(mine.clone(), Holders::These(vec![MemberId(1)])));

@@ -5,7 +5,7 @@ use hearsay_locks::types::{LockEvent, MS};
 use crate::network::{DELAY, Net, SECOND, TICK};
 
 #[test]
-fn a_keeper_that_was_idle_does_not_lose_the_lock_that_it_has_just_taken() {
+fn slow_a_keeper_that_was_idle_does_not_lose_the_lock_that_it_has_just_taken() {
     let mut net = Net::new();
     let first = net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);

@@ -1,4 +1,4 @@
-//! What all parts of the exchange share: who this member is, what they want done, and what they count.
+//! State that all parts of the exchange share: this member's identity, the queue of actions, and the metrics.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,31 +14,31 @@ use hearsay_proto::wire::Message;
 use super::events::DeferredEvent;
 use crate::settings::Settings;
 
-/// What a message over the stream is for: its `use`. 255 stands for one as in a datagram. An answer has [`ANSWER`] plus its status.
+/// Kinds of direct message on a stream. An answer has [`ANSWER`] plus its status, and 255 is a message encoded as in a datagram.
 pub const REQUEST: u8 = 1;
-/// All requests with lower numbers are settled: their answers need not be kept.
+/// All requests with lower numbers are settled: their answers need not be cached.
 pub const SETTLED: u8 = 2;
-/// The sender leaves, but still answers this request; the payload says within how many milliseconds.
+/// The sender is leaving, but will still answer this request; the payload says within how many milliseconds.
 pub const STILL_RUNNING: u8 = 3;
 pub const ANSWER: u8 = 16;
 
-/// Each run numbers its requests from a random multiple of this on, so an answer for an earlier run of a name fits no request of the next.
+/// Each run numbers its requests from a random multiple of this, so that an answer for an earlier run matches no request of the next.
 pub const NUMBERS_PER_RUN: u64 = 1 << 32;
-/// How long one mail of a request or an answer is tried before others have their turn.
+/// How long one request or answer is retried by mail before others get their turn.
 pub const MAIL_TIMEOUT: Duration = Duration::from_secs(5);
-/// For how long answers are kept for repeated requests.
+/// How long answers are cached for retried requests.
 pub const ANSWER_TTL: Duration = Duration::from_secs(30);
-/// Time in which a member that has left may still answer, unless it says that it needs longer.
+/// How long a member that has left may still answer, unless it announces that it needs longer.
 pub const LEAVE_GRACE_DELAY: Duration = Duration::from_secs(1);
 
-/// A request of another member: the number of its asker here, and its own.
+/// Identifies an inbound request: the local id of its requester, and the requester's number for it.
 pub type Request = (u64, u64);
 
-/// What the exchange wants done.
+/// An output of the exchange, which the messenger carries out.
 pub enum Action {
     /// Send a direct message over the stream to this member.
     Direct(Direct),
-    /// Send this message over the stream to this member, if it can leave within this time, or else by the engine.
+    /// Send this message over the stream if it can be written within `waits`, or else through the engine.
     Send {
         to: MemberId,
         message: Message,
@@ -56,7 +56,7 @@ pub struct Direct {
     pub number: u64,
     pub topic: String,
     pub payload: Arc<[u8]>,
-    /// It is not sent any more after this time.
+    /// The message is dropped if it is not written by this time.
     pub until: Mono,
 }
 
@@ -78,8 +78,8 @@ impl Common {
     }
 }
 
-/// How long a message of this length may be under way beyond the usual time, at this limit of bytes per second: twice the time that its bytes
-/// take at half the limit. Who repeats it sooner only adds to what holds it up.
+/// Extra time to allow for a message of this length at this rate limit: twice its transfer time at half the limit. An earlier retry would
+/// only add to the congestion.
 pub fn extra_time(bytes: usize, bytes_per_second: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 * 4.0 / bytes_per_second.max(1) as f64)
 }

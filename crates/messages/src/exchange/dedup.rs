@@ -1,6 +1,5 @@
-//! The numbers of mail that has come, by which each is taken once. A copy can be minutes late: TCP delivers what a blocked connection held, also
-//! after its sender has long repeated it by datagram. So a number that is no longer remembered leaves a bound behind: what has a lower one is not
-//! taken any more.
+//! Deduplication of received mail. A duplicate can be minutes late: TCP delivers what a blocked connection held, even after the sender has
+//! retried by datagram. A forgotten number therefore leaves a low-water mark, below which all mail is rejected.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -9,29 +8,29 @@ use hearsay_base::tables::make_room;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-/// How long a number is remembered, and at least if the table is full. Mail that comes for the first time after later mail of its sender was
-/// forgotten is not taken, and its sender hears that it was not confirmed.
+/// How long a number is remembered, and the minimum when the table is full. Mail that first arrives after later mail of its sender was
+/// forgotten is rejected, and its sender sees it as unconfirmed.
 const NUMBER_TTL: Duration = Duration::from_secs(60);
 const NUMBER_TTL_MIN: Duration = Duration::from_secs(5);
-/// Most numbers remembered. When all of them are young, new mail is neither taken nor confirmed.
+/// Most numbers remembered. While all of them are recent, new mail is neither delivered nor acknowledged.
 const NUMBERS_MAX: usize = 65_536;
-/// Runs of members whose bounds are remembered. Beyond it the one heard longest ago goes.
+/// Most senders whose low-water marks are remembered. Beyond it, the least recently seen is evicted.
 const SENDERS_MAX: usize = 16_384;
 
-/// What to do with mail that has come.
+/// What to do with received mail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// It is new: deliver and confirm it.
+    /// Deliver and acknowledge it.
     New,
-    /// It was delivered before: confirm it again.
+    /// It was delivered before: acknowledge it again.
     Duplicate,
-    /// It may have been delivered before, or there is no room for its number: without a confirmation its sender tries again.
+    /// It may have been delivered before, or the table is full. It is not acknowledged, so its sender retries.
     Rejected,
 }
 
 struct Sender {
     numbers: BTreeSet<u32>,
-    /// Lower numbers are not taken any more.
+    /// The low-water mark: lower numbers are rejected.
     below: Option<u32>,
     received_at: Mono,
 }
@@ -45,7 +44,7 @@ pub struct Dedup {
     forgets: bool,
 }
 
-/// Whether a number was given before another one. Numbers of mail have 31 bits and begin anew after the last one.
+/// Whether a number was issued before another one. Mail numbers have 31 bits and wrap around.
 fn is_before(number: u32, other: u32) -> bool {
     ((number << 1).wrapping_sub(other << 1) as i32) < 0
 }
@@ -55,7 +54,7 @@ impl Dedup {
         Dedup { forgets, ..Dedup::default() }
     }
 
-    /// Mail with this number has come from this run of a member.
+    /// Classifies received mail, and records its number if it is new.
     pub fn check(&mut self, now: Mono, from: MemberId, number: u32) -> Verdict {
         self.forget_old(now);
         make_room(&mut self.senders, &from, SENDERS_MAX, |sender| sender.received_at);

@@ -1,42 +1,42 @@
-//! What the user is told about requests.
+//! The events about requests that the host passes to the application.
 
 use std::sync::Arc;
 
 use super::format::RequestMail;
 
-/// What became of a request that was answered. The first three are those of answers to queries.
+/// The status of an answer. The first three are shared with answers to queries.
 pub mod status {
     /// The responder has answered.
     pub const OK: u8 = 0;
-    /// Nobody responds to this topic there.
+    /// The member has no responder for this topic.
     pub const NONE: u8 = 1;
     /// The responder failed; the payload is the text of its error.
     pub const FAILED: u8 = 2;
-    /// Too many requests run there.
+    /// The member has too many running requests.
     pub const BUSY: u8 = 3;
-    /// The request may have been answered, but the answer is no longer kept.
+    /// The request may have been answered, but the answer is no longer cached.
     pub const LOST: u8 = 4;
-    /// The member leaves.
+    /// The member is leaving.
     pub const LEFT: u8 = 5;
 }
 
-/// Why a request ends without an answer. The caller may still look for an answer that has arrived and was not read.
+/// Why a request failed without an answer. The caller may still check for an answer that has arrived but was not read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
-    /// Its time is over.
+    /// The timeout has passed.
     TimedOut,
-    /// The run of the member that was asked has died or left, or was replaced.
+    /// The target has died, left or been replaced by a newer run.
     MemberGone,
-    /// The same before the request could be sent, so it has not run.
+    /// The target was gone before the request could be sent, so the request has not run.
     Unsent,
 }
 
-/// What the user is told about requests.
+/// An event about an inbound or outbound request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExchangeEvent<'a> {
-    /// Run the responder of this topic, and call [`Messenger::answer_request`](crate::Messenger::answer_request) with the number `ticket`.
+    /// Run the responder of this topic, then call [`Messenger::answer_request`](crate::Messenger::answer_request) with the `ticket`.
     Request { ticket: u64, from: &'a str, topic: &'a str, payload: &'a [u8] },
-    /// The request with this number was answered, and is over.
+    /// The request with this number was answered, and is finished.
     Answered {
         number: u64,
         /// One of [`status`], or one that a newer version knows.
@@ -45,16 +45,17 @@ pub enum ExchangeEvent<'a> {
         load: u32,
         payload: &'a [u8],
     },
-    /// Requests have waited long for their answers. When the user has read what has come meanwhile, it calls
+    /// Requests are due for a retry. The application first reads all that has arrived, and then calls
     /// [`Messenger::repeat_requests`](crate::Messenger::repeat_requests).
     RetryDue,
-    /// The request with this number waits in vain. It stays until the caller ends it by [`Messenger::end_request`](crate::Messenger::end_request).
+    /// The request with this number has failed. It stays registered until the caller removes it by
+    /// [`Messenger::end_request`](crate::Messenger::end_request).
     Failed { number: u64, why: Ended },
 }
 
-/// What the user is to be told as soon as the host lets the logs do so.
+/// An [`ExchangeEvent`] that arose while no sink was available. The next tick delivers it.
 pub enum DeferredEvent {
-    /// What a message that came by mail means.
+    /// A request or an answer that arrived by mail.
     Mail {
         from: Arc<str>,
         mail: Arc<[u8]>,
@@ -77,11 +78,11 @@ impl DeferredEvent {
     }
 }
 
-/// What a message that has come means for the user.
+/// What a received direct message means for the application.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Nothing,
-    /// Run the responder, and answer under this number.
+    /// Run the responder, and answer with this ticket.
     Request(u64),
     /// A request of this member was answered.
     Answered {

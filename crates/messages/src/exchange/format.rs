@@ -1,10 +1,10 @@
-//! The bytes of queries, and of requests and answers that go by mail.
+//! The encoding of queries, and of requests and answers that are sent by mail.
 //!
 //! A query is encoded as an entry of the shared state, but never stored.
 //!
 //! ```text
-//! request, answer   use u8 | number f64 | topic (u16 length, UTF-8) | payload
-//! key of a query    0x00 | 'q' | id of the asker u64 | number u32
+//! request, answer   kind u8 | number f64 | topic (u16 length, UTF-8) | payload
+//! key of a query    0x00 | 'q' | id of the requester u64 | number u32
 //! value of a query  name (u8 length, UTF-8) | topic (u16 length, UTF-8) | timeout ms u32 | n u16
 //!                   | n x (key u8 length, UTF-8 | value u8 length, UTF-8) | payload
 //! ```
@@ -13,17 +13,17 @@ use hearsay_proto::entry::{Entry, RESERVED};
 use hearsay_proto::member::{MemberId, Tags};
 use hearsay_proto::wire::{Reader, Sink};
 
-/// Topic under which requests and answers are repeated by mail. No user can have one of this form.
+/// The topic under which requests and answers are retried by mail. No user topic can have this form.
 pub const REQUEST_TOPIC: &str = "\0hearsay/request";
 /// Numbers have 53 bits, because they travel as f64.
 const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
-/// Topic of an answer whose responder has further requests: their number follows [`REQUEST_TOPIC`] and a zero.
+/// The topic of an answer carries the responder's load: its number of other requests follows [`REQUEST_TOPIC`] and a zero byte.
 pub fn load_topic(load: u32) -> String {
     if load == 0 { REQUEST_TOPIC.to_owned() } else { format!("{REQUEST_TOPIC}\0{load}") }
 }
 
-/// How many further requests the topic of an answer tells.
+/// The responder's load, from the topic of an answer.
 pub fn load(topic: &str) -> u32 {
     let load = topic.strip_prefix(REQUEST_TOPIC).and_then(|rest| rest.strip_prefix('\0'));
     load.and_then(|load| load.parse().ok()).unwrap_or(0)
@@ -48,7 +48,7 @@ impl RequestMail<'_> {
         out
     }
 
-    /// Takes mail apart; `None` unless it is well-formed as a whole.
+    /// Decodes mail; `None` unless all of it is well-formed.
     pub fn decode(mail: &[u8]) -> Option<RequestMail<'_>> {
         let mut r = Reader::new(mail);
         let (kind, number) = (r.u8().ok()?, f64::from_le_bytes(r.array().ok()?));
@@ -75,13 +75,13 @@ pub fn query_number(entry: &Entry) -> Option<u32> {
     (*entry.key == *query_key(entry.version.writer, number) && !entry.tombstone).then_some(number)
 }
 
-/// A query's value taken apart.
+/// The decoded value of a query.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Query<'a> {
-    /// Name of the asker.
+    /// Name of the requester.
     pub name: &'a str,
     pub topic: &'a str,
-    /// How long the asker waits for answers, in milliseconds.
+    /// How long the requester waits for answers, in milliseconds.
     pub timeout_ms: u32,
     /// Tags that a member must have to answer.
     pub filter: Tags,
@@ -104,7 +104,7 @@ pub fn query(name: &str, topic: &str, timeout_ms: u32, filter: &Tags, payload: &
     out
 }
 
-/// Takes a query's value apart.
+/// Decodes the value of a query.
 pub fn parse_query(value: &[u8]) -> Option<Query<'_>> {
     let mut r = Reader::new(value);
     let (name, topic) = (r.short_text().ok()?, r.topic().ok().filter(|topic| !topic.is_empty())?);

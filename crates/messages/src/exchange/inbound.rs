@@ -1,5 +1,5 @@
-//! Requests of others. Each runs at most once, however often it comes: its number is remembered from its arrival on, also if it is refused,
-//! and its answer is kept for a while.
+//! Inbound requests. Each runs at most once, however often it is retried: its number is remembered from its arrival, even if it is
+//! rejected, and its answer is cached for a while.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use super::events::status;
 use super::format::{REQUEST_TOPIC, RequestMail, load_topic};
 use super::mail::{Mail, Purpose};
 
-/// Requests of others that run or wait for their responder at a time.
+/// Most inbound requests that are running or queued for their responder.
 const RUNNING_MAX: usize = 65_536;
-/// Answers kept for repeated requests, at most: how many, and their bytes.
+/// Most answers cached for retries, and their most bytes.
 const CACHE_MAX: usize = 65_536;
 const CACHE_BYTES_MAX: usize = 64 << 20;
-/// Messages that wait for room on a stream, at most, and their bytes. Further ones are dropped: their requests are repeated by mail, and
-/// answered in the same way.
+/// Most messages that wait for room on a stream, and their most bytes. Further ones are dropped: their requests are retried, and then
+/// answered, by mail.
 const UNSENT_MAX: usize = 65_536;
 const UNSENT_BYTES_MAX: usize = 256 << 20;
-/// Numbers of answered requests that are remembered after their answers, at most, and for how long after the answer.
+/// Most request numbers remembered after their answers were evicted, and for how long after the answer.
 const NUMBERS_MAX: usize = 262_144;
 const NUMBER_TTL: Duration = Duration::from_secs(60);
-/// Runs of members whose requests are remembered.
+/// Most requesters that are remembered.
 const REQUESTERS_MAX: usize = 16_384;
-/// How long the numbers of an asker count after its last request. No copy of one is as late: TCP gives up within 20 minutes.
+/// How long a requester's numbers stay valid after its last request. No duplicate is that late: TCP gives up within 20 minutes.
 const REQUESTER_TTL: Duration = Duration::from_secs(3_600);
-/// Pause before an answer is sent again for which a stream had no room.
+/// Delay before resending an answer for which the stream had no room.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Old answers are forgotten this often.
+/// Interval at which expired answers are evicted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
 
 /// An answer of a responder.
@@ -54,42 +54,42 @@ impl Reply {
 enum State {
     /// Its responder has the request.
     Running,
-    /// The answer is kept. The number is its place in `Inbound::kept`.
+    /// The answer is cached. The number is its key in `Inbound::cache`.
     Cached(Reply, u64),
-    /// The answer is no longer kept. The number is its place in `Inbound::numbers`.
+    /// The answer was evicted. The number is its key in `Inbound::evicted`.
     Evicted(u64),
 }
 
 struct InboundRequest {
-    /// The request came by mail, and the answer goes that way too: streams may not work.
+    /// The request arrived by mail, so the answer is sent by mail too: streams may not be working.
     by_mail: bool,
     state: State,
 }
 
-/// One run of a member that asks.
+/// One run of a member that sends requests.
 struct Requester {
     name: Arc<str>,
     run: u64,
-    /// The id under which it asked last, and when.
+    /// The member id of its last request.
     id: MemberId,
     last_request_at: Mono,
     requests: BTreeMap<u64, InboundRequest>,
-    /// Numbers below are settled or forgotten: their requests do not run again.
+    /// Lower numbers are settled or forgotten: their requests never run again.
     settled_below: u64,
 }
 
 #[derive(Default)]
 pub struct Inbound {
-    /// Numbers of the askers here: by name, and by the run of the name.
+    /// The local ids of the requesters, by name and then by run.
     names: BTreeMap<Arc<str>, BTreeMap<u64, u64>>,
     requesters: BTreeMap<u64, Requester>,
     running: BTreeMap<u64, Request>,
-    /// Answers that are kept, oldest first, with the time at which they were given.
+    /// The cached answers, oldest first, each with the time at which it was given.
     cache: BTreeMap<u64, (Mono, Request)>,
     cache_bytes: usize,
-    /// Requests without an answer whose numbers are remembered, oldest first.
+    /// Requests whose answers were evicted but whose numbers are still remembered, oldest first.
     evicted: BTreeMap<u64, (Mono, Request)>,
-    /// The last number given to an asker, to a run of a responder, or to an answer.
+    /// The last id issued. Requesters, tickets and cache keys share this counter.
     last_id: u64,
     sweep_at: Option<Mono>,
     /// Messages for which the streams to their members had no room, their bytes, and when they are sent again.
@@ -113,12 +113,12 @@ impl Inbound {
         !self.unsent.is_empty()
     }
 
-    /// Whether responders have requests of others.
+    /// Whether any responder is running.
     pub fn are_running(&self) -> bool {
         !self.running.is_empty()
     }
 
-    /// How many answers are kept, and their bytes.
+    /// The number of cached answers, and their bytes.
     #[cfg(test)]
     pub fn cache_size(&self) -> (usize, usize) {
         (self.cache.len(), self.cache_bytes)
@@ -129,13 +129,13 @@ impl Inbound {
         self.last_id
     }
 
-    /// The asker that numbers its requests like this.
+    /// Finds or registers the requester to whose range this request number belongs.
     fn requester_id(&mut self, now: Mono, id: MemberId, name: &str, number: u64) -> u64 {
         let run = number / NUMBERS_PER_RUN;
         if let Some(&requester) = self.names.get(name).and_then(|runs| runs.get(&run)) {
             if let Some(known) = self.requesters.get_mut(&requester) {
                 if known.requests.is_empty() && known.last_request_at + REQUESTER_TTL <= now {
-                    // Runs of a name have only 20 random bits, so this may be another one, which numbers from the beginning again.
+                    // A run has only 20 random bits, so this may be a new run that restarts the same range.
                     known.settled_below = 0;
                 }
                 (known.id, known.last_request_at) = (id, now);
@@ -143,7 +143,7 @@ impl Inbound {
             return requester;
         }
         if self.requesters.len() >= REQUESTERS_MAX {
-            // The one heard longest ago for which nothing is kept. If a copy of its requests came now, it would run again.
+            // Evicts the least recently seen requester without entries. A duplicate of its requests would now run again.
             let idle = self.requesters.iter().filter(|(_, requester)| requester.requests.is_empty());
             let idle =
                 idle.min_by_key(|(_, requester)| requester.last_request_at).map(|(requester, _)| *requester);
@@ -165,7 +165,7 @@ impl Inbound {
         requester
     }
 
-    /// The asker has settled all its requests with numbers lower than `below`.
+    /// Handles SETTLED: the requester has finished all its requests with numbers lower than `below`.
     pub fn settle(&mut self, now: Mono, from: MemberId, name: &str, below: u64) {
         let requester = self.requester_id(now, from, name, below);
         let Some(requester) = self.requesters.get_mut(&requester) else { return };
@@ -189,7 +189,7 @@ impl Inbound {
         self.requesters.get_mut(&requester)?.requests.get_mut(&number)
     }
 
-    /// Keeps an answer, and forgets the oldest ones if these are too many.
+    /// Caches an answer, and evicts the oldest ones if the cache is over its limits.
     fn cache_reply(&mut self, now: Mono, request: Request, reply: Reply) {
         let (position, bytes) = (self.next_id(), reply.payload.len());
         let Some(entry) = self.request_mut(request) else { return };
@@ -202,7 +202,7 @@ impl Inbound {
         self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
     }
 
-    /// Forgets the oldest answer, but not the number of its request.
+    /// Evicts the oldest answer, but remembers the number of its request.
     fn evict_oldest(&mut self) {
         let Some((_, (at, request))) = self.cache.pop_first() else { return };
         let position = self.next_id();
@@ -216,7 +216,7 @@ impl Inbound {
         }
     }
 
-    /// Forgets the number of the oldest request. It and all before it do not run any more.
+    /// Forgets the number of the oldest request. From now on it and all lower numbers are rejected.
     fn forget_oldest(&mut self) {
         let Some((_, (_, (requester, number)))) = self.evicted.pop_first() else { return };
         if let Some(requester) = self.requesters.get_mut(&requester) {
@@ -235,7 +235,7 @@ impl Inbound {
         self.sweep_at = (!self.cache.is_empty() || !self.evicted.is_empty()).then(|| now + SWEEP_INTERVAL);
     }
 
-    /// A request has come. Returns the number under which its responder is to answer; none if it does not run, now or again.
+    /// Handles a request. Returns the ticket with which its responder answers; `None` if it is a duplicate or is rejected.
     pub fn handle_request(
         &mut self,
         now: Mono,
@@ -274,7 +274,7 @@ impl Inbound {
         Some(ticket)
     }
 
-    /// The responder that runs under this number has ended.
+    /// Caches and sends the answer of the responder with this ticket.
     pub fn answer(
         &mut self,
         now: Mono,
@@ -284,19 +284,19 @@ impl Inbound {
         payload: &[u8],
     ) {
         let Some(request) = self.running.remove(&ticket) else { return };
-        // If the number is forgotten, the asker does not wait any more.
+        // If the number is forgotten, the requester no longer waits.
         if self.request_mut(request).is_some() {
             self.cache_reply(now, request, Reply { status, load, payload: Arc::from(payload) });
             self.send_reply(now, common, mail, request);
         }
     }
 
-    /// The member that waits for the answer to a request that runs.
+    /// The member that waits for the answer to this ticket.
     pub fn requester_of(&self, ticket: u64) -> Option<MemberId> {
         self.requesters.get(&self.running.get(&ticket)?.0).map(|requester| requester.id)
     }
 
-    /// Whether a long answer may still be on its way, so that another copy would only hold it up.
+    /// Whether a long answer may still be in flight, so that another copy would only delay it.
     fn is_in_flight(&self, now: Mono, common: &Common, (requester, number): Request) -> bool {
         let entry = self.requesters.get(&requester).and_then(|requester| requester.requests.get(&number));
         let Some(InboundRequest { state: State::Cached(reply, position), .. }) = entry else { return false };
@@ -319,17 +319,17 @@ impl Inbound {
                     .send(now, common, to, REQUEST_TOPIC, payload, MAIL_TIMEOUT, Purpose::Answer(request))
                     .is_err()
                 {
-                    // Too much mail is under way, or the answer is too long for mail.
+                    // Too much mail is in flight, or the answer is too long for mail.
                     send_by_stream(now, common, (to, number), reply);
                 }
             }
             State::Cached(reply, _) => send_by_stream(now, common, (to, number), reply),
-            // This goes over the stream, behind the answer itself, which may still wait there.
+            // This uses the stream so that it follows the answer itself, which may still be queued there.
             State::Evicted(_) => send_by_stream(now, common, (to, number), &Reply::lost()),
         }
     }
 
-    /// The stream to a member has no room for this message, so it is sent again later.
+    /// Queues a message for a later retry, because the stream to its member has no room.
     pub fn retry_later(&mut self, now: Mono, direct: Direct) {
         let bytes = self.unsent_bytes + direct.payload.len();
         if direct.until > now && self.unsent.len() < UNSENT_MAX && bytes <= UNSENT_BYTES_MAX {
@@ -339,7 +339,7 @@ impl Inbound {
         }
     }
 
-    /// Forgets old answers, and sends again what had no room.
+    /// Evicts expired answers, and retries the messages that had no room.
     pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep(now);
@@ -351,7 +351,7 @@ impl Inbound {
         }
     }
 
-    /// Tells the members that wait for responders of this one that these go on for at most `timeout`.
+    /// Notifies the requesters of running requests that these will still be answered within `timeout`.
     pub fn send_still_running(&self, now: Mono, common: &mut Common, timeout: Duration) {
         let ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let payload: Arc<[u8]> = Arc::from(&ms.to_le_bytes()[..]);

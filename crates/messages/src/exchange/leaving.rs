@@ -1,7 +1,7 @@
-//! Who leaves: other members, which may still answer what they have accepted, and this one.
+//! Graceful leaves: those of peers, which may still answer what they have accepted, and this member's own.
 //!
-//! All that waits for an answer of a member ends when that member dies. One that leaves is waited for as long as it says that it still
-//! answers: by LEAVING each 250 ms for queries, and once for each request.
+//! All waits for a member fail when it dies. A leaving member is waited for as long as it announces that it will still answer: by LEAVING
+//! every 250 ms for queries, and once for each request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,39 +11,39 @@ use hearsay_proto::member::MemberId;
 
 use super::common::LEAVE_GRACE_DELAY;
 
-/// How long others wait for a member after its last LEAVING. Seven in a row may be lost.
+/// How long peers wait for a member after its last LEAVING. Seven in a row may be lost.
 const LEAVING_TTL: Duration = Duration::from_secs(2);
-/// If a timer is later than this, the process stood still, and messages that came meanwhile are not handled yet.
+/// If a timer is later than this, the process was paused, and messages that arrived meanwhile are still unread.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
-/// Members that wait for answers of this one are told this often, by LEAVING, that these will still come.
+/// Interval at which LEAVING is sent to the members that wait for answers.
 const LEAVING_INTERVAL: Duration = Duration::from_millis(250);
-/// A member that leaves looks this often whether anything is under way. It has finished when twice nothing was, so that the last answer can
-/// leave before.
+/// Interval at which a leaving member checks for work in flight. It is done after two idle checks in a row, so that the last answer can be
+/// written.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// This long before the engine ends a leave, members that still wait are told that no answer will come.
+/// This long before the engine's leave times out, the members that still wait are notified that no answer will come.
 const FINAL_NOTICE_MARGIN: Duration = Duration::from_millis(20);
 
-/// How this member leaves.
+/// The state of this member's own leave.
 struct Leave {
     until: Mono,
     check_at: Mono,
     notify_at: Mono,
     was_busy: bool,
-    /// What the engine was told last.
+    /// The last value reported to the engine.
     reported_busy: bool,
 }
 
-/// What a look at the leave of this member has shown.
+/// What to send after a check of this member's leave.
 pub struct LeaveStep {
-    /// Whether anything is under way, if the engine does not know that.
+    /// Whether work is in flight, if the engine needs an update.
     pub busy: Option<bool>,
-    /// Whether the members that wait for answers are to be told that these will still come (true), or that none will come any more (false).
+    /// If set, notify the waiting members that their answers will still come (true) or will not (false).
     pub will_answer: Option<bool>,
 }
 
 #[derive(Default)]
 pub struct Leaving {
-    /// Other members that left while something waits for them, and until when it waits.
+    /// Peers that have left while something waits for them, each with the deadline of that wait.
     others: BTreeMap<MemberId, Mono>,
     me: Option<Leave>,
 }
@@ -54,23 +54,23 @@ impl Leaving {
         self.me.as_ref().map_or(Mono::FAR, |me| me.check_at).min(others)
     }
 
-    /// Waits for a member that has left, at least until then.
+    /// Waits for a member that has left, at least until `until`.
     pub fn wait(&mut self, id: MemberId, until: Mono) {
         let end = self.others.entry(id).or_insert(until);
         *end = until.max(*end);
     }
 
-    /// A member has said that it still answers.
+    /// Extends the wait for a member that announced that it will still answer.
     pub fn renew(&mut self, now: Mono, id: MemberId) {
         self.wait(id, now + LEAVING_TTL);
     }
 
-    /// Nothing waits for this member any more, or it lives again.
+    /// Stops waiting for a member: nothing depends on it any more, or it is alive again.
     pub fn forget(&mut self, id: MemberId) {
         self.others.remove(&id);
     }
 
-    /// The members that left and have been silent since.
+    /// The members that have left and whose wait has expired.
     pub fn expired(&mut self, now: Mono) -> Vec<MemberId> {
         let due = self.others.iter().filter(|(_, until)| **until <= now);
         let (late, silent): (Vec<_>, Vec<_>) =
@@ -79,12 +79,12 @@ impl Leaving {
         silent.into_iter().map(|(id, _)| id).collect()
     }
 
-    /// Whether this member leaves, and accepts nothing new.
+    /// Whether this member is leaving, and so accepts no new work.
     pub fn is_local(&self) -> bool {
         self.me.is_some()
     }
 
-    /// This member leaves within `timeout`, with or without anything under way. Returns whether it may be busy, which the engine hears now.
+    /// Starts this member's leave, to finish within `timeout`. Returns whether it may be busy, which the caller reports to the engine.
     pub fn leave(&mut self, now: Mono, timeout: Duration, is_busy: bool) -> bool {
         if let Some(me) = &mut self.me {
             me.reported_busy |= is_busy;
@@ -96,7 +96,7 @@ impl Leaving {
         is_busy
     }
 
-    /// Looks how the leave of this member goes on, if that is due.
+    /// Checks the progress of this member's leave, if a check is due.
     pub fn check(&mut self, now: Mono, is_busy: bool) -> Option<LeaveStep> {
         let me = self.me.as_mut().filter(|me| me.check_at <= now)?;
         let is_over = me.until <= now;

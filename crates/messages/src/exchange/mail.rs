@@ -1,5 +1,5 @@
-//! Mail: messages to one member that are repeated until it confirms them by DONE, and taken there once. Mail carries what `cluster.send`
-//! sends, answers to queries, and those requests and answers that may have been lost with a stream.
+//! Mail: acknowledged direct messages. Each is retried until its receiver acknowledges it by DONE, and is deduplicated there. Mail carries
+//! `cluster.send`, answers to queries, and the requests and answers that may have been lost with a stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,43 +13,44 @@ use hearsay_proto::wire::{Message, message_bytes};
 use super::common::{Action, Common, Request, extra_time};
 use super::dedup::{Dedup, Verdict};
 
-/// Set in the numbers of DIRECTs and not in those of queries, because DONE confirms both.
+/// Set in the numbers of DIRECTs and not in those of queries, because DONE acknowledges both.
 pub const DIRECT_BIT: u32 = 1 << 31;
-/// Most mail under way, and most bytes of all together. Answers to queries may take as much again.
+/// Most mail in flight, and its most bytes. Answers to queries may use twice as much.
 const IN_FLIGHT_MAX: usize = 4_096;
 const BYTES_MAX: usize = 64 << 20;
-/// Number of quick tries: the first waits for W (`View::wait`), each further one twice as long. Then a try follows each [`SLOW_RETRY_INTERVAL`].
+/// Number of quick tries: the first waits for W (`View::wait`), and each further one twice as long. After that, mail is retried every
+/// [`SLOW_RETRY_INTERVAL`].
 const QUICK_TRIES: u32 = 3;
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a short message waits for a stream of messages, at least.
+/// Least time for which a short message waits for a stream to open.
 const STREAM_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// Time after which mail is sent again if the engine could not send it.
+/// Delay before retrying mail that the engine could not send.
 const FAILED_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What mail is for, and so who must hear how it has ended.
+/// What a mail carries, which decides who gets its result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// `cluster.send`: the user.
+    /// A message of `cluster.send`; the application gets the result.
     User,
-    /// The answer to a query: nobody.
+    /// The answer to a query; the result is ignored.
     Query,
-    /// The request of this member with this number.
+    /// The outbound request with this number.
     Request(u64),
-    /// The answer to a request of another member.
+    /// The answer to an inbound request.
     Answer(Request),
 }
 
-/// How mail has ended.
+/// The result of a mail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MailEnd {
     Delivered,
-    /// It was not confirmed in time.
+    /// It was not acknowledged in time.
     TimedOut,
     /// The receiver has died or left.
     Gone,
 }
 
-/// The receiver and the number. That of a DIRECT is enough to find it, so [`MemberId::NONE`] stands for the receiver.
+/// The receiver and the number. The number of a DIRECT is unique by itself, so its key has [`MemberId::NONE`] as receiver.
 type Key = (MemberId, u32);
 
 fn key(to: MemberId, number: u32) -> Key {
@@ -65,7 +66,7 @@ struct Item {
     until: Mono,
 }
 
-/// Mail under way, and the numbers of mail received.
+/// Outbound mail in flight, and the deduplication of inbound mail.
 pub struct Mail {
     last: u32,
     in_flight: Timed<Key, Item>,
@@ -93,18 +94,18 @@ impl Mail {
         Some(item)
     }
 
-    /// Stops repeating a DIRECT, because nobody waits for it any more.
+    /// Stops retrying a DIRECT.
     pub fn cancel(&mut self, number: u32) {
         self.remove(key(MemberId::NONE, number));
     }
 
-    /// Sends mail at once whose first try was to come later.
+    /// Makes all mail due now whose first try was delayed.
     pub fn send_delayed_now(&mut self, now: Mono) {
         let later = self.in_flight.iter().filter(|(_, item)| item.tries == 0).map(|(key, _)| *key);
         later.collect::<Vec<Key>>().into_iter().for_each(|key| self.in_flight.set_due(key, now));
     }
 
-    /// The receivers of all mail under way, with its numbers.
+    /// The receiver and the number of each mail in flight.
     pub fn receivers(&self) -> impl Iterator<Item = (MemberId, u32)> + '_ {
         self.in_flight.iter().map(|((_, number), item)| (item.to, *number))
     }
@@ -120,7 +121,7 @@ impl Mail {
     /// Sends a DIRECT, and returns its number.
     ///
     /// # Errors
-    /// [`CallError`]: too much mail under way, too large payload.
+    /// [`CallError`]: too much mail in flight, or the payload is too large.
     pub fn send(
         &mut self,
         now: Mono,
@@ -136,13 +137,13 @@ impl Mail {
             return Err(CallError::Payload { bytes, bytes_max });
         }
         let seq = self.next_number();
-        // A stream leads to one run of a member, and for a datagram the engine names the run.
+        // DIRECT names no receiver: a stream leads to one run, and for a datagram the engine adds the run's id.
         let message = Message::Direct { seq, topic: Arc::from(topic), payload };
         self.put(now, common, (to, seq), message, (now, now + timeout), purpose)?;
         Ok(seq)
     }
 
-    /// Sends mail for the first time at `at`, and again until it is confirmed or `until` has come.
+    /// Sends mail first at `at`, and retries it until it is acknowledged or `until` has passed.
     pub fn put(
         &mut self,
         now: Mono,
@@ -168,8 +169,8 @@ impl Mail {
         Ok(())
     }
 
-    /// Time to wait after try number `tries`: W, 2 W, 4 W, then a second each. Mail that needs a stream gets a second and the time that its
-    /// bytes take.
+    /// The delay after try number `tries`: W, 2 W, 4 W, then a second each. Mail that is too long for a datagram gets a second plus its
+    /// transfer time.
     fn retry_delay(&self, common: &Common, tries: u32, bytes: usize) -> Duration {
         if bytes > common.settings.datagram_bytes {
             return SLOW_RETRY_INTERVAL + extra_time(bytes, common.settings.engine_bytes_per_second);
@@ -180,7 +181,7 @@ impl Mail {
         }
     }
 
-    /// Sends mail once more. Only the first try goes over the stream of messages.
+    /// Sends one try. Only the first uses the messenger's stream; retries go through the engine.
     fn transmit(&mut self, now: Mono, common: &mut Common, key: Key) {
         let Some(item) = self.in_flight.get_mut(&key) else { return };
         item.tries += 1;
@@ -197,7 +198,7 @@ impl Mail {
         common.act(Action::Send { to, message, waits });
     }
 
-    /// Repeats what is due, up to the first mail that was not confirmed in time. Returns its number, and what it was for.
+    /// Retries the mail that is due, and stops at the first one that has timed out. Returns its number and purpose.
     pub fn next_timed_out(&mut self, now: Mono, common: &mut Common) -> Option<(u32, Purpose)> {
         loop {
             let key = self.in_flight.next_due(now)?;
@@ -208,14 +209,14 @@ impl Mail {
         }
     }
 
-    /// A DONE has come. Returns what the mail was for that it confirms.
+    /// Handles DONE. Returns the purpose of the mail that it acknowledges.
     pub fn confirm(&mut self, from: MemberId, number: u32) -> Option<Purpose> {
         let key = key(from, number);
         self.in_flight.get(&key).filter(|item| item.to == from)?;
         self.remove(key).map(|item| item.purpose)
     }
 
-    /// A member is gone: ends all mail to it. Returns the numbers, and what each was for.
+    /// Cancels all mail to a member that is gone. Returns each number with its purpose.
     pub fn end_to(&mut self, to: MemberId) -> Vec<(u32, Purpose)> {
         let numbers: Vec<u32> =
             self.receivers().filter(|(receiver, _)| *receiver == to).map(|(_, number)| number).collect();
@@ -223,7 +224,7 @@ impl Mail {
         numbers.into_iter().filter_map(end).collect()
     }
 
-    /// The engine could not send this message.
+    /// Schedules a retry of a message that the engine could not send.
     pub fn failed(&mut self, now: Mono, to: MemberId, message: &Message) {
         let (Message::DirectTo { seq: number, .. } | Message::Answer { query: number, .. }) = message else {
             return;
@@ -234,7 +235,7 @@ impl Mail {
         }
     }
 
-    /// Notes the number of a DIRECT that has come.
+    /// Classifies a received DIRECT, and counts it.
     pub fn deduplicate(&mut self, now: Mono, common: &mut Common, from: MemberId, number: u32) -> Verdict {
         let verdict = self.dedup.check(now, from, number);
         match verdict {

@@ -1,15 +1,17 @@
-//! The exchange with one member: what `cluster.send` sends, requests with their answers, and the answers to queries.
-//! `docs/protocol/queries.md` has the rules.
+//! Point-to-point messaging: `cluster.send`, requests with their answers (RPC), and the answers to queries. `docs/protocol/queries.md` has
+//! the rules.
 //!
-//! - `mail.rs` numbers messages and repeats them until they are confirmed, and `taken.rs` has each taken once. All three kinds use it.
-//! - `asked.rs` has the requests of this member, and `answers.rs` those of others. A request goes over the stream of messages at most once.
-//!   If no answer comes soon, it is repeated by mail under the same number. The member that was asked takes each number once, so no
-//!   responder runs twice for one request.
-//! - `queries.rs` has queries, which the log broadcasts.
-//! - `leaving.rs` knows who leaves, and how long to wait for it.
-//! - `format.rs` has the bytes, `told.rs` what the user hears of requests, and `common.rs` what all of these use.
+//! A request is written to the stream at most once. If no answer arrives soon, it is retried by mail under the same number. The target
+//! deduplicates by number, so no responder runs twice for one request.
 //!
-//! [`Exchange`] hands each input to the part that it concerns. The [`Messenger`](crate::Messenger) carries out the actions.
+//! - `outbound.rs`: this member's requests, with their timeouts and retries
+//! - `inbound.rs`: requests from peers, and the cache of their answers
+//! - `mail.rs`, `dedup.rs`: acknowledged direct messages with retries, and their deduplication
+//! - `queries.rs`: scatter-gather queries, which are broadcast through the log
+//! - `leaving.rs`: how long to wait for a member that leaves
+//! - `events.rs`, `format.rs`, `common.rs`: events for the application, encodings, and shared state
+//!
+//! [`Exchange`] routes each input to one of these. The [`Messenger`](crate::Messenger) carries out the actions.
 
 mod common;
 mod dedup;
@@ -49,10 +51,10 @@ use outbound::Outbound;
 pub use outbound::REQUESTS_MAX;
 use queries::Queries;
 
-/// How long a DONE may wait for a stream. The mail that it confirms is sent again by datagram, and then confirmed in the same way.
+/// How long a DONE may wait for a stream. After that, the mail is retried by datagram and acknowledged the same way.
 const DONE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// All messages of this member to others alone, and theirs to it. Calls that concern one part alone go to that part.
+/// All point-to-point messages from and to this member. Calls that concern only one part go directly to that field.
 pub struct Exchange {
     pub common: Common,
     pub mail: Mail,
@@ -65,7 +67,7 @@ pub struct Exchange {
 impl Exchange {
     pub fn new(settings: Settings, me: MemberId, name: Arc<str>, mut rng: Rng) -> Exchange {
         let outbound = Outbound::new(&mut rng);
-        // Runs that follow each other begin far apart, so that a late DONE or ANSWER for one of them fits nothing of the next.
+        // Consecutive runs start far apart, so that a late DONE or ANSWER for one matches nothing of the next.
         let [query, mail] = [(); 2].map(|()| rng.u32());
         let (actions, metrics) = (VecDeque::new(), MessagingMetrics::default());
         Exchange {
@@ -98,7 +100,7 @@ impl Exchange {
         requests.min(self.queries.deadline()).min(self.mail.deadline()).min(self.leaving.deadline())
     }
 
-    /// Repeats and ends what is due, and forgets old answers.
+    /// Runs the retries and timeouts that are due, and evicts expired answers.
     pub fn handle_timeout(&mut self, now: Mono) {
         self.outbound.handle_timeout(now, &mut self.common);
         self.inbound.handle_timeout(now, &mut self.common);
@@ -109,10 +111,10 @@ impl Exchange {
         self.tick_leaving(now);
     }
 
-    /// Sends mail of the user, and returns its number. [`Event::DirectEnded`] follows.
+    /// Sends the application's mail, and returns its number. [`Event::DirectEnded`] follows.
     ///
     /// # Errors
-    /// [`CallError`]: too much mail under way, too large payload.
+    /// [`CallError`]: too much mail in flight, or the payload is too large.
     pub fn send(
         &mut self,
         now: Mono,
@@ -150,17 +152,17 @@ impl Exchange {
         }
     }
 
-    /// Numbers of mail under way, of queries of this member, and of queries that wait for a responder here.
+    /// The counts of mail in flight, of outbound queries, and of inbound queries.
     #[cfg(test)]
     fn counts(&self) -> [usize; 3] {
         let [outbound, open] = self.queries.counts();
         [self.mail.len(), outbound, open]
     }
 
-    /// Asks the members in `waiting`. Returns the number of the query, and the message to broadcast.
+    /// Starts a query of the members in `waiting`. Returns its number, and the message to broadcast.
     ///
     /// # Errors
-    /// [`CallError::TooMany`]: 1,024 under way.
+    /// [`CallError::TooMany`]: 1,024 queries are in flight.
     pub fn query(
         &mut self,
         now: Mono,
@@ -176,7 +178,7 @@ impl Exchange {
         Ok((number, self.plain(&Message::entry(0, query))))
     }
 
-    /// A message as in a datagram: header and body.
+    /// Encodes a message as in a datagram: header and body.
     pub fn plain(&self, message: &Message) -> Vec<u8> {
         let mut plain = Vec::new();
         wire::begin(&Header::new(self.common.settings.label, self.common.me), &mut plain);
@@ -193,7 +195,7 @@ impl Exchange {
         decoded
     }
 
-    /// Handles what [`Exchange::plain`] of another member made for this one.
+    /// Handles a message that a peer encoded with [`Exchange::plain`].
     pub fn handle_plain(&mut self, now: Mono, (from, name): (MemberId, &str), plain: &[u8]) {
         for message in self.decode(plain).into_iter().flat_map(|decoded| decoded.messages) {
             self.handle_message(now, (from, name), message, true);
@@ -217,7 +219,7 @@ impl Exchange {
         }
     }
 
-    /// Handles a message that came over the stream of messages, or by the engine.
+    /// Handles a message that arrived over a stream or through the engine.
     fn handle_message(
         &mut self,
         now: Mono,
@@ -228,7 +230,7 @@ impl Exchange {
         let common = &mut self.common;
         let seq = match message {
             Message::DirectTo { to, .. } if to != common.me => {
-                // It is for an earlier run at this address. Without DONE its sender tries again until it knows that that run is over.
+                // It is for an earlier run at this address. Without a DONE, its sender retries until it learns that the run has exited.
                 common.metrics.mail_stray += 1;
                 return;
             }
@@ -274,7 +276,7 @@ impl Exchange {
         }
     }
 
-    /// Handles what the engine has for messages.
+    /// Handles an input from the engine.
     pub fn handle_engine(&mut self, now: Mono, input: FromEngine) {
         match input {
             FromEngine::Received { from, name, message } => {
@@ -285,7 +287,7 @@ impl Exchange {
         }
     }
 
-    /// Handles a direct message, or mail that says the same. The payload of a request or an answer is left to the caller.
+    /// Handles a request, an answer or a control message, from a stream or from mail. The caller passes the payload to the application.
     pub fn handle_direct(
         &mut self,
         now: Mono,
@@ -324,7 +326,7 @@ impl Exchange {
         Outcome::Nothing
     }
 
-    /// A run of a member has died, was replaced or, with `left`, has left. Then it may still answer for a while.
+    /// A run has died, was replaced or, with `left`, has left. A run that has left may still answer for a while.
     pub fn handle_member_gone(&mut self, now: Mono, id: MemberId, left: bool) {
         let waits = || {
             let has_mail = self.mail.receivers().any(|(to, _)| to == id);
@@ -337,7 +339,7 @@ impl Exchange {
         }
     }
 
-    /// Ends all that waits for a member, but not the requests that it still answers after `from`.
+    /// Fails everything that waits for a member, except the requests that it will still answer after `from`.
     fn end_waits(&mut self, now: Mono, id: MemberId, from: Mono) {
         self.leaving.forget(id);
         for (number, purpose) in self.mail.end_to(id) {
@@ -362,15 +364,15 @@ impl Exchange {
         }
     }
 
-    /// This member leaves within `timeout`: what it has accepted may finish, and the members that wait for it are told so. What comes later
-    /// is refused. Returns whether anything is under way, and tells the engine so, which does not end before it hears that all is finished.
+    /// Starts this member's leave, to finish within `timeout`. Accepted requests may finish and their requesters are notified; later ones
+    /// are rejected. Returns whether work is in flight, and reports that to the engine, which does not stop until the work is done.
     pub fn leave(&mut self, now: Mono, timeout: Duration) -> bool {
         let is_busy = self.is_busy();
         if !self.leaving.is_local() {
             self.inbound.send_still_running(now, &mut self.common, timeout);
             self.mail.send_delayed_now(now);
             if is_busy {
-                // Responders may wait for the answers.
+                // Running responders may depend on the answers to this member's own requests.
                 self.outbound.mail_all(now, &mut self.common, &mut self.mail);
             }
         }
@@ -379,7 +381,7 @@ impl Exchange {
         is_busy
     }
 
-    /// Whether anything is under way that this member should finish before it leaves.
+    /// Whether work is in flight that this member should finish before it leaves.
     fn is_busy(&self) -> bool {
         self.inbound.are_running() || self.queries.has_inbound() || self.mail.len() > 0
     }
@@ -395,7 +397,7 @@ impl Exchange {
         requesters
     }
 
-    /// Ends the waits for members that left and have been silent since, and tells how the leave of this one goes on.
+    /// Expires the waits for peers that have left, and reports the progress of this member's own leave.
     fn tick_leaving(&mut self, now: Mono) {
         for id in self.leaving.expired(now) {
             self.end_waits(now, id, now);

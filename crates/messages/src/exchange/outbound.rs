@@ -1,4 +1,4 @@
-//! Requests of this member that are under way.
+//! Outbound requests: their timeouts, and their retries by mail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,39 +17,39 @@ use super::events::{DeferredEvent, Ended};
 use super::format::{REQUEST_TOPIC, RequestMail};
 use super::mail::{Mail, MailEnd, Purpose};
 
-/// Requests of this member that are under way at most.
+/// Most outbound requests in flight.
 pub const REQUESTS_MAX: usize = 65_536;
-/// Time after which an unanswered request is repeated by mail.
+/// An unanswered request is retried by mail after this time.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Pause before a delivered request is repeated again, as its answer may have been lost. It doubles up to the second value, which is less
-/// than the time for which answers are kept.
+/// Delay before retrying a request that was delivered, because its answer may have been lost. It doubles up to the maximum, which is less
+/// than the TTL of cached answers.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
-/// Requests repeated at a time at most, so that repetitions do not slow a busy member further.
+/// Most concurrent retries, so that they do not slow a busy member further.
 const RETRYING_MAX: usize = 256;
-/// How many answers, or bytes of answers, a member sends here before it is told which ones it may forget.
+/// After this many answers, or bytes of answers, a peer is sent SETTLED so that it can evict them from its cache.
 const SETTLED_EVERY: usize = 64;
 const SETTLED_BYTES: usize = 1 << 20;
 
-/// A request of this member.
+/// An outbound request.
 struct PendingRequest {
-    /// The run that is asked. None: this member itself, which only wants to know when the time is over.
+    /// The target. `None`: this member itself, for which only the timeout is tracked.
     to: Option<MemberId>,
     name: Arc<str>,
     topic: Arc<str>,
     payload: Arc<[u8]>,
-    /// When its time is over.
+    /// When it times out.
     timeout_at: Mono,
-    /// Until when the member that was asked still answers, although it leaves; 0 if it has not said so.
+    /// Until when the target will still answer although it is leaving; 0 if it has not announced that.
     draining_until: Mono,
-    /// When the request is repeated.
+    /// When the next retry is due.
     retry_at: Mono,
-    /// How long it waits after the next repetition.
+    /// The delay after the next retry.
     backoff: Duration,
-    /// The mail that repeats it, and whether any has.
+    /// The number of the mail that is retrying it. `was_mailed`: any mail has carried it.
     mail: Option<u32>,
     was_mailed: bool,
-    /// Whether the user knows that it waits in vain.
+    /// Whether its failure has been reported to the application.
     has_failed: bool,
 }
 
@@ -64,11 +64,11 @@ impl PendingRequest {
     }
 }
 
-/// A run of a member that was asked.
+/// A run to which requests were sent.
 #[derive(Default)]
 struct Peer {
     pending: BTreeSet<u64>,
-    /// Answers that it has sent since it was last told which ones it may forget. [`SETTLED_BYTES`] of them count as [`SETTLED_EVERY`].
+    /// Answers received since the last SETTLED. [`SETTLED_BYTES`] of payload count as [`SETTLED_EVERY`] answers.
     answered: usize,
     is_gone: bool,
 }
@@ -77,10 +77,10 @@ pub struct Outbound {
     next: u64,
     pending: Timed<u64, PendingRequest>,
     peers: BTreeMap<MemberId, Peer>,
-    /// Requests that wait to be repeated, and how many are being repeated.
+    /// Requests that are due for a retry. `retrying` counts the retries in flight.
     retry_queue: BTreeSet<u64>,
     retrying: usize,
-    /// Whether the user was told of silent requests, and is still to say that it has read everything.
+    /// Whether `RetryDue` was emitted, and the application has not called back yet.
     is_retry_announced: bool,
 }
 
@@ -110,7 +110,7 @@ impl Outbound {
         self.pending.iter().next().map(|(number, _)| *number)
     }
 
-    /// Changes a request, and with it the time when it is due.
+    /// Modifies a request, and reschedules its timer.
     fn update(&mut self, number: u64, change: impl FnOnce(&mut PendingRequest)) {
         if let Some(request) = self.pending.get_mut(&number) {
             change(request);
@@ -119,12 +119,12 @@ impl Outbound {
         }
     }
 
-    /// The number of the next request; none if too many are under way.
+    /// The number of the next request; `None` if too many are in flight.
     pub fn next_number(&self) -> Option<u64> {
         (self.pending.len() < REQUESTS_MAX).then_some(self.next)
     }
 
-    /// The request with the number that [`Outbound::number`] gave has left for this run of a member; none: it is for this member itself.
+    /// Registers the request that was sent under [`Outbound::next_number`]. `to` is `None` if the target is this member itself.
     pub fn register(
         &mut self,
         now: Mono,
@@ -159,7 +159,7 @@ impl Outbound {
         }
     }
 
-    /// Ends a request, if it is under way.
+    /// Removes a request, and cancels its retry.
     pub fn end(&mut self, number: u64, mail: &mut Mail) {
         let Some(request) = self.pending.remove(&number) else { return };
         self.retry_queue.remove(&number);
@@ -176,7 +176,7 @@ impl Outbound {
         }
     }
 
-    /// An answer has come; false if it fits no request.
+    /// Handles an answer; false if it matches no request.
     pub fn handle_answer(
         &mut self,
         now: Mono,
@@ -205,14 +205,14 @@ impl Outbound {
         true
     }
 
-    /// The member that was asked leaves, and still answers this request within `time`.
+    /// The target is leaving, but will still answer this request within `time`.
     pub fn handle_still_running(&mut self, now: Mono, name: &str, number: u64, time: Duration) {
         if let Some(request) = self.pending.get_mut(&number).filter(|request| &*request.name == name) {
             request.draining_until = now + time + LEAVE_GRACE_DELAY;
         }
     }
 
-    /// A run of a member is gone: ends all requests to it but those that it still answers after `from`. Returns until when it answers these.
+    /// Fails all requests to a run that is gone, except those that it will still answer after `from`. Returns the latest deadline of those.
     pub fn handle_member_gone(&mut self, common: &mut Common, id: MemberId, from: Mono) -> Option<Mono> {
         let peer = self.peers.get_mut(&id)?;
         peer.is_gone = true;
@@ -230,7 +230,7 @@ impl Outbound {
         draining_until.into_iter().map(|(until, _)| until).max()
     }
 
-    /// The member that was asked is gone, and no stream has taken these requests.
+    /// Fails requests that were still queued for the stream when their target was gone, unless mail has carried them.
     pub fn fail_unsent(&mut self, common: &mut Common, numbers: Vec<u64>) {
         for number in numbers {
             if self.pending.get(&number).is_some_and(|request| !request.was_mailed) {
@@ -239,7 +239,7 @@ impl Outbound {
         }
     }
 
-    /// A request waits in vain.
+    /// Reports the failure of a request, once.
     fn fail(&mut self, common: &mut Common, number: u64, why: Ended) {
         let mut is_new = false;
         self.update(number, |request| is_new = !std::mem::replace(&mut request.has_failed, true));
@@ -249,7 +249,7 @@ impl Outbound {
         }
     }
 
-    /// Ends what is late, and has the user look for the answers of what is to be repeated.
+    /// Fails the requests that have timed out, and queues those that are due for a retry.
     pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
         while let Some(number) = self.pending.next_due(now) {
             if self.pending.get(&number).is_some_and(|request| request.timeout_at <= now) {
@@ -262,8 +262,8 @@ impl Outbound {
         self.announce_retries(common);
     }
 
-    /// If it is the turn of silent requests, has the user look first whether their answers have come: a busy process reads them late, and
-    /// repetitions would only keep it busy.
+    /// Emits `RetryDue`, so that the application first reads the answers that have arrived. A busy process reads them late, and retries
+    /// would only add to its load.
     fn announce_retries(&mut self, common: &mut Common) {
         if !self.is_retry_announced && !self.retry_queue.is_empty() && self.retrying < RETRYING_MAX {
             self.is_retry_announced = true;
@@ -271,7 +271,7 @@ impl Outbound {
         }
     }
 
-    /// Repeats the requests whose turn it is.
+    /// Retries the queued requests, up to [`RETRYING_MAX`] at a time.
     pub fn retry(&mut self, now: Mono, common: &mut Common, mail: &mut Mail) {
         self.is_retry_announced = false;
         while self.retrying < RETRYING_MAX
@@ -285,8 +285,8 @@ impl Outbound {
         }
     }
 
-    /// Sends a request by mail now, because this member leaves. Others close their streams to it, and answer by mail only what came so.
-    /// False as for [`Outbound::mail`].
+    /// Sends a request by mail now, because this member is leaving. Peers close their streams to it, and answer by mail only what arrived
+    /// by mail. Returns false as [`Outbound::send_by_mail`] does.
     pub fn mail_early(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
         let is_mailed = self.send_by_mail(now, common, mail, number);
         if is_mailed {
@@ -298,7 +298,7 @@ impl Outbound {
         is_mailed
     }
 
-    /// Does so with all requests that no mail has carried yet.
+    /// Calls [`Outbound::mail_early`] for all requests that no mail has carried yet.
     pub fn mail_all(&mut self, now: Mono, common: &mut Common, mail: &mut Mail) {
         let unmailed =
             self.pending.iter().filter(|(_, request)| !request.was_mailed).map(|(number, _)| *number);
@@ -307,8 +307,8 @@ impl Outbound {
         }
     }
 
-    /// Sends a request by mail. False if it is about to end or is for this member itself, if too much mail is under way, or if it is too
-    /// long for mail.
+    /// Sends a request by mail. False if it has failed or timed out, is for this member itself or is too long for mail, or if too much mail
+    /// is in flight.
     fn send_by_mail(&mut self, now: Mono, common: &mut Common, mail: &mut Mail, number: u64) -> bool {
         let request =
             self.pending.get(&number).filter(|request| request.timeout_at > now && !request.has_failed);
@@ -324,14 +324,14 @@ impl Outbound {
         true
     }
 
-    /// The mail that repeated a request has ended.
+    /// Handles the result of the mail that retried a request.
     pub fn handle_mail_ended(&mut self, now: Mono, common: &mut Common, number: u64, how: MailEnd) {
         self.retrying -= 1;
         let mut needs_retry = false;
         self.update(number, |request| {
             request.mail = None;
             match how {
-                // The member has the request, but its answer may get lost.
+                // The target has the request, but its answer may get lost.
                 MailEnd::Delivered => request.back_off(now),
                 MailEnd::TimedOut => needs_retry = true,
                 MailEnd::Gone => {}

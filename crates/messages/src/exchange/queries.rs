@@ -1,4 +1,4 @@
-//! Queries: those of this member with the members that have not answered yet, and those of others.
+//! Scatter-gather queries: outbound ones with the members that have not answered yet, and inbound ones that wait for a responder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use super::format;
 use super::mail::{DIRECT_BIT, Mail, Purpose};
 use crate::context::{CONTEXT_TOPIC, envelope};
 
-/// Most queries of this member under way; more are refused at the call.
+/// Most outbound queries in flight; further calls are rejected.
 const OUTBOUND_MAX: usize = 1_024;
-/// Queries that wait for a responder of this process at most; more are answered with an error.
+/// Most inbound queries that wait for a responder; further ones are answered with an error.
 const INBOUND_MAX: usize = 4_096;
-/// A member without a responder answers 'none' after a random time, at most this x the number of members or a quarter of the timeout. So
-/// not all of them answer at once.
+/// A member without a responder answers 'none' after a random delay, so that not all answer at the same time. The delay is at most this per
+/// member, or a quarter of the timeout.
 const NONE_DELAY: Duration = Duration::from_millis(1);
-/// How long after its end a query is still given to a responder, because the clocks of members may differ that much.
+/// A query is still passed to a responder this long after its timeout, to allow for clock skew.
 const SLACK_MS: u64 = 5_000;
 
 struct OutboundQuery {
@@ -42,7 +42,7 @@ struct InboundQuery {
 }
 
 pub struct Queries {
-    /// This member's tags, and how many members live.
+    /// This member's tags, and the number of live members.
     tags: Tags,
     live_count: u32,
     /// Wall clock when the monotonic clock showed 0, in ms.
@@ -95,7 +95,7 @@ impl Queries {
         !self.inbound.is_empty()
     }
 
-    /// The askers of the queries that wait for a responder here, with their numbers.
+    /// The sender and the number of each inbound query.
     pub fn inbound(&self) -> impl Iterator<Item = (MemberId, u32)> + '_ {
         self.inbound.iter().map(|(_, inbound)| (inbound.from, inbound.number))
     }
@@ -110,7 +110,7 @@ impl Queries {
         [self.outbound.len(), self.inbound.len()]
     }
 
-    /// Gives queries of this topic to the user from now on, if these are no more topics than `max`.
+    /// Registers a responder for this topic, up to `max` topics.
     ///
     /// # Errors
     /// [`CallError::TooMany`].
@@ -127,10 +127,10 @@ impl Queries {
         self.topics.remove(topic);
     }
 
-    /// Asks the members in `waiting`. Returns the number of the query, and the entry to broadcast.
+    /// Starts a query of the members in `waiting`. Returns its number, and the entry to broadcast.
     ///
     /// # Errors
-    /// [`CallError::TooMany`]: 1,024 under way.
+    /// [`CallError::TooMany`]: 1,024 queries are in flight.
     pub fn start(
         &mut self,
         now: Mono,
@@ -207,7 +207,7 @@ impl Queries {
         self.end_if_complete(common, number);
     }
 
-    /// Handles a query, which may be one of this member. One that leaves answers no others any more.
+    /// Handles a query, which may be this member's own. A leaving member answers those of its peers with 'none'.
     pub fn handle_query(
         &mut self,
         now: Mono,
@@ -252,7 +252,7 @@ impl Queries {
         common.emit(Event::QueryReceived { query: inbound, from: Arc::from(query.name), topic, payload });
     }
 
-    /// Sends the answer of a responder; false if the asker no longer waits for it.
+    /// Sends the answer of a responder; false if the requester no longer waits for it.
     pub fn answer(
         &mut self,
         now: Mono,
@@ -284,7 +284,7 @@ impl Queries {
         }
     }
 
-    /// Ends what is late.
+    /// Finishes the queries that have timed out.
     pub fn handle_timeout(&mut self, now: Mono, common: &mut Common) {
         while let Some(number) = self.outbound.next_due(now) {
             self.end(common, number);

@@ -1,7 +1,8 @@
-//! Who is told which logs have grown, so that nobody lacks a message only because its sender has ended.
+//! Anti-entropy for logs: decides which peers are notified that a log has grown, so that no member misses a message only because its sender
+//! has exited.
 //!
-//! Each log is told four times, at four distances on the ring, which are the same for all members: so nobody is left out by chance. Then it is
-//! told every ten seconds.
+//! Each log is announced four times, at four distances on the ring. The distances are the same for all members, so no member is left out by
+//! chance. After that, the log is announced every ten seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -14,40 +15,40 @@ use hearsay_proto::member::MemberId;
 use crate::frames::HELD_MAX;
 use crate::ring::Ring;
 
-/// How often others are told that a log has grown.
+/// How many times a log is announced after it grows.
 const ANNOUNCE_ROUNDS: u8 = 4;
-/// Time between two messages that tell others of logs that grew.
+/// Interval between announcements.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between two reminders of every log of which chunks are kept, for members that were cut off when it grew.
+/// Interval at which every log with retained chunks is announced, for members that were partitioned when it grew.
 const REMIND_INTERVAL: Duration = Duration::from_secs(10);
-/// Members that tell a newcomer of logs, on average.
+/// The average number of members that send a newcomer a catch-up.
 const CATCH_UP_SENDERS: f64 = 8.0;
-/// Times after which these members tell the newcomer again. The first time it may not have known this member yet, and ignored it.
+/// Delays after which the catch-up is resent. The newcomer ignores the first one if it does not know this member yet.
 const CATCH_UP_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 
-/// What a member that came is told of logs.
+/// The announcement of logs to a member that has joined or returned.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CatchUp {
     pub to: MemberId,
     pub age: Duration,
-    /// Whether it is told of this member's log, and whether of all others.
+    /// Whether it covers this member's log, and whether it covers all others.
     pub own: bool,
     pub others: bool,
-    /// Whether it is asked for the same.
+    /// Whether it requests a catch-up in return.
     pub wants_reply: bool,
 }
 
 pub struct Announcer {
-    /// Logs that grew, and how often others are still to be told.
+    /// Logs that grew, each with its number of remaining announcements.
     changed: BTreeMap<MemberId, u8>,
-    /// When the next members are told, and when they are next told of every log of which this member keeps chunks.
+    /// When the next announcement is due, and when the next reminder of all retained logs.
     announce_at: Mono,
     pub remind_at: Mono,
-    /// Sender whose log others were told of last. The next message to them begins with the one after it.
+    /// The last sender in the previous announcement. The next one continues after it.
     last: MemberId,
-    /// Number of messages that told others of logs; it decides which member is told next.
+    /// Number of announcements so far; it selects the next distance on the ring.
     round: usize,
-    /// Members that came lately, and when they are told again of logs that they may lack.
+    /// Catch-ups that are to be resent, by due time.
     catch_ups: BTreeSet<(Mono, CatchUp)>,
 }
 
@@ -63,7 +64,7 @@ impl Announcer {
         }
     }
 
-    /// The log of this sender has grown, or may be all that is left of it.
+    /// Schedules announcements of a log that has grown, or of which this may be the last copy.
     pub fn grew(&mut self, sender: MemberId) {
         self.changed.insert(sender, ANNOUNCE_ROUNDS);
     }
@@ -72,23 +73,23 @@ impl Announcer {
         self.changed.is_empty() && self.catch_ups.is_empty()
     }
 
-    /// Draws whether this member is one of those that tell a newcomer of all logs.
+    /// Decides at random whether this member is one of those that send a newcomer a catch-up of all logs.
     pub fn should_catch_up(ring: &Ring, rng: &mut Rng) -> bool {
         rng.chance(CATCH_UP_SENDERS / ring.len() as f64)
     }
 
-    /// Plans the repetitions of a greeting.
+    /// Schedules the resends of a catch-up.
     pub fn schedule_catch_ups(&mut self, now: Mono, catch_up: CatchUp) {
         self.catch_ups.extend(CATCH_UP_DELAYS.map(|after| (now + after, catch_up)));
     }
 
-    /// A greeting that must be repeated now.
+    /// Takes a catch-up that is due.
     pub fn next_catch_up(&mut self, now: Mono) -> Option<CatchUp> {
         self.catch_ups.first().filter(|(at, _)| *at <= now)?;
         self.catch_ups.pop_first().map(|(_, catch_up)| catch_up)
     }
 
-    /// The senders of whose logs others are told now. `retained`: all of whose logs this member keeps chunks.
+    /// The senders whose logs are announced now. `retained`: all senders of whom this member retains chunks.
     pub fn due(&mut self, now: Mono, retained: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
         if self.remind_at <= now {
             self.remind_at = now + REMIND_INTERVAL;
@@ -110,12 +111,12 @@ impl Announcer {
         turn
     }
 
-    /// Whether others are still to be told of this log.
+    /// Whether announcements of this log remain.
     pub fn has(&self, sender: MemberId) -> bool {
         self.changed.contains_key(&sender)
     }
 
-    /// The members that are told: one at a distance on the ring, and a random one.
+    /// The recipients of an announcement: one at a fixed distance on the ring, and a random one.
     pub fn targets(&mut self, ring: &Ring, rng: &mut Rng) -> impl Iterator<Item = MemberId> + use<> {
         self.changed.retain(|_, left| *left > 0);
         let rounds = usize::from(ANNOUNCE_ROUNDS);

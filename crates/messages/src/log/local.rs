@@ -1,4 +1,4 @@
-//! The log of this member: its broadcasts, numbered, and kept for members that lack them.
+//! This member's log: its numbered broadcasts, retained for members that lack them.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::Retained;
 use crate::chunk::{Chunk, Open, Seal};
 use crate::context::{CONTEXT_TOPIC, is_sendable};
 
-/// Length of text, in bytes, from which on a chunk is closed before the end of the turn.
+/// A chunk is closed before the next flush when its text reaches this many bytes.
 const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub struct LocalLog {
     /// The chunk that is being written.
     open: Open,
     pub retained: Retained,
-    /// Bytes of all kept chunks.
+    /// Bytes of all retained chunks.
     pub bytes: usize,
 }
 
@@ -36,7 +36,7 @@ impl LocalLog {
         (number, self.open.len() >= CHUNK_BYTES)
     }
 
-    /// Closes the chunk that is being written, if it has any message, and keeps it; over `bytes_max` the oldest ones go.
+    /// Closes and retains the open chunk, if it has any message. Over `bytes_max`, the oldest chunks are evicted.
     pub fn close(
         &mut self,
         me: MemberId,
@@ -65,12 +65,12 @@ impl LocalLog {
         }
     }
 
-    /// When the oldest kept chunk was written.
+    /// When the oldest retained chunk was written.
     pub fn oldest(&self) -> Option<Mono> {
         self.retained.iter().next().map(|chunk| chunk.created_at)
     }
 
-    /// When the newest kept chunk was written.
+    /// When the newest retained chunk was written.
     pub fn newest(&self) -> Option<Mono> {
         self.retained.iter().next_back().map(|chunk| chunk.created_at)
     }
@@ -80,12 +80,12 @@ impl LocalLog {
         self.next - u64::from(self.open.count)
     }
 
-    /// Whether others may lack something: a chunk is kept, or being written.
+    /// Whether peers may lack something: a chunk is retained, or being written.
     pub fn has_any(&self) -> bool {
         self.open.count > 0 || !self.retained.is_empty()
     }
 
-    /// Begins a new log. What is written but not closed yet becomes its first chunk. Returns the end of the old one, and what was kept.
+    /// Starts a new log, with the open chunk as its first. Returns the end of the old log, and its retained chunks.
     pub fn renew(&mut self) -> (u64, Retained) {
         let end = self.end();
         (self.next, self.bytes) = (u64::from(self.open.count), 0);

@@ -1,4 +1,5 @@
-//! The logs of other senders: the next number of each, the chunks kept for members that lack them, and chunks that came too early.
+//! The logs of other senders: for each, the next number to deliver, the chunks retained for repairs, and the *early* chunks that arrived
+//! out of order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,31 +12,31 @@ use super::Retained;
 use crate::chunk::{Chunk, ChunkName};
 use crate::ring::Ring;
 
-/// Most senders remembered; beyond it the one heard longest ago is forgotten.
+/// Most senders remembered. Beyond it, the least recently seen is evicted.
 const SENDERS_MAX: usize = 16_384;
-/// Most bytes of chunks that wait for earlier ones, of all senders together; beyond it a sender's gap is skipped at once.
+/// Most bytes of early chunks, over all senders. Beyond it, a sender's gap is skipped immediately.
 const EARLY_BYTES_MAX: usize = 32 << 20;
-/// Time until a first member is asked for missing messages, and time until the next one is asked.
+/// Delay before the first request for missing messages, and between further requests.
 const REPAIR_DELAY: Duration = Duration::from_millis(20);
 pub const REPAIR_RETRY_DELAY: Duration = Duration::from_millis(300);
-/// Time after which missing messages are skipped, if enough other members have said that they lack them too.
+/// A gap is skipped after this time, if enough members have responded that they lack the messages too.
 const GAP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of members that must have said that they lack the missing messages too before these are skipped.
+/// Number of such negative responses that are needed.
 const REFUSALS: usize = 8;
 
-/// Missing messages of one sender: later chunks have come, or another member holds more.
+/// Missing messages of one sender: later chunks have arrived, or another member has more.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
     request_at: Mono,
     skip_at: Mono,
     /// A member that probably holds the missing messages.
     holder: MemberId,
-    /// How often other members were asked, and how often one answered that it lacks the messages too.
+    /// Number of repair requests sent, and of negative responses.
     requests: usize,
     refused: usize,
     /// Whether the sender itself has answered that it lacks them.
     denied: bool,
-    /// When something of the log came last, and since when the log has had gaps.
+    /// When the log last advanced, and since when it has had gaps.
     progress_at: Mono,
     opened_at: Mono,
 }
@@ -54,19 +55,19 @@ impl Gap {
         }
     }
 
-    /// The member to ask next: first the keepers of the sender's log, then one known to have more, the sender itself, and any other.
-    /// `begins`: the question is where the log begins. The sender knows that best, so it is asked first if it serves all members itself.
+    /// The member to query next: first the backups of the sender's log, then one known to have more, the sender itself, and any other.
+    /// `begins`: the request is for where the log starts. The sender knows that best, so in direct mode it is queried first.
     fn next_source(&self, sender: MemberId, ring: &Ring, begins: bool) -> Option<MemberId> {
         let first = (begins && ring.is_direct()).then_some(sender).into_iter();
         let mut known =
             first.chain(ring.backups(sender)).chain([self.holder, sender]).filter(|id| ring.has(*id));
-        // The other members are asked in turn.
+        // The other members are queried in turn.
         let anybody = (self.progress_at.0 as usize).wrapping_add(self.requests) % ring.others().len().max(1);
         known.nth(self.requests - 1).or_else(|| ring.others().nth(anybody))
     }
 }
 
-/// Key of a kept chunk in `RemoteLogs::order`.
+/// Key of a retained chunk in `RemoteLogs::order`.
 fn order_key(chunk: &Chunk) -> (Mono, MemberId, u64) {
     (chunk.created_at, chunk.name.sender, chunk.name.first)
 }
@@ -74,33 +75,33 @@ fn order_key(chunk: &Chunk) -> (Mono, MemberId, u64) {
 /// What this member has of one sender's log.
 #[derive(Default)]
 pub struct RemoteLog {
-    /// Number of the next message to deliver. `None`: nothing of this sender is known, and other members are asked where to begin.
+    /// Number of the next message to deliver. `None`: nothing of this sender is known, and peers are queried for where to start.
     pub next: Option<u64>,
     /// Whether the log is known from its first message on.
     pub whole: bool,
     pub retained: Retained,
-    /// Chunks that came before earlier ones, by first number, each with its base (see `ChunkHead`).
+    /// Chunks that arrived out of order, by first number, each with its base (see `ChunkHead`).
     early: BTreeMap<u64, (u64, Arc<Chunk>)>,
     /// Number up to which some other member holds the log.
     advertised_end: u64,
-    /// Number up to which others have said that they hold the log, while the sender's stream was bringing it. It counts only when that stream
-    /// ends, because a slow reader would otherwise ask them all the time.
+    /// The end that peers advertised while the sender's stream was still delivering. It counts only once that stream closes, because a slow
+    /// reader would otherwise request repairs constantly.
     pub overheard: u64,
-    /// How many chunks came after later ones.
+    /// Number of chunks that arrived after later ones.
     pub late: u64,
     gap: Option<Gap>,
-    /// Whether the sender has left, and how many of its missing messages the user was told of already.
+    /// Whether the sender has left, and how many of its missing messages were already reported as lost.
     pub has_left: bool,
     reported: u64,
-    /// How far the log goes, if the sender has said that after its leave, while nothing else of it was known.
+    /// The end of the log, if the sender reported it after its leave while nothing else of the log was known.
     last: u64,
-    /// When something of the log came last.
+    /// When data of this log last arrived.
     pub received_at: Mono,
     /// While the log is read again for new topics: `read` is the number up to which it was read before, and `again` has the number from
     /// which each of these topics is wanted.
     read: u64,
     again: BTreeMap<u32, u64>,
-    /// Topics that the sender repeated while something was missing, each with the number before which all its messages were delivered.
+    /// Topics that the sender replayed during a gap, each with the number up to which all its messages were delivered.
     ahead: BTreeMap<u32, u64>,
 }
 
@@ -110,8 +111,8 @@ impl RemoteLog {
         self.retained.iter().chain(self.early.values().map(|(_, chunk)| chunk))
     }
 
-    /// Something that begins at `first` has come. The first message of each log has number 0, so this member has the log from its beginning on
-    /// if it begins there. Returns the next number to deliver.
+    /// Records the arrival of data that starts at `first`. Every log starts at 0, so data that starts there also gives this member its
+    /// starting point. Returns the next number to deliver.
     pub fn record_received(&mut self, now: Mono, first: u64) -> Option<u64> {
         self.received_at = now;
         if self.next.is_none() && first == 0 {
@@ -120,7 +121,7 @@ impl RemoteLog {
         self.next
     }
 
-    /// Whether the log was heard within this time.
+    /// Whether data of this log arrived within this time.
     pub fn is_recent(&self, now: Mono, time: Duration) -> bool {
         self.received_at + time > now
     }
@@ -167,7 +168,7 @@ impl RemoteLog {
         self.next.map_or(0, |next| self.advertised_end.saturating_sub(next).saturating_sub(early))
     }
 
-    /// Notes that the sender has repeated this topic up to `until`.
+    /// Records that the sender has replayed this topic up to `until`.
     pub fn repeated(&mut self, topic: u32, until: u64) {
         let next = self.next.unwrap_or(0);
         self.ahead.retain(|_, until| *until > next);
@@ -182,7 +183,7 @@ impl RemoteLog {
         is_first && self.ahead.get(&topic).is_none_or(|until| *until <= number)
     }
 
-    /// The log begins at this number: what was said before is older than this member. False if this member has begun to read it.
+    /// Starts reading at this number: earlier messages predate this member. False if reading has already started.
     pub fn begin(&mut self, next: u64) -> bool {
         let begins = self.next.is_none();
         if begins {
@@ -192,12 +193,12 @@ impl RemoteLog {
         begins
     }
 
-    /// Whether a chunk from before the next number was skipped because it was not for this member: it is neither kept nor too old.
+    /// Whether a chunk before the next number was skipped as not for this member: it is neither retained nor expired.
     pub fn lacks(&self, name: &ChunkName) -> bool {
         !self.early.contains_key(&name.first) && self.retained.lacks(name.first)
     }
 
-    /// Another member has asked for what this one lacks too. `denied`: it is the sender itself. Everybody is asked once without delay.
+    /// Records a negative response to a repair request. `denied`: it is from the sender itself. Each member is queried once without delay.
     pub fn refuse(&mut self, now: Mono, denied: bool, others: usize) {
         if let Some(gap) = &mut self.gap {
             gap.refused += 1;
@@ -208,12 +209,12 @@ impl RemoteLog {
         }
     }
 
-    /// The sender has left, and says only now that it has a log. All of it counts as lost unless somebody says where to begin.
+    /// The sender has left, and only now reports that it has a log. All of it counts as lost unless a member reports where to start.
     pub fn record_final_end(&mut self, end: u64) {
         (self.has_left, self.last) = (true, end);
     }
 
-    /// Counts what a member that has left said last as lost, if nobody has brought it within `pause`. Returns how many messages these are.
+    /// Counts the last messages of a member that has left as lost, if they have not arrived within `pause`. Returns their number.
     pub fn report(&mut self, now: Mono, pause: Duration) -> u64 {
         if self.has_left && self.reported == 0 && self.gap.is_some_and(|gap| gap.progress_at + pause <= now) {
             self.reported = if self.next.is_some() { self.missing() } else { self.last };
@@ -222,12 +223,12 @@ impl RemoteLog {
         0
     }
 
-    /// Gives up what is missing before the first early chunk or, without one, before the end of the log as far as others hold it. Returns how
-    /// many messages are lost of which the user was not told.
+    /// Skips the gap before the first early chunk or, without one, up to the advertised end. Returns the number of lost messages that were
+    /// not reported before.
     pub fn skip(&mut self) -> u64 {
         let early = self.early.first_key_value().map(|(first, _)| *first);
         let until = early.or(self.next.map(|next| next.max(self.advertised_end)));
-        // What others hold behind the early chunks is still missing then.
+        // Advertised messages after the early chunks are then still missing.
         self.advertised_end = if early.is_some() { self.advertised_end } else { 0 };
         let Some(until) = until else { return 0 };
         let lost = self.next.map_or(0, |next| until.saturating_sub(next));
@@ -243,7 +244,7 @@ impl RemoteLog {
         self.next.is_some_and(|next| early.is_some_and(|(first, (base, _))| *first.min(base) <= next))
     }
 
-    /// Whether the first early chunk is so old that nobody keeps what is missing before it.
+    /// Whether the first early chunk is so old that no member retains the messages before it.
     pub fn is_hopeless(&self, now: Mono, retention: Duration) -> bool {
         self.early.first_key_value().is_some_and(|(_, (_, chunk))| chunk.created_at + retention <= now)
     }
@@ -253,12 +254,12 @@ impl RemoteLog {
 #[derive(Default)]
 pub struct RemoteLogs {
     logs: BTreeMap<MemberId, RemoteLog>,
-    /// Senders of whom something is missing.
+    /// Senders whose logs have gaps.
     pub gaps: BTreeSet<MemberId>,
-    /// Bytes of kept chunks.
+    /// Bytes of retained chunks.
     pub bytes: usize,
     early_bytes: usize,
-    /// The kept chunks, oldest first: when each was written, its sender and its first number.
+    /// The retained chunks, oldest first: when each was written, its sender and its first number.
     order: BTreeSet<(Mono, MemberId, u64)>,
 }
 
@@ -285,7 +286,7 @@ impl RemoteLogs {
         !self.gaps.is_empty()
     }
 
-    /// Senders of whom something is missing.
+    /// Senders whose logs have gaps.
     pub fn gaps(&self) -> Vec<MemberId> {
         self.gaps.iter().copied().collect()
     }
@@ -295,7 +296,7 @@ impl RemoteLogs {
         Some(self.get(sender)?.gap?.opened_at)
     }
 
-    /// The log of a sender, made if it is unknown.
+    /// The log of a sender, created if it is unknown.
     pub fn log(&mut self, now: Mono, sender: MemberId) -> &mut RemoteLog {
         if self.logs.len() >= SENDERS_MAX && !self.logs.contains_key(&sender) {
             let oldest = self.logs.iter().min_by_key(|(_, log)| log.received_at).map(|(id, _)| *id);
@@ -319,9 +320,10 @@ impl RemoteLogs {
         chunks.into_iter().for_each(|chunk| self.retain(chunk, bytes_max));
     }
 
-    /// Reads a log again for these topics, each from its number on. The chunks kept of it then wait until nothing is missing before them.
+    /// Rereads a log for these topics, each from its number on. Its retained chunks become early chunks until nothing is missing before
+    /// them.
     pub fn read_again(&mut self, now: Mono, sender: MemberId, topics: Vec<(u32, u64)>) {
-        // The sender may have repeated messages behind a gap already.
+        // The sender may already have replayed messages after a gap.
         let known = self.log(now, sender);
         topics.iter().for_each(|(topic, since)| known.repeated(*topic, *since));
         let Some(log) = self.logs.get_mut(&sender) else { return };
@@ -331,7 +333,7 @@ impl RemoteLogs {
         if next >= log.read {
             log.again.clear();
         }
-        // What the reading that is not over yet has delivered must not come once more.
+        // Messages that an unfinished reread has delivered must not be delivered again.
         log.again.values_mut().for_each(|since| *since = next.max(*since));
         log.read = log.known();
         log.again.extend(topics.into_iter().filter(|(_, since)| *since < log.read));
@@ -354,8 +356,7 @@ impl RemoteLogs {
         }
     }
 
-    /// Notes that messages of `sender` are missing which `holder` has, perhaps all up to `until`. The first question for them follows after
-    /// `wait`.
+    /// Records a gap in the log of `sender` that `holder` can fill, perhaps up to `until`. The first repair request follows after `wait`.
     pub fn record_gap(&mut self, now: Mono, sender: MemberId, holder: MemberId, until: u64, wait: Duration) {
         if let Some(log) = self.logs.get_mut(&sender) {
             log.record_advertised(until);
@@ -366,7 +367,7 @@ impl RemoteLogs {
         }
     }
 
-    /// Asks again for all missing messages, because `holder` came or came back and may have what nobody else had.
+    /// Restarts the repair of all gaps, because `holder` has joined or returned and may have what no other member had.
     pub fn retry_gaps(&mut self, now: Mono, holder: MemberId) {
         for sender in &self.gaps {
             if let Some(gap) = self.logs.get_mut(sender).and_then(|log| log.gap.as_mut()) {
@@ -379,14 +380,14 @@ impl RemoteLogs {
         }
     }
 
-    /// Senders of whom messages are missing for which somebody is to be asked now.
+    /// The senders for whose gaps a repair request is due.
     pub fn due_gaps(&self, now: Mono) -> impl Iterator<Item = MemberId> {
         let is_due =
             move |id: &MemberId| self.logs.get(id)?.gap.filter(|gap| gap.request_at <= now).map(|_| *id);
         self.gaps.iter().filter_map(is_due)
     }
 
-    /// Asks for the missing messages of a sender. Returns whom, and from which number on.
+    /// Advances the repair of a sender's gap. Returns the member to query, and the first number to request.
     pub fn request_repair(
         &mut self,
         now: Mono,
@@ -400,9 +401,9 @@ impl RemoteLogs {
         Some((gap.next_source(sender, ring, log.next.is_none())?, log.next))
     }
 
-    /// Senders of whom nothing is missing any more before an early chunk, and those whose missing messages nobody will bring. A member that
-    /// reaches nobody waits for the heal. What a living sender itself lacks is gone for good. If the sender does not live, a heal may still
-    /// bring what nobody here has.
+    /// Returns the senders whose first early chunk can now be delivered, and those whose gaps no member will fill. An isolated member waits
+    /// for the partition to heal. Messages that a live sender itself lacks are lost permanently. If the sender is not alive, a heal may
+    /// still bring them.
     pub fn settled(&self, now: Mono, retention: Duration, ring: &Ring) -> (Vec<MemberId>, Vec<MemberId>) {
         let enough = REFUSALS.min(ring.others().len()).max(1);
         let is_over = |id: &MemberId, log: &RemoteLog| {
@@ -410,7 +411,7 @@ impl RemoteLogs {
             let first =
                 log.early.first_key_value().map_or(gap.progress_at, |(_, (_, chunk))| chunk.created_at);
             let is_old = first + retention <= now;
-            // Who left last has nobody to ask.
+            // The last member to remain has no peer to query.
             let is_reported = is_old && log.reported > 0;
             is_reported || gap.refused >= enough && (is_old || gap.denied && ring.has(*id))
         };
@@ -419,7 +420,7 @@ impl RemoteLogs {
         (whole, logs().filter(|(id, log)| is_over(id, log)).map(|(id, _)| *id).collect())
     }
 
-    /// Something of this sender came: if messages are still missing, others have the full time again to bring them.
+    /// Called when a sender's log advances. If messages are still missing, the gap's timeout restarts.
     pub fn progress(&mut self, now: Mono, sender: MemberId) {
         let Some(log) = self.logs.get_mut(&sender) else { return };
         let Some(gap) = log.gap else { return };
@@ -439,8 +440,8 @@ impl RemoteLogs {
         Some(chunk)
     }
 
-    /// Keeps a chunk for whoever lacks it, if it is not kept yet; over `bytes_max` the oldest of all go. Its messages were delivered, or
-    /// are not wanted here.
+    /// Retains a chunk for repairs, after its messages were delivered or found not wanted. Over `bytes_max`, the oldest chunks of all logs
+    /// are evicted.
     pub fn retain(&mut self, chunk: Arc<Chunk>, bytes_max: usize) {
         let (order_key, bytes) = (order_key(&chunk), chunk.sealed.len());
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return };
@@ -465,19 +466,19 @@ impl RemoteLogs {
         }
     }
 
-    /// When the oldest kept chunk was written.
+    /// When the oldest retained chunk was written.
     pub fn oldest(&self) -> Option<Mono> {
         self.order.first().map(|(created_at, ..)| *created_at)
     }
 
-    /// Puts a chunk aside that came too early; true if there is no room to wait for what is missing.
+    /// Buffers a chunk that arrived out of order. True if the buffer is over its limit, so that the gap must be skipped.
     pub fn put_early(&mut self, base: u64, chunk: Arc<Chunk>) -> bool {
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return false };
         let first = chunk.name.first;
         log.late += u64::from(log.early.last_key_value().is_some_and(|(last, _)| first < *last));
         let known = log.early.remove(&first).map(|(_, known)| known);
         self.early_bytes -= known.as_ref().map_or(0, |known| known.sealed.len());
-        // A copy that was long under way seems younger than it is, and members may send each other copies for as long as they lack something.
+        // A copy that was long in flight appears younger than it is, and members may exchange copies for as long as they have gaps.
         let chunk = known.filter(|known| known.created_at <= chunk.created_at).unwrap_or(chunk);
         self.early_bytes += chunk.sealed.len();
         log.early.insert(first, (base, chunk));

@@ -1,4 +1,4 @@
-//! The chunks that a member keeps of one log, for members that lack them.
+//! The chunks of one log that a member retains to repair the gaps of its peers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::chunk::Chunk;
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const MARKS: u32 = 8;
 
-/// A chunk that is no longer kept: when it was written, and the number after its last message.
+/// An evicted chunk: when it was written, and the number after its last message.
 type Mark = (Mono, u64);
 
 /// Chunks of one sender in the order of their numbers.
@@ -21,16 +21,16 @@ pub struct Retained {
     chunks: VecDeque<Arc<Chunk>>,
     /// Where the log begins.
     first: u64,
-    /// The last chunk that is no longer kept.
+    /// The last evicted chunk.
     dropped: Mark,
-    /// Some of those before it, by which a member that has long been cut off is told how much it has lost.
+    /// A sample of earlier evicted chunks, from which a member returning from a long partition learns how much it lost.
     marks: Vec<Mark>,
-    /// When this member last passed over messages that it never held, and the number after them.
+    /// When this member last skipped messages that it never had, and the number after them.
     passed: Mark,
 }
 
 impl Retained {
-    /// The log begins at this number: what was said before is older than this member.
+    /// Starts the log at this number: earlier messages predate this member.
     pub fn begin(&mut self, next: u64) {
         (self.first, self.dropped) = (next, (Mono(0), next));
         self.marks.clear();
@@ -53,7 +53,7 @@ impl Retained {
         self.chunks.range(self.chunks.partition_point(|chunk| chunk.name.end() <= number)..)
     }
 
-    /// The first number that may have been sent since then. Messages between two kept chunks may be as young as the later chunk.
+    /// The first number that may have been sent since then. Messages between two retained chunks may be as recent as the later chunk.
     pub fn first_since(&self, since: Mono) -> u64 {
         let retained = self.chunks.iter().take_while(|chunk| chunk.created_at < since).last();
         let gone = || self.marks.iter().chain([&self.dropped]).rfind(|(created_at, _)| *created_at < since);
@@ -62,14 +62,14 @@ impl Retained {
         if passed_at < since { held.max(passed) } else { held }
     }
 
-    /// Notes that the messages before this number were not for this member, or are lost. They are older than whoever starts later.
+    /// Records that the messages before this number were not for this member, or are lost. They predate any member that starts later.
     pub fn record_skipped(&mut self, now: Mono, next: u64) {
         if next > self.passed.1 {
             self.passed = (now, next);
         }
     }
 
-    /// Remembers the last dropped chunk. The older marks are, the fewer are kept.
+    /// Adds a mark for the last evicted chunk. Older marks are thinned out.
     fn mark(&mut self) {
         let (now, _) = self.dropped;
         if self.marks.last().is_some_and(|(created_at, _)| now < *created_at + MARK_INTERVAL) {
@@ -86,12 +86,12 @@ impl Retained {
         }
     }
 
-    /// Whether the chunk that begins here is neither kept nor too old.
+    /// Whether the chunk that starts here is neither retained nor expired.
     pub fn lacks(&self, first: u64) -> bool {
         first >= self.dropped.1 && self.index_of(first).is_err()
     }
 
-    /// Where the chunk with this first number is kept, or would be.
+    /// The index at which the chunk with this first number is, or belongs.
     fn index_of(&self, first: u64) -> Result<usize, usize> {
         match self.chunks.back() {
             Some(last) if last.name.first >= first => {
@@ -101,7 +101,7 @@ impl Retained {
         }
     }
 
-    /// Keeps a chunk. Returns whether later ones were kept before; `None` if it is kept already.
+    /// Retains a chunk. Returns whether it arrived out of order; `None` if it is already retained.
     pub fn put(&mut self, chunk: Arc<Chunk>) -> Option<bool> {
         let at = self.index_of(chunk.name.first).err()?;
         let is_late = at < self.chunks.len();

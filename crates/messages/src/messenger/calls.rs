@@ -1,5 +1,5 @@
-//! Calls for messages to one member, requests and queries, and what joins the [`Exchange`](crate::exchange) with the streams, the
-//! engine and the user.
+//! The calls for direct messages, requests and queries, and the glue between the [`Exchange`](crate::exchange) and the streams, the engine
+//! and the application.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ use crate::subscriptions::{QUERIES, TOPICS_MAX, check_topic};
 
 /// `kind` of a message to one member that is encoded as in a datagram.
 const PLAIN: u8 = 255;
-/// Messages that wait for the engine at most; more are dropped, and what matters is sent again.
+/// Most messages queued for the engine. Further ones are dropped; those that matter are retried.
 const FOR_ENGINE_MAX: usize = 65_536;
 
 impl Messenger {
     /// Sends a message to the run `to` of a member, and returns its number. [`Event::DirectEnded`] follows, at the latest after `timeout`.
     ///
     /// # Errors
-    /// [`CallError`]: invalid topic, too large payload, unknown member, too many messages under way, or this member has left.
+    /// [`CallError`]: invalid topic, too large payload, unknown member, too many messages in flight, or this member has left.
     pub fn send(
         &mut self,
         now: Mono,
@@ -53,7 +53,7 @@ impl Messenger {
         context::wrap(context, topic, payload, self.settings.payload_bytes_max)
     }
 
-    /// The run of the member that waits for the answer to `ExchangeEvent::Request` with this number.
+    /// The run that waits for the answer to the `ExchangeEvent::Request` with this ticket.
     pub fn request_sender(&self, ticket: u64) -> Option<MemberId> {
         self.exchange.inbound.requester_of(ticket)
     }
@@ -63,12 +63,12 @@ impl Messenger {
         self.exchange.queries.sender_of(query)
     }
 
-    /// Stops repeating this message, because its caller no longer waits for it. No event follows.
+    /// Stops retrying this message, because its caller no longer waits for it. No event follows.
     pub fn cancel_send(&mut self, number: u32) {
         self.exchange.mail.cancel(number);
     }
 
-    /// Makes queries of this topic events from now on. Those of other topics are answered with 'none'.
+    /// Emits queries of this topic as events from now on. Those of other topics are answered with 'none'.
     ///
     /// # Errors
     /// [`CallError::Topic`], [`CallError::TooMany`]: 1,000,000 topics.
@@ -81,11 +81,11 @@ impl Messenger {
         self.exchange.queries.unrespond(topic);
     }
 
-    /// Asks the members `to`, whose tags match `filter`, and returns the number of the query. [`Event::AnswerReceived`] for each answer and
-    /// [`Event::QueryEnded`] follow, at the latest after `timeout`.
+    /// Queries the members `to`, whose tags match `filter`, and returns the number of the query. [`Event::AnswerReceived`] for each answer
+    /// and [`Event::QueryEnded`] follow, at the latest after `timeout`.
     ///
     /// # Errors
-    /// [`CallError`]: invalid topic, too large payload, too many queries under way, or this member has left.
+    /// [`CallError`]: invalid topic, too large payload, too many queries in flight, or this member has left.
     pub fn query(
         &mut self,
         now: Mono,
@@ -118,7 +118,7 @@ impl Messenger {
         let is_gone = |id: &&MemberId| **id != self.me && !self.ring.has(**id);
         let gone: Vec<MemberId> = to.keys().filter(is_gone).copied().collect();
         let (number, plain) = self.exchange.query(now, to, topic, (payload, context), filter, timeout)?;
-        // They ended after the caller had listed them, so no later news ends the wait for them.
+        // These members were gone by the time of this call, so no later notification would end the wait for them.
         gone.into_iter().for_each(|id| self.exchange.handle_member_gone(now, id, true));
         self.append(now, QUERIES, (&plain, context), seal);
         self.flush(now, seal);
@@ -131,7 +131,7 @@ impl Messenger {
         self.exchange.queries.cancel(number);
     }
 
-    /// Answers [`Event::QueryReceived`]; false if the asker no longer waits for the answer.
+    /// Answers [`Event::QueryReceived`]; false if the requester no longer waits for the answer.
     ///
     /// # Errors
     /// [`CallError::Payload`].
@@ -149,12 +149,12 @@ impl Messenger {
         Ok(is_awaited)
     }
 
-    /// Asks the run `to` of the member `name`, and returns the number of the request. [`ExchangeEvent::Answered`] or [`ExchangeEvent::Failed`] with this number
-    /// follows, unless [`Messenger::end_request`] comes first. If `to` is this member, the caller runs the responder itself and then calls
-    /// `end_request`; only `ExchangeEvent::Failed` may follow.
+    /// Queues a request to the run `to` of the member `name`, and returns its number. [`ExchangeEvent::Answered`] or
+    /// [`ExchangeEvent::Failed`] with this number follows, unless [`Messenger::end_request`] comes first. If `to` is this member, the
+    /// caller runs the responder itself and then calls `end_request`; only `ExchangeEvent::Failed` may follow.
     ///
     /// # Errors
-    /// [`CallError`]: invalid topic, too large payload, unknown member, too many bytes wait for it, too many requests under way, or this
+    /// [`CallError`]: invalid topic, too large payload, unknown member, full queue to that member, too many requests in flight, or this
     /// member has left.
     pub fn request(
         &mut self,
@@ -187,19 +187,20 @@ impl Messenger {
         Ok(number)
     }
 
-    /// The caller waits for this request no longer.
+    /// Removes a request for which the caller no longer waits.
     pub fn end_request(&mut self, number: u64) {
         self.exchange.outbound.end(number, &mut self.exchange.mail);
     }
 
-    /// Repeats requests that have no answer. The answer to `ExchangeEvent::RetryDue`.
+    /// Retries unanswered requests. Call it after `ExchangeEvent::RetryDue`.
     pub fn repeat_requests(&mut self, now: Mono) {
         let Exchange { common, mail, outbound, .. } = &mut self.exchange;
         outbound.retry(now, common, mail);
         self.run_exchange_actions(now);
     }
 
-    /// Answers `ExchangeEvent::Request` with its number. `status` is one of [`status`], and `load` says how many other requests the responder has.
+    /// Answers the `ExchangeEvent::Request` with this ticket. `status` is one of [`status`], and `load` is the responder's number of other
+    /// requests.
     ///
     /// # Errors
     /// [`CallError::Payload`]: the responder still has to answer.
@@ -211,7 +212,7 @@ impl Messenger {
         load: u32,
         payload: &[u8],
     ) -> Result<(), CallError> {
-        // Texts of errors are short, and must pass whatever the limit is.
+        // Error texts are short, and must pass whatever the limit is.
         if status == status::OK {
             self.check_payload(payload)?;
         }
@@ -228,7 +229,7 @@ impl Messenger {
         MessagingMetrics { queries_refused, ..metrics }
     }
 
-    /// Handles what the engine has for messages, from `Gossip::take_for_messages`.
+    /// Handles an output of `Gossip::take_for_messages`.
     pub fn handle_engine(&mut self, now: Mono, input: FromEngine) {
         if let FromEngine::Gone { id, left: true } = &input {
             self.record_left(*id);
@@ -237,7 +238,7 @@ impl Messenger {
         self.run_exchange_actions(now);
     }
 
-    /// Takes out what is for the engine. Each is for `Gossip::handle_messages`.
+    /// Takes the queued inputs for `Gossip::handle_messages`.
     pub fn take_for_engine(&mut self) -> Vec<ToEngine> {
         std::mem::take(&mut self.for_engine)
     }
@@ -247,7 +248,7 @@ impl Messenger {
         !self.for_engine.is_empty()
     }
 
-    /// Takes a message to this member alone.
+    /// Handles a direct message from a stream.
     pub(super) fn handle_direct(
         &mut self,
         now: Mono,
@@ -274,7 +275,7 @@ impl Messenger {
         self.run_exchange_actions(now);
     }
 
-    /// Does what is due, and tells the user what could not be told before.
+    /// Runs the exchange's timers, and delivers the deferred events.
     pub(super) fn tick_exchange(&mut self, now: Mono, sink: &mut dyn Sink) {
         for (query, context) in self.topics.take_queries() {
             self.exchange.handle_query(now, &query, &context);
@@ -288,14 +289,15 @@ impl Messenger {
         }
     }
 
-    /// Carries out what the exchange wants.
+    /// Carries out the exchange's queued actions.
     pub(super) fn run_exchange_actions(&mut self, now: Mono) {
         while let Some(action) = self.exchange.poll() {
             match action {
                 Action::Direct(direct) => {
                     let (about, topic) = ((direct.kind, direct.number), &direct.topic);
                     let sent = self.send_direct(now, direct.to, about, topic, &direct.payload, direct.until);
-                    // A member that has just started may ask before this one knows it. After any other error it is gone, and nobody waits.
+                    // A member that has just started may send a request before this one knows it. After any other error the member is gone,
+                    // and no longer waits.
                     let is_new = || self.incoming.get(&direct.to).is_some_and(Incoming::is_open);
                     match sent {
                         Err(CallError::TooMany { .. }) => self.exchange.inbound.retry_later(now, direct),

@@ -1,4 +1,4 @@
-//! Leaving: what this member still has to say, and what others lack that have left.
+//! Graceful leaves: draining this member's own messages, and reporting the lost messages of peers that have left.
 
 use std::time::Duration;
 
@@ -13,18 +13,18 @@ use crate::frames::DatagramMessage;
 use crate::incoming::Incoming;
 use crate::link::Link;
 
-/// This long after the last news of the log of a member that has left, what nobody has brought counts as lost.
+/// This long after the last progress in the log of a member that has left, its missing messages count as lost.
 const LOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same if a stream of that member has not ended: it may bring more when this process reads it.
+/// The same while a stream of that member is still open: it may hold more that this process has not read.
 const LOST_OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(15);
-/// A member that has sent a request within this time may have another one on its way.
+/// A member that sent a request within this time may have another one in flight.
 const RECENT_REQUEST_TTL: Duration = Duration::from_secs(1);
-/// So many members that have left are still listened to although nothing of their logs is known; the one that left first makes room.
+/// Most departed members with unknown logs whose datagrams are still accepted. Beyond it, the oldest is evicted.
 const LEFT_MAX: usize = 1_024;
 
 impl Messenger {
-    /// This member leaves within `timeout`: answers to others may finish, and what comes later is refused. Returns whether answers to others or
-    /// messages of this member are under way. The engine must hear what follows, from [`Messenger::take_for_engine`], before it leaves.
+    /// Starts this member's leave, to finish within `timeout`. Running requests may finish; later ones are rejected. Returns whether
+    /// answers or messages are in flight. The engine must get the resulting [`Messenger::take_for_engine`] before it leaves.
     pub fn leave(&mut self, now: Mono, timeout: Duration) -> bool {
         if self.drain.is_none() {
             let is_draining = !self.ring.is_alone() && self.local.has_any();
@@ -37,7 +37,7 @@ impl Messenger {
         is_busy
     }
 
-    /// Looks whether the others have all that this member has said.
+    /// Checks whether the peers have all of this member's messages.
     pub(super) fn tick_drain(&mut self, now: Mono, seal: &dyn Seal) {
         if self.drain.is_some() {
             self.flush(now, seal);
@@ -54,7 +54,8 @@ impl Messenger {
         }
         self.for_engine.extend(step.is_over.then_some(ToEngine::Draining(false)));
         let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_unwritten();
-        // An asker ends its stream when it hears of the leave. What it has sent until then must be refused, or it counts as perhaps run.
+        // A requester closes its stream when it learns of the leave. Requests sent until then must be rejected explicitly, or they count as
+        // possibly run.
         let may_send_request = |(id, incoming): (&MemberId, &Incoming)| {
             self.ring.is_awaited(*id)
                 && incoming.last_request_at.is_some_and(|at| now < at + RECENT_REQUEST_TTL)
@@ -64,7 +65,7 @@ impl Messenger {
         self.for_engine.extend(self.drain.as_mut().and_then(|drain| drain.set_writing(writes)));
     }
 
-    /// Another member has left.
+    /// Records that a peer has left.
     pub(super) fn record_left(&mut self, id: MemberId) {
         if let Some(log) = self.remote.get_mut(id) {
             log.has_left = true;
@@ -75,7 +76,8 @@ impl Messenger {
         }
     }
 
-    /// Reports what a member that has left said last, and nobody has. It may still come when a partition ends, and is delivered then.
+    /// Reports the last messages of departed members as lost if no member has them. If they arrive when a partition heals, they are still
+    /// delivered.
     pub(super) fn report_lost(&mut self, now: Mono) {
         let mut gaps = self.remote.gaps();
         gaps.retain(|sender| !self.ring.has(*sender));

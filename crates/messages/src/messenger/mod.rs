@@ -1,5 +1,5 @@
-//! The state machine of all messages of a member, [`Messenger`]. It hands each input to the component that it concerns, and collects what the
-//! host must do.
+//! [`Messenger`], the state machine for all messages of a member. It routes each input to a component, and collects the actions for the
+//! host.
 
 mod calls;
 mod leave;
@@ -36,13 +36,13 @@ use crate::ring::Ring;
 use crate::settings::Settings;
 use crate::subscriptions::{QUERIES, Subscriptions};
 
-/// Period of [`Messenger::tick`] while something is under way, and while somebody waits for an answer.
+/// Interval of [`Messenger::tick`] while work is pending, and the shorter one during a delivery wait or throttling.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(20);
-/// Time that a living sender has to bring a message itself which other members already hold.
+/// Time for a live sender to deliver a message itself, before it is requested from members that already have it.
 const SENDER_GRACE_DELAY: Duration = Duration::from_secs(1);
 
-/// All messages of one member: its own log, those of others, and the exchange with single members.
+/// All messaging of one member: its own log, the logs of its peers, and the point-to-point exchange.
 pub struct Messenger {
     settings: Settings,
     me: MemberId,
@@ -54,38 +54,38 @@ pub struct Messenger {
     ring: Ring,
     local: LocalLog,
     remote: RemoteLogs,
-    /// The members that left last, of whose logs nothing was known then. A responder there may still broadcast.
+    /// Recently departed members whose logs were unknown when they left. A responder there may still broadcast.
     left: VecDeque<MemberId>,
-    /// The streams to other members, and theirs to this one. `streams`: number of the newest.
+    /// The outgoing and the incoming streams. `streams` is the number of the newest.
     links: BTreeMap<MemberId, Link>,
     incoming: BTreeMap<MemberId, Incoming>,
     streams: u64,
-    /// Members for which frames wait, until the host takes this list.
+    /// Members with queued frames, until the host takes this list.
     ready: Vec<MemberId>,
     bucket: Bucket,
-    /// Whether streams wait because the rate was used up. The next turn that finds some of it again has them written.
+    /// Whether streams are held back by the rate limit. The next tick with budget wakes them.
     throttled: bool,
     backlogged: bool,
     topics: Subscriptions,
     block: Block,
-    /// When members are told what was skipped for them.
+    /// When the next SKIPPED frames are due.
     skipped_at: Mono,
     announcer: Announcer,
     delivery_acks: DeliveryAcks,
     drain: Option<Drain>,
     exchange: Exchange,
     for_engine: Vec<ToEngine>,
-    /// What the user is told of requests by the next [`Messenger::tick`].
+    /// Events about requests, which the next [`Messenger::tick`] delivers.
     deferred_events: Vec<DeferredEvent>,
     actions: VecDeque<MessengerAction>,
     next_tick_at: Mono,
-    /// Whether [`Messenger::tick`] is due at once.
+    /// Whether [`Messenger::tick`] is due immediately.
     urgent: bool,
     metrics: LogMetrics,
 }
 
 impl Messenger {
-    /// The messenger of a member that has said nothing and knows nobody.
+    /// A messenger with an empty log and no peers.
     pub fn new(settings: Settings, me: MemberId, name: Arc<str>, now: Mono, rng: Rng) -> Messenger {
         let rate = settings.bytes_per_second as f64;
         let mut messenger = Messenger {
@@ -130,12 +130,12 @@ impl Messenger {
         self.me
     }
 
-    /// Whether each member sends its chunks to all others itself, as there are few enough.
+    /// Whether the cluster is small enough for direct mode, in which each member sends its chunks to all others itself.
     pub fn is_direct(&self) -> bool {
         self.ring.is_direct()
     }
 
-    /// Sets what the engine knows of the members.
+    /// Applies the engine's view of the members.
     pub fn set_view(&mut self, view: View) {
         let now = view.now.mono;
         if view.me != self.me {
@@ -168,13 +168,13 @@ impl Messenger {
     /// A member has died or left.
     fn handle_member_gone(&mut self, now: Mono, id: MemberId) {
         self.delivery_acks.gone(id);
-        // What waited for a stream to it has never left.
+        // Requests that are still queued for its stream were never sent.
         let unsent = self.links.get(&id).into_iter().flat_map(|link| link.queue.requests()).collect();
         self.exchange.outbound.fail_unsent(&mut self.exchange.common, unsent);
-        // The engine says so too, but perhaps just before the last message was sent.
+        // The engine reports this too, but perhaps just before the last message was sent.
         self.exchange.handle_member_gone(now, id, true);
         if self.remote.get(id).is_some_and(RemoteLog::has_chunks) {
-            // The member that is gone sends its log to nobody any more, so this one tells others of it.
+            // The departed member no longer serves its log, so this one announces it.
             self.announcer.grew(id);
         }
         self.miss_rest(now, id);
@@ -183,7 +183,7 @@ impl Messenger {
         }
     }
 
-    /// Begins a new run under a new id, with new numbers. What the old run said is kept like the log of another sender.
+    /// Starts a new run under a new id, with new numbers. The old run's log is retained like that of another sender.
     fn renew(&mut self, now: Mono, me: MemberId) {
         let old = std::mem::replace(&mut self.me, me);
         let (end, retained) = self.local.renew();
@@ -197,7 +197,7 @@ impl Messenger {
         self.ring.renew(me);
     }
 
-    /// Ends this member's log: [`Messenger::publish`] refuses all messages from now on.
+    /// Closes this member's log: [`Messenger::publish`] rejects all messages from now on.
     pub fn close(&mut self) {
         self.closed = true;
     }
@@ -221,7 +221,7 @@ impl Messenger {
         self.urgent || !self.actions.is_empty()
     }
 
-    /// Whether anything is under way for which [`Messenger::tick`] must be called at short intervals.
+    /// Whether pending work needs [`Messenger::tick`] at short intervals.
     fn is_busy(&self) -> bool {
         let end = self.direct_end();
         !self.delivery_acks.is_empty()
@@ -232,7 +232,7 @@ impl Messenger {
             || self.incoming.values().any(|incoming| incoming.is_pending() || incoming.can_send_topics())
     }
 
-    /// Does what is due, and returns what the host must do. Gaps are given up here, so messages may be delivered.
+    /// Runs the timers, and returns the actions for the host. Gaps are skipped here, so messages may be delivered.
     pub fn tick(&mut self, now: Mono, seal: &dyn Seal, sink: &mut dyn Sink) -> Vec<MessengerAction> {
         self.tick_drain(now, seal);
         self.urgent = false;
@@ -257,7 +257,7 @@ impl Messenger {
         self.actions.drain(..).collect()
     }
 
-    /// When the next turn is due, but for the exchange.
+    /// When the next tick is due, ignoring the exchange.
     fn next_tick(&self, now: Mono) -> Mono {
         if !self.delivery_acks.is_empty() || self.throttled {
             return now + SHORT_TICK_INTERVAL;
@@ -279,7 +279,7 @@ impl Messenger {
         }
     }
 
-    /// Messages that others have sent are lost.
+    /// Reports lost broadcasts to the application.
     fn report_lagged(&mut self, dropped: u64) {
         if dropped > 0 {
             self.metrics.lost = self.metrics.lost.saturating_add(dropped);
@@ -287,8 +287,8 @@ impl Messenger {
         }
     }
 
-    /// Waits until all living members hold the message with this number of this member's log. [`Event::Confirmed`] with the returned
-    /// number follows, at the latest after `timeout`. `None`: there are too many waits.
+    /// Waits until all live members have the message with this number in this member's log. [`Event::Confirmed`] with the returned number
+    /// follows, at the latest after `timeout`. `None`: there are too many waits.
     pub fn wait_for_delivery(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
         if self.delivery_acks.len() >= WAITS_MAX {
             return None;
@@ -305,7 +305,7 @@ impl Messenger {
         self.delivery_acks.cancel(wait);
     }
 
-    /// Asks how far others hold this member's log, and ends waits.
+    /// Polls peers for how far they have this member's log, and reports finished waits.
     fn tick_delivery_acks(&mut self, now: Mono) {
         for id in self.delivery_acks.due_polls(now) {
             self.send_datagram(id, &DatagramMessage::AskHeld);
@@ -320,7 +320,7 @@ impl Messenger {
         }
     }
 
-    /// Counters, and present values.
+    /// Counters and gauges.
     pub fn metrics(&self) -> LogMetrics {
         LogMetrics {
             streams_open: self.links.values().filter(|link| link.is_open()).count() as i64,

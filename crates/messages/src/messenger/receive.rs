@@ -1,5 +1,5 @@
-//! Receiving the logs of other members: a stream is accepted, then come frames, and chunks behind some of them. The next number of each sender
-//! decides which messages are new, and these are delivered in order.
+//! The receiving side: accepts streams, and handles their frames and chunks. Each sender's next number decides which messages are new, and
+//! these are delivered in order.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const CHUNK_ROOM: usize = 128 << 10;
 const FRAME_ROOM: usize = 64 << 10;
 
 impl Messenger {
-    /// Accepts a stream that another member has opened, with its first frame. Returns the number of the stream, and the answer.
+    /// Accepts a stream that a peer opened, given its first frame. Returns the number of the stream, and the WELCOME to send.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -42,18 +42,18 @@ impl Messenger {
         Ok((self.streams, Head::Welcome { lived_ms, next, topics }.encode()))
     }
 
-    /// The next frame that goes back on a stream that was accepted.
+    /// The next frame for the reverse direction of an accepted stream.
     pub fn next_reverse_frame(&mut self, from: MemberId, stream: u64) -> Option<Vec<u8>> {
         self.incoming.get_mut(&from)?.next_reverse_frame(stream)
     }
 
-    /// An accepted stream is gone.
+    /// An accepted stream has closed.
     pub fn handle_incoming_closed(&mut self, now: Mono, from: MemberId, stream: u64) {
         if self.incoming.get_mut(&from).is_some_and(|incoming| incoming.end(stream)) {
             self.read_again(now, from);
             self.miss_rest(now, from);
             let older = self.incoming.remove(&from).map_or(Vec::new(), |incoming| incoming.older);
-            // The opener may have given up the newest stream and kept an older one, on which it would not hear of new topics any more.
+            // The opener may have abandoned the newest stream and kept an older one, on which it would receive no new subscriptions.
             self.actions
                 .extend(older.into_iter().map(|stream| MessengerAction::CloseIncoming { from, stream }));
         }
@@ -93,8 +93,8 @@ impl Messenger {
             Head::Lost { sender, until, mut lost } if sender == from => {
                 let next = self.remote.log(now, sender).next;
                 let is_new = until > 0 && next.is_none_or(|next| next < until);
-                // Chunks that wait behind a gap are delivered. Nobody knows whether what was lost lies in the gap, so all that is not here counts,
-                // unless only the sender knows where its log begins for this member.
+                // Early chunks are delivered. It is unknown whether the lost messages lie in the gap, so everything missing counts as lost,
+                // unless only the sender knows where its log starts for this member.
                 while is_new && self.remote.get(sender).is_some_and(|log| log.has_early(until)) {
                     self.skip_gap(sender, to)?;
                     let missing = until.saturating_sub(self.remote.next(sender).unwrap_or(0));
@@ -179,7 +179,7 @@ impl Messenger {
         }
         let mut space = Vec::new();
         let (sender_name, messages) = read(&name, &sealed, seal, &mut space)?;
-        // Only who passes chunks on needs to know their topics.
+        // Only a member that forwards chunks needs their topics.
         let has_topics = span.is_some() || !self.is_direct();
         let topics = if has_topics { topics_of(&messages) } else { Vec::new() };
         let created_at = Mono(now.0.saturating_sub(u64::from(announced.head.age_ms) * 1_000_000));
@@ -216,7 +216,7 @@ impl Messenger {
         if let Some(next) = next {
             self.deliver_chunk(name.sender, (sender_name, &messages), next, to.sink);
         }
-        // The messages are read, so a chunk that belongs to this call need not be copied.
+        // The messages are no longer borrowed, so an owned buffer need not be copied.
         let chunk = retained.unwrap_or_else(|| chunk(sealed.into_owned(), topics));
         if next.is_none() {
             return self.buffer_early(from, base, chunk, to);
@@ -230,7 +230,7 @@ impl Messenger {
         Ok(())
     }
 
-    /// A sender repeats a chunk for a new topic of this member.
+    /// Handles a chunk that a sender replays for a new subscription.
     fn handle_replayed(
         &mut self,
         from: MemberId,
@@ -246,14 +246,14 @@ impl Messenger {
         }
     }
 
-    /// Keeps a chunk that was not for this member, which is now one of its sender's keepers.
+    /// Retains a chunk that was not for this member, which has since become a backup of its sender.
     fn retain_skipped(&mut self, chunk: Arc<Chunk>) {
         self.remote.retain(chunk, self.settings.log_bytes_max);
-        // It may be the only chunk kept, and [`Messenger::tick`] must drop it in time.
+        // It may be the only retained chunk, and [`Messenger::tick`] must evict it in time.
         self.urgent = true;
     }
 
-    /// A chunk has come before earlier ones: others are asked for these.
+    /// Buffers a chunk that arrived out of order, and starts the repair of the gap.
     fn buffer_early(
         &mut self,
         from: MemberId,
@@ -289,7 +289,7 @@ impl Messenger {
         }
     }
 
-    /// A sender has repeated its messages of a new topic with numbers below `since`. Delivers the later ones, held back until now.
+    /// The sender has replayed a new topic up to `since`. Delivers the later messages, which were held back until now.
     fn deliver_held_back(
         &mut self,
         sender: MemberId,
@@ -306,7 +306,7 @@ impl Messenger {
         Ok(())
     }
 
-    /// What a sender has said before this number is known, lost or not for this member.
+    /// Advances a sender's log: all messages before this number are delivered, lost or not for this member.
     pub(super) fn advance_to(
         &mut self,
         sender: MemberId,
@@ -320,7 +320,7 @@ impl Messenger {
         self.deliver_buffered(sender, to)
     }
 
-    /// The next number of a sender has grown: delivers the early chunks that waited for that.
+    /// Delivers the early chunks of a sender that are now in order.
     pub(super) fn deliver_buffered(
         &mut self,
         sender: MemberId,
@@ -340,7 +340,7 @@ impl Messenger {
         Ok(())
     }
 
-    /// Gives up what is missing before the first early chunk of a sender.
+    /// Skips the gap before the first early chunk of a sender, and reports the loss.
     pub(super) fn skip_gap(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
         let log = self.remote.log(to.now, sender);
         let lost = log.skip();
@@ -349,7 +349,7 @@ impl Messenger {
         self.deliver_buffered(sender, to)
     }
 
-    /// Tells a sender that has asked how far this member holds its log now.
+    /// Sends HELD to a sender that has polled for it.
     pub(super) fn send_held(&mut self, sender: MemberId) {
         if self.incoming.get_mut(&sender).is_some_and(Incoming::take_ack) {
             let next = self.remote.next(sender).unwrap_or(0);
@@ -357,12 +357,12 @@ impl Messenger {
         }
     }
 
-    /// For how long this member has lived.
+    /// This member's uptime.
     pub(super) fn lived_ms(&self, now: Mono) -> u64 {
         u64::try_from(now.since(self.started_at).as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Whether the member `id` brings its log itself: on its open stream to this one a frame has come within the last three seconds.
+    /// Whether the member `id` is delivering its log itself: its stream to this member carried a frame within the last three seconds.
     pub(super) fn is_streaming_from(&self, now: Mono, id: MemberId) -> bool {
         self.is_direct() && self.incoming.get(&id).is_some_and(|incoming| incoming.is_fresh(now))
     }

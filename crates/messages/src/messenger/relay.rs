@@ -1,5 +1,5 @@
-//! Clusters in which members pass chunks on: a chunk goes only to members and blocks that want it. The others are told later, in one frame
-//! for many chunks, which topics they were not sent.
+//! Relayed broadcasts, in clusters too large for direct mode. A chunk goes only to the members and blocks that want it. The others later
+//! get one SKIPPED frame for many chunks, which lists the topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use crate::link::Link;
 use crate::ring::Span;
 use crate::skipped::Skipped;
 
-/// Time until members are told what was skipped: this much for each member of the cluster, within these limits. So a member hears at most
-/// 1,000 such frames a second when all others send.
+/// SKIPPED is delayed by this much per member of the cluster, within the range below. A member then receives at most 1,000 such frames a
+/// second when all others are sending.
 const SKIPPED_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
 const SKIPPED_DELAY_RANGE: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 
 impl Messenger {
-    /// How long members wait to be told what was skipped for them.
+    /// The delay before skips are reported.
     pub(super) fn skipped_delay(&self) -> Duration {
         let [least, most] = SKIPPED_DELAY_RANGE;
         (SKIPPED_DELAY_PER_MEMBER * u32::try_from(self.ring.len()).unwrap_or(u32::MAX)).clamp(least, most)
     }
 
-    /// Sends a chunk to a member that wants it, or reaches others that do: those of `span`. False if it was skipped.
+    /// Sends a chunk to a member that wants it, or that relays to members of `span` that do. False if it was skipped.
     pub(super) fn forward(
         &mut self,
         now: Mono,
@@ -53,7 +53,7 @@ impl Messenger {
         is_sent
     }
 
-    /// Tells members what was skipped for them, if that is due. Those behind with reading are told later.
+    /// Reports skips, if that is due. Members with a backlog get theirs later.
     pub(super) fn tick_skipped(&mut self, now: Mono) {
         let has_skips = self.links.values().any(Link::has_skips);
         let at = if has_skips { self.skipped_at.min(now + self.skipped_delay()) } else { Mono::FAR };
@@ -65,7 +65,7 @@ impl Messenger {
         }
     }
 
-    /// Somebody waits until all members know that they have what they want of this member's log: they are told at once.
+    /// Reports skips immediately, because a delivery wait needs every member to know that it has all it wants of this log.
     pub(super) fn flush_skipped(&mut self) {
         if self.is_direct() {
             return;
@@ -74,7 +74,7 @@ impl Messenger {
         for &(to, span) in self.ring.plan().iter() {
             let Some(link) = self.links.get_mut(&to) else { continue };
             if link.is_free() {
-                // Who passes chunks on hears this even if nothing was skipped for it, and hurries as well.
+                // A relay gets this even if nothing was skipped for it, so that it flushes its own skips too.
                 link.skip(self.me, Skipped { base: end, until: end, topics: Some(BTreeSet::new()), span });
                 link.send_skipped();
                 self.wake(to);
@@ -82,8 +82,8 @@ impl Messenger {
         }
     }
 
-    /// This member, and those of the span, were not sent some messages of a sender. If any of them has a topic of this member, it asks for
-    /// them.
+    /// Handles SKIPPED: this member, and those of the span, were not sent some messages of a sender. If this member subscribes to one of
+    /// their topics, it requests them.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -120,7 +120,7 @@ impl Messenger {
             return Ok(());
         }
         if self.remote.gaps.contains(&sender) {
-            // Others may lack it, too, and the sender may have ended before it could tell them.
+            // Other members may lack it too, and the sender may have exited before it could notify them.
             self.announcer.grew(sender);
         }
         self.advance_to(sender, until, to)?;
@@ -128,12 +128,12 @@ impl Messenger {
         Ok(())
     }
 
-    /// The sender of this stream reaches others by way of this member.
+    /// Records that the sender of this stream uses this member as a relay.
     pub(super) fn mark_relay(&mut self, from: MemberId) {
         self.urgent |= self.incoming.get_mut(&from).is_some_and(|incoming| incoming.mark_relay());
     }
 
-    /// Tells senders what this member and those around it subscribe to, as far as they need it.
+    /// Sends the topics of this member's block to the senders that need them.
     pub(super) fn tick_block(&mut self, now: Mono) {
         let relays = !self.is_direct() && self.incoming.values().any(|incoming| incoming.relays);
         if !relays && self.block.stop() {
@@ -154,7 +154,7 @@ impl Messenger {
         }
     }
 
-    /// Keeps streams to the neighbours open, on which they name their topics, and collects these.
+    /// Keeps streams to the neighbours open to receive their topics, and rebuilds the block's set from them.
     fn watch_block(&mut self, now: Mono) {
         let near = self.ring.neighbours();
         self.links.iter_mut().for_each(|(id, link)| link.watched = near.contains(id));

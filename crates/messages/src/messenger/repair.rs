@@ -1,4 +1,4 @@
-//! Repairs logs: members tell each other how far they hold which log, and ask for the messages that they lack.
+//! Log repair: members announce how far they have each log (HELD), and request the messages that they lack (REPEAT).
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -15,17 +15,17 @@ use crate::incoming::SILENCE_TIMEOUT;
 use crate::link::Link;
 use crate::log::{Announcer, CatchUp, REPAIR_RETRY_DELAY, RemoteLog};
 
-/// Time that the stream of a member that has left has to bring what is missing, before others are asked for it.
+/// Time for the stream of a departed member to deliver missing messages, before they are requested from others.
 const LEFT_STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Messenger {
-    /// A member of this age came, or came back: it gets the log of this member, and is told of other logs that it may lack.
+    /// A member of this age has joined or returned: it gets this member's log, and an announcement of other logs that it may lack.
     pub(super) fn catch_up_member(&mut self, now: Mono, id: MemberId, age: Duration) {
         if self.is_direct() && (self.has_grown(now, age) || !self.local.retained.is_empty()) {
             self.links.entry(id).or_insert_with(|| Link::new(now));
         }
         let others = Announcer::should_catch_up(&self.ring, &mut self.rng);
-        // The other one may never have held this member dead, and then tells it nothing by itself.
+        // The peer may never have considered this member dead, and then sends no catch-up unprompted.
         let wants_reply = others && age.min(now.since(self.started_at)) >= self.settings.retention / 2;
         let catch_up = CatchUp { to: id, age, own: self.is_fading(now, age), others, wants_reply };
         if catch_up.own || catch_up.others {
@@ -40,14 +40,14 @@ impl Messenger {
         self.local.retained.first_since(started_at) < self.local.end()
     }
 
-    /// Whether this member's log has grown in that lifetime, but so long ago that members soon stop telling each other of it. Perhaps nobody
-    /// else has heard of it at all.
+    /// Whether this member's log grew in that lifetime, but so long ago that its announcements will soon stop. It may be unknown to all
+    /// other members.
     fn is_fading(&self, now: Mono, age: Duration) -> bool {
         self.has_grown(now, age)
             && self.local.newest().is_none_or(|created_at| created_at + self.settings.retention / 2 <= now)
     }
 
-    /// Tells members once more that came lately.
+    /// Resends the catch-ups that are due.
     pub(super) fn tick_catch_ups(&mut self, now: Mono) {
         while let Some(catch_up) = self.announcer.next_catch_up(now) {
             self.send_catch_up(now, catch_up);
@@ -73,10 +73,10 @@ impl Messenger {
     fn announce_recent_logs(&mut self, now: Mono, to: MemberId) {
         let has_own = !self.is_direct() && !self.local.retained.is_empty();
         let own = has_own.then(|| (self.me, self.local.end()));
-        // If there are more logs than one message can name, each member begins at a random one.
+        // If there are more logs than fit one message, each member starts at a random one.
         let all = self.remote.from(MemberId(self.rng.u64()));
-        // The newcomer must also hear of a log that ended lately: if nobody keeps what it lacks, it reports how much that is. A sender that
-        // counts as living may have died just now, so its log is named as well.
+        // The newcomer must also learn of logs that ended recently: if no member retains what it lacks, it reports the loss. A sender that
+        // counts as alive may have just died, so its log is included too.
         let recent = all.filter(|(id, log)| *id != to && log.is_recent(now, self.settings.retention * 2));
         let theirs = recent.filter_map(|(id, log)| Some((id, log.next?)));
         let held: Vec<(MemberId, u64)> = own.into_iter().chain(theirs).take(HELD_MAX).collect();
@@ -85,8 +85,8 @@ impl Messenger {
         }
     }
 
-    /// Tells a member of the logs that have long been silent, but grew in its lifetime; the latest ones if they are too many. It may have been
-    /// away since, and must report what it has missed.
+    /// Announces the logs that have long been idle but grew in the member's lifetime, the most recent first. It may have been partitioned
+    /// since, and must report what it missed.
     fn announce_old_logs(&mut self, now: Mono, to: MemberId, age: Duration) {
         let lately = self.settings.retention * 2;
         let is_old = |log: &RemoteLog| !log.is_recent(now, lately) && log.is_recent(now, age);
@@ -100,7 +100,7 @@ impl Messenger {
         }
     }
 
-    /// Tells two members of the logs that grew.
+    /// Announces the logs that grew to two members.
     pub(super) fn tick_announcements(&mut self, now: Mono) {
         let retained = self.remote.from(MemberId::NONE).filter(|(_, log)| log.has_chunks()).map(|(id, _)| id);
         let own = (!self.local.retained.is_empty()).then_some(self.me);
@@ -108,7 +108,8 @@ impl Messenger {
         if turn.is_empty() {
             return;
         }
-        // If a sender is gone, chunks behind a gap may be all that is left of its log. A living one may wait to hear what is held.
+        // If a sender is gone, early chunks may be all that is left of its log. A live sender may be waiting for an ack, which must be
+        // exact.
         let end = |id: MemberId| {
             let log = self.remote.get(id).filter(|_| id != self.me)?;
             Some((id, if self.ring.has(id) { log.next? } else { log.end()? }))
@@ -123,7 +124,7 @@ impl Messenger {
         }
     }
 
-    /// A datagram message for the logs has come from the address `source`. Damaged ones, and those of strangers, are dropped.
+    /// Handles a datagram from the address `source`. Malformed ones, and those of unknown senders, are dropped.
     pub fn handle_datagram(&mut self, now: Mono, (from, source): (MemberId, SocketAddr), message: &[u8]) {
         let datagram = match DatagramMessage::decode(message) {
             Some(datagram) if self.ring.has(from) => datagram,
@@ -147,7 +148,7 @@ impl Messenger {
             DatagramMessage::AskHeld => {
                 let next = self.remote.next(from).unwrap_or(0);
                 self.send_datagram(from, &DatagramMessage::Held(vec![(from, next)]));
-                // The question may overtake the chunk that it is about.
+                // The poll may overtake the chunk that it is about.
                 if let Some(incoming) = self.incoming.get_mut(&from) {
                     incoming.request_acks();
                 }
@@ -161,7 +162,7 @@ impl Messenger {
         }
     }
 
-    /// The sender has left, and the news of that was quicker than this message. What it says of its own log still counts.
+    /// The sender has left, and its leave overtook this HELD. The end of its own log still counts.
     fn handle_held_after_leave(&mut self, now: Mono, from: MemberId, logs: &[(MemberId, u64)]) {
         let last = logs.iter().find(|(sender, _)| *sender == from).map(|(_, next)| *next);
         if let Some(last) = last.filter(|last| self.remote.next(from).unwrap_or(0) < *last) {
@@ -172,7 +173,7 @@ impl Messenger {
         }
     }
 
-    /// The sender has left, and a responder there waits until its broadcast has reached all. The ring no longer has its address.
+    /// The sender has left, and a responder there waits for the delivery of its broadcast. The ring no longer has its address.
     fn send_held_after_leave(&mut self, from: MemberId, to: SocketAddr) {
         let held = DatagramMessage::Held(vec![(from, self.remote.next(from).unwrap_or(0))]);
         self.metrics.notes_sent += 1;
@@ -188,9 +189,9 @@ impl Messenger {
         }
         let is_streaming = self.is_streaming_from(now, sender);
         let log = self.remote.log(now, sender);
-        // Other frames than those of the log may keep a stream fresh for minutes.
+        // Frames that are not part of the log may keep a stream fresh for minutes.
         if is_streaming && self.ring.has(sender) && log.is_recent(now, SILENCE_TIMEOUT) {
-            // It brings the rest itself, unless it leaves or its stream breaks before.
+            // The sender will deliver the rest itself, unless it leaves or its stream breaks first.
             if sender == from {
                 log.record_advertised(next);
             } else if log.next.is_some() {
@@ -201,7 +202,7 @@ impl Messenger {
         if log.next.is_none_or(|known| known < next) {
             let brings = sender != from && self.ring.has(sender);
             let wait = match self.is_direct() {
-                // It may have been skipped for this member, which is told so after a pause of the sender and one of who passes it on.
+                // The chunk may have been skipped for this member. SKIPPED then arrives after one delay at the sender and one at the relay.
                 false => REPAIR_RETRY_DELAY + self.skipped_delay() * 2,
                 true if brings => SENDER_GRACE_DELAY,
                 true => REPAIR_RETRY_DELAY,
@@ -210,7 +211,7 @@ impl Messenger {
         }
     }
 
-    /// The sender is gone, or its stream is. What it was known to have said is asked for, unless a stream still brings it.
+    /// The sender or its stream is gone. Its advertised messages are requested from others, unless a stream still delivers them.
     pub(super) fn miss_rest(&mut self, now: Mono, sender: MemberId) {
         let Some(log) = self.remote.get_mut(sender) else { return };
         log.record_advertised(log.overheard);
@@ -219,27 +220,27 @@ impl Messenger {
         }
     }
 
-    /// Sends a member what it lacks of this member's log, or of another log as far as this member has it. `next`: the number from which on;
-    /// `None` if the member knows nothing of the sender.
+    /// Handles REPEAT: retransmits this member's log, or its copy of another log, from `next` on. `next` is `None` if the requester knows
+    /// nothing of the sender.
     pub(super) fn repeat(&mut self, now: Mono, to: MemberId, sender: MemberId, next: Option<u64>) {
         let theirs = self.remote.get(sender).filter(|log| sender != self.me && log.next.is_some());
         if self.links.get(&to).is_some_and(Link::is_behind) || theirs.is_none() && sender != self.me {
             return;
         }
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
-        // An asker that knows nothing of the sender must learn where to begin. Only a member that has the whole log, or has lived longer
-        // than the asker, can say that. Another one sends what it has, and the asker keeps it until somebody knows more, or nobody can.
+        // A requester that knows nothing of the sender needs a starting point. Only a member that has the whole log, or is older than the
+        // requester, can supply it. Any other sends what it has, and the requester buffers that until a member supplies one or none can.
         let mut first = 0;
         if next.is_none() {
-            // The age that the asker gives is that of the moment of its question. This may have been under way for seconds, and then its
-            // messages of these seconds would be lost. What the asker says when a stream to it is opened has no such fault.
+            // An age in the request would date from when it was sent. If it was in flight for seconds, the messages of those seconds would
+            // be lost. The bound from the stream's handshake has no such error.
             let Some(started_at) = link.started_at(sender) else { return self.wake(to) };
             if theirs.is_none_or(|log| log.whole) || self.started_at <= started_at {
                 first = theirs.map_or(&self.local.retained, |log| &log.retained).first_since(started_at);
                 link.queue.push_frame(Head::Begin { sender, next: first }.encode());
             }
         }
-        // Where members pass chunks on, one that keeps this log gets all of it, and others what they want.
+        // In relayed mode, a backup of this log gets all of it, and other members only their topics.
         let all = self.ring.is_direct() || self.ring.backups(sender).any(|backup| backup == to);
         let (from, max) = (next.unwrap_or(first), self.settings.queue_bytes_max);
         self.metrics.chunks_repeated += match theirs {
@@ -250,7 +251,7 @@ impl Messenger {
         self.wake(to);
     }
 
-    /// Asks other members for missing messages.
+    /// Sends the repair requests that are due.
     pub(super) fn tick_gaps(&mut self, now: Mono) {
         let comes = |id: &MemberId| {
             let is_new = self.remote.gap_since(*id).is_some_and(|since| since + LEFT_STREAM_TIMEOUT > now);
@@ -265,7 +266,7 @@ impl Messenger {
         }
     }
 
-    /// Gives up what nobody has brought in time.
+    /// Skips the gaps that no member has filled in time.
     pub(super) fn skip_gaps(&mut self, to: &mut Delivery<'_>) {
         let (whole, over) = self.remote.settled(to.now, self.settings.retention, &self.ring);
         let followed: Vec<_> = whole.into_iter().map(|sender| self.deliver_buffered(sender, to)).collect();
@@ -274,13 +275,13 @@ impl Messenger {
         self.metrics.notes_dropped += failed as u64;
     }
 
-    /// Gives up the first gap in the log of a sender, and all later gaps that nobody can fill any more.
+    /// Skips the first gap in a sender's log, and all later gaps that no member can fill any more.
     fn give_up(&mut self, sender: MemberId, to: &mut Delivery<'_>) -> Result<(), Malformed> {
-        // If nobody could say where this member begins, all that it did not get counts as lost.
+        // If no member could supply a starting point, all messages that were not received count as lost.
         self.remote.log(to.now, sender).advance_to(0);
         loop {
             self.skip_gap(sender, to)?;
-            // What is missing before a chunk is older than the chunk, so nobody keeps it longer.
+            // Messages missing before a chunk are older than the chunk, so no member retains them longer.
             let retention = self.settings.retention;
             if !self.remote.get(sender).is_some_and(|log| log.is_hopeless(to.now, retention)) {
                 return Ok(());

@@ -1,4 +1,4 @@
-//! Broadcasts of this member, and what waits for others.
+//! The sending side: this member's broadcasts and direct messages, and the frames that the host writes.
 
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
@@ -14,7 +14,7 @@ use crate::queue::Frame;
 use crate::subscriptions::check_topic;
 
 impl Messenger {
-    /// Broadcasts a message. It leaves with the next [`Messenger::flush`], or when a chunk is full.
+    /// Broadcasts a message. It is sent by the next [`Messenger::flush`], or when a chunk is full.
     ///
     /// # Errors
     /// [`CallError`]: invalid topic, too large payload, or this member has left.
@@ -101,7 +101,7 @@ impl Messenger {
         self.update_backlog();
     }
 
-    /// Has the host write what waits for this member.
+    /// Notifies the host that frames are queued for this member.
     pub(super) fn wake(&mut self, id: MemberId) {
         match self.links.get_mut(&id).and_then(Link::wake) {
             Some(true) => self.ready.push(id),
@@ -110,12 +110,12 @@ impl Messenger {
         }
     }
 
-    /// Whether the member `id` is a keeper of this member's log, and gets every chunk.
+    /// Whether the member `id` is a backup replica of this member's log, and so gets every chunk.
     pub(super) fn is_backup(&self, id: MemberId) -> bool {
         !self.settings.interest || self.ring.backups(self.me).any(|backup| backup == id)
     }
 
-    /// Sends a new keeper the chunks that were skipped for it, so that it holds the whole log; with `until` only those before that number.
+    /// Sends a new backup the chunks that were skipped for it, so that it has the whole log; with `until`, only those before that number.
     pub(super) fn backfill(&mut self, to: MemberId, until: Option<u64>) {
         if !self.is_backup(to) {
             return;
@@ -127,11 +127,11 @@ impl Messenger {
         }
     }
 
-    /// Sends a message to one member alone, before all else that waits for that member. The message arrives at most once, and not at all if
-    /// the stream breaks while it is under way, or if it has not left before `until`.
+    /// Queues a direct message, ahead of all broadcasts for that member. It arrives at most once: it is lost if the stream breaks while it
+    /// is in flight, or if it is not written before `until`.
     ///
     /// # Errors
-    /// [`CallError`]: unknown member, too many bytes wait for it.
+    /// [`CallError`]: unknown member, or its queue is full.
     pub(super) fn send_direct(
         &mut self,
         now: Mono,
@@ -156,7 +156,7 @@ impl Messenger {
         Ok(())
     }
 
-    /// Members for whom something waits on an open stream, each once until it is taken.
+    /// Takes the members that have frames queued on an open stream. Each appears once.
     pub fn take_ready(&mut self) -> Vec<MemberId> {
         let ready = std::mem::take(&mut self.ready);
         for id in &ready {
@@ -167,8 +167,8 @@ impl Messenger {
         ready
     }
 
-    /// The next frame to write on this stream. `None`: nothing waits, the rate is used up, or a newer stream has replaced this one. The host then
-    /// looks at [`Messenger::is_urgent`].
+    /// The next frame to write on this stream. `None`: the queue is empty, the rate limit is reached, or a newer stream has replaced this
+    /// one. The host then checks [`Messenger::is_urgent`].
     pub fn next_frame(&mut self, now: Mono, to: MemberId, stream: u64) -> Option<Frame> {
         let link = self.links.get_mut(&to)?;
         if link.stream != stream || !link.is_open() || link.queue.is_empty() {
@@ -188,7 +188,7 @@ impl Messenger {
         Some(frame)
     }
 
-    /// Updates `backlogged` by what waits for the slowest member that is not suspect.
+    /// Updates `backlogged` from the queue of the slowest member that is not suspect.
     pub(super) fn update_backlog(&mut self) {
         let awaited = self.links.iter().filter(|(id, _)| self.ring.is_awaited(**id));
         let behind = awaited.map(|(_, link)| link.behind()).max().unwrap_or(0);

@@ -11,13 +11,13 @@ use crate::link::{Due, Link};
 use crate::subscriptions::TOPICS_MAX;
 
 impl Messenger {
-    /// The end of this member's log, if others get it over their own stream alone. One that lacks what is no longer kept
-    /// needs a stream too, on which it hears how much it has lost.
+    /// The end of this member's log, in direct mode. A peer that only lacks evicted messages needs a stream too, to learn how much it has
+    /// lost.
     pub(super) fn direct_end(&self) -> Option<u64> {
         self.is_direct().then(|| self.local.end())
     }
 
-    /// Opens streams that are wanted, closes those that nobody uses, marks what was skipped.
+    /// Opens the streams that are needed, closes idle ones, and sends MARKs.
     pub(super) fn tick_links(&mut self, now: Mono) {
         let is_freed = self.throttled && self.bucket.fill(now) >= 0.0;
         self.throttled &= !is_freed;
@@ -41,13 +41,13 @@ impl Messenger {
         self.mark();
     }
 
-    /// Tells members for which chunks were skipped how far this member's log has come.
+    /// Sends the end of this member's log to the members for which chunks were skipped.
     pub(super) fn mark(&mut self) {
         let marked = self.links.iter_mut().filter_map(|(id, link)| link.mark().then_some(*id));
         marked.collect::<Vec<_>>().into_iter().for_each(|id| self.wake(id));
     }
 
-    /// The receiver has answered the first frame of a stream: sends this member's log from the number up to which the receiver has it.
+    /// Handles the WELCOME on a new stream: resumes this member's log from the number up to which the receiver has it.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -80,7 +80,7 @@ impl Messenger {
         Ok(())
     }
 
-    /// A frame came back on a stream that this member opened. It tells to which topics the receiver subscribes.
+    /// Handles a reverse frame on a stream that this member opened. Such frames carry the receiver's subscriptions.
     ///
     /// # Errors
     /// [`Malformed`]: close the stream.
@@ -126,7 +126,7 @@ impl Messenger {
         }
     }
 
-    /// A stream that this member opened is gone, or could not be opened.
+    /// A stream that this member opened has closed, or could not be opened.
     pub fn handle_closed(&mut self, now: Mono, to: MemberId, stream: u64) {
         let link = self.links.get_mut(&to).filter(|link| link.stream == stream);
         if link.is_some_and(|link| link.handle_closed(now, self.me)) {

@@ -1,4 +1,4 @@
-//! The topics of this member, and what the senders of other logs are told of them.
+//! Subscribing and unsubscribing, and how senders are notified of it.
 
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
@@ -28,9 +28,9 @@ impl Messenger {
         }
     }
 
-    /// Tells all senders of a subscription or of its end. For a new topic they repeat the chunks that they keep, from the number up to
-    /// which this member has read their log. Until a sender has done so, this member ignores the topic in other chunks, as their messages
-    /// come again (`M10`).
+    /// Notifies all senders of a subscribe or unsubscribe. For a new topic they replay their retained chunks, from the number up to which
+    /// this member has read their log. Until a sender has done so, this member ignores the topic in other chunks, because the replay
+    /// includes those messages (`M10`).
     fn send_topic(&mut self, topic: u32, wanted: bool) {
         let (turn, repeats) = (self.topics.turn, self.is_direct() && self.settings.interest);
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.is_open()) {
@@ -40,7 +40,7 @@ impl Messenger {
         }
     }
 
-    /// Names the topics that senders were not told of when they were subscribed to.
+    /// Sends the subscriptions that were deferred for a batch.
     pub(super) fn send_remaining_topics(&mut self) {
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.can_send_topics()) {
             incoming.send_remaining_topics(self.topics.next_turn());
@@ -48,8 +48,8 @@ impl Messenger {
         }
     }
 
-    /// The stream of a member has ended or is silent, and new topics have no answer: its log is read again from where this member
-    /// subscribed to them (`M10`).
+    /// A member's stream has closed or is silent while subscriptions are unacknowledged: rereads its log from where this member subscribed
+    /// (`M10`).
     pub(super) fn read_again(&mut self, now: Mono, from: MemberId) {
         let pending = self.incoming.get_mut(&from).map(|incoming| incoming.give_up()).unwrap_or_default();
         if !pending.is_empty() {
@@ -57,7 +57,7 @@ impl Messenger {
         }
     }
 
-    /// Does so for all members whose streams are silent.
+    /// Calls [`Messenger::read_again`] for all members whose streams are stuck.
     pub(super) fn read_stuck_again(&mut self, now: Mono) {
         let stuck =
             self.incoming.iter_mut().filter_map(|(id, incoming)| incoming.is_stuck(now).then_some(*id));

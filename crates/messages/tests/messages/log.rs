@@ -463,7 +463,7 @@ fn streams_that_nobody_uses_are_closed_in_every_mode() {
 
 /// Member 5 is none of member 1's keepers, so it gets what it subscribes to and nothing else.
 #[test]
-fn a_member_may_subscribe_to_100_000_topics() {
+fn slow_a_member_may_subscribe_to_100_000_topics() {
     for is_late in [false, true] {
         let mut net = Net::new(5);
         if is_late {
@@ -538,7 +538,7 @@ fn who_was_cut_off_hears_a_sender_that_has_ended() {
 
 /// Member 5 is cut off while member 1 speaks, and for five minutes after that. Member 6 is younger than all that was said.
 #[test]
-fn who_was_cut_off_for_long_is_told_how_much_it_has_missed() {
+fn slow_who_was_cut_off_for_long_is_told_how_much_it_has_missed() {
     for (fanout, knows_sender, sender_ends) in [33, 3]
         .into_iter()
         .flat_map(|f| [(f, true, true), (f, false, true), (f, true, false), (f, false, false)])
@@ -572,7 +572,7 @@ fn who_was_cut_off_for_long_is_told_how_much_it_has_missed() {
 
 /// Member 1 speaks while it is cut off from all, so nobody else knows of it. It is back just before, or long after, it drops what it said.
 #[test]
-fn what_a_member_said_while_it_was_cut_off_for_long_is_not_lost_silently() {
+fn slow_what_a_member_said_while_it_was_cut_off_for_long_is_not_lost_silently() {
     for (members, fanout) in [(2, 33), (30, 33), (30, 3)] {
         for away in [Duration::from_secs(55), LONG * 30] {
             let mut net = Net::new(0);
