@@ -14,7 +14,7 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
     AckFlags, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, Framing, Header, Limits, ListRange,
-    ListTag, Message, Page, RelayGroup, Roots, Span, WalkItem, begin, encode_message,
+    ListTag, Message, Page, RelayGroup, Roots, Span, WalkItem, append_to_batch, begin, encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -218,6 +218,13 @@ const MESSAGES: [fn(&mut Maker) -> Message; 38] = [
     |m| Message::Inquiry { name: m.any(), address: m.any() },
     |m| Message::Noted { wall_ms: m.any() },
     |_| Message::NoStream,
+    |m| {
+        let mut entries = Vec::new();
+        (0..m.below(4)).for_each(|_| append_to_batch(&m.any(), &mut entries));
+        Message::Batch { span: m.any(), entries: if m.one_in(8) { m.any() } else { entries.into() } }
+    },
+    |m| Message::BatchAck { refused: m.any() },
+    |_| Message::Repair,
     |m| Message::Locks(m.any()),
 ];
 

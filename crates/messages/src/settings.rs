@@ -52,7 +52,7 @@ impl Settings {
             payload_bytes_max: config.limits.value_bytes_max,
             bytes_per_second: config.message_bytes_per_second_max,
             network_bytes_per_second: config.message_bytes_per_second_max.min(250_000_000),
-            engine_bytes_per_second: config.bytes_per_second_max,
+            engine_bytes_per_second: config.datagram_rate(),
             datagram_bytes: config.room(),
             rtt_initial: config.rtt_initial,
             label: label_hash(&config.label),

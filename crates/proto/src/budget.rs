@@ -1,7 +1,9 @@
-//! The bandwidth budget: one limit for all datagrams and frames, divided among three token buckets.
+//! The bandwidth budget: one limit for all datagrams and frames, divided among three token buckets. Bulk transfers over streams
+//! may have a higher limit, of which they get what everything else leaves.
 
 use std::time::Duration;
 
+use crate::bucket::Bucket;
 use crate::time::Mono;
 
 /// Bytes of IPv4 and UDP headers charged with each datagram.
@@ -33,6 +35,9 @@ const SHARES: [f64; 3] = [0.25, 0.5, 0.25];
 /// second's bytes is more, a burst has that, because a busy host sends only every 10 ms.
 pub(crate) const BURST_BYTES: f64 = 64_000.0;
 
+/// Seconds of the bulk rate that may leave at once.
+const BULK_BURST_SECS: f64 = 1.0 / 64.0;
+
 /// How far checks through other members may overdraw a budget: the bytes of a 32nd of a second.
 const OVERDRAFT: f64 = 1.0 / 32.0;
 
@@ -44,15 +49,36 @@ pub struct Budget {
     bytes_per_second: f64,
     tokens: [f64; 3],
     filled_at: Mono,
+    /// The limit of all traffic together, with its bytes per second. None if there are no bulk transfers.
+    bulk: Option<(Bucket, f64)>,
 }
 
 impl Budget {
     /// A budget whose buckets are full.
     pub fn new(bytes_per_second_max: u64, now: Mono) -> Budget {
         let bytes_per_second = bytes_per_second_max as f64;
-        let mut budget = Budget { bytes_per_second, tokens: [0.0; 3], filled_at: now };
+        let mut budget = Budget { bytes_per_second, tokens: [0.0; 3], filled_at: now, bulk: None };
         budget.tokens = [0, 1, 2].map(|bucket| budget.depth(bucket));
         budget
+    }
+
+    /// Allows bulk transfers, as long as all traffic together stays below this rate.
+    pub fn with_bulk_rate(self, bytes_per_second: Option<u64>) -> Budget {
+        let bucket = |rate: f64| (Bucket::new(rate, rate * BULK_BURST_SECS, self.filled_at), rate);
+        Budget { bulk: bytes_per_second.map(|rate| bucket(rate as f64)), ..self }
+    }
+
+    /// How long a bulk transfer has to wait until it may send a frame of any length. None if there are no bulk transfers.
+    pub fn bulk_wait(&mut self, now: Mono) -> Option<Duration> {
+        let (bucket, rate) = self.bulk.as_mut()?;
+        Some(Duration::from_secs_f64((-bucket.fill(now)).max(0.0) / *rate))
+    }
+
+    /// Charges a frame of a bulk transfer.
+    pub fn spend_bulk(&mut self, now: Mono, bytes: usize) {
+        if let Some((bucket, _)) = &mut self.bulk {
+            bucket.left = bucket.fill(now) - bytes as f64;
+        }
     }
 
     /// How many bytes may leave at once when all buckets are full.
@@ -113,6 +139,7 @@ impl Budget {
     /// Spends `bytes` for `class`, from its own bucket first, even if more than is available.
     pub fn spend(&mut self, now: Mono, class: Class, bytes: usize) {
         self.fill(now);
+        self.spend_bulk(now, bytes);
         let own = Budget::bucket_of(class);
         let mut rest = bytes as f64;
         let take = rest.min(self.tokens[own].max(0.0));

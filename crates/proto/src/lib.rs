@@ -10,6 +10,7 @@ mod acks;
 pub mod address;
 pub mod border;
 pub mod budget;
+pub mod bulk;
 pub mod config;
 mod detector;
 pub mod entry;

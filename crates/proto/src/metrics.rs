@@ -84,6 +84,8 @@ counters! {
         dropped_own,
         /// Datagrams over a limit of rate or size.
         dropped_overload,
+        /// Datagrams whose entries were dropped because this member could not keep up with its socket.
+        dropped_late,
         /// Records refused, because they exceed a limit, come from a wrong clock or have an impossible incarnation.
         dropped_records_refused,
     }
@@ -148,6 +150,8 @@ counters! {
         records_repeated,
         /// Datagrams whose receivers refused to pass their records on: they were joining.
         spans_refused,
+        /// Entries in batches that were left to anti-entropy, because a member took them too slowly.
+        batched_dropped,
     }
 }
 

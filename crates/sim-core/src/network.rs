@@ -44,6 +44,8 @@ pub struct Network {
     pub reorder_by: Duration,
     /// Whether connections that cannot pass are refused, as by a firewall, instead of dropped.
     pub refuses: bool,
+    /// Hosts whose streams for state never connect, in either direction, although their datagrams pass.
+    pub without_streams: BTreeSet<usize>,
     group: Vec<u32>,
     /// Whether datagrams pass from a group to a higher one.
     upwards: bool,
@@ -73,6 +75,7 @@ impl Network {
             reorder: 0.0,
             reorder_by: Duration::from_millis(50),
             refuses: false,
+            without_streams: BTreeSet::new(),
             group: vec![0; hosts],
             upwards: false,
             cut: BTreeSet::new(),

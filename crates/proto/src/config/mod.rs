@@ -322,10 +322,13 @@ options! {
         pub detector: Detector = Detector::lan(),
         /// How members find and repair differences between their records.
         pub anti_entropy: AntiEntropy = AntiEntropy::lan(),
-        /// Bytes a second that this member may send for membership and state, headers included. Give all members the same: each passes on what the
-        /// others write. The first copy of the state that a newcomer gets has 10 MB/s of its own. If the option is given, it is also the default
-        /// of `messageBytesPerSecondMax`. Heartbeats count, but are never held back.
-        pub bytes_per_second_max: u64 = 4_000_000 => "bandwidth.bytesPerSecondMax" in 10_000..,
+        /// Bytes a second that this member may send for membership and state, headers included. Give all members the same: each forwards what the
+        /// others write. Unless you set this option, datagrams use at most 4 MB/s of it, and the rest is for TCP. A new member's first copy of the
+        /// state has another 10 MB/s. If the option is given, it is also the default of `messageBytesPerSecondMax`. Heartbeats count, but are
+        /// never held back.
+        pub bytes_per_second_max: u64 = 250_000_000 => "bandwidth.bytesPerSecondMax" in 10_000..,
+        /// The part of `bytes_per_second_max` that datagrams may use. They have no congestion control, so only a user's setting raises it.
+        pub datagram_bytes_per_second_max: u64 = 4_000_000,
         /// Bytes a second that this member may send for messages: broadcasts, requests, queries and answers, to all members together.
         pub message_bytes_per_second_max: u64 = 2_000_000_000 => "bandwidth.messageBytesPerSecondMax" in 10_000..,
         /// How long dead and left members are remembered. Until then dead ones are contacted now and then, which heals partitions.
@@ -375,6 +378,17 @@ impl Config {
         c
     }
 
+    /// Bytes a second that datagrams may use.
+    pub fn datagram_rate(&self) -> u64 {
+        self.bytes_per_second_max.min(self.datagram_bytes_per_second_max)
+    }
+
+    /// Bytes a second that bulk transfers over streams and all other traffic may use together. None below 10 MB/s: there datagrams carry
+    /// as much, because a writer sends only one copy of them (`T4`).
+    pub fn bulk_rate(&self) -> Option<u64> {
+        Some(self.bytes_per_second_max).filter(|rate| *rate >= 10_000_000)
+    }
+
     /// Longest frame on a stream in bytes: the longest value and 64 KiB for everything around it.
     pub fn frame_bytes_max(&self) -> usize {
         self.limits.value_bytes_max + 64 * 1024
@@ -407,6 +421,9 @@ impl Config {
             || self.anti_entropy.put(path, text)?
             || self.limits.put(path, text)?
             || self.put(path, text)?;
+        if path == "bandwidth.bytesPerSecondMax" {
+            self.datagram_bytes_per_second_max = self.bytes_per_second_max;
+        }
         if is_known { self.check() } else { Err(ConfigError { path: "the list of options", must: "" }) }
     }
 

@@ -288,8 +288,13 @@ impl Gossip {
     /// deadline is set.
     pub(crate) fn record_lateness(&mut self, now: Mono) {
         if self.waits_until < now && now.since(self.waits_until) >= PAUSE_THRESHOLD {
-            self.clock.stale_until = now + CATCH_UP_DELAY;
+            self.ignore_clocks(now);
         }
+    }
+
+    /// Ignores the clocks of other members for a while, because their datagrams have waited in the socket.
+    pub(super) fn ignore_clocks(&mut self, now: Mono) {
+        self.clock.stale_until = now + CATCH_UP_DELAY;
     }
 
     /// Records the clock of another member. If this member's clock turns out to be wrong, the user is told once.

@@ -359,7 +359,7 @@ impl Gossip {
     fn query_heir(&mut self, now: Now, mark: RumorId, heir: &mut Heir, wait: Duration) {
         let room = self.config.base_room();
         let count = room.saturating_sub(EXTRA_BYTES) / ID_BYTES;
-        let window = (self.config.bytes_per_second_max / BYTES_PER_OFFER).clamp(OFFERS.0, OFFERS.1) as usize;
+        let window = (self.config.datagram_rate() / BYTES_PER_OFFER).clamp(OFFERS.0, OFFERS.1) as usize;
         // Twice the room leaves enough for headers, and for what else waits for the heir.
         while self.budget.allows(now.mono, Class::Members, room, room) {
             let mut ids = heir.take_missing(now.mono, now.mono + wait * OFFER_WAITS, window, count / 2);

@@ -301,6 +301,6 @@ impl Gossip {
         if self.living_at(address).is_none() {
             self.reports.no_datagram.insert(now.mono, address, name);
         }
-        self.send_frame(now, stream, &Message::Noted { wall_ms: now.wall.0 });
+        self.send_frame(now, stream, &[Message::Noted { wall_ms: now.wall.0 }]);
     }
 }

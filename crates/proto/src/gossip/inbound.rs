@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::Gossip;
+use super::bulk::{is_of_session, shed_entries};
 use super::notice_limiter::Notice;
 use super::records::{Source, Trees, find_record, for_sending};
 use crate::budget::Class;
@@ -43,13 +44,24 @@ impl Gossip {
     /// in before the next [`Gossip::poll_output`], so that their answers share datagrams.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
-            self.take_datagram(now, from, plain);
+            self.take_datagram(now, from, plain, false);
             self.run_actions(now);
         }
     }
 
-    fn take_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
-        let Some(decoded) = self.decode(plain, Framing::Datagram) else { return };
+    /// As [`Gossip::handle_datagram`], while the host cannot keep up with its socket (`D17`). Entries are dropped, so that the heartbeats
+    /// behind them are answered in time, and the sender's clock is ignored.
+    pub fn handle_late_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
+        if !self.has_stopped() {
+            self.ignore_clocks(now.mono);
+            self.take_datagram(now, from, plain, true);
+            self.run_actions(now);
+        }
+    }
+
+    fn take_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8], is_late: bool) {
+        let Some(mut decoded) = self.decode(plain, Framing::Datagram) else { return };
+        self.traffic.dropped_late += u64::from(is_late && shed_entries(&mut decoded.messages));
         self.traffic.datagrams_received += 1;
         wire::count_kinds(plain, Framing::Datagram, &mut self.messages.received);
         self.traffic.bytes_received += (plain.len() + self.config.seal_bytes) as u64;
@@ -164,7 +176,8 @@ impl Gossip {
         let from = Sender { id: sender, address, in_session: false, is_ready, cluster: None, wall_ms: None };
         self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
         self.relay.handle_header(sender, decoded.header.flags);
-        for message in decoded.messages {
+        let mut messages = decoded.messages.into_iter();
+        while let Some(message) = messages.next() {
             if matches!(message, Message::Want { repair: true, .. }) {
                 self.sync.handle_fetched();
             }
@@ -177,7 +190,30 @@ impl Gossip {
                     }
                 }
                 Delivered::Page(page) => self.handle_page(now, from, &page),
+                Delivered::Message(Message::Batch { span, entries }) => {
+                    self.handle_batch(now, stream, sender, span, entries);
+                }
+                Delivered::Message(Message::BatchAck { refused }) => {
+                    self.relay.handle_batch_ack(now.mono, sender, stream, refused);
+                }
+                Delivered::Message(Message::Repair) => {
+                    self.sync.count_received(plain.len());
+                    return self.handle_repair(now, stream, from, messages.collect());
+                }
                 Delivered::Message(message) => self.handle_message(now, from, message),
+            }
+        }
+    }
+
+    /// Handles the messages that follow REPAIR in a frame as those of a session's datagram (`S9`).
+    fn handle_repair(&mut self, now: Now, stream: StreamId, from: Sender<'_>, mut messages: Vec<Message>) {
+        if !messages.iter().all(is_of_session) || !self.sync.handle_frame(now, from.id, stream) {
+            return self.transfer.refuse(now, stream, &self.roster);
+        }
+        messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
+        for message in messages {
+            if !self.has_stopped() {
+                self.handle_message(now, Sender { in_session: true, ..from }, message);
             }
         }
     }
@@ -303,8 +339,12 @@ impl Gossip {
             Message::History { living, table } => self.handle_history(now, from.id, living, &table),
             Message::NoStream => self.handle_no_stream(now, from.id),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
-            // Both come on streams only, where `transfer` puts pieces together and `handle_frame` answers inquiries.
-            Message::Part { .. } | Message::Inquiry { .. } => {}
+            // These come on streams only, where `transfer` and `handle_frame` handle them.
+            Message::Part { .. }
+            | Message::Inquiry { .. }
+            | Message::Batch { .. }
+            | Message::BatchAck { .. }
+            | Message::Repair => {}
             Message::Noted { wall_ms } => self.record_clock(now, from.id, wall_ms),
             Message::Reach { .. } | Message::Padding { .. } => {}
             Message::Relay { number, groups } => {

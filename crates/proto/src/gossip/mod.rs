@@ -18,6 +18,7 @@ mod acks;
 mod actions;
 mod address;
 mod beats;
+mod bulk;
 mod claims;
 mod clock;
 mod commands;
@@ -203,7 +204,12 @@ impl Gossip {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
             id: MemberId(rng.u64().max(1)),
-            revision: HAS_LOGS | QUERIES_BY_LOG | CHECKS_RECEIVER | SERVES_MANY | RESERVES_STAMPS,
+            revision: HAS_LOGS
+                | QUERIES_BY_LOG
+                | CHECKS_RECEIVER
+                | SERVES_MANY
+                | RESERVES_STAMPS
+                | bulk::capabilities(&config),
             address: identity.address,
             tags: identity.tags,
         };
@@ -229,14 +235,14 @@ impl Gossip {
             join: Join::new(&config, now, &mut rng),
             own_address: OwnAddress::default(),
             observed_addresses: ObservedAddresses::default(),
-            mtu: MtuDiscovery::new(limits.datagram_bytes_max, config.bytes_per_second_max),
+            mtu: MtuDiscovery::new(limits.datagram_bytes_max, config.datagram_rate()),
             transfer: Transfer::new(&config, now),
             acks: ReplicationAcks::new(now),
             updates: updates::Updates::default(),
             persistence: Persistence::new(now, &config),
             for_messages: messages::ForMessages::default(),
             ephemerals: ephemeral::Ephemerals::default(),
-            budget: Budget::new(config.bytes_per_second_max, now.mono),
+            budget: Budget::new(config.datagram_rate(), now.mono).with_bulk_rate(config.bulk_rate()),
             outbox: Outbox::default(),
             encoding: Vec::new(),
             ready: VecDeque::new(),

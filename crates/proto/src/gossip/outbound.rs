@@ -316,12 +316,12 @@ impl Gossip {
         }
     }
 
-    /// Encodes a frame for a stream. If its message breaks a rule of the wire format, the stream is closed, because the other end would
+    /// Encodes a frame for a stream. If a message breaks a rule of the wire format, the stream is closed, because the other end would
     /// wait for the message.
-    pub(crate) fn send_frame(&mut self, now: Now, stream: StreamId, message: &Message) {
+    pub(crate) fn send_frame(&mut self, now: Now, stream: StreamId, messages: &[Message]) {
         let mut bytes = Vec::new();
         wire::begin(&self.header(), &mut bytes);
-        if !wire::encode_message(message, &mut bytes, Framing::Frame) {
+        if !messages.iter().all(|message| wire::encode_message(message, &mut bytes, Framing::Frame)) {
             self.traffic.dropped_overload += 1;
             self.transfer.refuse(now, stream, &self.roster);
             return;

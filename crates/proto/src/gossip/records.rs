@@ -13,7 +13,7 @@ use crate::replica::{Replica, Replicas};
 use crate::roster::{Merged, Roster};
 use crate::store::{MergedEntry, Store};
 use crate::sync::members::MemberIndex;
-use crate::sync::{Arrived, Unequal};
+use crate::sync::{Arrived, Found, Unequal};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
 use crate::wire::{HOP_COLD, Message, Span};
 
@@ -26,7 +26,7 @@ pub(super) enum Source {
     Repair(u8),
     /// The relay tree. The record is to be passed on to this span.
     Relay(Option<Span>),
-    /// HELLO without `spread`, WELCOME of a join, or an anti-entropy session. The record is not spread.
+    /// HELLO without `spread`, WELCOME of a join, a batch, or an anti-entropy session. The record is not spread.
     Quiet,
     /// A PAGE that this member asked for. The record is not spread, and broadcasts from before this member's start are not delivered.
     Page,
@@ -52,6 +52,21 @@ pub(super) fn for_sending(member: Member) -> Member {
 pub(super) fn find_record(store: &Store, roster: &Roster, id: RumorId) -> Option<Record> {
     let member = || roster.find_rumor(id).map(for_sending).map(Record::Member);
     store.find(id).map(Record::Entry).or_else(member)
+}
+
+/// The records that anti-entropy sends to a peer that asks for this id.
+pub(super) fn find_for_repair(
+    store: &Store,
+    roster: &Roster,
+    index: &mut MemberIndex,
+    id: RumorId,
+) -> Vec<Found> {
+    let mut found: Vec<Found> =
+        store.find_all(id).into_iter().map(Record::Entry).map(Found::Record).collect();
+    if found.is_empty() || index.is_used {
+        found.extend(index.find(roster, id));
+    }
+    found
 }
 
 /// Both Merkle trees, for anti-entropy sessions.
@@ -325,9 +340,11 @@ impl Gossip {
         self.prolong_leave(now);
         self.handover_changed(now, &entry, id);
         let record = Record::Entry(entry.clone());
-        if self.relay.carries(&record) {
+        if self.relay.carries(&record) || self.relay.batches_large(now.mono, &record, &self.roster) {
             self.rumors.drop_entry(&entry.key);
-            return !self.relay.put_entry(now.mono, record, id);
+            let is_queued = self.relay.put_entry(now.mono, record, id);
+            self.relay.make_full_batches(now.mono, &self.roster);
+            return !is_queued;
         }
         !self.rumors.put_entry(now, entry, id, 0, true, &mut self.rng)
             || self.transfer.is_backlogged(now.mono)

@@ -11,7 +11,11 @@
 //! - `underway.rs` datagrams that wait for their acknowledgement
 //! - `outgoing.rs` fills datagrams
 //! - `repeat.rs` what happens when no acknowledgement comes
+//! - `batches.rs` many entries at once, over streams
+//! - `links.rs` the stream of batches to one member
 
+mod batches;
+mod links;
 mod neighbours;
 mod outgoing;
 mod pace;
@@ -39,6 +43,7 @@ use crate::roster::{Roster, place_of};
 use crate::time::Mono;
 use crate::wire::{HEADER_BYTES, HEADER_RELAYS, Message, RelayGroup, Span, record_message_bytes};
 
+use batches::Batches;
 use neighbours::{Neighbours, PendingId};
 use pace::Pace;
 use records::{Purpose, RecordCopy, RelayRecord, WaitingEntries};
@@ -113,6 +118,7 @@ pub struct Relay {
     under_way: UnderWay,
     pace: Pace,
     own_entries: WaitingEntries,
+    batches: Batches,
     /// Records to be passed on, each with the span that is to get it. None stands for this member's own records, which go to everybody.
     to_pass_on: VecDeque<(Arc<RelayRecord>, Option<Span>)>,
     /// Records of newcomers that this member let in, and when they may leave.
@@ -142,14 +148,14 @@ impl Relay {
         let gossip = &config.gossip;
         let overhead = HEADER_BYTES + config.seal_bytes + DATAGRAM_OVERHEAD;
         // Entries written here may be queued for neighbours up to the bytes that leave in a 32nd of a second; the others wait in `own`.
-        let ahead = (config.bytes_per_second_max / 32) as usize;
+        let ahead = (config.datagram_rate() / 32) as usize;
         Relay {
             on: gossip.has_tree(),
             width: gossip.relay_width,
             room: config.base_room(),
             overhead,
             members_max: config.limits.members_max,
-            pace: Pace::new(config.bytes_per_second_max),
+            pace: Pace::new(config.datagram_rate()),
             own_entries: WaitingEntries::new(config.limits.unflushed_max, ahead),
             ..Relay::default()
         }
@@ -176,12 +182,13 @@ impl Relay {
         self.pace.arrivals.count(now, 1);
     }
 
-    /// Starts an entry written here on its way to everybody (`T4`). [`Relay::carries`] must be true for it. Returns false if
+    /// Starts an entry written here on its way to everybody (`T4`). [`Relay::carries`] or [`Relay::batches_large`] must be true for it. Returns false if
     /// `limits.unflushed_max` others wait already: then it is left to anti-entropy.
     pub fn put_entry(&mut self, now: Mono, record: Record, id: RumorId) -> bool {
-        let Record::Entry(entry) = &record else { return false };
-        let key = entry.key.clone();
-        let put = self.own_entries.put(&key, RelayRecord::new(record, id, true, now));
+        let relayed = RelayRecord::new(record, id, true, now);
+        let is_large = relayed.bytes + RELAY_BYTES_MAX > self.room;
+        let put = self.own_entries.put(relayed);
+        self.own_entries.has_large |= put && is_large;
         self.metrics.unflushed_dropped += u64::from(!put);
         put
     }
@@ -337,7 +344,8 @@ impl Relay {
         let told = self.pending_ids.front().map_or(Mono::FAR, |(at, ..)| *at + ID_DELAY_MAX);
         let newcomers =
             if self.newcomers.is_empty() { Mono::FAR } else { self.newcomers_at.max(own_records_from) };
-        self.neighbours.deadline().min(self.under_way.deadline()).min(told).min(own_records).min(newcomers)
+        let sent = self.neighbours.deadline().min(self.under_way.deadline());
+        sent.min(told).min(own_records).min(newcomers).min(self.batches_deadline(own_records_from))
     }
 
     /// The next datagram that may leave now. Call it again until there is none.
@@ -380,6 +388,7 @@ impl Relay {
         }
         self.own_entries.drop_sent();
         while let Some(relayed) = self.own_entries.take_next() {
+            self.batches.written.count(now, relayed.bytes);
             let is_fresh = now.since(relayed.since) <= RECHECK_FROM_AGE;
             if is_fresh || !(view.is_replaced)(Tree::Entries, relayed.id, relayed.since) {
                 self.spread(now, view, &relayed, rng);
@@ -464,7 +473,8 @@ impl Relay {
 
     /// How long the oldest entry written here has waited for its first copy to leave; zero if none waits.
     pub fn backlog_age(&self, now: Mono) -> Duration {
-        self.own_entries.oldest().map_or(Duration::ZERO, |since| now.since(since))
+        let oldest = self.own_entries.oldest().into_iter().chain(self.batches.oldest_unsent()).min();
+        oldest.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// Whether all records that this member has sent or passed on are acknowledged, and nothing waits.
@@ -473,6 +483,7 @@ impl Relay {
             && self.older_members.is_empty()
             && self.waiting() + self.under_way.len() + self.to_pass_on.len() == 0
             && self.newcomers.len() + self.returned.len() == 0
+            && self.batches.is_empty()
             && self.neighbours.all_answer()
     }
 
@@ -491,6 +502,8 @@ impl Relay {
             ("relay copies", self.neighbours.copies, neighbours::COPIES_MAX),
             ("relay datagrams under way", self.under_way.len(), underway::UNDER_WAY_MAX),
             ("relay spans", self.spans_by_age.len().max(self.spans.len()), SPANS_MAX),
+            ("bytes of batches", self.batches.kept_bytes, batches::KEPT_BYTES_MAX),
+            ("links for batches", self.batches.links.len(), batches::LINKS_MAX),
             ("relay ids", self.pending_ids.len(), PENDING_IDS_MAX),
             ("relay records taken", self.to_pass_on.len(), TO_PASS_ON_MAX),
             ("newcomers to be told", self.newcomers.len(), TO_PASS_ON_MAX),

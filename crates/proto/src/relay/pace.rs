@@ -26,7 +26,7 @@ const HELP_SHARE: f64 = 0.25;
 /// Most requests for help that may be saved up.
 const HELP_CREDIT_MAX: f64 = 16.0;
 
-/// Records per second, smoothed over [`SMOOTHING_SECS`].
+/// Records or bytes per second, smoothed over [`SMOOTHING_SECS`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rate {
     value: f64,
@@ -34,8 +34,13 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    pub fn count(&mut self, now: Mono, records: usize) {
-        *self = Rate { value: self.per_second(now) + records as f64 / SMOOTHING_SECS, counted_at: now };
+    pub fn count(&mut self, now: Mono, count: usize) {
+        *self = Rate { value: self.per_second_with(now, count), counted_at: now };
+    }
+
+    /// The rate if `count` more were counted now.
+    pub fn per_second_with(&self, now: Mono, count: usize) -> f64 {
+        self.per_second(now) + count as f64 / SMOOTHING_SECS
     }
 
     pub fn per_second(&self, now: Mono) -> f64 {

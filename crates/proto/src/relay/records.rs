@@ -1,10 +1,11 @@
 //! Records on their way along the relay tree: a record, its copy for one member, and the queue of entries written here.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::entry::Key;
+use hashbrown::HashTable;
+
 use crate::member::MemberId;
 use crate::record::{Record, RumorId};
 use crate::time::Mono;
@@ -29,6 +30,13 @@ impl RelayRecord {
     pub fn new(record: Record, id: RumorId, own: bool, since: Mono) -> RelayRecord {
         let bytes = record_message_bytes(&record);
         RelayRecord { record, id, bytes, own, since, is_sent: AtomicBool::new(false) }
+    }
+
+    fn key(&self) -> Option<&[u8]> {
+        match &self.record {
+            Record::Member(_) => None,
+            Record::Entry(entry) => Some(&entry.key),
+        }
     }
 
     /// The member that wrote the record or is described by it, which is never sent it.
@@ -82,14 +90,28 @@ impl RecordCopy {
 /// Entries written here, which leave one after the other. There is one for each key: a key that is written again keeps its turn.
 #[derive(Debug, Default)]
 pub(super) struct WaitingEntries {
-    by_turn: BTreeMap<u64, Arc<RelayRecord>>,
-    turns: BTreeMap<Key, u64>,
-    last_turn: u64,
+    queue: VecDeque<RelayRecord>,
+    queued_bytes: usize,
+    /// The bucket and the turn of each queued entry. Its index in `queue` is its turn less `first_turn`.
+    turns: HashTable<(u16, usize)>,
+    first_turn: usize,
+    /// Whether the queued entries are to leave in a batch (`T15`).
+    pub is_for_batches: bool,
+    /// Whether a queued entry may be too large for a datagram.
+    pub has_large: bool,
     /// Entries that are queued for neighbours, in order; each is dropped once a copy has left.
     begun: VecDeque<Arc<RelayRecord>>,
     begun_bytes: usize,
     begun_max: usize,
     entries_max: usize,
+}
+
+/// A table that is empty keeps room for this many entries.
+const ROOM_KEPT: usize = 4;
+
+fn hash(bucket: u16) -> u64 {
+    let spread = u64::from(bucket).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    spread ^ spread >> 32
 }
 
 impl WaitingEntries {
@@ -99,21 +121,48 @@ impl WaitingEntries {
     }
 
     /// Adds an entry, or replaces the one of the same key. Returns false if too many wait.
-    pub fn put(&mut self, key: &Key, mut relayed: RelayRecord) -> bool {
-        let turn = match self.turns.get(key) {
-            Some(&turn) => {
-                relayed.since = self.by_turn.get(&turn).map_or(relayed.since, |old| old.since);
-                turn
-            }
-            None if self.len() >= self.entries_max => return false,
-            None => {
-                self.last_turn += 1;
-                self.turns.insert(key.clone(), self.last_turn);
-                self.last_turn
-            }
-        };
-        self.by_turn.insert(turn, Arc::new(relayed));
+    pub fn put(&mut self, relayed: RelayRecord) -> bool {
+        let bucket = relayed.id.bucket;
+        let index_of = |turn: usize| turn.wrapping_sub(self.first_turn);
+        let has_key = |turn| self.queue.get(index_of(turn)).is_some_and(|old| old.key() == relayed.key());
+        let found = self.turns.find(hash(bucket), |&(other, turn)| other == bucket && has_key(turn));
+        if let Some(old) = found.map(|&(_, turn)| index_of(turn)).and_then(|index| self.queue.get_mut(index))
+        {
+            self.queued_bytes = self.queued_bytes - old.bytes + relayed.bytes;
+            *old = RelayRecord { since: old.since, ..relayed };
+            return true;
+        }
+        if self.len() >= self.entries_max {
+            return false;
+        }
+        let turn = self.first_turn.wrapping_add(self.queue.len());
+        self.turns.insert_unique(hash(bucket), (bucket, turn), |&(bucket, _)| hash(bucket));
+        self.queued_bytes += relayed.bytes;
+        self.queue.push_back(relayed);
         true
+    }
+
+    /// Bytes of the entries that are not queued for neighbours yet.
+    pub fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    /// Removes the next entry if it has at most `room` bytes.
+    pub fn take_fitting(&mut self, room: usize) -> Option<RelayRecord> {
+        self.queue.front().filter(|first| first.bytes <= room)?;
+        let first = self.queue.pop_front()?;
+        if let Ok(found) = self.turns.find_entry(hash(first.id.bucket), |&(_, turn)| turn == self.first_turn)
+        {
+            found.remove();
+        }
+        self.first_turn = self.first_turn.wrapping_add(1);
+        self.queued_bytes -= first.bytes;
+        if self.queue.is_empty() {
+            self.has_large = false;
+            self.queue.shrink_to(ROOM_KEPT);
+            self.turns.shrink_to(ROOM_KEPT, |&(bucket, _)| hash(bucket));
+        }
+        Some(first)
     }
 
     /// Forgets the first entries of `begun` of which a copy has left, or for which no copy waits any more.
@@ -128,7 +177,7 @@ impl WaitingEntries {
 
     /// Whether the next entry may be queued for neighbours.
     pub fn is_ready(&self) -> bool {
-        !self.by_turn.is_empty() && self.begun_bytes < self.begun_max
+        !self.queue.is_empty() && !self.is_for_batches && !self.has_large && self.begun_bytes < self.begun_max
     }
 
     /// Takes the next entry to be queued for neighbours, if it may be.
@@ -136,10 +185,7 @@ impl WaitingEntries {
         if !self.is_ready() {
             return None;
         }
-        let (_, relayed) = self.by_turn.pop_first()?;
-        if let Record::Entry(entry) = &relayed.record {
-            self.turns.remove(&entry.key);
-        }
+        let relayed = Arc::new(self.take_fitting(usize::MAX)?);
         self.begun_bytes += relayed.bytes;
         self.begun.push_back(relayed.clone());
         Some(relayed)
@@ -147,12 +193,12 @@ impl WaitingEntries {
 
     /// How many entries have not left yet.
     pub fn len(&self) -> usize {
-        self.by_turn.len() + self.begun.len()
+        self.queue.len() + self.begun.len()
     }
 
     /// When the oldest entry that has not left was written.
     pub fn oldest(&self) -> Option<Mono> {
         let begun = self.begun.iter().find(|relayed| !relayed.is_sent.load(Ordering::Relaxed));
-        begun.or_else(|| self.by_turn.values().next()).map(|relayed| relayed.since)
+        begun.map(Arc::as_ref).or(self.queue.front()).map(|relayed| relayed.since)
     }
 }

@@ -172,7 +172,7 @@ impl Cluster {
         Cluster {
             rosters: rosters.collect(),
             relays: (0..count).map(|_| Relay::new(config)).collect(),
-            budgets: (0..count).map(|_| Budget::new(config.bytes_per_second_max, Mono(0))).collect(),
+            budgets: (0..count).map(|_| Budget::new(config.datagram_rate(), Mono(0))).collect(),
             got: vec![BTreeSet::new(); count],
             told_ids: vec![BTreeSet::new(); count],
             members,

@@ -38,7 +38,7 @@ impl Site {
             relay: Relay::new(config),
             roster: roster(&members),
             members,
-            budget: Budget::new(config.bytes_per_second_max, Mono(0)),
+            budget: Budget::new(config.datagram_rate(), Mono(0)),
             rng: Rng::from_number(1),
         }
     }

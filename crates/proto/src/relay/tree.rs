@@ -41,7 +41,7 @@ pub(super) fn ring_after(place: u32) -> Span {
 }
 
 /// The index of the first living member of a span, and how many living members the span has.
-fn living_members(roster: &Roster, span: Span) -> (usize, usize) {
+pub(super) fn living_members(roster: &Roster, span: Span) -> (usize, usize) {
     let n = roster.living();
     let first = roster.living_below(span.first);
     let end = span.last.checked_add(1).map_or(n, |next| roster.living_below(next));

@@ -22,7 +22,7 @@ fn bench_of(config: Config, living: u64) -> Bench {
     let mut bench = Bench {
         rumors: Rumors::new(&config),
         roster: roster(0, living),
-        budget: Budget::new(config.bytes_per_second_max, Mono(0)),
+        budget: Budget::new(config.datagram_rate(), Mono(0)),
         rng: Rng::from_number(5),
         hasher: RecordHasher::new("test"),
         config,
@@ -211,7 +211,7 @@ fn claims_travel_whole_in_every_mode_and_before_records() {
 
 #[test]
 fn much_payload_is_striped() {
-    let mut b = bench_of(Config { bytes_per_second_max: 10_000_000, ..Config::lan() }, 100);
+    let mut b = bench_of(Config { datagram_bytes_per_second_max: 10_000_000, ..Config::lan() }, 100);
     for i in 0..110 {
         b.put(at(0), &entry(&format!("k{i}"), 1), 0, true);
     }

@@ -93,7 +93,7 @@ impl Cluster {
         let site = |me: usize| Site {
             rumors: Rumors::new(config),
             roster: roster(me as u64, n as u64),
-            budget: Budget::new(config.bytes_per_second_max, Mono(0)),
+            budget: Budget::new(config.datagram_rate(), Mono(0)),
             held: BTreeMap::new(),
             members: BTreeMap::new(),
             timer: Mono::FAR,

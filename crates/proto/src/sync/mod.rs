@@ -1,6 +1,7 @@
-//! Anti-entropy (`S1` to `S6`): compares the Merkle roots of two members, finds the records that differ, and moves them.
+//! Anti-entropy (`S1` to `S6`, `S9`): compares the Merkle roots of two members, finds the records that differ, and moves them.
 
 mod fetch;
+mod lanes;
 mod outgoing;
 mod reannounce;
 mod respond;
@@ -19,6 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use self::fetch::{FetchQueue, WantsByMember};
+use self::lanes::Lane;
 use self::outgoing::Outgoing;
 use self::reannounce::Reannouncements;
 pub use self::schedule::Comparison;
@@ -32,6 +34,7 @@ use crate::metrics::SyncMetrics;
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::{Known, Offer, Replicas};
 use crate::rng::Rng;
+use crate::tables::Recent;
 use crate::time::{Mono, Now, Second, answer_wait};
 use crate::wire::{Compared, DiffItem, Message, Roots};
 
@@ -124,12 +127,15 @@ const LEARNT_MAX: usize = 4_096;
 /// queue of records to ask for.
 pub struct Sync {
     room: usize,
-    /// How long to wait for an answer.
-    wait: Duration,
+    /// How long to wait for the answer to a datagram.
+    datagram_wait: Duration,
     schedule: Schedule,
     session: Option<Session>,
     fetches: FetchQueue,
+    /// What waits to be sent by datagram.
     outgoing: Outgoing,
+    lanes: BTreeMap<MemberId, Lane>,
+    failed_lanes: Recent<MemberId>,
     learnt: usize,
     /// Versions of this member that were newer than the records it asked for, to be announced to the peer.
     reannounced: Reannouncements,
@@ -149,11 +155,13 @@ impl Sync {
     pub fn new(config: &Config, rng: &mut Rng) -> Sync {
         Sync {
             room: config.base_room(),
-            wait: answer_wait(config.rtt_initial),
+            datagram_wait: answer_wait(config.rtt_initial),
             schedule: Schedule::new(config.anti_entropy),
             session: None,
             fetches: FetchQueue::new(config.limits.wants_max, config.limits.needs_max),
             outgoing: Outgoing::new(config),
+            lanes: BTreeMap::new(),
+            failed_lanes: Recent::new(lanes::FAILED_MAX, lanes::FAILED_FOR),
             learnt: 0,
             reannounced: Reannouncements::default(),
             seq: rng.u32(),
@@ -167,7 +175,7 @@ impl Sync {
 
     /// Sets the longest recent round trip, from which follows how long to wait for an answer ([`answer_wait`]).
     pub fn set_rtt(&mut self, rtt_max: Duration) {
-        self.wait = answer_wait(rtt_max);
+        self.datagram_wait = answer_wait(rtt_max);
     }
 
     /// An ACK brought the result of a comparison (`S2`).
@@ -185,7 +193,7 @@ impl Sync {
     }
 
     fn send(&mut self, to: MemberId, messages: Vec<Message>) {
-        self.metrics.requests_dropped += u64::from(!self.outgoing.push(to, messages));
+        self.metrics.requests_dropped += u64::from(!self.outgoing_to(to).push(to, messages));
     }
 
     fn request(&mut self, asks: WantsByMember) {
@@ -194,8 +202,8 @@ impl Sync {
 
     /// Sends each peer its ids, in as many messages as they need.
     fn send_ids(&mut self, lists: WantsByMember, message: fn(Vec<RumorId>) -> Message) {
-        let most = (self.room.saturating_sub(4) / 6).max(1);
         for (peer, ids) in lists {
+            let most = (self.room_to(peer).saturating_sub(4) / 6).max(1);
             for ids in ids.chunks(most) {
                 self.send(peer, vec![message(ids.to_vec())]);
             }
@@ -242,7 +250,10 @@ impl Sync {
             return;
         }
         let head = respond::Head { seq, tree, settled, synced, options: self.schedule.options };
-        let (needs, wait, room) = (&mut self.fetches, self.wait, self.room);
+        let (wait, room) = (self.wait(), self.room_to(from));
+        // On a lane the requester asks for the rest as soon as it has the answer.
+        let answers_max = if self.lanes.contains_key(&from) { 1 } else { respond::ANSWERS_MAX };
+        let needs = &mut self.fetches;
         let mut admit = |ids: &[RumorId]| match tree {
             Tree::Entries => needs.admit(now.mono, wait, from, ids),
             Tree::Members => ids.to_vec(),
@@ -252,7 +263,7 @@ impl Sync {
                 respond::walk(&head, &*view, *salt, items, room)
             }
             (Some(view), Message::List { ranges, .. }) => {
-                respond::list(&head, &*view, ranges, room, &mut admit)
+                respond::list(&head, &*view, ranges, room, answers_max, &mut admit)
             }
             _ => vec![vec![Message::Busy { tree: Some(tree), id: None }]],
         };
@@ -270,16 +281,16 @@ impl Sync {
         items: &[DiffItem],
         replicas: &mut dyn Replicas,
     ) {
-        let crowded = self.is_crowded();
+        let (crowded, wait) = (self.is_crowded(), self.wait());
         let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) else { return };
         let Some(view) = replicas.view(now, session.plan.tree, session.plan.settled) else {
             return self.end(now, false);
         };
-        if !session.handle_diff(now.mono, self.wait, seq, items, &*view) {
+        if !session.handle_diff(now.mono, wait, seq, items, &*view) {
             return;
         }
         if !crowded {
-            let requests = session.pump(now.mono, self.wait, &*view);
+            let requests = session.pump(now.mono, wait, &*view);
             self.send_requests(requests);
         }
         self.check_finished(now);
@@ -291,7 +302,7 @@ impl Sync {
         let (peer, unasked) = (session.plan.peer, std::mem::take(&mut session.unasked));
         requests.into_iter().for_each(|request| self.send(peer, vec![request]));
         for id in unasked {
-            self.metrics.requests_dropped += u64::from(!self.outgoing.request(peer, id));
+            self.metrics.requests_dropped += u64::from(!self.outgoing_to(peer).request(peer, id));
         }
     }
 
@@ -303,7 +314,8 @@ impl Sync {
 
     /// Whether so much waits to be sent or fetched that a session looks for no more differences.
     fn is_crowded(&self) -> bool {
-        self.outgoing.is_crowded() || self.fetches.is_crowded()
+        let lane = self.session.as_ref().and_then(|session| self.lanes.get(&session.plan.peer));
+        lane.map_or(&self.outgoing, |lane| &lane.outgoing).is_crowded() || self.fetches.is_crowded()
     }
 
     pub fn handle_busy(&mut self, now: Now, from: MemberId, tree: Tree) {
@@ -350,7 +362,11 @@ impl Sync {
                 Known::Replaced { newer } => self.handle_stale(now, from, newer),
             }
         }
+        let dropped = self.fetches.dropped;
         self.fetches.add(from, &unknown);
+        if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
+            session.whole &= self.fetches.dropped == dropped;
+        }
         self.pump_needs(now);
         if large {
             self.check_finished(now);
@@ -369,7 +385,7 @@ impl Sync {
     }
 
     fn pump_needs(&mut self, now: Now) {
-        let asks = self.fetches.pump(now.mono, self.wait);
+        let asks = self.fetches.pump(now.mono, self.wait());
         self.request(asks);
     }
 
@@ -393,7 +409,7 @@ impl Sync {
     /// A requested record was older than this member's version, `newer`, which is now announced to `from`.
     pub fn handle_stale(&mut self, now: Now, from: MemberId, newer: RumorId) {
         self.handle_reply(now, from);
-        self.reannounced.add(now.mono, self.wait, from, newer);
+        self.reannounced.add(now.mono, self.wait(), from, newer);
     }
 
     /// A claim from the peer of a session changed something or was answered (`S6`): the session was useful.
@@ -430,6 +446,7 @@ impl Sync {
         self.fetches.forget(id);
         self.reannounced.forget(id);
         self.outgoing.forget(id);
+        self.lanes.remove(&id);
         if self.session.as_ref().is_some_and(|s| s.plan.peer == id) {
             self.end(now, false);
         }
@@ -453,8 +470,8 @@ impl Sync {
         for to in self.schedule.due_beats(now.mono) {
             self.actions.push_back(SyncAction::ConfirmBeat { to });
         }
-        self.reannounced.handle_timeout(now.mono, self.wait);
-        let asks = self.fetches.handle_timeout(now.mono, self.wait);
+        self.reannounced.handle_timeout(now.mono, self.wait());
+        let asks = self.fetches.handle_timeout(now.mono, self.wait());
         self.request(asks);
         self.pump_needs(now);
         self.repeat(now, replicas);
@@ -463,7 +480,7 @@ impl Sync {
     }
 
     fn repeat(&mut self, now: Now, replicas: &mut dyn Replicas) {
-        let crowded = self.is_crowded();
+        let (crowded, wait) = (self.is_crowded(), self.wait());
         let Some(session) = self.session.as_mut() else { return };
         if session.deadline(crowded) > now.mono || session.is_found() {
             return;
@@ -471,10 +488,10 @@ impl Sync {
         let Some(view) = replicas.view(now, session.plan.tree, session.plan.settled) else {
             return self.end(now, false);
         };
-        let repeated = session.handle_timeout(now.mono, self.wait, &*view);
+        let repeated = session.handle_timeout(now.mono, wait, &*view);
         let Some(mut requests) = repeated else { return self.end(now, false) };
         if !crowded {
-            requests.extend(session.pump(now.mono, self.wait, &*view));
+            requests.extend(session.pump(now.mono, wait, &*view));
         }
         self.send_requests(requests);
     }
@@ -495,7 +512,7 @@ impl Sync {
             }
             let Some(view) = replicas.view(now, plan.tree, plan.settled) else { continue };
             let mut session = Session::new(now.mono, plan, rng.u32(), self.seq, self.room, &*view);
-            let requests = session.pump(now.mono, self.wait, &*view);
+            let requests = session.pump(now.mono, self.wait(), &*view);
             self.schedule.last_start_at = Some(now.mono);
             self.metrics.sessions += 1;
             self.learnt = 0;
@@ -505,7 +522,7 @@ impl Sync {
     }
 
     fn ends(&self, session: &Session) -> Mono {
-        session.ends(self.wait, self.fetches.open(session.plan.peer))
+        session.ends(self.wait(), self.fetches.open(session.plan.peer))
     }
 
     fn check_finished(&mut self, now: Now) {

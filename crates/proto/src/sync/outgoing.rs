@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use super::lanes::FRAME_ROOM;
 use super::{Found, RepairSource, Sync, SyncAction};
 use crate::budget::{Budget, Class, DATAGRAM_OVERHEAD};
 use crate::config::Config;
@@ -12,6 +13,8 @@ use crate::wire::{HEADER_BYTES, HOP_COLD, Message, message_bytes};
 
 /// Requests and answers wait up to this part of a second's bytes. Further ones are dropped, and the requester repeats them.
 const QUEUE_SHARE: u64 = 8;
+/// Most bytes of requests and answers that wait on a lane.
+const LANE_BYTES_MAX: usize = 2 << 20;
 /// Most records that wait to be sent, of all peers together. A peer asks again for further ones.
 const REQUESTED_MAX: usize = 16_384;
 /// A session sends no new requests while at least this many requests and answers wait.
@@ -44,9 +47,18 @@ impl Outgoing {
         Outgoing {
             room: config.base_room(),
             overhead: HEADER_BYTES + config.seal_bytes + DATAGRAM_OVERHEAD,
-            queue_bytes_max: usize::try_from(config.bytes_per_second_max / QUEUE_SHARE).unwrap_or(usize::MAX),
+            queue_bytes_max: usize::try_from(config.datagram_rate() / QUEUE_SHARE).unwrap_or(usize::MAX),
             ..Outgoing::default()
         }
+    }
+
+    /// The queue of a lane, which its stream empties.
+    pub fn of_lane() -> Outgoing {
+        Outgoing { room: FRAME_ROOM, queue_bytes_max: LANE_BYTES_MAX, ..Outgoing::default() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.parcels.is_empty() && self.order.is_empty()
     }
 
     /// Queues messages that must share a datagram. False if too much waits already.
@@ -96,7 +108,7 @@ impl Outgoing {
 
     /// When the next datagram may leave; [`Mono::FAR`] if none waits.
     pub fn deadline(&self) -> Mono {
-        if self.parcels.is_empty() && self.order.is_empty() { Mono::FAR } else { self.wake_at }
+        if self.is_empty() { Mono::FAR } else { self.wake_at }
     }
 
     /// Whether a datagram with this many bytes may leave now. If not, it is tried again when the budget allows it.
@@ -108,15 +120,11 @@ impl Outgoing {
         ok
     }
 
-    /// The next requests or answers, if they may leave now.
-    fn next_parcel(&mut self, now: Mono, budget: &mut Budget) -> Option<Parcel> {
-        let bytes = self.parcels.front()?.bytes;
-        if !self.may_send(now, budget, bytes) {
-            return None;
-        }
+    /// Removes the next requests or answers.
+    pub fn pop_parcel(&mut self) -> Option<Vec<Message>> {
         let parcel = self.parcels.pop_front()?;
         self.parcels_bytes -= parcel.bytes;
-        Some(parcel)
+        Some(parcel.messages)
     }
 }
 
@@ -126,7 +134,7 @@ impl Sync {
         self.handle_reply(now, from);
         self.reannounced.record_requested(from, ids);
         for &id in ids {
-            self.metrics.requests_dropped += u64::from(!self.outgoing.request(from, id));
+            self.metrics.requests_dropped += u64::from(!self.outgoing_to(from).request(from, id));
         }
     }
 
@@ -137,31 +145,37 @@ impl Sync {
         budget: &mut Budget,
         source: &mut RepairSource<'_>,
     ) -> Option<SyncAction> {
-        let (to, messages) = if self.outgoing.parcels.is_empty() {
-            self.next_records(now, budget, source)?
+        let (to, messages) = if let Some(&Parcel { to, bytes, .. }) = self.outgoing.parcels.front() {
+            self.outgoing.may_send(now.mono, budget, bytes).then_some(())?;
+            (to, self.outgoing.pop_parcel()?)
         } else {
-            let parcel = self.outgoing.next_parcel(now.mono, budget)?;
-            (parcel.to, parcel.messages)
+            let &(to, _) = self.outgoing.order.front()?;
+            let room = (source.room)(to).max(self.room);
+            self.outgoing.may_send(now.mono, budget, room + self.outgoing.overhead).then_some(())?;
+            (to, self.take_records(now, to, room, false, source))
         };
-        self.metrics.bytes_sent += messages.iter().map(message_bytes).sum::<usize>() as u64;
+        self.count_sent(&messages);
         Some(SyncAction::Send { to, messages })
     }
 
-    /// A datagram with the records for which the next peer has asked, as many as fit.
-    fn next_records(
+    pub(super) fn count_sent(&mut self, messages: &[Message]) {
+        self.metrics.bytes_sent += messages.iter().map(message_bytes).sum::<usize>() as u64;
+    }
+
+    /// The next records that `to` has asked for, on its lane or by datagram, as many as fit `room` bytes.
+    pub(super) fn take_records(
         &mut self,
         now: Now,
-        budget: &mut Budget,
+        to: MemberId,
+        room: usize,
+        is_lane: bool,
         source: &mut RepairSource<'_>,
-    ) -> Option<(MemberId, Vec<Message>)> {
-        let &(to, _) = self.outgoing.order.front()?;
-        let room = (source.room)(to).max(self.room);
-        if !self.outgoing.may_send(now.mono, budget, room + self.outgoing.overhead) {
-            return None;
-        }
+    ) -> Vec<Message> {
+        let lane = self.lanes.get_mut(&to).filter(|_| is_lane);
+        let outgoing = lane.map_or(&mut self.outgoing, |lane| &mut lane.outgoing);
         let (mut messages, mut large) = (Vec::new(), Vec::new());
         let (mut bytes, mut moved, mut gone) = (0, 0, 0);
-        while let Some(&(_, id)) = self.outgoing.order.front().filter(|(peer, _)| *peer == to) {
+        while let Some(&(_, id)) = outgoing.order.front().filter(|(peer, _)| *peer == to) {
             let mut answers = answers(id, source).into_iter();
             let Some(mut answer) = answers.next() else { break };
             let more: usize = answer.iter().map(message_bytes).sum();
@@ -171,13 +185,13 @@ impl Sync {
                 break;
             }
             bytes += more;
-            self.outgoing.order.pop_front();
-            self.outgoing.requested.remove(&(to, id));
+            outgoing.order.pop_front();
+            outgoing.requested.remove(&(to, id));
             for other in answers {
                 // Another record with the same id. The peer may have asked for either.
                 let fits = other.iter().map(message_bytes).sum::<usize>() <= self.room;
                 let other = if fits { other } else { vec![large_offer(vec![id])] };
-                self.metrics.requests_dropped += u64::from(!self.outgoing.push(to, other));
+                self.metrics.requests_dropped += u64::from(!outgoing.push(to, other));
             }
             if is_large {
                 large.push(id);
@@ -199,7 +213,7 @@ impl Sync {
             session.served += served;
         }
         self.check_finished(now);
-        Some((to, messages))
+        messages
     }
 }
 

@@ -19,7 +19,7 @@ const DIFF_ITEM: usize = 6;
 const IDS_HEAD: usize = 4;
 const ID: usize = 6;
 /// Buckets listed at a time: an answer may be full long before the end of a wide range.
-const SLICE_BUCKETS: usize = 1024;
+const SLICE_BUCKETS: usize = 128;
 
 pub(super) struct Head {
     pub seq: u32,
@@ -177,12 +177,13 @@ fn ack(level: u8, index: usize, bitmap: u16) -> DiffItem {
     DiffItem { level, index: index as u16, bitmap, children: Vec::new() }
 }
 
-/// Compares a LIST with the view. `admit` says which entries may be asked for in the answer itself and queues the rest.
+/// Compares a LIST with the view, as far as `answers_max` datagrams or frames go. `admit` says which entries may be asked for in the answer itself and queues the rest.
 pub(super) fn list(
     head: &Head,
     view: &dyn Replica,
     ranges: &[ListRange],
     room: usize,
+    answers_max: usize,
     admit: &mut dyn FnMut(&[RumorId]) -> Vec<RumorId>,
 ) -> Vec<Vec<Message>> {
     let mut parcels: Vec<Vec<Message>> = Vec::new();
@@ -207,7 +208,7 @@ pub(super) fn list(
                     parcel.acks.extend([ack(3, k, wants), ack(1, 0, from), ack(0, 0, bucket - 1)]);
                 }
                 parcels.push(std::mem::take(&mut parcel).messages(head, admit));
-                if parcels.len() == ANSWERS_MAX {
+                if parcels.len() == answers_max {
                     return parcels;
                 }
                 (from, wants) = (bucket, 0);
@@ -221,7 +222,7 @@ pub(super) fn list(
         }
         if parcel.bytes() + 3 * DIFF_ITEM + 4 * IDS_HEAD > room {
             parcels.push(std::mem::take(&mut parcel).messages(head, admit));
-            if parcels.len() == ANSWERS_MAX {
+            if parcels.len() == answers_max {
                 return parcels;
             }
         }

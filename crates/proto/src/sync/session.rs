@@ -4,15 +4,20 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use super::lanes::{FRAME_ROOM, Route};
 use super::schedule::Plan;
 use crate::merkle::{LEVEL_MAX, bucket_range, differing, list_level};
-use crate::record::RumorId;
+use crate::record::{RumorId, Tree};
 use crate::replica::Replica;
 use crate::time::Mono;
 use crate::wire::{DiffItem, ListRange, Message, WalkItem, message_bytes};
 
 /// Most requests under way.
 const WINDOW: usize = 32;
+/// Most requests under way on a lane. Each answer announces up to 4,000 records, and all must fit the fetch queue.
+const LANE_WINDOW: usize = 6;
+/// A session asks for a lane when this many nodes wait to be compared, or when the peer has promised to ask for this many records.
+const LARGE_FROM: usize = 1_024;
 /// Most requests sent at once, and the time between two after that, so that a peer answers them all.
 const BURST: u32 = 16;
 const BURST_INTERVAL: Duration = Duration::from_micros(500);
@@ -44,10 +49,12 @@ struct Request {
     deadline: Mono,
     tries: u32,
     rounds: u32,
+    is_on_lane: bool,
 }
 
 pub(super) struct Session {
     pub plan: Plan,
+    pub route: Route,
     /// Records to send to the peer although it has not asked for them, because the session is full.
     pub unasked: Vec<RumorId>,
     /// How many buckets may still be exchanged in a full session.
@@ -59,8 +66,8 @@ pub(super) struct Session {
     salt: u32,
     /// Number of the next request.
     pub seq: u32,
-    /// Most bytes of a message.
-    room: usize,
+    /// Most bytes of a message in a datagram.
+    datagram_room: usize,
     list_level: u8,
     walks: VecDeque<(u8, u16)>,
     lists: VecDeque<(u16, u16)>,
@@ -84,13 +91,14 @@ impl Session {
         };
         let mut session = Session {
             plan,
+            route: Route::Datagrams,
             unasked: Vec::new(),
             buckets_left: FULL_BUCKETS_MAX,
             moved: 0,
             whole: true,
             salt,
             seq,
-            room,
+            datagram_room: room,
             list_level,
             walks: VecDeque::new(),
             lists: VecDeque::new(),
@@ -102,6 +110,20 @@ impl Session {
         };
         session.expand_node(0, 0);
         session
+    }
+
+    /// Whether the session has found so many differences that a lane is worth its connection (`S9`).
+    pub fn is_large(&self) -> bool {
+        let open = self.walks.len() + self.lists.len() + self.promised.saturating_sub(self.served) as usize;
+        self.plan.tree == Tree::Entries && !self.plan.full && open >= LARGE_FROM
+    }
+
+    fn room(&self) -> usize {
+        if self.route == Route::Lane { FRAME_ROOM } else { self.datagram_room }
+    }
+
+    fn window(&self) -> usize {
+        if self.route == Route::Lane { LANE_WINDOW } else { WINDOW }
     }
 
     /// Whether every request is answered, so that all differences are found.
@@ -125,12 +147,10 @@ impl Session {
     /// Requests to send now.
     pub fn pump(&mut self, now: Mono, wait: Duration, view: &dyn Replica) -> Vec<Message> {
         let mut messages = Vec::new();
-        while self.requests.len() < WINDOW && self.next_request() <= now {
+        while self.requests.len() < self.window() && self.next_request() <= now {
             let Some((message, requested)) = self.next(view) else { break };
-            self.record_sent(
-                now,
-                Request { requested, since: now, deadline: now + wait, tries: 0, rounds: 0 },
-            );
+            let (deadline, is_on_lane) = (now + wait, self.route == Route::Lane);
+            self.record_sent(now, Request { requested, since: now, deadline, tries: 0, rounds: 0, is_on_lane });
             messages.push(message);
         }
         messages
@@ -151,7 +171,7 @@ impl Session {
     fn next(&mut self, view: &dyn Replica) -> Option<(Message, RequestKind)> {
         let mut items = Vec::new();
         let mut positions = Vec::new();
-        while WALK_HEAD + (items.len() + 1) * WALK_ITEM <= self.room {
+        while WALK_HEAD + (items.len() + 1) * WALK_ITEM <= self.room() {
             let Some((level, index)) = self.walks.pop_front() else { break };
             if let Some(children) = view.digests(self.salt, level, index) {
                 items.push(WalkItem { level, index, children });
@@ -192,7 +212,7 @@ impl Session {
     fn ranges(&mut self, view: &dyn Replica) -> Vec<ListRange> {
         let mut ranges = Vec::new();
         if self.plan.full {
-            while LIST_HEAD + (ranges.len() + 1) * RANGE_HEAD <= self.room {
+            while LIST_HEAD + (ranges.len() + 1) * RANGE_HEAD <= self.room() {
                 let Some((first, last)) = self.next_to_exchange() else { break };
                 let mut mine = view.list(first, last);
                 mine.dedup();
@@ -207,7 +227,7 @@ impl Session {
             let (head, each) = if first == last { (RANGE_HEAD, 6) } else { (RANGE_HEAD + 1, 7) };
             // A step between buckets takes more than one byte where they are sparse.
             let long = if first == last { 0 } else { (usize::from(last - first) / 128).min(tags.len()) + 4 };
-            let fit = self.room.saturating_sub(bytes + head + long) / each;
+            let fit = self.room().saturating_sub(bytes + head + long) / each;
             if tags.len() <= fit {
                 bytes += head + long + each * tags.len();
                 ranges.push(ListRange { first, last, tags });
@@ -282,6 +302,9 @@ impl Session {
                         1 => first = Some(item.bitmap),
                         _ => settle(k, first.take().unwrap_or(u16::MAX), item.bitmap),
                     }
+                }
+                if request.is_on_lane {
+                    left.drain(..).flatten().rev().for_each(|range| self.lists.push_front(range));
                 }
                 left.iter().all(Vec::is_empty)
             }
@@ -359,7 +382,7 @@ impl Session {
                     self.list(ranges.collect())
                 }
             };
-            if message_bytes(&message) > self.room {
+            if message_bytes(&message) > self.room() {
                 // The ranges were cut in pieces, or hold more records by now, so they go into new requests.
                 if let RequestKind::List(left) = request.requested {
                     self.lists.extend(left.into_iter().flatten());
@@ -376,7 +399,8 @@ impl Session {
     /// made.
     pub fn deadline(&self, crowded: bool) -> Mono {
         let requests = self.requests.values().map(|r| r.deadline);
-        let held_back = self.requests.len() < WINDOW && !(self.walks.is_empty() && self.lists.is_empty());
+        let held_back =
+            self.requests.len() < self.window() && !(self.walks.is_empty() && self.lists.is_empty());
         let held_back = held_back && !crowded;
         requests.chain(held_back.then(|| self.next_request())).min().unwrap_or(Mono::FAR)
     }

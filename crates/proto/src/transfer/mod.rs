@@ -1,4 +1,5 @@
-//! Streams between members: large records (`R6`), complete lists for newcomers, and messages that are too long for a datagram.
+//! Streams between members: large records (`R6`), complete lists for newcomers, messages that are too long for a datagram, and the
+//! frames of bulk transfers.
 //!
 //! - `mod.rs` decides which streams are open
 //! - `wants.rs` decides who is asked for large records
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use crate::bucket::Bucket;
 use crate::budget::BACKLOG_DELAY_MAX;
+use crate::bulk::StreamState;
 use crate::config::Config;
 use crate::member::MemberId;
 use crate::metrics::TransferMetrics;
@@ -54,6 +56,8 @@ pub enum TransferAction {
     Open { stream: StreamId, to: SocketAddr },
     /// Send this message as one frame.
     SendFrame { stream: StreamId, message: Message },
+    /// Send these messages of a bulk transfer as one frame.
+    SendBulk { stream: StreamId, messages: Vec<Message> },
     /// Close a stream.
     Close { stream: StreamId },
     /// Announce a large record that has begun to arrive, because this member can already pass it on (`R6`).
@@ -139,7 +143,7 @@ impl Transfer {
             next_stream: 2,
             wake_at: Mono::FAR,
             pull_rate: pull_rate(now.mono),
-            large_rate: LargeRate::new(config.bytes_per_second_max, now.mono),
+            large_rate: LargeRate::new(config.datagram_rate(), now.mono),
             value_bytes_max: config.limits.value_bytes_max,
             parts_bytes_max: config.frame_bytes_max(),
             ..Transfer::default()
@@ -206,8 +210,40 @@ impl Transfer {
         }
     }
 
+    /// Whether [`Transfer::poll_action`] has something to look at.
+    pub fn has_work(&self) -> bool {
+        !self.actions.is_empty() || !self.ready.is_empty()
+    }
+
+    /// Whether a stream can take a frame of a bulk transfer.
+    pub fn bulk_state(&self, stream: StreamId) -> StreamState {
+        match self.streams.get(&stream) {
+            None => StreamState::Closed,
+            Some(s) if !s.open => StreamState::Connecting,
+            Some(s) if s.bulk.is_some() => StreamState::Busy,
+            Some(_) => StreamState::Ready,
+        }
+    }
+
+    /// Queues a frame of a bulk transfer on a stream that is [`StreamState::Ready`].
+    pub fn send_bulk(&mut self, now: Mono, stream: StreamId, messages: Vec<Message>) {
+        if let Some(s) = self.streams.get_mut(&stream) {
+            s.restart_idle_time(now);
+            s.bulk = Some(messages);
+            self.ready.insert(stream);
+        }
+    }
+
+    /// Sends a short answer that the budget does not hold back. Closes the stream if its peer does not read the answers.
+    pub fn reply(&mut self, now: Now, stream: StreamId, message: Message, roster: &Roster) {
+        if self.streams.get(&stream).is_some_and(|s| s.queue.len() >= 2 * QUEUE_MAX) {
+            return self.refuse(now, stream, roster);
+        }
+        self.queue(now.mono, stream, QueuedItem::Control(message));
+    }
+
     /// The stream that this member has opened to an address, opened now if need be. None if there are too many, and none is idle.
-    fn stream_to(&mut self, now: Mono, address: SocketAddr) -> Option<StreamId> {
+    pub fn stream_to(&mut self, now: Mono, address: SocketAddr) -> Option<StreamId> {
         if let Some(&stream) = self.by_address.get(&address) {
             return Some(stream);
         }

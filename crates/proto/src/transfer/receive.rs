@@ -26,7 +26,7 @@ pub enum Delivered {
     },
     /// Give this page, which was asked for, to `join` and merge its records.
     Page(Page),
-    /// Handle this message as if it came in a datagram (DIRECT, ANSWER, DONE, HISTORY, LOCKS, CLAIMS).
+    /// Handle this message as if it came in a datagram (DIRECT, ANSWER, DONE, HISTORY, LOCKS, CLAIMS), or as part of a bulk transfer.
     Message(Message),
 }
 
@@ -119,6 +119,9 @@ impl Transfer {
             | Message::Done { .. }
             | Message::History { .. }
             | Message::Locks(_)
+            | Message::Batch { .. }
+            | Message::BatchAck { .. }
+            | Message::Repair
             | Message::Claims(_) => return Delivered::Message(message),
             _ => self.metrics.dropped += 1,
         }

@@ -1,5 +1,5 @@
 //! Decides what is sent next on streams, one frame at a time. Large records and messages leave in pieces as the budget allows, those with
-//! the fewest bytes left first. Pages for newcomers have a rate of their own.
+//! the fewest bytes left first. Pages for newcomers have a rate of their own. Both also use the budget for bulk transfers, if there is one.
 
 use std::time::Duration;
 
@@ -92,6 +92,10 @@ impl LargeRate {
         self.share.fill(now);
         let kept = (budget.burst_bytes() * SHARE_LEFT_TO_OTHERS) as usize;
         let cost = on_the_wire(bytes);
+        if budget.bulk_wait(now) == Some(Duration::ZERO) {
+            budget.spend_bulk(now, cost);
+            return Ok(());
+        }
         if budget.available(now, class) >= cost + kept {
             budget.spend(now, class, cost);
             // Pieces that free bandwidth carries also use up the share.
@@ -106,7 +110,8 @@ impl LargeRate {
         let lack = (bytes as f64 - self.share.left).max(0.0);
         let own = Duration::from_secs_f64(lack / (self.bytes_per_second * LARGE_SHARE));
         let free = budget.available_at(now, class, cost + kept).since(now);
-        Err(own.min(free).clamp(TOKEN_WAIT_MIN, TOKEN_WAIT_MAX))
+        let bulk = budget.bulk_wait(now).unwrap_or(TOKEN_WAIT_MAX);
+        Err(own.min(free).min(bulk).clamp(TOKEN_WAIT_MIN, TOKEN_WAIT_MAX))
     }
 }
 
@@ -118,6 +123,7 @@ fn on_the_wire(bytes: usize) -> usize {
 /// What a stream does next.
 enum NextStep {
     Frame(Message),
+    Bulk(Vec<Message>),
     Wait(Duration),
     Nothing,
 }
@@ -164,6 +170,11 @@ impl Transfer {
                 s.active_at = now.mono;
                 Some(TransferAction::SendFrame { stream, message })
             }
+            NextStep::Bulk(messages) => {
+                s.in_flight = true;
+                s.active_at = now.mono;
+                Some(TransferAction::SendBulk { stream, messages })
+            }
             NextStep::Wait(wait) => {
                 let at = now.mono + wait;
                 self.wake_at = if self.blocked.is_empty() { at } else { self.wake_at.min(at) };
@@ -186,6 +197,45 @@ impl Transfer {
         {
             return control(now.mono, budget, message);
         }
+        let mut wait: Option<Duration> = None;
+        for is_bulk in [!s.was_bulk, s.was_bulk] {
+            let step = if is_bulk {
+                self.next_bulk(now.mono, s, budget)
+            } else {
+                self.next_record_or_page(now, s, budget, source)
+            };
+            match step {
+                NextStep::Nothing => {}
+                NextStep::Wait(this) => wait = Some(wait.map_or(this, |other| other.min(this))),
+                frame => {
+                    s.was_bulk = is_bulk;
+                    return frame;
+                }
+            }
+        }
+        wait.map_or(NextStep::Nothing, NextStep::Wait)
+    }
+
+    fn next_bulk(&mut self, now: Mono, s: &mut Stream, budget: &mut Budget) -> NextStep {
+        if let Some(wait) = s.bulk.as_ref().and_then(|_| budget.bulk_wait(now)).filter(|wait| !wait.is_zero())
+        {
+            return NextStep::Wait(wait.max(TOKEN_WAIT_MIN));
+        }
+        let Some(messages) = s.bulk.take() else { return NextStep::Nothing };
+        // A message has two more bytes in a frame than in a datagram.
+        budget.spend_bulk(now, on_the_wire(messages.iter().map(|m| message_bytes(m) + 2).sum()));
+        self.turns += 1;
+        s.turn = self.turns;
+        NextStep::Bulk(messages)
+    }
+
+    fn next_record_or_page(
+        &mut self,
+        now: Now,
+        s: &mut Stream,
+        budget: &mut Budget,
+        source: &mut dyn StreamSource,
+    ) -> NextStep {
         let mut wait = None;
         if s.sending.is_none()
             && let Some(refused) = self.begin_next(now, s, source)
@@ -194,18 +244,25 @@ impl Transfer {
         }
         if s.sending.is_some() {
             match self.send_piece(now, s, budget) {
-                NextStep::Frame(message) => return NextStep::Frame(message),
                 NextStep::Wait(tokens) => wait = Some(tokens),
                 NextStep::Nothing => {}
+                frame => return frame,
             }
         }
         let Some((tree, from)) = s.pull_served else { return wait.map_or(NextStep::Nothing, NextStep::Wait) };
         let left = self.pull_rate.fill(now.mono);
-        if left <= 0.0 {
+        if left <= 0.0 && budget.bulk_wait(now.mono) != Some(Duration::ZERO) {
             let pull_wait = Duration::from_secs_f64(-left / PULL_BYTES_PER_SECOND) + TOKEN_WAIT_MIN;
             return NextStep::Wait(wait.map_or(pull_wait, |w| w.min(pull_wait)));
         }
-        NextStep::Frame(self.page(s, tree, from, source))
+        let page = self.page(s, tree, from, source);
+        let bytes = message_bytes(&page);
+        if left > 0.0 {
+            self.pull_rate.left -= bytes as f64;
+        } else {
+            budget.spend_bulk(now.mono, on_the_wire(bytes));
+        }
+        NextStep::Frame(page)
     }
 
     /// Begins with the next record or message that waits on this stream. Returns BUSY if this member does not have the record, or if it is
@@ -345,9 +402,7 @@ impl Transfer {
     fn page(&mut self, s: &mut Stream, tree: Tree, from: u64, source: &mut dyn StreamSource) -> Message {
         let page: Page = source.page(tree, from, self.page_bytes_max);
         s.pull_served = (!page.last && page.next > from).then_some((tree, page.next));
-        let message = Message::Page(page);
-        self.pull_rate.left -= message_bytes(&message) as f64;
         self.metrics.pages_sent += 1;
-        message
+        Message::Page(page)
     }
 }

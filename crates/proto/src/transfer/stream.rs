@@ -69,6 +69,10 @@ pub(super) struct Stream {
     pub(super) sending_record: bool,
     pub(super) queue: VecDeque<QueuedItem>,
     pub(super) sending: Option<Sending>,
+    /// The next frame of a bulk transfer.
+    pub(super) bulk: Option<Vec<Message>>,
+    /// Whether the last frame was one of a bulk transfer. Those take turns with records and pages.
+    pub(super) was_bulk: bool,
     /// Pieces received of a message that is not complete yet.
     pub(super) parts: Vec<u8>,
     /// The record to which the pieces belong, known if only one record was asked for when the first piece came.
@@ -110,6 +114,8 @@ impl Stream {
             sending_record: false,
             queue: VecDeque::new(),
             sending: None,
+            bulk: None,
+            was_bulk: false,
             parts: Vec::new(),
             arriving_record: None,
             taken: None,
@@ -156,6 +162,7 @@ impl Stream {
         !self.in_flight
             && self.queue.is_empty()
             && self.sending.is_none()
+            && self.bulk.is_none()
             && self.pull_served.is_none()
             && self.requested.is_empty()
     }

@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use hearsay_base::codec::{Flagged, Last, Payload, Rest, TOPIC_BYTES_MAX, U8, Varint};
+use hearsay_base::codec::{Flagged, Last, Maybe, Payload, Rest, TOPIC_BYTES_MAX, U8, Varint};
 use hearsay_base::messages;
 use hearsay_locks::LockMessage;
 
+use super::batch::BATCH_BYTES_MAX;
 use super::forms::{Padded, Zeros, name_is_valid};
 use crate::entry::{Entry, Version};
 use crate::member::{Claim, Member, MemberId};
@@ -468,6 +469,20 @@ messages! {
             /// The sender's version of the key; absent if it has none.
             held: Option<Version> as Last<16>,
         },
+        /// Sends many entries over a stream (`T15`); answered by BATCH_ACK.
+        53 "batch" Batch {
+            /// The members to which the receiver is to forward the batch.
+            span: Option<Span> as Maybe,
+            /// Encoded entries, one after the other.
+            entries: Arc<[u8]> as Rest<BATCH_BYTES_MAX>,
+        },
+        /// Acknowledges the oldest unacknowledged BATCH of its stream.
+        54 "batch_ack" BatchAck {
+            /// Whether the sender has the entries but does not forward them, because it is joining.
+            refused: bool,
+        },
+        /// Begins a frame whose other messages belong to an anti-entropy session (`S9`).
+        55 "repair" Repair,
     }
 }
 

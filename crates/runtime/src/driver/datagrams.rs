@@ -6,6 +6,8 @@ use std::mem::take;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use hearsay_proto::gossip::Gossip;
+
 use super::Driver;
 use crate::faults::{Fate, Way};
 use crate::messages::Messages;
@@ -14,6 +16,8 @@ use crate::socket::{DATAGRAM_MAX, Udp};
 
 /// Received datagrams are handed to the state machine as soon as they have this many bytes together.
 const ARRIVED_BYTES: usize = 8 * 1024;
+/// A driver that has not emptied its socket within this time is behind, and drops entries until it has (`D17`).
+const BEHIND_AFTER: Duration = Duration::from_millis(250);
 /// Most datagrams to send that wait until the kernel takes them.
 const QUEUE_MAX: usize = 1_024;
 /// Most datagrams delayed by injected faults.
@@ -82,7 +86,9 @@ impl Driver {
         if buf.is_empty() {
             buf = vec![0; DATAGRAM_MAX];
         }
-        let mut left = if self.backoff.until(Instant::now()).is_some() { 0 } else { most };
+        let now = Instant::now();
+        self.reading_since.get_or_insert(now);
+        let mut left = if self.backoff.until(now).is_some() { 0 } else { most };
         let mut is_empty = left == 0;
         while left > 0 && !is_empty {
             let received = next(&self.udp, &mut buf);
@@ -94,6 +100,9 @@ impl Driver {
         }
         self.buffers.datagram = buf;
         self.hand_in();
+        if is_empty {
+            self.reading_since = None;
+        }
         is_empty
     }
 
@@ -104,9 +113,11 @@ impl Driver {
         }
         let (mut arrived, mut bytes) =
             (take(&mut self.buffers.arrived), take(&mut self.buffers.arrived_bytes));
+        let is_behind = self.reading_since.is_some_and(|since| since.elapsed() >= BEHIND_AFTER);
+        let handle = if is_behind { Gossip::handle_late_datagram } else { Gossip::handle_datagram };
         self.turn(|gossip, now| {
             for (from, plain) in arrived.drain(..) {
-                gossip.handle_datagram(now, from, bytes.get(plain).unwrap_or_default());
+                handle(gossip, now, from, bytes.get(plain).unwrap_or_default());
             }
         });
         arrived.clear();

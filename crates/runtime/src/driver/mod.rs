@@ -97,6 +97,8 @@ pub(crate) struct Driver {
     second: Instant,
     /// When the socket is read next; none while the member is not busy.
     poll_at: Option<Instant>,
+    /// Since when the driver has been reading its socket without emptying it.
+    reading_since: Option<Instant>,
     /// Records that pass through the member in a second.
     records_per_second: f64,
     /// Sealed datagrams that the kernel has not taken yet.
@@ -191,6 +193,7 @@ impl Driver {
             alarm: Alarm::default(),
             second: Instant::now(),
             poll_at: None,
+            reading_since: None,
             records_per_second: 0.0,
             send_queue: VecDeque::new(),
             delayed: BinaryHeap::new(),
@@ -232,9 +235,7 @@ impl Driver {
 
     /// Does all that there is to do until the next wait.
     fn work(&mut self, woken: Woken) {
-        if woken.stream.is_some() {
-            self.stream_events(woken.stream);
-        }
+        let has_read_much = woken.stream.is_some() && self.stream_events(woken.stream);
         if woken.is_called {
             let messages = Arc::clone(&self.messages);
             self.turn(|gossip, now| {
@@ -245,7 +246,8 @@ impl Driver {
                 self.transmit(to, &plain);
             }
         }
-        let next = if self.poll_at.is_some() { Udp::receive_direct } else { Udp::receive };
+        // While frames keep this task busy, tokio does not learn that datagrams have arrived.
+        let next = if self.poll_at.is_some() || has_read_much { Udp::receive_direct } else { Udp::receive };
         let mut is_empty = self.receive(DATAGRAMS_PER_TURN, next);
         self.flush_queue();
         self.release_delayed();

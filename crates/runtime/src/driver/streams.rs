@@ -11,6 +11,8 @@ use crate::stream::{EVENTS_MAX, FRAMES_MAX, StreamEvent};
 
 /// Most streams that this member opens at a time.
 const OPENED_MAX: usize = 256;
+/// Bytes of frames after which datagrams and timers get a turn, so that heartbeats do not wait behind a bulk transfer (`D17`).
+const FRAME_BYTES_PER_TURN: usize = 16 * 1024;
 
 impl Driver {
     pub(super) fn open(&mut self, stream: StreamId, to: SocketAddr) {
@@ -36,13 +38,20 @@ impl Driver {
         }
     }
 
-    /// Handles this event and those that wait behind it.
-    pub(super) fn stream_events(&mut self, first: Option<Box<StreamEvent>>) {
-        let mut first = first;
+    /// Handles this event and those that wait behind it. Returns true if it stopped after [`FRAME_BYTES_PER_TURN`].
+    pub(super) fn stream_events(&mut self, first: Option<Box<StreamEvent>>) -> bool {
+        let (mut first, mut bytes) = (first, 0);
         for _ in 0..=EVENTS_MAX {
-            let Some(event) = first.take().or_else(|| self.stream_events.try_recv().ok()) else { return };
+            let Some(event) = first.take().or_else(|| self.stream_events.try_recv().ok()) else { break };
+            if let StreamEvent::Frame(_, plain) = &*event {
+                bytes += plain.len();
+            }
             self.stream_event(*event);
+            if bytes >= FRAME_BYTES_PER_TURN {
+                return true;
+            }
         }
+        false
     }
 
     fn stream_event(&mut self, event: StreamEvent) {

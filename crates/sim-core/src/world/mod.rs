@@ -183,7 +183,7 @@ impl World {
             now: Mono(0),
             network: Network::lan(hosts),
             hosts: (0..hosts).map(|_| Host::down(offsets.below(101) as i64 - 50)).collect(),
-            checker: Checker::new(hosts, config.bytes_per_second_max),
+            checker: Checker::new(hosts, config.datagram_rate()),
             member_events: Vec::new(),
             notes_members: true,
             message_events: Vec::new(),

@@ -53,7 +53,9 @@ impl World {
             return;
         }
         let reachable = |&t: &usize| self.network.connected(from, t) && self.network.connected(t, from);
-        let Some(target) = self.host_at(to).filter(reachable) else {
+        let has_streams =
+            |t: &usize| [from, *t].iter().all(|host| !self.network.without_streams.contains(host));
+        let Some(target) = self.host_at(to).filter(reachable).filter(has_streams) else {
             self.queue.push(self.now + BROKEN_AFTER, SimEvent::OpenFailed { host: from, stream, runs });
             return;
         };
@@ -77,8 +79,9 @@ impl World {
     }
 
     pub(super) fn send_frame(&mut self, host: usize, stream: StreamId, plain: &[u8]) {
-        // Pages, by which newcomers copy the state, have their own limit. Everything else counts towards the bandwidth limit.
-        self.count_frame(host, plain.len(), plain.get(HEADER_BYTES) == Some(&PAGE));
+        // Pages, by which newcomers copy the state, have their own limit. So have all frames if there are bulk transfers.
+        let has_own_rate = plain.get(HEADER_BYTES) == Some(&PAGE) || self.config.bulk_rate().is_some();
+        self.count_frame(host, plain.len(), has_own_rate);
         let Some(&(conn, forward)) = self.by_stream.get(&(host, stream)) else { return };
         let peer = self.conns[conn].ends[usize::from(forward)].host;
         let delay = self.frame_delay(host, peer, plain.len());

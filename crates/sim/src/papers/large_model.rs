@@ -137,7 +137,7 @@ pub fn spread(config: &Config, roster: &Roster, loss: f64, seed: u64) -> Spread 
     };
     let site = || Site {
         parts: None,
-        budget: Budget::new(config.bytes_per_second_max, Mono(0)),
+        budget: Budget::new(config.datagram_rate(), Mono(0)),
         has_update: false,
         timer: Mono::FAR,
     };

@@ -154,7 +154,7 @@ impl Updates {
             .shown("datagrams", datagrams)
             .shown("kB/s", rates.iter().sum::<f64>() / living as f64 / 1e3)
             .shown("of the busiest member", rates.iter().copied().fold(0.0, f64::max) / 1e3)
-            .shown("busiest second / B", busiest / world.config.bytes_per_second_max as f64)
+            .shown("busiest second / B", busiest / world.config.datagram_rate() as f64)
             .shown("p99 ms of changed tags", reached(&tags, 1.0).p99)
             .shown("changed tags lost", (self.tags - tags.len()) as f64)
             .failures(std::mem::take(&mut world.checker.failures))

@@ -2,6 +2,7 @@
 //! `memory.rs` has its own, because it counts all allocations of its process.
 
 mod budget;
+mod bulk;
 mod ephemeral;
 mod identity;
 mod killed;

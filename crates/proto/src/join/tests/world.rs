@@ -164,7 +164,7 @@ impl World {
             roster,
             join,
             transfer: Transfer::new(&self.config, self.now),
-            budget: Budget::new(self.config.bytes_per_second_max, self.now.mono),
+            budget: Budget::new(self.config.datagram_rate(), self.now.mono),
             rng,
             entries: BTreeMap::new(),
             log: Vec::new(),

@@ -111,7 +111,7 @@ fn kind(message: &Message) -> &'static str {
 impl Net {
     fn new(count: usize, loss: f64, seed: u64) -> Net {
         let mut config = Config::lan();
-        config.bytes_per_second_max = 100_000_000;
+        config.datagram_bytes_per_second_max = 100_000_000;
         Net::with(config, count, loss, seed)
     }
 
@@ -141,7 +141,7 @@ impl Net {
                     roster,
                     index: MemberIndex::default(),
                     sync,
-                    budget: Budget::new(config.bytes_per_second_max, Mono(0)),
+                    budget: Budget::new(config.datagram_rate(), Mono(0)),
                     ended: Vec::new(),
                     beats: Vec::new(),
                 }

@@ -30,6 +30,7 @@ fn name(kind: &str) -> String {
 fn fields(row: &Row) -> String {
     let constants = [
         ("{ HELLO_BYTES - 12 }", HELLO_BYTES - 12),
+        ("BATCH_BYTES_MAX", BATCH_BYTES_MAX),
         ("CLAIMS_MAX", CLAIMS_MAX),
         ("PEERS_MAX", PEERS_MAX),
         ("LEAVING_MAX", LEAVING_MAX),

@@ -149,6 +149,9 @@ fn messages() -> Vec<Message> {
             highest: Version { stamp: Stamp(9 << 16), writer: id },
             held: Some(Version { stamp: Stamp(8 << 16), writer: id }),
         },
+        Message::Batch { span: Some(Span { first: 1, last: 2 }), entries: Arc::default() },
+        Message::BatchAck { refused: true },
+        Message::Repair,
     ];
     messages.extend(
         lock_bodies()

@@ -1,0 +1,113 @@
+//! Connects bulk transfers with the streams: batches of the relay tree (`T15`) and lanes of anti-entropy (`S9`).
+
+use std::sync::Arc;
+
+use super::Gossip;
+use super::records::{Source, find_for_repair};
+use crate::bulk::{BulkStreams, StreamState};
+use crate::config::Config;
+use crate::member::{MemberId, REPAIRS_BY_STREAM, TAKES_BATCHES};
+use crate::output::StreamId;
+use crate::record::Record;
+use crate::roster::Roster;
+use crate::sync::RepairSource;
+use crate::time::{Mono, Now};
+use crate::transfer::Transfer;
+use crate::wire::{Message, Span, decode_batch};
+
+struct Streams<'a> {
+    now: Mono,
+    transfer: &'a mut Transfer,
+    roster: &'a Roster,
+}
+
+impl BulkStreams for Streams<'_> {
+    fn open(&mut self, to: MemberId, capability: u64) -> Option<StreamId> {
+        let capable = |id| self.roster.profile(id).filter(|profile| profile.revision & capability != 0);
+        capable(self.roster.my_id())?;
+        self.transfer.stream_to(self.now, capable(to)?.address)
+    }
+
+    fn state(&self, stream: StreamId) -> StreamState {
+        self.transfer.bulk_state(stream)
+    }
+
+    fn send(&mut self, stream: StreamId, messages: Vec<Message>) {
+        self.transfer.send_bulk(self.now, stream, messages);
+    }
+}
+
+/// The bits of a revision that say which bulk transfers a member with this configuration takes part in.
+pub(super) fn capabilities(config: &Config) -> u64 {
+    match config.bulk_rate() {
+        None => 0,
+        Some(_) if config.gossip.has_tree() => REPAIRS_BY_STREAM | TAKES_BATCHES,
+        Some(_) => REPAIRS_BY_STREAM,
+    }
+}
+
+/// Whether a message may follow REPAIR in a frame.
+pub(super) fn is_of_session(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Walk { .. }
+            | Message::Diff { .. }
+            | Message::List { .. }
+            | Message::IHave { repair: true, .. }
+            | Message::Want { repair: true, .. }
+            | Message::Record { .. }
+            | Message::Busy { .. }
+            | Message::Claims(_)
+    )
+}
+
+impl Gossip {
+    /// Gives the streams their next frames of batches and repairs. Returns whether a component may have new actions.
+    pub(super) fn send_bulk(&mut self, now: Now) -> bool {
+        let own_records_from = self.own_records_from();
+        let Gossip { relay, sync, transfer, roster, store, index, .. } = self;
+        let mut streams = Streams { now: now.mono, transfer, roster };
+        relay.send_batches(now.mono, roster, own_records_from, &mut streams);
+        let mut find = |id| find_for_repair(store, roster, index, id);
+        sync.send_frames(now, &mut streams, &mut RepairSource { find: &mut find, room: &mut |_| 0 })
+            || self.transfer.has_work()
+    }
+
+    /// BATCH: merges its entries, forwards it, and acknowledges it.
+    pub(super) fn handle_batch(
+        &mut self,
+        now: Now,
+        stream: StreamId,
+        from: MemberId,
+        span: Option<Span>,
+        encoded: Arc<[u8]>,
+    ) {
+        let Ok(entries) = decode_batch(&encoded) else {
+            self.traffic.dropped_malformed += 1;
+            return self.transfer.refuse(now, stream, &self.roster);
+        };
+        let refused = self.join.is_joining();
+        if let Some(span) = span.filter(|_| !refused) {
+            self.relay.forward_batch(now.mono, encoded, entries.len(), span);
+        }
+        for entry in entries {
+            self.handle_record(now, from, &Record::Entry(entry), Source::Quiet);
+        }
+        self.transfer.reply(now, stream, Message::BatchAck { refused }, &self.roster);
+    }
+}
+
+/// Removes the messages that replicate entries from a datagram. Their senders repeat them, or anti-entropy finds the entries later.
+/// Returns whether there were any.
+pub(super) fn shed_entries(messages: &mut Vec<Message>) -> bool {
+    use crate::record::Tree::Entries;
+    let has_entry = messages.iter().any(|m| matches!(m, Message::Record { record: Record::Entry(_), .. }));
+    let before = messages.len();
+    messages.retain(|message| match message {
+        // A RELAY describes all records of its datagram, so none of them can stay without the others.
+        Message::Relay { .. } | Message::Record { .. } | Message::IHave { .. } if has_entry => false,
+        Message::Walk { tree: Entries, .. } | Message::List { tree: Entries, .. } => false,
+        _ => true,
+    });
+    messages.len() < before
+}

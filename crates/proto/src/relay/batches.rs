@@ -1,0 +1,351 @@
+//! Batches (`T15`-`T18`): a member that writes a lot sends its entries in batches over streams, along a binary tree.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::links::{Batch, BatchCopy, Delivery, Health, Link};
+use super::pace::Rate;
+use super::records::RelayRecord;
+use super::{Relay, tree};
+use crate::bulk::BulkStreams;
+use crate::member::{MemberId, TAKES_BATCHES};
+use crate::output::StreamId;
+use crate::record::Record;
+use crate::roster::{Roster, place_of};
+use crate::time::Mono;
+use crate::wire::{BATCH_BYTES_MAX, Span, append_to_batch, decode_batch, record_message_bytes};
+
+/// Bytes of own entries a second from which a member makes batches. A burst of one full batch reaches it too.
+const BUSY_BYTES_PER_SECOND: f64 = 240_000.0;
+/// Least time between two batches that are not full.
+const INTERVAL: Duration = Duration::from_millis(10);
+/// Most bytes of batches that are kept for all members together. When full, the oldest batch is left to anti-entropy.
+pub(super) const KEPT_BYTES_MAX: usize = 64 << 20;
+/// Bytes that a batch counts beside its entries, so that the number of small batches is limited too.
+const BATCH_OVERHEAD: usize = 512;
+/// A batch that has waited this long is left to anti-entropy, which is repairing its entries by then.
+const KEPT_FOR: Duration = Duration::from_secs(10);
+/// Most links. Further members get entries by datagram.
+pub(super) const LINKS_MAX: usize = 128;
+/// How many members at the start of a span are tried to find one that can forward a batch.
+const CANDIDATES: usize = 3;
+/// A batch is split into datagrams only while fewer copies of records than this are queued.
+const DATAGRAM_COPIES_MAX: usize = 2_048;
+
+/// The batches that this member has made or forwards.
+#[derive(Default)]
+pub(super) struct Batches {
+    /// Bytes of own entries that have left the queue, in batches or datagrams.
+    pub written: Rate,
+    /// When the next batch that is not full may be made.
+    next_at: Mono,
+    /// Whether all living members take batches, and the [`Roster::changes`] at which that was checked.
+    supported: Option<(u64, bool)>,
+    last_number: u64,
+    /// All batches, oldest first. One that nothing else refers to is done.
+    kept: VecDeque<Arc<Batch>>,
+    pub kept_bytes: usize,
+    /// Own batches of which no copy has left, by number, and since when.
+    unsent: BTreeMap<u64, Mono>,
+    to_route: VecDeque<Delivery>,
+    /// Deliveries for members that no stream reaches.
+    by_datagram: VecDeque<Delivery>,
+    pub links: BTreeMap<MemberId, Link>,
+}
+
+impl Batches {
+    pub fn is_empty(&self) -> bool {
+        self.kept.is_empty()
+    }
+
+    /// When the oldest own entry of which no copy has left was written.
+    pub fn oldest_unsent(&self) -> Option<Mono> {
+        self.unsent.values().next().copied()
+    }
+
+    fn keep(&mut self, entries: Arc<[u8]>, count: usize, since: Mono, span: Span) {
+        self.last_number += 1;
+        self.kept_bytes += entries.len() + BATCH_OVERHEAD;
+        let batch = Arc::new(Batch { number: self.last_number, entries, count, since });
+        self.kept.push_back(batch.clone());
+        self.to_route.push_back(Delivery { batch, span, may_bypass: true });
+    }
+
+    fn health(&self, roster: &Roster, id: MemberId) -> Health {
+        let takes_batches = roster.profile(id).is_some_and(|profile| profile.revision & TAKES_BATCHES != 0);
+        match self.links.get(&id).map(|link| link.health) {
+            _ if !takes_batches => Health::Blocked,
+            None if self.links.len() >= LINKS_MAX => Health::Blocked,
+            None | Some(Health::Good) if roster.is_alive(id) => Health::Good,
+            Some(Health::Blocked) => Health::Blocked,
+            _ => Health::Lagging,
+        }
+    }
+
+    /// Whether this member can spread batches: all members take them, and a stream reaches one of the next members on the ring.
+    fn are_possible(&mut self, now: Mono, roster: &Roster) -> bool {
+        if self.supported.is_none_or(|(changes, _)| changes != roster.changes()) {
+            let all = roster.living_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
+            self.supported = Some((roster.changes(), all));
+        }
+        let others = others_in(roster, tree::ring_after(place_of(roster.my_id())));
+        let mut is_reached = others.is_empty();
+        for id in others.take(CANDIDATES).filter_map(|index| roster.living_at(index)) {
+            self.probe(now, id);
+            is_reached |= self.health(roster, id) != Health::Blocked;
+        }
+        is_reached && self.supported.is_some_and(|(_, all)| all)
+    }
+
+    /// Whether this member writes enough for batches, with `queued` more bytes, and can spread them.
+    fn are_wanted(&mut self, now: Mono, queued: usize, roster: &Roster) -> bool {
+        self.written.per_second_with(now, queued) >= BUSY_BYTES_PER_SECOND && self.are_possible(now, roster)
+    }
+
+    fn probe(&mut self, now: Mono, id: MemberId) {
+        if let Some(link) = self.links.get_mut(&id) {
+            link.probe(now);
+        }
+    }
+
+    /// `T16`: splits the span into halves, and queues the batch for the first member of each.
+    fn route(&mut self, now: Mono, roster: &Roster, delivery: &Delivery) {
+        let members = others_in(roster, delivery.span);
+        let middle = members.start + members.len() / 2;
+        let Some(second) = roster.living_at(middle).map(place_of) else { return };
+        let Span { first, last } = delivery.span;
+        let halves = [
+            (members.start..middle, Span { first, last: second.wrapping_sub(1) }),
+            (middle..members.end, Span { first: second, last }),
+        ];
+        // The first half has no places if two members share the first one. Its span would mean the whole ring.
+        for (members, span) in halves.into_iter().skip(usize::from(second == first)) {
+            let candidates = members.take(CANDIDATES).filter_map(|index| roster.living_at(index));
+            let candidates: Vec<MemberId> = candidates.filter(|id| *id != roster.my_id()).collect();
+            self.route_half(now, roster, &candidates, Delivery { span, ..delivery.clone() });
+        }
+    }
+
+    fn route_half(&mut self, now: Mono, roster: &Roster, candidates: &[MemberId], half: Delivery) {
+        candidates.iter().for_each(|id| self.probe(now, *id));
+        let first_with = |health| candidates.iter().position(|id| self.health(roster, *id) == health);
+        let Some(head) = first_with(Health::Good).or_else(|| first_with(Health::Lagging)) else {
+            self.by_datagram.extend((!candidates.is_empty()).then_some(half));
+            return;
+        };
+        for (index, &id) in candidates.iter().enumerate().take(head + 1) {
+            let (place, last) = (place_of(id), half.span.last);
+            if self.health(roster, id) == Health::Blocked {
+                let span = if index == head { Span { first: place, last } } else { only(id) };
+                self.by_datagram.push_back(Delivery { span, ..half.clone() });
+                continue;
+            }
+            let span = (index == head && place != last).then(|| Span { first: place.wrapping_add(1), last });
+            let copy = BatchCopy { batch: half.batch.clone(), span, may_bypass: half.may_bypass };
+            self.links.entry(id).or_default().push(copy);
+        }
+    }
+
+    /// Forgets batches that are done, too old or over the limit. Returns how many entries were dropped, and how many of them were own
+    /// entries that no member got.
+    fn trim(&mut self, now: Mono) -> (usize, usize) {
+        let (mut dropped, mut unsent, mut through) = (0, 0, None);
+        while let Some(batch) = self.kept.front() {
+            let is_needed = Arc::strong_count(batch) > 1;
+            if is_needed && self.kept_bytes <= KEPT_BYTES_MAX && now < batch.since + KEPT_FOR {
+                break;
+            }
+            let was_unsent = self.unsent.remove(&batch.number).is_some();
+            if is_needed {
+                dropped += batch.count;
+                unsent += if was_unsent { batch.count } else { 0 };
+                through = Some(batch.number);
+            }
+            self.kept_bytes -= batch.entries.len() + BATCH_OVERHEAD;
+            self.kept.pop_front();
+        }
+        if let Some(number) = through {
+            self.links.values_mut().for_each(|link| link.drop_through(number));
+            self.to_route.retain(|delivery| delivery.batch.number > number);
+            self.by_datagram.retain(|delivery| delivery.batch.number > number);
+        }
+        if self.kept.is_empty() {
+            (self.kept, self.to_route, self.by_datagram) = Default::default();
+        }
+        (dropped, unsent)
+    }
+}
+
+/// The span of a single member.
+fn only(id: MemberId) -> Span {
+    Span { first: place_of(id), last: place_of(id) }
+}
+
+/// The ring indexes of the living members of a span, without this member if it is the last one.
+fn others_in(roster: &Roster, span: Span) -> Range<usize> {
+    let (first, count) = tree::living_members(roster, span);
+    let ends_here = count > 0 && roster.living_at(first + count - 1) == Some(roster.my_id());
+    first..first + count - usize::from(ends_here)
+}
+
+impl Relay {
+    /// Whether an own entry that is too large for a datagram is to leave in a batch. If not, the caller spreads it as a rumor (`R6`).
+    pub fn batches_large(&mut self, now: Mono, record: &Record, roster: &Roster) -> bool {
+        let bytes = record_message_bytes(record);
+        if bytes > BATCH_BYTES_MAX {
+            return false;
+        }
+        let is_wanted = self.batches.are_wanted(now, self.own_entries.queued_bytes(), roster);
+        if !is_wanted {
+            self.batches.written.count(now, bytes);
+        }
+        is_wanted
+    }
+
+    /// Makes batches of the own entries that are queued, as far as they fill whole ones. To be called after [`Relay::put_entry`].
+    pub fn make_full_batches(&mut self, now: Mono, roster: &Roster) {
+        while self.own_entries.queued_bytes() >= BATCH_BYTES_MAX && self.batches.are_possible(now, roster) {
+            self.make_batch(now, roster);
+        }
+    }
+
+    fn make_batch(&mut self, now: Mono, roster: &Roster) {
+        let mut entries = Vec::with_capacity(self.own_entries.queued_bytes().min(BATCH_BYTES_MAX));
+        let (mut count, mut since) = (0, now);
+        while let Some(relayed) = self.own_entries.take_fitting(BATCH_BYTES_MAX - entries.len()) {
+            if let Record::Entry(entry) = &relayed.record {
+                append_to_batch(entry, &mut entries);
+            }
+            (count, since) = (count + 1, since.min(relayed.since));
+        }
+        self.pace.count_sent(now, count, 0);
+        let batches = &mut self.batches;
+        batches.written.count(now, entries.len());
+        batches.next_at = now + INTERVAL;
+        batches.keep(entries.into(), count, now, tree::ring_after(place_of(roster.my_id())));
+        batches.unsent.insert(batches.last_number, since);
+        self.trim_batches(now);
+    }
+
+    fn trim_batches(&mut self, now: Mono) {
+        let (dropped, unsent) = self.batches.trim(now);
+        self.metrics.batched_dropped += dropped as u64;
+        self.metrics.unflushed_dropped += unsent as u64;
+    }
+
+    /// Takes a batch of `count` entries that this member is to forward to `span`.
+    pub fn forward_batch(&mut self, now: Mono, entries: Arc<[u8]>, count: usize, span: Span) {
+        if count > 0 {
+            self.batches.keep(entries, count, now, span);
+            self.trim_batches(now);
+        }
+    }
+
+    /// BATCH_ACK: `from` has merged the oldest unacknowledged batch on this stream. `is_refused`: it does not forward it (`T12`).
+    pub fn handle_batch_ack(&mut self, now: Mono, from: MemberId, stream: StreamId, is_refused: bool) {
+        let Batches { links, to_route, by_datagram, .. } = &mut self.batches;
+        let Some(link) = links.get_mut(&from) else { return };
+        let was_blocked = link.health == Health::Blocked;
+        let Some(mut copy) = link.acknowledge(now, stream, is_refused) else { return };
+        if is_refused && let Some(delivery) = copy.take_span() {
+            self.metrics.spans_refused += 1;
+            to_route.push_back(delivery);
+        }
+        if was_blocked {
+            to_route.append(by_datagram);
+        }
+    }
+
+    /// Makes, routes and sends the batches that are due. `own_records_from` as in [`RelayContext`](super::RelayContext).
+    pub fn send_batches(
+        &mut self,
+        now: Mono,
+        roster: &Roster,
+        own_records_from: Mono,
+        streams: &mut dyn BulkStreams,
+    ) {
+        let queued = self.own_entries.queued_bytes();
+        self.own_entries.is_for_batches =
+            self.own_entries.has_large || queued > 0 && self.batches.are_wanted(now, queued, roster);
+        if self.own_entries.is_for_batches && self.batches.next_at <= now {
+            self.make_batch(now, roster);
+        }
+        if self.batches.is_empty() && self.batches.links.is_empty() {
+            return;
+        }
+        loop {
+            while own_records_from <= now
+                && let Some(delivery) = self.batches.to_route.pop_front()
+            {
+                self.batches.route(now, roster, &delivery);
+            }
+            self.serve_links(now, roster, streams);
+            if own_records_from > now || self.batches.to_route.is_empty() {
+                break;
+            }
+        }
+        self.split_batches(now, roster);
+        self.trim_batches(now);
+    }
+
+    /// Sends on all links, and takes back the batches of members that are gone, blocked or lagging (`T18`).
+    fn serve_links(&mut self, now: Mono, roster: &Roster, streams: &mut dyn BulkStreams) {
+        let Batches { links, to_route, by_datagram, unsent, .. } = &mut self.batches;
+        links.retain(|&id, link| {
+            let is_living = roster.is_living(id);
+            if !is_living || !link.connect(now, id, streams) {
+                for mut copy in link.block() {
+                    to_route.extend(copy.take_span());
+                    let own = Delivery { batch: copy.batch, span: only(id), may_bypass: false };
+                    by_datagram.extend(is_living.then_some(own));
+                }
+                if is_living && !by_datagram.is_empty() {
+                    link.probe(now);
+                    link.connect(now, id, streams);
+                }
+                return is_living;
+            }
+            to_route.extend(link.bypass_if_late(now));
+            if let Some(batch) = link.send(now, streams) {
+                unsent.remove(&batch.number);
+                self.metrics.records_sent += batch.count as u64;
+            }
+            !link.is_unused()
+        });
+    }
+
+    /// Hands batches that no stream can carry to the tree of datagrams, as fast as that sends them.
+    fn split_batches(&mut self, now: Mono, roster: &Roster) {
+        while self.neighbours.copies + self.to_pass_on.len() < DATAGRAM_COPIES_MAX
+            && let Some(Delivery { batch, span, .. }) = self.batches.by_datagram.pop_front()
+        {
+            self.batches.unsent.remove(&batch.number);
+            let is_silent = |id| self.neighbours.is_silent(now, id);
+            if span.first == span.last && tree::member_at(roster, span.first).is_none_or(is_silent) {
+                continue;
+            }
+            for entry in decode_batch(&batch.entries).unwrap_or_default() {
+                let (id, record) = (roster.hasher().entry_rumor(&entry), Record::Entry(entry));
+                if self.carries(&record) {
+                    self.queue_to_pass_on(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));
+                }
+            }
+        }
+    }
+
+    /// When [`Relay::send_batches`] is due, apart from the events of streams.
+    pub(super) fn batches_deadline(&self, own_records_from: Mono) -> Mono {
+        let batches = &self.batches;
+        let has_next = self.own_entries.is_for_batches && self.own_entries.queued_bytes() > 0;
+        let has_room = self.neighbours.copies + self.to_pass_on.len() < DATAGRAM_COPIES_MAX;
+        let due = [
+            has_next.then_some(batches.next_at),
+            (!batches.to_route.is_empty()).then_some(own_records_from),
+            (has_room && !batches.by_datagram.is_empty()).then_some(Mono(0)),
+            batches.kept.front().map(|batch| batch.since + KEPT_FOR),
+        ];
+        due.into_iter().flatten().chain(batches.links.values().map(Link::deadline)).min().unwrap_or(Mono::FAR)
+    }
+}

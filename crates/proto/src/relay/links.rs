@@ -1,0 +1,171 @@
+//! Links: the queue, the window and the health of the stream that carries batches to one member (`T17`, `T18`).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::bulk::{BulkStreams, StreamState};
+use crate::member::{MemberId, TAKES_BATCHES};
+use crate::output::StreamId;
+use crate::time::Mono;
+use crate::wire::{Message, Span};
+
+/// Most unacknowledged batches on a link.
+const WINDOW: usize = 16;
+/// A member lags if it takes this long to acknowledge a batch. A stream that takes this long to connect counts as blocked.
+const LAG: Duration = Duration::from_millis(500);
+/// Least time between two attempts to use a blocked link.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Encoded entries, shared by all their copies.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    /// Increases with each batch that this member makes or forwards. A probe has 0.
+    pub number: u64,
+    pub entries: Arc<[u8]>,
+    pub count: usize,
+    /// When it was made or arrived.
+    pub since: Mono,
+}
+
+/// A batch, and the members that still need it.
+#[derive(Clone, Debug)]
+pub(super) struct Delivery {
+    pub batch: Arc<Batch>,
+    pub span: Span,
+    /// Whether the span may be taken away from a member that lags. That happens once at most: if this member's own network is the
+    /// bottleneck, every link lags, and more copies would make it worse.
+    pub may_bypass: bool,
+}
+
+/// A batch for the member of a link.
+#[derive(Debug)]
+pub(super) struct BatchCopy {
+    pub batch: Arc<Batch>,
+    /// The members to which the receiver is to forward it.
+    pub span: Option<Span>,
+    pub may_bypass: bool,
+}
+
+impl BatchCopy {
+    pub fn take_span(&mut self) -> Option<Delivery> {
+        let span = self.span.take()?;
+        Some(Delivery { batch: self.batch.clone(), span, may_bypass: self.may_bypass })
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Health {
+    #[default]
+    Good,
+    /// The member is slow or joining. It gets batches, but forwards them only if no other member can.
+    Lagging,
+    /// The stream failed. The member gets entries by datagram until it acknowledges a probe, which is an empty batch.
+    Blocked,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Link {
+    pub health: Health,
+    stream: Option<StreamId>,
+    /// Since when the stream has been connecting.
+    connecting_since: Option<Mono>,
+    queue: VecDeque<BatchCopy>,
+    /// Unacknowledged batches, each with the time at which it was sent. Acknowledgements come in the same order.
+    in_flight: VecDeque<(Mono, BatchCopy)>,
+    probe_at: Mono,
+}
+
+impl Link {
+    pub fn push(&mut self, copy: BatchCopy) {
+        self.queue.push_back(copy);
+    }
+
+    /// Queues a probe if the link is blocked and one is due.
+    pub fn probe(&mut self, now: Mono) {
+        if self.health == Health::Blocked && self.is_idle() && self.probe_at <= now {
+            self.probe_at = now + PROBE_INTERVAL;
+            self.push(BatchCopy { batch: Arc::default(), span: None, may_bypass: false });
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.in_flight.is_empty()
+    }
+
+    /// Whether the link has nothing worth remembering.
+    pub fn is_unused(&self) -> bool {
+        self.is_idle() && self.stream.is_none() && self.health != Health::Blocked
+    }
+
+    /// Opens the stream if a batch needs it. Returns false if the stream has failed, so that [`Link::block`] is to be called.
+    pub fn connect(&mut self, now: Mono, to: MemberId, streams: &mut dyn BulkStreams) -> bool {
+        if self.stream.is_some_and(|stream| streams.state(stream) == StreamState::Closed) {
+            self.stream = None;
+            // A stream that was closed for being idle has not failed.
+            if self.connecting_since.take().is_some() || !self.in_flight.is_empty() {
+                return false;
+            }
+        }
+        if self.stream.is_none() && !self.queue.is_empty() {
+            self.stream = streams.open(to, TAKES_BATCHES);
+            self.connecting_since = self.stream.map(|_| now);
+        }
+        let Some(stream) = self.stream else { return self.queue.is_empty() };
+        self.connecting_since.take_if(|_| streams.state(stream) != StreamState::Connecting);
+        self.health == Health::Blocked || self.connecting_since.is_none_or(|since| now < since + LAG)
+    }
+
+    /// Marks the link as blocked, and returns all batches that its member has not acknowledged.
+    pub fn block(&mut self) -> Vec<BatchCopy> {
+        self.health = Health::Blocked;
+        let in_flight = self.in_flight.drain(..).map(|(_, copy)| copy);
+        in_flight.chain(self.queue.drain(..)).filter(|copy| copy.batch.count > 0).collect()
+    }
+
+    /// Sends the next batch if the window and the stream allow it, and returns it.
+    pub fn send(&mut self, now: Mono, streams: &mut dyn BulkStreams) -> Option<Arc<Batch>> {
+        let stream = self.stream.filter(|_| !self.queue.is_empty() && self.in_flight.len() < WINDOW)?;
+        if streams.state(stream) != StreamState::Ready {
+            return None;
+        }
+        let copy = self.queue.pop_front()?;
+        let batch = copy.batch.clone();
+        streams.send(stream, vec![Message::Batch { span: copy.span, entries: batch.entries.clone() }]);
+        self.in_flight.push_back((now, copy));
+        Some(batch)
+    }
+
+    /// Handles a BATCH_ACK, and returns the batch that it acknowledges.
+    pub fn acknowledge(&mut self, now: Mono, stream: StreamId, is_refused: bool) -> Option<BatchCopy> {
+        self.stream.filter(|own| *own == stream)?;
+        let (sent_at, copy) = self.in_flight.pop_front()?;
+        let is_behind = self.health == Health::Lagging && self.queue.len() > WINDOW;
+        let lags = is_refused || is_behind || now >= sent_at + LAG;
+        self.health = if lags { Health::Lagging } else { Health::Good };
+        Some(copy)
+    }
+
+    /// Marks the link as lagging if an acknowledgement is overdue, and then takes back the spans that other members may serve.
+    pub fn bypass_if_late(&mut self, now: Mono) -> Vec<Delivery> {
+        if self.health != Health::Good || self.in_flight.front().is_none_or(|(at, _)| now < *at + LAG) {
+            return Vec::new();
+        }
+        self.health = Health::Lagging;
+        let copies = self.in_flight.iter_mut().map(|(_, copy)| copy).chain(&mut self.queue);
+        let spans = copies.filter(|copy| copy.may_bypass).filter_map(BatchCopy::take_span);
+        spans.map(|delivery| Delivery { may_bypass: false, ..delivery }).collect()
+    }
+
+    /// Drops the queued batches up to this number.
+    pub fn drop_through(&mut self, number: u64) {
+        self.queue.retain(|copy| copy.batch.number > number || copy.batch.count == 0);
+    }
+
+    /// When the link will count as lagging or blocked.
+    pub fn deadline(&self) -> Mono {
+        let connecting = self.connecting_since.filter(|_| self.health != Health::Blocked);
+        let sent = self.in_flight.front().map(|(at, _)| *at).filter(|_| self.health == Health::Good);
+        connecting.or(sent).map_or(Mono::FAR, |since| since + LAG)
+    }
+}

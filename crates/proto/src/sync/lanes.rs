@@ -1,0 +1,138 @@
+//! Lanes (`S9`): a session that finds many differences continues over a stream, with the same messages in larger frames.
+
+use std::time::Duration;
+
+use super::outgoing::Outgoing;
+use super::{RepairSource, Sync};
+use crate::bulk::{BulkStreams, StreamState};
+use crate::member::{MemberId, REPAIRS_BY_STREAM};
+use crate::output::StreamId;
+use crate::tables::take_out;
+use crate::time::{Mono, Now};
+use crate::wire::Message;
+
+/// Most bytes of messages in a frame of a lane.
+pub(super) const FRAME_ROOM: usize = 24_000;
+/// Most lanes. The stream of a further peer is closed, and that peer continues by datagram.
+const LANES_MAX: usize = 16;
+/// A lane ends when nothing has arrived on it for this long, unless this member's session uses it.
+const IDLE: Duration = Duration::from_secs(1);
+/// Least time to wait for an answer while a lane is open. A stream loses nothing, and its frames queue behind each other.
+const WAIT_MIN: Duration = Duration::from_millis(250);
+/// A session asks for a lane when this many records are being fetched.
+const FETCHED_MIN: usize = 2_048;
+/// Most peers whose failed lane is remembered.
+pub(super) const FAILED_MAX: usize = 64;
+/// How long sessions with a peer stay with datagrams after its lane has failed.
+pub(super) const FAILED_FOR: Duration = Duration::from_secs(30);
+
+/// The stream over which all messages of anti-entropy go to one peer.
+pub(super) struct Lane {
+    stream: StreamId,
+    pub outgoing: Outgoing,
+    active_at: Mono,
+    has_received: bool,
+}
+
+/// How far a session is with its lane.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Route {
+    Datagrams,
+    /// The session continues by datagram until this stream is connected, which it never is where TCP is blocked.
+    Connecting(StreamId),
+    Lane,
+    /// No lane is to be had.
+    DatagramsOnly,
+}
+
+impl Sync {
+    /// Notes a frame of anti-entropy, so that the answers take the same stream. Returns false if too many lanes are open.
+    pub fn handle_frame(&mut self, now: Now, from: MemberId, stream: StreamId) -> bool {
+        self.lane_to(now.mono, from, stream).map(|lane| lane.has_received = true).is_some()
+    }
+
+    fn lane_to(&mut self, now: Mono, peer: MemberId, stream: StreamId) -> Option<&mut Lane> {
+        if self.lanes.len() >= LANES_MAX && !self.lanes.contains_key(&peer) {
+            return None;
+        }
+        let new = || Lane { stream, outgoing: Outgoing::of_lane(), active_at: now, has_received: false };
+        let lane = self.lanes.entry(peer).or_insert_with(new);
+        lane.active_at = now;
+        Some(lane)
+    }
+
+    /// How long to wait for an answer.
+    pub(super) fn wait(&self) -> Duration {
+        if self.lanes.is_empty() { self.datagram_wait } else { self.datagram_wait.max(WAIT_MIN) }
+    }
+
+    /// The queue of messages for this peer.
+    pub(super) fn outgoing_to(&mut self, peer: MemberId) -> &mut Outgoing {
+        self.lanes.get_mut(&peer).map_or(&mut self.outgoing, |lane| &mut lane.outgoing)
+    }
+
+    /// Most bytes of messages in a datagram or frame to this peer.
+    pub(super) fn room_to(&self, peer: MemberId) -> usize {
+        if self.lanes.contains_key(&peer) { FRAME_ROOM } else { self.room }
+    }
+
+    /// Opens and ends lanes, and sends the next frame on each. Returns whether anything happened that may have caused an action.
+    pub fn send_frames(
+        &mut self,
+        now: Now,
+        streams: &mut dyn BulkStreams,
+        source: &mut RepairSource<'_>,
+    ) -> bool {
+        self.open_lane(now.mono, streams);
+        let mut has_acted = false;
+        for peer in self.lanes.keys().copied().collect::<Vec<_>>() {
+            let is_used =
+                self.session.as_ref().is_some_and(|s| s.plan.peer == peer && s.route == Route::Lane);
+            let Some(lane) = self.lanes.get_mut(&peer) else { continue };
+            let (stream, state) = (lane.stream, streams.state(lane.stream));
+            if state == StreamState::Closed || !is_used && lane.active_at + IDLE <= now.mono {
+                if take_out(&mut self.lanes, &peer).is_some_and(|lane| !lane.has_received) {
+                    self.failed_lanes.insert(now.mono, peer, ());
+                }
+                if is_used {
+                    self.end(now, false);
+                    has_acted = true;
+                }
+            } else if state == StreamState::Ready && !lane.outgoing.is_empty() {
+                let messages = match lane.outgoing.pop_parcel() {
+                    Some(messages) => messages,
+                    None => self.take_records(now, peer, FRAME_ROOM, true, source),
+                };
+                self.count_sent(&messages);
+                streams.send(stream, std::iter::once(Message::Repair).chain(messages).collect());
+                has_acted = true;
+            }
+        }
+        has_acted
+    }
+
+    /// Moves this member's session to a lane if it has much to do.
+    fn open_lane(&mut self, now: Mono, streams: &mut dyn BulkStreams) {
+        let Some(session) = &self.session else { return };
+        let peer = session.plan.peer;
+        let route = match session.route {
+            Route::Datagrams if session.is_large() || self.fetches.open(peer) >= FETCHED_MIN => {
+                let has_failed = self.failed_lanes.contains(now, &peer);
+                let stream = if has_failed { None } else { streams.open(peer, REPAIRS_BY_STREAM) };
+                stream.map_or(Route::DatagramsOnly, Route::Connecting)
+            }
+            route => route,
+        };
+        let route = match route {
+            Route::Connecting(stream) => match streams.state(stream) {
+                StreamState::Connecting => route,
+                StreamState::Closed => Route::DatagramsOnly,
+                _ => self.lane_to(now, peer, stream).map_or(Route::DatagramsOnly, |_| Route::Lane),
+            },
+            route => route,
+        };
+        if let Some(session) = &mut self.session {
+            session.route = route;
+        }
+    }
+}

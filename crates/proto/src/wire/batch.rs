@@ -1,0 +1,29 @@
+//! The entries of a BATCH. They stay encoded while they are queued and forwarded.
+
+use std::sync::Arc;
+
+use hearsay_base::codec::{Decode, Field, Limits, Reader};
+
+use crate::entry::Entry;
+
+/// Most bytes of entries in a BATCH. Its frame stays below 64 KiB, which every member accepts.
+pub const BATCH_BYTES_MAX: usize = 60_000;
+
+/// Appends an entry to the entries of a BATCH.
+pub fn append_to_batch(entry: &Entry, entries: &mut Vec<u8>) {
+    entry.put(entries);
+}
+
+/// Decodes the entries of a BATCH.
+///
+/// # Errors
+/// [`DecodeError`](super::DecodeError) if any entry is malformed.
+pub fn decode_batch(entries: &[u8]) -> Decode<Vec<Arc<Entry>>> {
+    let (mut reader, mut decoded) = (Reader::new(entries), Vec::new());
+    while !reader.is_empty() {
+        let entry = Entry::read(&mut reader)?;
+        entry.check(&Limits { value_bytes_max: BATCH_BYTES_MAX })?;
+        decoded.push(Arc::new(entry));
+    }
+    Ok(decoded)
+}

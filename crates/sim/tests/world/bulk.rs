@@ -1,0 +1,235 @@
+//! Tests bulk transfers: batches of writes (`T15`-`T18`) and anti-entropy over streams (`S9`). Times are virtual.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use hearsay_proto::Config;
+use hearsay_proto::config::Mode;
+use hearsay_sim_core::world::World;
+
+const MS: Duration = Duration::from_millis(1);
+/// Anti-entropy compares entries that are 3 s old, so whatever arrives sooner has come without it.
+const BEFORE_REPAIR: Duration = Duration::from_millis(2_900);
+/// Bytes of an entry of [`write`] on the wire.
+const ENTRY_BYTES: u64 = 129;
+
+fn cluster(members: usize, config: Config) -> World {
+    let mut world = World::new(1, members, config);
+    world.checker.audit_every_steps(20_000);
+    world.start_whole(members);
+    world.run(Duration::from_secs(5));
+    world
+}
+
+/// Lets a host write these keys, `per_ms` in each millisecond.
+fn write(world: &mut World, host: usize, numbers: Range<usize>, per_ms: usize) {
+    for number in numbers {
+        world.write(host, &format!("key/{number:06}"), [7; 100]);
+        if number % per_ms == per_ms - 1 {
+            world.run(MS);
+        }
+    }
+}
+
+/// Asserts that these hosts have this many keys within the time, and returns how long it took.
+#[track_caller]
+fn expect_keys(world: &mut World, hosts: &[usize], keys: usize, within: Duration) -> Duration {
+    let counts = |w: &World| hosts.iter().map(|&h| w.gossip(h).map_or(0, |g| g.len())).collect::<Vec<_>>();
+    let took = world.run_until(within, MS * 5, |w| counts(w).iter().all(|count| *count == keys));
+    assert!(world.checker.failures.is_empty(), "{:?}", world.checker.failures);
+    took.unwrap_or_else(|| panic!("not all have {keys} keys: {:?}", counts(world)))
+}
+
+fn all(world: &World) -> Vec<usize> {
+    world.up().collect()
+}
+
+/// The hosts in the order of the ring, beginning after host 0.
+fn ring(world: &World) -> Vec<usize> {
+    let place = |host: usize| world.gossip(host).map_or(0, |gossip| gossip.id().0 as u32);
+    let mut hosts: Vec<usize> = (1..world.hosts.len()).collect();
+    hosts.sort_by_key(|&host| place(host).wrapping_sub(place(0)));
+    hosts
+}
+
+fn batches_sent(world: &World) -> u64 {
+    world.sum(|metrics| metrics.messages.sent[53])
+}
+
+#[test]
+fn a_burst_reaches_each_member_once_and_no_member_sends_over_two_copies() {
+    const KEYS: usize = 5_000;
+    let mut world = cluster(20, Config::lan());
+    write(&mut world, 0, 0..KEYS, KEYS);
+    let hosts = all(&world);
+    expect_keys(&mut world, &hosts, KEYS, MS * 100);
+    assert_eq!(world.sum(|metrics| metrics.rumors.records_known), 0);
+    let most = world.hosts.iter().map(|host| host.stream_bytes).max().unwrap();
+    assert!(most <= 2 * KEYS as u64 * ENTRY_BYTES, "{most}");
+    assert_eq!(world.sum(|metrics| metrics.rumors.unflushed_dropped + metrics.rumors.batched_dropped), 0);
+}
+
+#[test]
+fn a_burst_reaches_a_thousand_members() {
+    const KEYS: usize = 600;
+    let mut world = World::new(1, 1_000, Config::lan());
+    world.start_whole(1_000);
+    world.command(0, |gossip, now| {
+        for number in 0..KEYS {
+            gossip.set(now, format!("key/{number:06}").as_bytes(), [7; 100].into(), None).unwrap();
+        }
+    });
+    let hosts = all(&world);
+    expect_keys(&mut world, &hosts, KEYS, MS * 100);
+    assert_eq!(batches_sent(&world), 2 * 999);
+    assert_eq!(world.sum(|metrics| metrics.transfer.streams_opened), 999);
+}
+
+#[test]
+fn moderate_writes_and_rewrites_of_one_key_open_no_stream() {
+    let mut world = cluster(5, Config::lan());
+    write(&mut world, 0, 0..1_000, 1);
+    world.run(Duration::from_secs(1));
+    world.command(0, |gossip, now| {
+        (0..10_000).for_each(|_| drop(gossip.set(now, b"hot", [7; 100].into(), None)));
+    });
+    let hosts = all(&world);
+    expect_keys(&mut world, &hosts, 1_001, MS * 100);
+    assert_eq!(world.sum(|metrics| metrics.transfer.streams_opened), 0);
+}
+
+#[test]
+fn many_values_that_fit_no_datagram_travel_in_batches() {
+    let mut world = cluster(5, Config::lan());
+    (0..2_000).for_each(|number| world.write(0, &format!("key/{number}"), [7; 3_000]));
+    let hosts = all(&world);
+    expect_keys(&mut world, &hosts, 2_000, MS * 1_000);
+}
+
+#[test]
+fn a_stalled_member_delays_no_other_and_gets_its_batches_later() {
+    const KEYS: usize = 10_000;
+    let mut world = cluster(10, Config::lan());
+    let ring = ring(&world);
+    world.pause(ring[0]);
+    write(&mut world, 0, 0..KEYS, 10);
+    expect_keys(&mut world, &ring[1..], KEYS, MS * 50);
+    world.resume(ring[0]);
+    expect_keys(&mut world, &ring, KEYS, MS * 500);
+}
+
+#[test]
+fn the_members_behind_a_crashed_or_vanished_one_get_their_batches() {
+    const KEYS: usize = 6_000;
+    for end in [World::crash, World::vanish] {
+        let mut world = cluster(10, Config::lan());
+        let ring = ring(&world);
+        write(&mut world, 0, 0..KEYS / 2, 20);
+        world.run(MS * 50);
+        end(&mut world, ring[0]);
+        write(&mut world, 0, KEYS / 2..KEYS, 20);
+        expect_keys(&mut world, &ring[1..], KEYS, MS * 1_000);
+    }
+}
+
+#[test]
+fn writes_arrive_by_datagram_where_streams_are_blocked() {
+    const KEYS: usize = 6_000;
+    for blocked in [1, 6] {
+        let mut world = cluster(6, Config::lan());
+        let ring = ring(&world);
+        world.network.without_streams.extend(ring.iter().chain(&[0]).take(blocked));
+        write(&mut world, 0, 0..KEYS, 10);
+        expect_keys(&mut world, &ring, KEYS, BEFORE_REPAIR - MS * 600);
+        world.network.without_streams.clear();
+        write(&mut world, 0, KEYS..KEYS + 3_000, 1);
+        world.run(Duration::from_secs(5));
+        let datagrams = world.datagrams_sent();
+        write(&mut world, 0, KEYS + 3_000..3 * KEYS, 100);
+        expect_keys(&mut world, &ring, 3 * KEYS, MS * 500);
+        assert!(world.datagrams_sent() - datagrams < 1_000, "streams are used again");
+    }
+}
+
+#[test]
+fn a_limit_that_the_user_sets_holds_for_batches_and_datagrams_together() {
+    const LIMIT: u64 = 10_000_000;
+    let mut config = Config::lan();
+    config.set("bandwidth.bytesPerSecondMax", &LIMIT.to_string()).unwrap();
+    let mut world = cluster(3, config);
+    let mut backlogged = Vec::new();
+    for number in 0..20_000 {
+        let key = format!("key/{number}");
+        let written =
+            world.command(0, |gossip, now| gossip.set(now, key.as_bytes(), [7; 1_000].into(), None));
+        backlogged.push(written.unwrap().unwrap().backlogged);
+        if number % 10 == 9 {
+            world.run(MS);
+        }
+    }
+    assert!(!backlogged[..10_000].contains(&true));
+    expect_keys(&mut world, &[1, 2], 20_000, MS * 3_000);
+    assert!(batches_sent(&world) > 0);
+    let busiest = world.busiest_with_streams();
+    assert!((LIMIT * 9 / 10..LIMIT * 11 / 10).contains(&busiest), "{busiest}");
+}
+
+#[test]
+fn no_batches_are_sent_in_a_wan_or_beside_a_member_without_the_tree() {
+    let mut push = Config::lan();
+    push.gossip.mode = Mode::Push;
+    for (config, other) in [(Config::wan(), Config::wan()), (Config::lan(), push)] {
+        let mut world = World::new(1, 3, config);
+        world.configure(2, other);
+        world.start_all(Duration::from_secs(1));
+        world.run(Duration::from_secs(5));
+        write(&mut world, 0, 0..2_000, 2_000);
+        expect_keys(&mut world, &[1, 2], 2_000, Duration::from_secs(60));
+        assert_eq!(batches_sent(&world), 0);
+    }
+}
+
+/// Two members with `keys` keys, of which `writer` has written these again or anew during a partition. Returns how long the repair took
+/// from its first request, and the records that it moved.
+fn repair(
+    keys: usize,
+    writer: usize,
+    numbers: impl Iterator<Item = usize>,
+    has_streams: bool,
+) -> (Duration, u64) {
+    let mut world = cluster(2, Config::lan());
+    write(&mut world, 0, 0..keys, 1_000);
+    world.run(Duration::from_secs(5));
+    world.network.partition(|host| host as u32);
+    world.run(Duration::from_secs(15));
+    numbers.for_each(|number| world.write(writer, &format!("key/{number:06}"), [8; 100]));
+    world.run(Duration::from_secs(20));
+    world.network.without_streams.extend((!has_streams).then_some(0));
+    world.network.heal();
+    let moved = |w: &World| w.sum(|metrics| metrics.sync.records_received);
+    let has_begun = |w: &World| w.sum(|metrics| metrics.messages.sent[15] + metrics.messages.sent[17]) > 0;
+    assert!(world.run_until(Duration::from_secs(60), MS, has_begun).is_some());
+    let took = world.run_until(Duration::from_secs(60), MS, World::roots_equal);
+    assert!(world.checker.failures.is_empty(), "{:?}", world.checker.failures);
+    (took.unwrap(), moved(&world))
+}
+
+#[test]
+fn a_large_repair_moves_only_what_differs_at_200_000_keys_a_second() {
+    for writer in [0, 1] {
+        for (keys, step, differing) in [(40_000, 4, 10_000), (100, 1, 20_000)] {
+            let (took, moved) = repair(keys, writer, (0..differing * step).step_by(step), true);
+            println!("{differing} of {keys}, written by {writer}: {took:?}, {moved} records");
+            assert!(took.as_secs_f64() <= differing as f64 / 200_000.0, "{took:?}");
+            assert!(moved <= differing as u64 * 101 / 100, "{moved}");
+        }
+    }
+}
+
+#[test]
+fn a_large_repair_continues_by_datagram_where_streams_are_blocked() {
+    for writer in [0, 1] {
+        let (took, _) = repair(100, writer, 0..10_000, false);
+        assert!(took < Duration::from_secs(2), "{took:?}");
+    }
+}
