@@ -13,6 +13,7 @@ import { checkKeys } from './keys.mjs'
 import { checkRealtime } from './realtime.mjs'
 import { checkStores } from './stores.mjs'
 import { checkTracing } from './tracing.mjs'
+import { tryBursts } from './bursts.mjs'
 import { tryUpdates } from './updates.mjs'
 import { checkSavedVotes } from './votes.mjs'
 
@@ -137,6 +138,7 @@ async function exchange(step) {
   await askEachOther(step)
   await tryNewCalls(step)
   await tryUpdates(members)
+  await tryBursts(members, step)
   await until(() => new Set(members.map(({ cluster }) => cluster.root())).size === 1, 'equal roots')
   times.sort((a, b) => a - b)
   const isNew = members.filter((member) => member.isNew).length

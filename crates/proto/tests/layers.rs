@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Modules of `crates/proto` that components share, lowest first: each may use those before it.
-const SHARED: [&str; 18] = [
+const SHARED: [&str; 19] = [
     "phi",
     "merkle",
     "ring",
@@ -25,6 +25,7 @@ const SHARED: [&str; 18] = [
     "output",
     "border",
     "budget",
+    "bulk",
     "replica",
     "roster",
 ];

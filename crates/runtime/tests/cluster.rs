@@ -357,3 +357,57 @@ async fn members_read_at_intervals_while_busy_and_at_once_when_it_is_quiet_again
     }
     stop(members).await;
 }
+
+/// A listener that makes its member as slow as one with little CPU. Its first entry makes the writer change its tags.
+struct Starved {
+    writer: Handle,
+    entries: Mutex<usize>,
+    entries_before_tags: Mutex<Option<usize>>,
+}
+
+impl Listener for Starved {
+    fn event(&self, event: Event) {
+        let (mut entries, mut before_tags) = (self.entries.lock().unwrap(), self.entries_before_tags.lock().unwrap());
+        match event {
+            Event::StateChanged(_) if before_tags.is_none() => {
+                if *entries == 0 {
+                    let tags = [("busy".to_owned(), "yes".to_owned())].into();
+                    self.writer.update(|gossip, now| gossip.update_tags(now, tags)).unwrap().unwrap();
+                }
+                *entries += 1;
+                std::thread::sleep(Duration::from_millis(4));
+            }
+            Event::MemberUpdated(member) if member.profile.tags.contains_key("busy") => *before_tags = Some(*entries),
+            _ => {}
+        }
+    }
+    fn failed(&self, _reason: String) {}
+}
+
+#[tokio::test]
+async fn a_member_with_little_cpu_drops_entries_before_it_delays_membership() {
+    const KEYS: usize = 1_000;
+    // Below the rate for batches, and enough for all keys to leave at once.
+    let by_datagram = |i, seeds: &[&Member]| {
+        let mut options = options(i, &[], seeds);
+        options.config.set("bandwidth.bytesPerSecondMax", "9000000").unwrap();
+        options.config.detector.patience = PATIENCE;
+        options
+    };
+    let writer = member(by_datagram(0, &[])).await;
+    let starved = Starved { writer: writer.handle.clone(), entries: 0.into(), entries_before_tags: None.into() };
+    let starved = Arc::new(starved);
+    let slow = start(by_datagram(1, &[&writer]), starved.clone()).await.unwrap();
+    until("it has joined", || slow.read(|gossip, _| gossip.is_ready() && gossip.living() == 2).unwrap()).await;
+    let burst = writer.handle.update(|gossip, now| {
+        (0..KEYS).all(|number| gossip.set(now, format!("{number}").as_bytes(), [7; 50].into(), None).is_ok())
+    });
+    assert!(burst.unwrap());
+    until("all keys arrive", || slow.read(|gossip, _| gossip.len()).unwrap() == KEYS).await;
+    until("the tags arrive", || starved.entries_before_tags.lock().unwrap().is_some()).await;
+    let before_tags = starved.entries_before_tags.lock().unwrap().unwrap();
+    assert!(before_tags < KEYS * 3 / 4, "{before_tags} entries came first");
+    assert!(slow.metrics().protocol.traffic.dropped_late > 0);
+    slow.stop().await;
+    stop(vec![writer]).await;
+}

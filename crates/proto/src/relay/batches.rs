@@ -90,7 +90,7 @@ impl Batches {
             let all = roster.living_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
             self.supported = Some((roster.changes(), all));
         }
-        let others = others_in(roster, tree::ring_after(place_of(roster.my_id())));
+        let others = members_of(roster, all_others(roster));
         let mut is_reached = others.is_empty();
         for id in others.take(CANDIDATES).filter_map(|index| roster.living_at(index)) {
             self.probe(now, id);
@@ -112,9 +112,9 @@ impl Batches {
 
     /// `T16`: splits the span into halves, and queues the batch for the first member of each.
     fn route(&mut self, now: Mono, roster: &Roster, delivery: &Delivery) {
-        let members = others_in(roster, delivery.span);
+        let members = members_of(roster, delivery.span);
         let middle = members.start + members.len() / 2;
-        let Some(second) = roster.living_at(middle).map(place_of) else { return };
+        let Some(second) = roster.living_at(middle).filter(|_| !members.is_empty()).map(place_of) else { return };
         let Span { first, last } = delivery.span;
         let halves = [
             (members.start..middle, Span { first, last: second.wrapping_sub(1) }),
@@ -183,11 +183,16 @@ fn only(id: MemberId) -> Span {
     Span { first: place_of(id), last: place_of(id) }
 }
 
-/// The ring indexes of the living members of a span, without this member if it is the last one.
-fn others_in(roster: &Roster, span: Span) -> Range<usize> {
+/// The span of the whole ring without this member.
+fn all_others(roster: &Roster) -> Span {
+    let place = place_of(roster.my_id());
+    Span { first: place.wrapping_add(1), last: place.wrapping_sub(1) }
+}
+
+/// The ring indexes of the living members of a span.
+fn members_of(roster: &Roster, span: Span) -> Range<usize> {
     let (first, count) = tree::living_members(roster, span);
-    let ends_here = count > 0 && roster.living_at(first + count - 1) == Some(roster.my_id());
-    first..first + count - usize::from(ends_here)
+    first..first + count
 }
 
 impl Relay {
@@ -224,7 +229,7 @@ impl Relay {
         let batches = &mut self.batches;
         batches.written.count(now, entries.len());
         batches.next_at = now + INTERVAL;
-        batches.keep(entries.into(), count, now, tree::ring_after(place_of(roster.my_id())));
+        batches.keep(entries.into(), count, now, all_others(roster));
         batches.unsent.insert(batches.last_number, since);
         self.trim_batches(now);
     }

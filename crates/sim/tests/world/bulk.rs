@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::config::Mode;
-use hearsay_sim_core::world::World;
+use hearsay_proto::record::Tree;
+use hearsay_proto::wire::Message;
+use hearsay_sim::world::World;
 
 const MS: Duration = Duration::from_millis(1);
 /// Anti-entropy compares entries that are 3 s old, so whatever arrives sooner has come without it.
@@ -207,8 +209,12 @@ fn repair(
     world.network.without_streams.extend((!has_streams).then_some(0));
     world.network.heal();
     let moved = |w: &World| w.sum(|metrics| metrics.sync.records_received);
-    let has_begun = |w: &World| w.sum(|metrics| metrics.messages.sent[15] + metrics.messages.sent[17]) > 0;
-    assert!(world.run_until(Duration::from_secs(60), MS, has_begun).is_some());
+    let has_begun = world.collect_sent(|has_begun: &mut bool, sent| {
+        *has_begun |= sent.messages.iter().any(|message| {
+            matches!(message, Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. })
+        });
+    });
+    assert!(world.run_until(Duration::from_secs(60), MS, |_| *has_begun.borrow()).is_some());
     let took = world.run_until(Duration::from_secs(60), MS, World::roots_equal);
     assert!(world.checker.failures.is_empty(), "{:?}", world.checker.failures);
     (took.unwrap(), moved(&world))

@@ -2,6 +2,7 @@
 
 mod acks;
 mod alone;
+mod bulk;
 mod clocks;
 mod health;
 mod locks;

@@ -1,0 +1,29 @@
+// Bursts of writes in a cluster with older members, which know neither batches nor anti-entropy over streams.
+import { setTimeout as sleep } from 'node:timers/promises'
+
+/** More than a writer queues for datagrams, so that a mixed cluster needs anti-entropy for the rest. */
+const KEYS = 6_000
+const TIMEOUT_MS = 60_000
+
+/**
+ * Lets the first and the last member rewrite many keys each, and waits until all members have them.
+ *
+ * @param {{ cluster: any }[]} members
+ * @param {number} step
+ */
+export async function tryBursts(members, step) {
+  const keys = []
+  for (const [writer, { cluster }] of [members[0], members.at(-1)].entries()) {
+    for (let i = 0; i < KEYS; i++) {
+      keys.push(`burst/${writer}/${i}`)
+      cluster.state.set(`burst/${writer}/${i}`, step)
+    }
+  }
+  const deadline = performance.now() + TIMEOUT_MS
+  for (const { cluster } of members) {
+    while (!keys.every((key) => cluster.state.get(key) === step)) {
+      if (performance.now() > deadline) throw new Error(`${cluster.self.name} lacks keys of burst ${step}`)
+      await sleep(100)
+    }
+  }
+}

@@ -1,0 +1,53 @@
+//! Datagrams that have waited in the socket (`D17`), and malformed batches.
+
+use super::*;
+
+fn entry(world: &World, key: &str) -> Arc<Entry> {
+    let version = Version { stamp: Stamp::at(world.now_of(1).wall), writer: world.id(1) };
+    Arc::new(Entry { key: key.as_bytes().into(), value: value("v"), version, tombstone: false, ttl_ms: None })
+}
+
+fn encoded(sender: MemberId, messages: &[Message], framing: Framing) -> Vec<u8> {
+    let mut plain = Vec::new();
+    wire::begin(&Header::new(wire::label_hash("engine"), sender), &mut plain);
+    assert!(messages.iter().all(|message| wire::encode_message(message, &mut plain, framing)));
+    plain
+}
+
+#[test]
+fn late_heartbeats_are_answered_but_their_entries_and_clocks_are_ignored() {
+    let mut world = World::joined(3);
+    let now = world.now_of(0);
+    let long_ago = Wall(now.wall.0 - 30_000);
+    let acks = |world: &World| world.hosts[0].gossip.metrics(now).messages.sent[2];
+    let before = acks(&world);
+    for host in [1, 2] {
+        let messages = [
+            Message::entry(0, entry(&world, "key")),
+            beat(1, Stamp::at(long_ago)),
+            Message::Noted { wall_ms: long_ago.0 },
+        ];
+        let plain = encoded(world.id(host), &messages, Framing::Datagram);
+        world.command(0, |g, now| g.handle_late_datagram(now, address(host), &plain));
+    }
+    assert_eq!(acks(&world), before + 2);
+    let gossip = &mut world.hosts[0].gossip;
+    assert_eq!((gossip.len(), gossip.metrics(now).traffic.dropped_late), (0, 2));
+    assert!(gossip.health_signals(now).clocks.is_empty());
+}
+
+#[test]
+fn a_batch_is_merged_whole_or_not_at_all() {
+    let mut world = World::joined(2);
+    let mut entries = Vec::new();
+    ["a", "b"].iter().for_each(|key| wire::append_to_batch(&entry(&world, key), &mut entries));
+    for (stream, bytes, keys) in [(1_001, entries.len() - 1, 0), (1_003, entries.len(), 2)] {
+        let batch = Message::Batch { span: None, entries: entries[..bytes].into() };
+        let plain = encoded(world.id(1), &[batch], Framing::Frame);
+        world.command(0, |g, now| {
+            g.handle_stream_accepted(now, StreamId(stream), address(1));
+            g.handle_frame(now, StreamId(stream), &plain);
+        });
+        assert_eq!(world.hosts[0].gossip.len(), keys);
+    }
+}
