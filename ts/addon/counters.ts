@@ -73,6 +73,8 @@ export interface Counters {
     own: number
     /** Datagrams over a limit of rate or size. */
     overload: number
+    /** Datagrams whose entries were dropped because this member could not keep up with its socket. */
+    late: number
     /** Records refused, because they exceed a limit, come from a wrong clock or have an impossible incarnation. */
     recordsRefused: number
     /** Datagrams and streams that no key of the ring opens, or whose checksum is wrong. */
@@ -185,6 +187,8 @@ export interface Counters {
     recordsRepeated: number
     /** Datagrams whose receivers refused to pass their records on: they were joining. */
     spansRefused: number
+    /** Entries in batches that were left to anti-entropy, because a member took them too slowly. */
+    batchedDropped: number
     /** Records that are being spread. */
     hot: number
     /** Age of this member's oldest write that has not been sent, ms. */

@@ -136,10 +136,10 @@ export interface ClusterOptions {
     | {
         // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * Bytes a second that this member may send for membership and state, headers included. Give all members the same: each passes on
-         * what the others write. The first copy of the state that a newcomer gets has 10 MB/s of its own. If the option is given, it is
-         * also the default of `messageBytesPerSecondMax`. Heartbeats count, but are never held back. At least 10000; default 4000000 (`wan`
-         * 256000).
+         * Bytes a second that this member may send for membership and state, headers included. Give all members the same: each forwards
+         * what the others write. Unless you set this option, datagrams use at most 4 MB/s of it, and the rest is for TCP. A new member's
+         * first copy of the state has another 10 MB/s. If the option is given, it is also the default of `messageBytesPerSecondMax`.
+         * Heartbeats count, but are never held back. At least 10000; default 250000000 (`wan` 256000).
          */
         bytesPerSecondMax?: number | undefined
         /**

@@ -367,7 +367,8 @@ struct Starved {
 
 impl Listener for Starved {
     fn event(&self, event: Event) {
-        let (mut entries, mut before_tags) = (self.entries.lock().unwrap(), self.entries_before_tags.lock().unwrap());
+        let (mut entries, mut before_tags) =
+            (self.entries.lock().unwrap(), self.entries_before_tags.lock().unwrap());
         match event {
             Event::StateChanged(_) if before_tags.is_none() => {
                 if *entries == 0 {
@@ -377,7 +378,9 @@ impl Listener for Starved {
                 *entries += 1;
                 std::thread::sleep(Duration::from_millis(4));
             }
-            Event::MemberUpdated(member) if member.profile.tags.contains_key("busy") => *before_tags = Some(*entries),
+            Event::MemberUpdated(member) if member.profile.tags.contains_key("busy") => {
+                *before_tags = Some(*entries)
+            }
             _ => {}
         }
     }
@@ -395,10 +398,12 @@ async fn a_member_with_little_cpu_drops_entries_before_it_delays_membership() {
         options
     };
     let writer = member(by_datagram(0, &[])).await;
-    let starved = Starved { writer: writer.handle.clone(), entries: 0.into(), entries_before_tags: None.into() };
+    let starved =
+        Starved { writer: writer.handle.clone(), entries: 0.into(), entries_before_tags: None.into() };
     let starved = Arc::new(starved);
     let slow = start(by_datagram(1, &[&writer]), starved.clone()).await.unwrap();
-    until("it has joined", || slow.read(|gossip, _| gossip.is_ready() && gossip.living() == 2).unwrap()).await;
+    until("it has joined", || slow.read(|gossip, _| gossip.is_ready() && gossip.living() == 2).unwrap())
+        .await;
     let burst = writer.handle.update(|gossip, now| {
         (0..KEYS).all(|number| gossip.set(now, format!("{number}").as_bytes(), [7; 50].into(), None).is_ok())
     });

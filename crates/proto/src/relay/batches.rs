@@ -114,7 +114,9 @@ impl Batches {
     fn route(&mut self, now: Mono, roster: &Roster, delivery: &Delivery) {
         let members = members_of(roster, delivery.span);
         let middle = members.start + members.len() / 2;
-        let Some(second) = roster.living_at(middle).filter(|_| !members.is_empty()).map(place_of) else { return };
+        let Some(second) = roster.living_at(middle).filter(|_| !members.is_empty()).map(place_of) else {
+            return;
+        };
         let Span { first, last } = delivery.span;
         let halves = [
             (members.start..middle, Span { first, last: second.wrapping_sub(1) }),

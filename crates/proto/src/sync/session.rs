@@ -150,7 +150,10 @@ impl Session {
         while self.requests.len() < self.window() && self.next_request() <= now {
             let Some((message, requested)) = self.next(view) else { break };
             let (deadline, is_on_lane) = (now + wait, self.route == Route::Lane);
-            self.record_sent(now, Request { requested, since: now, deadline, tries: 0, rounds: 0, is_on_lane });
+            self.record_sent(
+                now,
+                Request { requested, since: now, deadline, tries: 0, rounds: 0, is_on_lane },
+            );
             messages.push(message);
         }
         messages

@@ -90,7 +90,8 @@ fn repair(world: &mut World, numbers: impl Iterator<Item = usize>, value_bytes: 
         }
     });
     let streamed = |world: &World| world.hosts.iter().map(|host| host.stream_bytes as usize).sum::<usize>();
-    let requests = |world: &World| world.sum(|metrics| metrics.messages.sent[WALK] + metrics.messages.sent[LIST]);
+    let requests =
+        |world: &World| world.sum(|metrics| metrics.messages.sent[WALK] + metrics.messages.sent[LIST]);
     let (streamed_before, requests_before) = (streamed(world), requests(world));
     world.network.heal();
     world.expect(TIMEOUT, Duration::from_millis(10), "equal again", World::roots_equal);
@@ -109,8 +110,11 @@ pub(super) fn rows(seed: u64, keys: usize) -> Vec<Row> {
     let count = keys.div_ceil(EVERY) as f64;
     let rate = count / took.seconds;
     let row = Row::new(format!("{count} of {keys} keys older, scattered"), 2, "1 repair");
-    let row =
-        if count >= RATE_FROM_KEYS { row.at_least("keys/s", rate, RATE_MIN) } else { row.shown("keys/s", rate) };
+    let row = if count >= RATE_FROM_KEYS {
+        row.at_least("keys/s", rate, RATE_MIN)
+    } else {
+        row.shown("keys/s", rate)
+    };
     let mut rows = vec![row.at_most("bytes for each", took.bytes as f64 / count, BYTES_MAX).at_most(
         "requests for each",
         took.requests as f64 / count,

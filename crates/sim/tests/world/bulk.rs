@@ -211,7 +211,10 @@ fn repair(
     let moved = |w: &World| w.sum(|metrics| metrics.sync.records_received);
     let has_begun = world.collect_sent(|has_begun: &mut bool, sent| {
         *has_begun |= sent.messages.iter().any(|message| {
-            matches!(message, Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. })
+            matches!(
+                message,
+                Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. }
+            )
         });
     });
     assert!(world.run_until(Duration::from_secs(60), MS, |_| *has_begun.borrow()).is_some());

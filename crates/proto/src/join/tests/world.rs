@@ -513,6 +513,7 @@ impl World {
                 transfer::TransferAction::Began { .. }
                 | transfer::TransferAction::GaveUp { .. }
                 | transfer::TransferAction::SourcesGone
+                | transfer::TransferAction::SendBulk { .. }
                 | transfer::TransferAction::SendFailed { .. } => {}
             }
         }

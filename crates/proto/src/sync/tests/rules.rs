@@ -316,7 +316,7 @@ fn a_session_that_only_waits_to_be_asked_ends_after_eight_waits() {
         net.run(Duration::from_millis(1));
     }
     net.peers[0].sync.session.as_mut().unwrap().promised += 10;
-    let last = 8 * net.peers[0].sync.wait;
+    let last = 8 * net.peers[0].sync.wait();
     net.run(last - Duration::from_millis(10));
     assert!(net.is_equal() && net.peers[0].sync.session.is_some());
     net.run(Duration::from_millis(30));
