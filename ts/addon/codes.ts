@@ -4,15 +4,15 @@
 export const Status = {
   /** The responder has answered. */
   ok: 0,
-  /** Nobody responds to this topic there. */
+  /** The member has no responder for this topic. */
   none: 1,
   /** The responder failed; the payload is the text of its error. */
   failed: 2,
-  /** Too many requests run there. */
+  /** The member has too many running requests. */
   busy: 3,
-  /** The request may have been answered, but the answer is no longer kept. */
+  /** The request may have been answered, but the answer is no longer cached. */
   lost: 4,
-  /** The member leaves. */
+  /** The member is leaving. */
   left: 5,
 } as const
 
