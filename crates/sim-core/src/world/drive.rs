@@ -233,13 +233,13 @@ impl World {
             SimEvent::Look { host, runs, id, times } => self.check_ports(host, runs, id, times),
             SimEvent::Gone { host, runs, id } => self.found_gone(host, runs, id),
             SimEvent::Vacant { host, runs, look } => self.found_vacant(host, runs, look),
-            SimEvent::MessengerTick(host) => self.log_turn(host),
+            SimEvent::MessengerTick(host) => self.tick_messenger(host),
             SimEvent::MessageDial { host, runs, peer, stream, since } => {
                 self.dial(host, runs, peer, stream, since)
             }
-            SimEvent::MessageFrame { stream, forth } => self.log_frame(stream, forth),
+            SimEvent::MessageFrame { stream, forth } => self.deliver_message_frame(stream, forth),
             SimEvent::MessageStreamEnd { stream, since } => self.hang_up(stream, since),
-            SimEvent::MessageStreamLost { host, runs, lost } => self.lose_log_stream(host, runs, lost),
+            SimEvent::MessageStreamLost { host, runs, lost } => self.lose_message_stream(host, runs, lost),
             SimEvent::OpenFailed { host, stream, runs } => {
                 if self.hosts[host].runs == runs {
                     self.with(host, |g, now| g.handle_stream_closed(now, stream));

@@ -167,7 +167,7 @@ pub struct World {
     by_stream: BTreeMap<(usize, StreamId), (usize, bool)>,
     lines: Lines,
     exits: Exits,
-    log_streams: MessageStreams,
+    message_streams: MessageStreams,
     trace: blake3::Hasher,
     /// Whether each step is hashed from now on; see [`World::trace`].
     pub trace_on: bool,
@@ -202,7 +202,7 @@ impl World {
             proxied: None,
             lock_events: Vec::new(),
             lines: Lines::default(),
-            log_streams: MessageStreams::default(),
+            message_streams: MessageStreams::default(),
             exits: Exits::default(),
             name_bytes: 0,
             random_names: false,
@@ -252,7 +252,7 @@ impl World {
         self.drop_lines(host);
         let broken = self.close_streams_of(host);
         self.report_broken(host, broken);
-        self.end_log_streams_of(host);
+        self.end_message_streams_of(host);
     }
 
     fn tell_address(&mut self, host: usize) {
@@ -440,7 +440,7 @@ impl World {
         self.end_lines(host);
         self.hosts[host].clear();
         self.close_streams_of(host);
-        self.end_log_streams_of(host);
+        self.end_message_streams_of(host);
     }
 
     /// Lets a host lose its power or its network for good. Nobody answers at its address, and nothing closes its connections.

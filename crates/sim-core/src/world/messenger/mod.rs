@@ -1,6 +1,7 @@
 //! Carries broadcasts and direct messages between hosts, as the runtime does. Each host keeps the messages of its member in a [`Messenger`]
 //! and sends them over streams to the messengers of other hosts.
 
+mod calls;
 mod trouble;
 
 use std::borrow::Cow;
@@ -44,7 +45,7 @@ const HAND_OVER: Duration = Duration::from_micros(20);
 /// The messenger of one host, and when it has to be called.
 pub(super) struct HostMessenger {
     pub messenger: Messenger,
-    /// Time of the next [`World::log_turn`] that is scheduled.
+    /// Time of the next [`World::tick_messenger`] that is scheduled.
     due: Mono,
     view_changed: bool,
     /// When the messenger last got the list of living members; none until the first message.
@@ -124,11 +125,11 @@ pub(super) struct MessageStreams {
 
 impl World {
     fn streams_pass(&self, a: usize, b: usize) -> bool {
-        self.passes_both_ways(a, b) && !self.log_streams.blocked.contains(&(a.min(b), a.max(b)))
+        self.passes_both_ways(a, b) && !self.message_streams.blocked.contains(&(a.min(b), a.max(b)))
     }
 
     fn window_bytes(&self) -> usize {
-        self.log_streams.window_bytes.unwrap_or(WINDOW_BYTES)
+        self.message_streams.window_bytes.unwrap_or(WINDOW_BYTES)
     }
 
     pub(super) fn make_messenger(&self, host: usize, gossip: &Gossip) -> HostMessenger {
@@ -150,43 +151,6 @@ impl World {
         let messenger =
             Messenger::new(settings, gossip.id(), name, self.clock(host).mono, Rng::from_number(seed));
         HostMessenger { messenger, due: Mono::FAR, view_changed: true, view_read_at: None }
-    }
-
-    /// Broadcasts a message to all other members. Returns its number in the log of its sender; none if the sender is down or has left.
-    pub fn publish(&mut self, host: usize, topic: &str, payload: &[u8]) -> Option<u64> {
-        self.publish_traced(host, topic, (payload, &[]))
-    }
-
-    /// As [`World::publish`], for a payload with its trace context.
-    pub fn publish_traced(&mut self, host: usize, topic: &str, message: (&[u8], &[u8])) -> Option<u64> {
-        self.renew_view(host);
-        let publish = |messenger: &mut Messenger, now| {
-            let published = messenger.publish_traced(now, topic, message, &Checksum);
-            messenger.flush(now, &Checksum);
-            published
-        };
-        self.print_logs(host, || format!("publishes under '{topic}'"));
-        let published = self.lock_messenger(host, publish)?.ok()?;
-        if published.backlogged {
-            self.backlogged.insert(host);
-        }
-        Some(published.number)
-    }
-
-    /// Lets a host subscribe to a topic.
-    pub fn subscribe(&mut self, host: usize, topic: &str) {
-        self.lock_messenger(host, |messenger, _| messenger.subscribe(topic).is_ok());
-    }
-
-    /// Reverses [`World::subscribe`].
-    pub fn unsubscribe(&mut self, host: usize, topic: &str) {
-        self.lock_messenger(host, |messenger, _| messenger.unsubscribe(topic));
-    }
-
-    /// Waits until all members that live now have a broadcast of this host. The event `Confirmed` with the returned number follows.
-    pub fn wait_for_delivery(&mut self, host: usize, number: u64, timeout: Duration) -> Option<u64> {
-        self.read_view(host);
-        self.lock_messenger(host, |messenger, now| messenger.wait_for_delivery(now, number, timeout))?
     }
 
     /// The messenger of a host. None if its process is down.
@@ -211,7 +175,7 @@ impl World {
         let Some(own) = self.hosts[host].messenger.as_mut() else { return };
         let (ready, for_engine) = (own.messenger.take_ready(), own.messenger.take_for_engine());
         for to in ready {
-            if let Some(&stream) = self.log_streams.opened.get(&(host, to)) {
+            if let Some(&stream) = self.message_streams.opened.get(&(host, to)) {
                 self.write_stream(stream);
             }
         }
@@ -243,7 +207,7 @@ impl World {
     }
 
     /// Lets the messenger of a host do what is due, as a task of the runtime does.
-    pub(super) fn log_turn(&mut self, host: usize) {
+    pub(super) fn tick_messenger(&mut self, host: usize) {
         let (now, stands_still) = (self.now, self.hosts[host].stands_still());
         // If another turn is scheduled, this one is out of date.
         let is_due = |own: &&mut HostMessenger| own.due == now;
@@ -281,23 +245,23 @@ impl World {
                 self.queue.push(self.now + delay, dial);
             }
             MessengerAction::Close { to, stream } => {
-                let own = self.log_streams.opened.get(&(host, to)).copied();
-                if let Some(own) = own.filter(|own| self.log_streams.all[own].opener.stream == stream) {
+                let own = self.message_streams.opened.get(&(host, to)).copied();
+                if let Some(own) = own.filter(|own| self.message_streams.all[own].opener.stream == stream) {
                     self.drain_stream(own);
-                    let after = self.log_streams.all[&own].last_forth.max(self.now) + HAND_OVER;
+                    let after = self.message_streams.all[&own].last_forth.max(self.now) + HAND_OVER;
                     self.queue.push(after, SimEvent::MessageStreamEnd { stream: own, since: after });
                 }
             }
             MessengerAction::WriteReverse(from) => {
-                if let Some(&stream) = self.log_streams.accepted.get(&(host, from)) {
+                if let Some(&stream) = self.message_streams.accepted.get(&(host, from)) {
                     self.write_back(stream);
                 }
             }
             MessengerAction::CloseIncoming { stream, .. } => {
                 let is_it = |own: &MessageStream| own.acceptor.host == host && own.acceptor.stream == stream;
                 let ended =
-                    self.log_streams.all.iter().find(|(_, own)| is_it(own)).map(|(stream, _)| *stream);
-                ended.into_iter().for_each(|stream| self.end_log_stream(stream));
+                    self.message_streams.all.iter().find(|(_, own)| is_it(own)).map(|(stream, _)| *stream);
+                ended.into_iter().for_each(|stream| self.end_message_stream(stream));
             }
             MessengerAction::Send { to, message } => {
                 let id = self.hosts[host].messenger.as_ref().map_or(MemberId::NONE, |own| own.messenger.id());
@@ -383,7 +347,7 @@ impl World {
         let Some(to) = target.filter(|&to| awake(to) && awake(host)) else {
             // The attempt goes on for a while: the kernel accepts connections for a stalled process, and sends lost packets again.
             if self.now.since(since) > CONNECT_TIMEOUT {
-                self.tell_end(host, runs, LostStream::Opened(peer.id, stream));
+                self.report_stream_end(host, runs, LostStream::Opened(peer.id, stream));
             } else {
                 self.queue.push(
                     self.now + RETRY_AFTER * 4,
@@ -399,15 +363,15 @@ impl World {
             messenger.accept(now, opener.id, &hello()).map(|(stream, answer)| (id, stream, answer))
         });
         let Some(Ok((id, theirs, answer))) = accepted else {
-            return self.tell_end(host, runs, LostStream::Opened(peer.id, stream));
+            return self.report_stream_end(host, runs, LostStream::Opened(peer.id, stream));
         };
         let acceptor = End { host: to, runs: self.hosts[to].runs, id, stream: theirs };
         if id != peer.id {
             // Another member answers at this address, such as a later run of the expected one, so the opener closes the stream.
-            self.tell_end(host, runs, LostStream::Opened(peer.id, stream));
-            return self.tell_end(to, acceptor.runs, LostStream::Accepted(opener.id, theirs));
+            self.report_stream_end(host, runs, LostStream::Opened(peer.id, stream));
+            return self.report_stream_end(to, acceptor.runs, LostStream::Accepted(opener.id, theirs));
         }
-        let streams = &mut self.log_streams;
+        let streams = &mut self.message_streams;
         streams.opened_so_far += 1;
         let new = streams.opened_so_far;
         streams.accepted.insert((to, opener.id), new);
@@ -418,7 +382,9 @@ impl World {
 
     fn put_back(&mut self, stream: u64, frame: Vec<u8>) {
         let delay = self.network.draw_delay(&mut self.net_rng);
-        let Some(own) = self.log_streams.all.get_mut(&stream).filter(|own| !own.is_orphan) else { return };
+        let Some(own) = self.message_streams.all.get_mut(&stream).filter(|own| !own.is_orphan) else {
+            return;
+        };
         own.last_back = (self.now + delay).max(Mono(own.last_back.0 + 1));
         own.back.push_back(frame);
         self.queue.push(own.last_back, SimEvent::MessageFrame { stream, forth: false });
@@ -431,7 +397,7 @@ impl World {
     }
 
     fn write_back(&mut self, stream: u64) {
-        let Some(own) = self.log_streams.all.get(&stream) else { return };
+        let Some(own) = self.message_streams.all.get(&stream) else { return };
         let (opener, acceptor) = (own.opener.id, own.acceptor);
         while let Some(frame) = self
             .messenger_at(acceptor)
@@ -442,13 +408,13 @@ impl World {
     }
 
     fn write_stream(&mut self, stream: u64) {
-        let Some(own) = self.log_streams.all.get(&stream) else { return };
+        let Some(own) = self.message_streams.all.get(&stream) else { return };
         let (opener, to) = (own.opener, own.acceptor);
         if self.drops_frames(opener.host) {
             return;
         }
         let now = self.clock(opener.host).mono;
-        while self.log_streams.all.get(&stream).is_some_and(|own| own.bytes < self.window_bytes()) {
+        while self.message_streams.all.get(&stream).is_some_and(|own| own.bytes < self.window_bytes()) {
             let frame = self
                 .messenger_at(opener)
                 .and_then(|messenger| messenger.next_frame(now, to.id, opener.stream));
@@ -457,7 +423,7 @@ impl World {
             let transfer =
                 Duration::from_secs_f64(frame.len() as f64 / self.network.stream_rate(opener.host));
             let delay = self.frame_delay(opener.host, to.host, frame.len());
-            let Some(own) = self.log_streams.all.get_mut(&stream) else { return };
+            let Some(own) = self.message_streams.all.get_mut(&stream) else { return };
             own.last_forth = own.last_forth.max(self.now + delay) + transfer + Duration::from_nanos(1);
             own.bytes += frame.len();
             own.forth.push_back(frame);
@@ -466,15 +432,15 @@ impl World {
     }
 
     /// Delivers the next frame of this direction, or tries again later if the network or one of the processes does not let it pass.
-    pub(super) fn log_frame(&mut self, stream: u64, forth: bool) {
-        let Some(own) = self.log_streams.all.get(&stream).filter(|own| forth || !own.is_orphan) else {
+    pub(super) fn deliver_message_frame(&mut self, stream: u64, forth: bool) {
+        let Some(own) = self.message_streams.all.get(&stream).filter(|own| forth || !own.is_orphan) else {
             return;
         };
         let (from, to) = if forth { (own.opener, own.acceptor) } else { (own.acceptor, own.opener) };
         let (is_full, is_orphan) = (own.bytes >= self.window_bytes(), own.is_orphan);
         let Some(messenger) = self.messenger_at(to) else {
             // The receiving process has ended.
-            return self.end_log_stream(stream);
+            return self.end_message_stream(stream);
         };
         let on_main_thread = forth && messenger.is_direct();
         let passes = self.streams_pass(from.host, to.host);
@@ -483,7 +449,7 @@ impl World {
         let is_unread = reader.is_stalled() || on_main_thread && self.is_busy(to.host);
         let waits = is_lost || is_unread || sender.holds_sends();
         let now = self.now;
-        let Some(own) = self.log_streams.all.get_mut(&stream) else { return };
+        let Some(own) = self.message_streams.all.get_mut(&stream) else { return };
         if !waits {
             own.blocked_since = None;
             return self.read_frame(stream, forth);
@@ -492,13 +458,13 @@ impl World {
         let mut pause = RETRY_AFTER;
         if is_orphan && is_lost {
             if now.since(*own.blocked_since.get_or_insert(now)) > GIVE_UP_AFTER {
-                return self.end_log_stream(stream);
+                return self.end_message_stream(stream);
             }
             pause = Duration::from_secs(1) + self.net_rng.up_to(BACK_OFF);
         } else if !is_orphan && (is_lost || is_full) {
             let since = *own.blocked_since.get_or_insert(now);
             if is_new && !passes && self.net_rng.chance(BREAK_CHANCE) {
-                return self.end_log_stream(stream);
+                return self.end_message_stream(stream);
             }
             if now.since(since) > BREAK_AFTER {
                 self.give_up_stream(stream);
@@ -509,28 +475,28 @@ impl World {
 
     /// The opener of a stream gives it up or has ended. Its kernel still sends what the stream has taken, however late.
     fn give_up_stream(&mut self, stream: u64) {
-        let Some(own) = self.log_streams.all.get_mut(&stream).filter(|own| !own.forth.is_empty()) else {
-            return self.end_log_stream(stream);
+        let Some(own) = self.message_streams.all.get_mut(&stream).filter(|own| !own.forth.is_empty()) else {
+            return self.end_message_stream(stream);
         };
         if std::mem::replace(&mut own.is_orphan, true) {
             return;
         }
         let (opener, to) = (own.opener, own.acceptor.id);
-        if self.log_streams.opened.get(&(opener.host, to)) == Some(&stream) {
-            self.log_streams.opened.remove(&(opener.host, to));
+        if self.message_streams.opened.get(&(opener.host, to)) == Some(&stream) {
+            self.message_streams.opened.remove(&(opener.host, to));
         }
-        self.tell_end(opener.host, opener.runs, LostStream::Opened(to, opener.stream));
+        self.report_stream_end(opener.host, opener.runs, LostStream::Opened(to, opener.stream));
     }
 
     fn drain_stream(&mut self, stream: u64) {
-        if let Some(own) = self.log_streams.all.get_mut(&stream) {
+        if let Some(own) = self.message_streams.all.get_mut(&stream) {
             own.drains = true;
         }
     }
 
     fn read_frame(&mut self, stream: u64, forth: bool) {
         self.steps += 1;
-        let Some(own) = self.log_streams.all.get_mut(&stream) else { return };
+        let Some(own) = self.message_streams.all.get_mut(&stream) else { return };
         let (opener, acceptor) = (own.opener, own.acceptor);
         let read = if forth {
             let Some(frame) = own.forth.pop_front() else { return };
@@ -555,8 +521,9 @@ impl World {
             });
             self.hand_out(acceptor.host, inbox);
             self.write_stream(stream);
-            if self.log_streams.all.get(&stream).is_some_and(|own| own.is_orphan && own.forth.is_empty()) {
-                self.end_log_stream(stream);
+            if self.message_streams.all.get(&stream).is_some_and(|own| own.is_orphan && own.forth.is_empty())
+            {
+                self.end_message_stream(stream);
             }
             read
         } else {
@@ -575,10 +542,10 @@ impl World {
                 if messenger.is_some_and(|messenger| {
                     messenger.handle_opened(now, acceptor.id, opener.stream, &frame).is_ok()
                 }) {
-                    self.log_streams.opened.insert((opener.host, acceptor.id), stream);
+                    self.message_streams.opened.insert((opener.host, acceptor.id), stream);
                     self.follow_messenger(opener.host);
                 } else {
-                    self.end_log_stream(stream);
+                    self.end_message_stream(stream);
                 }
                 return;
             }
@@ -591,7 +558,7 @@ impl World {
                 let hosts = [opener.host, acceptor.host];
                 self.checker.fail(format!("a frame between the hosts {hosts:?} is refused"));
             }
-            self.end_log_stream(stream);
+            self.end_message_stream(stream);
         }
     }
 
@@ -607,8 +574,8 @@ impl World {
     }
 
     /// Removes a stream, and lets both ends know.
-    fn end_log_stream(&mut self, stream: u64) {
-        let Some(MessageStream { opener, acceptor, .. }) = self.log_streams.all.remove(&stream) else {
+    fn end_message_stream(&mut self, stream: u64) {
+        let Some(MessageStream { opener, acceptor, .. }) = self.message_streams.all.remove(&stream) else {
             return;
         };
         let said = || format!("stream {stream} from m{} to m{} is gone", opener.host, acceptor.host);
@@ -619,18 +586,22 @@ impl World {
                 newest.remove(&key);
             }
         };
-        is_newest(&mut self.log_streams.opened, (opener.host, acceptor.id));
-        is_newest(&mut self.log_streams.accepted, (acceptor.host, opener.id));
-        self.tell_end(opener.host, opener.runs, LostStream::Opened(acceptor.id, opener.stream));
-        self.tell_end(acceptor.host, acceptor.runs, LostStream::Accepted(opener.id, acceptor.stream));
+        is_newest(&mut self.message_streams.opened, (opener.host, acceptor.id));
+        is_newest(&mut self.message_streams.accepted, (acceptor.host, opener.id));
+        self.report_stream_end(opener.host, opener.runs, LostStream::Opened(acceptor.id, opener.stream));
+        self.report_stream_end(
+            acceptor.host,
+            acceptor.runs,
+            LostStream::Accepted(opener.id, acceptor.stream),
+        );
     }
 
-    fn tell_end(&mut self, host: usize, runs: u64, lost: LostStream) {
+    fn report_stream_end(&mut self, host: usize, runs: u64, lost: LostStream) {
         self.print_logs(host, || format!("loses {lost:?}"));
         self.queue.push(self.now + HAND_OVER, SimEvent::MessageStreamLost { host, runs, lost });
     }
 
-    pub(super) fn lose_log_stream(&mut self, host: usize, runs: u64, lost: LostStream) {
+    pub(super) fn lose_message_stream(&mut self, host: usize, runs: u64, lost: LostStream) {
         if self.hosts[host].runs != runs {
             return;
         }
@@ -646,10 +617,10 @@ impl World {
 
     /// Ends a stream that one end has closed, as soon as the network lets the other end know.
     pub(super) fn hang_up(&mut self, stream: u64, since: Mono) {
-        let Some(own) = self.log_streams.all.get(&stream) else { return };
+        let Some(own) = self.message_streams.all.get(&stream) else { return };
         let passes = self.streams_pass(own.opener.host, own.acceptor.host);
         if passes && (!own.drains || own.forth.is_empty()) {
-            self.end_log_stream(stream);
+            self.end_message_stream(stream);
         } else if self.now.since(since) > BREAK_AFTER {
             self.give_up_stream(stream);
         } else {
@@ -659,9 +630,9 @@ impl World {
 
     /// Ends the streams of a host whose process has ended or whose address has changed. What it has sent before still arrives on some of
     /// them.
-    pub(super) fn end_log_streams_of(&mut self, host: usize) {
+    pub(super) fn end_message_streams_of(&mut self, host: usize) {
         let ends: Vec<(u64, Mono)> = self
-            .log_streams
+            .message_streams
             .all
             .iter()
             .filter_map(|(stream, own)| {
@@ -672,7 +643,7 @@ impl World {
             .collect();
         for (stream, sent) in ends {
             // If the process has left received bytes unread, its kernel drops what it still has to send.
-            let drops = !self.log_streams.in_order.contains(&host) && self.net_rng.chance(0.5);
+            let drops = !self.message_streams.in_order.contains(&host) && self.net_rng.chance(0.5);
             if !drops {
                 self.drain_stream(stream);
             }
