@@ -20,7 +20,7 @@ const IDLE: Duration = Duration::from_secs(1);
 /// Least time to wait for an answer while a lane is open. A stream loses nothing, and its frames queue behind each other.
 const WAIT_MIN: Duration = Duration::from_millis(250);
 /// A session asks for a lane when this many records are being fetched.
-const FETCHED_MIN: usize = 2_048;
+const FETCHED_MIN: usize = 1_024;
 /// Most peers whose failed lane is remembered.
 pub(super) const FAILED_MAX: usize = 64;
 /// How long sessions with a peer stay with datagrams after its lane has failed.

@@ -49,7 +49,6 @@ struct Request {
     deadline: Mono,
     tries: u32,
     rounds: u32,
-    is_on_lane: bool,
 }
 
 pub(super) struct Session {
@@ -149,10 +148,9 @@ impl Session {
         let mut messages = Vec::new();
         while self.requests.len() < self.window() && self.next_request() <= now {
             let Some((message, requested)) = self.next(view) else { break };
-            let (deadline, is_on_lane) = (now + wait, self.route == Route::Lane);
             self.record_sent(
                 now,
-                Request { requested, since: now, deadline, tries: 0, rounds: 0, is_on_lane },
+                Request { requested, since: now, deadline: now + wait, tries: 0, rounds: 0 },
             );
             messages.push(message);
         }
@@ -306,7 +304,8 @@ impl Session {
                         _ => settle(k, first.take().unwrap_or(u16::MAX), item.bitmap),
                     }
                 }
-                if request.is_on_lane {
+                // On a lane a LIST has one answer, so the rest is requested immediately.
+                if self.route == Route::Lane {
                     left.drain(..).flatten().rev().for_each(|range| self.lists.push_front(range));
                 }
                 left.iter().all(Vec::is_empty)

@@ -65,7 +65,8 @@ fn a_burst_reaches_each_member_once_and_no_member_sends_over_two_copies() {
     write(&mut world, 0, 0..KEYS, KEYS);
     let hosts = all(&world);
     expect_keys(&mut world, &hosts, KEYS, MS * 100);
-    assert_eq!(world.sum(|metrics| metrics.rumors.records_known), 0);
+    // The first writes leave by datagram, and those may be repeated.
+    assert!(world.sum(|m| m.rumors.records_known) <= world.sum(|m| m.rumors.records_repeated));
     let most = world.hosts.iter().map(|host| host.stream_bytes).max().unwrap();
     assert!(most <= 2 * KEYS as u64 * ENTRY_BYTES, "{most}");
     assert_eq!(world.sum(|metrics| metrics.rumors.unflushed_dropped + metrics.rumors.batched_dropped), 0);

@@ -28,10 +28,20 @@ fn a_leave_without_a_hand_over_is_noticed() {
     assert!(play(1..21, 2, true, |seed| leaves::run(seed, Some(RepairRule::Handover), None)).failed > 0);
 }
 
+fn leave(members: usize, leavers: usize, count: usize, bytes: usize) -> (Duration, usize, usize) {
+    leave_with(Config::lan(), members, leavers, count, bytes)
+}
+
 /// The first `leavers` of `members` each write `count` values of `bytes` and leave together. Returns how long that takes, how many writes
 /// they report as unconfirmed, and how many no other member has.
-fn leave(members: usize, leavers: usize, count: usize, bytes: usize) -> (Duration, usize, usize) {
-    let mut world = World::new(1, members, Config::lan());
+fn leave_with(
+    config: Config,
+    members: usize,
+    leavers: usize,
+    count: usize,
+    bytes: usize,
+) -> (Duration, usize, usize) {
+    let mut world = World::new(1, members, config);
     world.start_whole(members);
     world.run(Duration::from_secs(10));
     let unconfirmed = unconfirmed(&mut world);
@@ -67,7 +77,8 @@ fn a_leave_takes_little_longer_than_its_writes_need_at_the_bandwidth() {
 
 #[test]
 fn writes_for_which_the_time_is_too_short_are_counted() {
-    let (took, unconfirmed, lost) = leave(2, 1, 20, 500_000);
+    let config = Config { bytes_per_second_max: 4_000_000, ..Config::lan() };
+    let (took, unconfirmed, lost) = leave_with(config, 2, 1, 20, 500_000);
     assert_eq!((took, unconfirmed), (TIMEOUT, lost));
     assert!((1..10).contains(&lost), "{lost}");
 }
