@@ -95,6 +95,12 @@ impl Gossip {
         (self.persistence.is_on() && noted > taken).then(|| self.persist_own(now))
     }
 
+    /// Adds one page of the deletes that wait for a batch to `writes`, so that a full disk can save them early. They still come in their
+    /// batches. `from` is 0 or the previous result; None after the last page.
+    pub fn unsaved_deletes(&self, from: usize, writes: &mut Vec<Write>) -> Option<usize> {
+        self.store.unsaved_deletes(from, persistence::ROWS_MAX, writes)
+    }
+
     /// Makes a batch if one is due. Returns whether there was one.
     pub(super) fn pack_batch(&mut self, now: Now) -> bool {
         let (noted, taken) = self.store.unsaved_counts();

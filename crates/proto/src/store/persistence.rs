@@ -58,6 +58,21 @@ impl Store {
         self.pages.unsaved.as_ref().map_or((0, 0), Unsaved::counts)
     }
 
+    /// Looks at `count` changes from the position `from` on, without taking them, and adds the tombstones and removals to `writes`. Returns
+    /// the next position, if more changes may follow.
+    pub fn unsaved_deletes(&self, from: usize, count: usize, writes: &mut Vec<Write>) -> Option<usize> {
+        let mut next = from;
+        for key_hash in self.pages.unsaved.as_ref()?.from(from).take(count) {
+            next += 1;
+            match self.pages.get(key_hash) {
+                None => writes.push(Write::NoEntry { key_hash }),
+                Some(row) if row.tombstone => writes.push(Write::Entry { key_hash, entry: row.entry() }),
+                Some(_) => {}
+            }
+        }
+        (next == from + count).then_some(next)
+    }
+
     /// Adds changed entries to `writes`, each key once and with its current value, those that have waited longest first: at most `rows_max`
     /// entries of about `bytes_max` bytes, and at least one if there is any.
     pub fn take_unsaved(&mut self, writes: &mut Vec<Write>, rows_max: usize, bytes_max: usize) {

@@ -29,6 +29,11 @@ impl Unsaved {
         }
     }
 
+    /// The key hashes that wait, from the one at this position on.
+    pub fn from(&self, position: usize) -> impl Iterator<Item = u64> {
+        self.queue.range(position.min(self.queue.len())..).copied()
+    }
+
     /// Takes the key hash that has waited longest.
     pub fn take(&mut self) -> Option<u64> {
         let key_hash = self.queue.pop_front()?;

@@ -38,12 +38,19 @@ struct State {
     names: BTreeMap<String, usize>,
     synced_names: Vec<BTreeMap<String, usize>>,
     is_full: bool,
+    /// Bytes that all files together may have. `None`: any number.
+    capacity: Option<usize>,
     /// How many changes succeed before one fails. If `is_cut`, all later ones fail, too.
     left: Option<u64>,
     is_cut: bool,
 }
 
 impl State {
+    fn free(&self) -> Option<usize> {
+        let used: usize = self.names.values().map(|&inode| self.inodes[inode].seen.len()).sum();
+        self.capacity.map(|capacity| capacity.saturating_sub(used))
+    }
+
     fn try_change(&mut self) -> io::Result<()> {
         let fails = match &mut self.left {
             Some(0) => true,
@@ -76,6 +83,11 @@ impl Disk {
     /// Makes the disk full or not. While it is full, all changes fail.
     pub(super) fn fill(&self, is_full: bool) {
         self.state().is_full = is_full;
+    }
+
+    /// Limits the bytes of all files together.
+    pub(super) fn resize(&self, capacity: usize) {
+        self.state().capacity = Some(capacity);
     }
 
     /// After this many changes one fails, or, if `is_cut`, all from then on.
@@ -172,8 +184,10 @@ impl OpenFile for Open {
         let (tried, _) = self.try_change();
         // A write that fails leaves half of its bytes.
         let part = if tried.is_ok() { bytes } else { &bytes[..bytes.len() / 2] };
-        self.act(|inode| inode.change(Change(at as usize, part.to_vec())));
-        tried
+        let (len, free) = (self.act(|inode| inode.seen.len()), self.disk.state().free());
+        let room = free.map_or(usize::MAX, |free| (len + free).saturating_sub(at as usize));
+        self.act(|inode| inode.change(Change(at as usize, part[..part.len().min(room)].to_vec())));
+        if part.len() > room { Err(ErrorKind::StorageFull.into()) } else { tried }
     }
     fn sync(&mut self) -> io::Result<()> {
         let (tried, is_cut) = self.try_change();
@@ -230,6 +244,9 @@ impl Files for Disk {
         state.try_change()?;
         state.synced_names = vec![state.names.clone()];
         Ok(())
+    }
+    fn free_bytes(&self) -> Option<u64> {
+        self.state().free().map(|free| free as u64)
     }
 }
 

@@ -33,6 +33,8 @@ pub(super) trait Files: Send {
     fn has(&self, name: &str) -> io::Result<bool>;
     /// All files created, renamed and removed before stay so after a loss of power once this returns.
     fn sync(&self) -> io::Result<()>;
+    /// Bytes that the disk has left. `None` if that is unknown.
+    fn free_bytes(&self) -> Option<u64>;
 }
 
 impl OpenFile for File {
@@ -186,6 +188,9 @@ impl Files for Folder {
             }
         }
         self.path.join(name).try_exists()
+    }
+    fn free_bytes(&self) -> Option<u64> {
+        super::free::free_bytes(&self.path)
     }
     fn sync(&self) -> io::Result<()> {
         // Windows opens no folder as a file, and keeps names in a journal of its own.

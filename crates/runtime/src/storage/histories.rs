@@ -57,6 +57,9 @@ impl Files for Locked {
     fn sync(&self) -> io::Result<()> {
         self.0.disk.sync()
     }
+    fn free_bytes(&self) -> Option<u64> {
+        self.0.disk.free_bytes()
+    }
 }
 
 /// The numbered folders of one storage path, in memory in place of the file system.

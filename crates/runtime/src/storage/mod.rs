@@ -6,6 +6,7 @@
 //! - `mod.rs` the store: opening, reading it whole, writing a batch, rewriting the file
 //! - `log.rs` the file: a sequence of batches, each complete or ignored
 //! - `rows.rs` encodes rows, and finds out which of them are valid
+//! - `room.rs` keeps room for a rewrite, and recovers a full disk; `free.rs` asks the system for the free space
 //! - `files.rs` the folder and its files, as traits that tests implement in memory
 //! - `folders.rs` which folder a process takes, if several share one path
 //! - `merge.rs` takes over what another folder holds
@@ -19,6 +20,9 @@ mod crashes;
 mod disk;
 mod files;
 mod folders;
+mod free;
+#[cfg(test)]
+mod full_disk_tests;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 #[cfg(test)]
@@ -26,6 +30,7 @@ mod histories;
 mod identity;
 mod log;
 mod merge;
+mod room;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -38,6 +43,7 @@ use hearsay_proto::persistence::rows::{Own, Write};
 use crate::error::Error;
 use files::Files;
 use log::Log;
+use room::{Replacements, Room};
 use rows::{Index, Row};
 
 pub(crate) use folders::open;
@@ -91,6 +97,7 @@ pub(crate) struct DiskStore {
     index: Option<Index>,
     /// The file is rewritten when it has this many bytes.
     rewrite_at: u64,
+    room: Room,
     /// Whether the folder must be synced before the next write, because the name of the file may not be on the disk yet.
     is_name_due: bool,
 }
@@ -102,8 +109,9 @@ impl DiskStore {
     /// [`Error::Storage`]: read-only, full disk, not a store, of another version or cluster, damaged. The file is then as it was.
     fn open(path: PathBuf, label: &str, files: Box<dyn Files>) -> Result<DiskStore, Error> {
         let label = label.to_owned();
+        let room = Room::default();
         let mut store =
-            DiskStore { path, label, files, log: None, index: None, rewrite_at: 0, is_name_due: false };
+            DiskStore { path, label, files, log: None, index: None, rewrite_at: 0, room, is_name_due: false };
         let opened = store.open_file().and_then(|log| log.map_or_else(|| store.make(), Ok));
         store.log = Some(opened.map_err(|failure| failure.at(&store.path))?);
         Ok(store)
@@ -133,6 +141,7 @@ impl DiskStore {
     /// Records that this log is the store's file from now on.
     fn begin(&mut self, log: &Log) {
         self.rewrite_at = log.end * 2 + SLACK_BYTES;
+        self.room = Room::default();
         // This also holds for a file that was there: the process that renamed it may have been killed before the sync.
         self.is_name_due = true;
     }
@@ -220,33 +229,33 @@ impl DiskStore {
     /// Writes these rows, all or none; they survive a loss of power when this returns. After an error they may be written again.
     /// Blocks.
     pub(crate) fn write(&mut self, writes: &[Write]) -> Result<(), Failure> {
-        let mut body = Vec::new();
-        writes.iter().for_each(|write| rows::put(write, &mut body));
-        self.add(&body)
+        self.add(&rows::body(writes))
+    }
+
+    /// What is written to a removed file would not be there at the next start.
+    fn check_present(&self) -> Result<(), Failure> {
+        if self.files.has(FILE)? { Ok(()) } else { Err(Failure::new("is gone")) }
     }
 
     /// Writes a body of rows.
     fn add(&mut self, body: &[u8]) -> Result<(), Failure> {
-        if !self.files.has(FILE)? {
-            // What is written to a removed file would not be there at the next start.
-            return Err(Failure::new("is gone"));
-        }
+        self.check_present()?;
         let end = self.log()?.end;
-        if end >= self.rewrite_at {
-            let index = self.take_index()?;
-            if self.rewrite(&index).is_err() {
-                // The old file can still be used. There may be room for a new one later.
-                drop(self.files.remove(NEXT));
-                self.log()?;
-                self.rewrite_at = end + end / 4;
-            }
+        if end >= self.rewrite_at && !self.try_rewrite(&Replacements::new())? {
+            // There may be room for a new file later.
+            self.rewrite_at = end + end / 4;
         }
+        self.sync_name()?;
+        self.index = None;
+        self.log()?.append(body)?;
+        Ok(())
+    }
+
+    fn sync_name(&mut self) -> Result<(), Failure> {
         if self.is_name_due {
             self.files.sync()?;
             self.is_name_due = false;
         }
-        self.index = None;
-        self.log()?.append(body)?;
         Ok(())
     }
 
@@ -258,12 +267,23 @@ impl DiskStore {
         Ok(self.files.sync()?)
     }
 
+    /// Rewrites the file, and returns whether that worked. If not, the old file can still be used.
+    fn try_rewrite(&mut self, replacements: &Replacements<'_>) -> Result<bool, Failure> {
+        let index = self.take_index()?;
+        let is_done = self.rewrite(&index, replacements).is_ok();
+        if !is_done {
+            drop(self.files.remove(NEXT));
+            self.log()?;
+        }
+        Ok(is_done)
+    }
+
     /// Copies the valid rows to a new file, which then replaces the old one.
-    fn rewrite(&mut self, index: &Index) -> Result<(), Failure> {
+    fn rewrite(&mut self, index: &Index, replacements: &Replacements<'_>) -> Result<(), Failure> {
         let mut next = Log::create(self.files.create(NEXT)?, &self.label)?;
         let mut body = Vec::new();
         self.read_valid(index, &mut |row| {
-            body.extend_from_slice(row.bytes);
+            room::copy_row(row, replacements, &mut body);
             if body.len() >= COPY_BYTES {
                 next.append_lazily(&body).ok()?;
                 body.clear();

@@ -45,6 +45,11 @@ impl<'a> Row<'a> {
         Some(Row { tag, key, value, bytes })
     }
 
+    /// The key hash of the entry, if this is the row of one.
+    pub(super) fn entry_key_hash(&self) -> Option<u64> {
+        key_hash(self.key).filter(|_| self.tag == ENTRY)
+    }
+
     /// Decodes the row; `None` if it is malformed.
     pub(super) fn parse(&self) -> Option<Write> {
         match (self.tag, self.key) {
@@ -149,6 +154,13 @@ impl Index {
 
 fn key_hash(key: &[u8]) -> Option<u64> {
     key.try_into().ok().map(u64::from_le_bytes)
+}
+
+/// The body of a batch with these rows.
+pub(super) fn body(writes: &[Write]) -> Vec<u8> {
+    let mut body = Vec::new();
+    writes.iter().for_each(|write| put(write, &mut body));
+    body
 }
 
 /// Adds a row to a body.

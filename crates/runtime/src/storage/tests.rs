@@ -260,7 +260,7 @@ fn a_full_disk_loses_nothing_and_works_again_when_there_is_room() {
 
 /// Records what a listener hears about the disk, and the notes for the log.
 #[derive(Default)]
-struct StorageReports(Mutex<Vec<Option<String>>>, Mutex<Vec<LogRecord>>);
+pub(super) struct StorageReports(Mutex<Vec<Option<String>>>, Mutex<Vec<LogRecord>>);
 
 impl Listener for StorageReports {
     fn event(&self, event: Event) {

@@ -1,0 +1,169 @@
+//! Tests a member and its store on a disk of limited size.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::crashes::{Dice, kill};
+use super::disk::Disk;
+use super::room::deleted_key_hash;
+use super::tests::{StorageReports, entry, on, rows};
+use super::*;
+use crate::Handle;
+use crate::options::Options;
+
+const DISK_BYTES: usize = 2_000_000;
+const VALUE_BYTES: usize = 10_000;
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn small_disk() -> Disk {
+    let disk = Disk::default();
+    disk.resize(DISK_BYTES);
+    disk
+}
+
+async fn start(disk: &Disk) -> Handle {
+    let reports = Arc::new(StorageReports::default());
+    crate::start::start_on(Options::new("a"), reports, Some(on(disk))).await.unwrap()
+}
+
+fn set(handle: &Handle, key: usize, byte: u8) {
+    let value = vec![byte; VALUE_BYTES].into();
+    handle.write(|gossip, now| gossip.set(now, format!("k/{key}").as_bytes(), value, None)).unwrap().unwrap();
+}
+
+fn delete(handle: &Handle, key: usize) {
+    handle.write(|gossip, now| gossip.delete(now, format!("k/{key}").as_bytes())).unwrap().unwrap();
+}
+
+fn state(handle: &Handle) -> Vec<(Arc<[u8]>, u8)> {
+    let entries = handle.read(|gossip, now| gossip.scan(now, b"", None, usize::MAX)).unwrap();
+    entries.iter().map(|entry| (entry.key.clone(), entry.value[0])).collect()
+}
+
+/// Writes new keys from `first` on until a flush rejects. Returns the number of keys, and the error.
+async fn fill(handle: &Handle, first: usize) -> (usize, String) {
+    for key in first..DISK_BYTES / VALUE_BYTES {
+        set(handle, key, 1);
+        if let Err(error) = handle.flush(PATIENCE).await {
+            return (key + 1, error.to_string());
+        }
+    }
+    panic!("the disk took more than its size");
+}
+
+async fn flush_again(handle: &Handle) {
+    let end = Instant::now() + PATIENCE;
+    while let Err(error) = handle.flush(PATIENCE).await {
+        assert!(Instant::now() < end, "{error}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn assert_survives_restart(handle: Handle, disk: &Disk) {
+    let before = state(&handle);
+    handle.stop().await;
+    disk.lose_power(|_| 0);
+    let again = start(disk).await;
+    assert_eq!(state(&again), before);
+    again.stop().await;
+}
+
+#[tokio::test]
+async fn a_full_disk_recovers_when_keys_are_deleted_and_they_stay_deleted() {
+    let disk = small_disk();
+    let handle = start(&disk).await;
+    let (keys, error) = fill(&handle, 0).await;
+    assert!(keys * VALUE_BYTES > DISK_BYTES * 2 / 5, "{keys}");
+    assert!(error.contains("full disk") && error.contains("Delete keys"), "{error}");
+    // These wait in front of the deletes.
+    (keys..keys + 5).for_each(|key| set(&handle, key, 1));
+    // One of these is in the batch that failed.
+    (keys - 20..keys).for_each(|key| delete(&handle, key));
+    flush_again(&handle).await;
+    assert_eq!(state(&handle).len(), keys - 15);
+    assert_survives_restart(handle, &disk).await;
+}
+
+#[tokio::test]
+async fn deletes_reach_a_full_disk_when_the_member_stops() {
+    let disk = small_disk();
+    let handle = start(&disk).await;
+    let (keys, _) = fill(&handle, 0).await;
+    (10..keys).for_each(|key| delete(&handle, key));
+    assert_survives_restart(handle, &disk).await;
+}
+
+#[tokio::test]
+async fn a_constant_state_of_two_fifths_of_the_disk_can_be_overwritten_indefinitely() {
+    let disk = small_disk();
+    let handle = start(&disk).await;
+    for write in 0..600 {
+        set(&handle, write % 80, write as u8);
+        assert!(handle.flush(PATIENCE).await.unwrap(), "write {write}");
+    }
+    assert_survives_restart(handle, &disk).await;
+}
+
+#[tokio::test]
+async fn a_directory_without_room_for_a_rewrite_takes_writes_and_recovers_when_most_keys_are_deleted() {
+    let disk = Disk::default();
+    let handle = start(&disk).await;
+    (0..120).for_each(|key| set(&handle, key, 1));
+    handle.stop().await;
+    disk.resize(DISK_BYTES);
+    let handle = start(&disk).await;
+    let (keys, _) = fill(&handle, 120).await;
+    assert!(keys > 160, "{keys}");
+    (0..keys).filter(|key| key % 10 != 0).for_each(|key| delete(&handle, key));
+    flush_again(&handle).await;
+    assert!(disk.len(FILE).unwrap() < DISK_BYTES / 5);
+    assert_survives_restart(handle, &disk).await;
+}
+
+fn purge(store: &mut DiskStore, deletes: &[Write]) -> Result<(), Failure> {
+    store.purge(&deletes.iter().map(|write| (deleted_key_hash(write).unwrap(), write)).collect())
+}
+
+fn values(key_hashes: std::ops::Range<u64>) -> Vec<Write> {
+    key_hashes.map(|key_hash| entry(key_hash, &[1; VALUE_BYTES], None)).collect()
+}
+
+#[test]
+fn deletes_are_appended_if_even_the_smaller_state_has_no_room_for_a_rewrite() {
+    let disk = Disk::default();
+    let mut store = on(&disk);
+    store.write(&values(0..50)).unwrap();
+    disk.resize(disk.len(FILE).unwrap() + 1_000);
+    let deletes = [entry(0, b"", None), Write::NoEntry { key_hash: 1 }, entry(99, b"", None)];
+    purge(&mut store, &deletes).unwrap();
+    let len = disk.len(FILE);
+    purge(&mut store, &deletes).unwrap();
+    assert_eq!(disk.len(FILE), len, "they are not written twice");
+    assert!(rows(&mut store) == [values(2..50), vec![entry(0, b"", None)]].concat());
+}
+
+#[test]
+fn a_power_failure_during_a_purge_keeps_all_of_its_deletes_or_none() {
+    let before = values(0..40);
+    let deletes: Vec<Write> = (0..10).map(|key_hash| entry(key_hash, b"", None)).collect();
+    let after = [deletes.clone(), values(10..40)].concat();
+    let mut completed = 0;
+    for moment in 0..48 {
+        let (disk, mut dice) = (small_disk(), Dice(moment + 1));
+        let mut store = on(&disk);
+        store.write(&before).unwrap();
+        disk.fail_after(moment / 4, true);
+        let is_done = purge(&mut store, &deletes).is_ok();
+        kill(store);
+        disk.lose_power(|end| dice.below(end));
+        let found = rows(&mut on(&disk));
+        assert!(found == after || (!is_done && found == before), "moment {moment}");
+        completed += usize::from(is_done);
+    }
+    assert!((1..48).contains(&completed), "{completed}");
+}
+
+#[test]
+fn a_real_directory_reports_its_free_space() {
+    assert!(free::free_bytes(&std::env::temp_dir()).is_some_and(|free| free > 0));
+}
