@@ -51,7 +51,7 @@ export interface ClaimParts {
   /** A ring of all members. */
   ring(): ClusterRing
   /** Holds the granted claims in its state, and carries the requests about claims. */
-  namespace: Pick<Messaging, 'request' | 'respond' | 'subscribe'> & { state: State }
+  namespace: Pick<Messaging, 'request' | 'respond' | 'subscribe'> & { name: string; state: State }
   /** Resolves when this member is in the cluster and has its whole state. */
   ready(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
 }
@@ -74,6 +74,7 @@ export class Claiming {
 
   /** Answers the requests of other members about claims. */
   serve(): void {
+    callAddon(this.#parts.native(), (native) => native.shortenTombstones(this.#parts.namespace.name))
     const answer = (request: unknown): Promise<Verdict> | Verdict =>
       this.#inbound.accepts(request, isClaimRequest) ? this.#claims.answer(request) : 'later'
     this.#inbound.respond(TOPIC, isAnything, (request) =>

@@ -4,6 +4,7 @@
  * @packageDocumentation
  */
 
+import { shortenTombstones } from '../addon/natives.js'
 import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../any-cluster.js'
 import type { Cache } from '../cache/types.js'
 import { Cluster } from '../cluster.js'
@@ -124,6 +125,7 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
     const member = await cluster()
     await untilWhole(member)
     const space = member.namespace(name, { codec: 'json', quota: member === limited ? undefined : quota })
+    if (member !== limited) shortenTombstones(member, name)
     limited = member
     return { state: space.state, inbound: new Inbound(space) }
   }

@@ -1,4 +1,4 @@
-//! Quotas of namespaces.
+//! Settings of namespaces: quotas and short tombstones.
 
 use hearsay_proto::store::Quota;
 use napi_derive::napi;
@@ -13,6 +13,12 @@ impl NativeCluster {
     pub fn set_quota(&self, namespace: String, entries_max: f64, bytes_max: f64) -> Result<(), JsError> {
         let quota = Quota { entries_max: entries_max as usize, bytes_max: bytes_max as usize };
         self.update(|gossip, _| gossip.set_quota(namespace.as_bytes(), quota))
+    }
+
+    /// From now on writes with a TTL in this namespace leave tombstones that last about as long as the TTL.
+    #[napi]
+    pub fn shorten_tombstones(&self, namespace: String) -> Result<(), JsError> {
+        self.update(|gossip, _| gossip.shorten_tombstones(namespace.as_bytes()))
     }
 
     /// While quotas are waived, writes count towards them but are not rejected.

@@ -75,6 +75,8 @@ pub enum Command {
     /// Rule for --without: handover.
     Leaves,
     /// Randomized test of deletes, partitions and absences: no deleted value comes back
+    ///
+    /// Rule for --without, with --ttls: inheritance.
     Deletes {
         #[arg(long, default_value_t = 10_000)]
         histories: u64,
@@ -84,6 +86,9 @@ pub enum Command {
         /// More members and more faults
         #[arg(long)]
         rough: bool,
+        /// Keys with TTLs and short tombstones, in a third of the histories beside a member of an older release
+        #[arg(long)]
+        ttls: bool,
     },
     /// Traffic of a topic with three subscribers, sent to all members and only to subscribers
     Topics,

@@ -193,9 +193,10 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         Command::Locks { only } => locks(args, only)?,
         Command::Atomic => atomic(args)?,
         Command::Leaves => leaves(args)?,
-        Command::Deletes { histories, without_s7, rough } => {
-            let style = deletes::Style { stale_check: !without_s7, rough };
-            args.sum_up(&deletes::run(seed..seed + histories, style, args.threads), without_s7)
+        Command::Deletes { histories, without_s7, rough, ttls } => {
+            let without = args.without(&[("inheritance", RepairRule::Inheritance)])?;
+            let style = deletes::Style { stale_check: !without_s7, rough, ttls, without };
+            args.sum_up(&deletes::run(seed..seed + histories, style, args.threads), style.is_broken())
         }
         Command::Topics => {
             let cases = [(0, true), (0, false), (5_000, true), (5_000, false)];

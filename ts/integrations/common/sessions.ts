@@ -1,4 +1,4 @@
-import { beyondQuota, isRunning } from '../../addon/natives.js'
+import { beyondQuota, isRunning, shortenTombstones } from '../../addon/natives.js'
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
@@ -102,6 +102,7 @@ export class Sessions {
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: 'json' })
+    shortenTombstones(cluster, name)
     this.#inbound = new Inbound(this.#space)
     this.#inbound.respond(WRITTEN, isAnything, (change) => this.#apply(change as SessionChange))
     void this.#follow()

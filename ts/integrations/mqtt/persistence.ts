@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { isDeepStrictEqual } from 'node:util'
+import { shortenTombstones } from '../../addon/natives.js'
 import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { type Check, integer, object } from '../../common/check.js'
@@ -210,6 +211,7 @@ export class HearsayPersistence {
     checkLimits({ sessionMs, queueMax, queueBytesMax, subscriptionsMax }, '')
     this.#cluster = cluster
     const space = checkedCluster(cluster).namespace(name, { codec: values, quota: options.quota })
+    shortenTombstones(cluster, name)
     this.#state = space.state
     this.#inbound = new Inbound(space)
     this.#keepMs = keepMs

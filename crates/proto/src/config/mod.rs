@@ -240,6 +240,10 @@ pub enum RepairRule {
     Vouched,
     /// `J1`: a ready member makes nobody ready as of a second of which it may have missed versions.
     Skipped,
+    /// `S9`: short tombstones. Without them a member behaves as one of an older release.
+    ShortTombstones,
+    /// `S9`: a version inherits the retention of each version that it wins over.
+    Inheritance,
 }
 
 impl AntiEntropy {

@@ -11,6 +11,7 @@ use crate::member::MemberId;
 use crate::output::Event;
 use crate::record::RumorId;
 use crate::replica::Known;
+use crate::store::Retention;
 use crate::tables::Timed;
 use crate::time::{Mono, Now, Second, Stamp, answer_wait};
 use crate::wire::Message;
@@ -202,7 +203,8 @@ impl Gossip {
             // A cluster that this member cannot reach may go on without its writes.
             None if self.roster.dead() > 0 || self.join.is_joining() => {
                 let me = self.roster.my_id();
-                self.store.ids_from(self.handover.lack_from(|_| true), |version| version.writer == me).count()
+                let is_own = |version| Retention::is_written_by(version, me);
+                self.store.ids_from(self.handover.lack_from(|_| true), is_own).count()
             }
             // The state ends with the last member.
             None => 0,
@@ -269,14 +271,14 @@ impl Gossip {
         }
         self.inherit(from, Stamp(0));
         let held: Vec<Version> = ids.iter().flat_map(|id| self.store.versions_of(*id)).collect();
-        held.into_iter().for_each(|version| self.inherit(version.writer, version.stamp));
+        held.into_iter().for_each(|version| self.inherit(self.writer_of(version), version.stamp));
         false
     }
 
     /// Records that this member tells `to`, which has asked for it before, that an entry has come.
     pub(crate) fn handover_confirmed(&mut self, to: MemberId, entry: &Entry) {
         if self.handover.inherited.contains_key(&to) || !self.roster.is_living(to) {
-            self.inherit(entry.version.writer, entry.version.stamp);
+            self.inherit(self.writer_of(entry.version), entry.version.stamp);
         }
     }
 
@@ -296,7 +298,8 @@ impl Gossip {
     }
 
     /// Whether an entry of this version is handed over. Those of a member that is gone are, because this one may be its heir.
-    fn is_bequeathed(&self, Version { writer, stamp }: Version) -> bool {
+    fn is_bequeathed(&self, version: Version) -> bool {
+        let (writer, stamp) = (self.writer_of(version), version.stamp);
         let is_inherited = self.handover.inherited.get(&writer).is_some_and(|newest| stamp <= *newest);
         writer == self.roster.my_id() || !self.roster.is_living(writer) || is_inherited
     }
@@ -339,7 +342,8 @@ impl Gossip {
             }
         }
         if let Some(heir) = run.heir.as_mut().filter(|_| is_new || !gone.is_empty()) {
-            let is_owed = |of: Version| self.is_bequeathed(of) && (is_new || gone.contains(&of.writer));
+            let is_of_gone = |of: Version| gone.iter().any(|id| Retention::is_written_by(of, *id));
+            let is_owed = |of: Version| self.is_bequeathed(of) && (is_new || is_of_gone(of));
             let from = self.handover.lack_from(|id| id == heir.id);
             self.store.ids_from(from, is_owed).for_each(|id| heir.owe(now, id));
         }

@@ -128,7 +128,7 @@ impl Gossip {
         let facts = vec![
             ("reason", Fact::Text(Arc::from(why))),
             key_fact(&entry.key),
-            ("writer", self.name_fact(entry.version.writer)),
+            ("writer", self.name_fact(self.writer_of(entry.version))),
             ("from", self.name_fact(from)),
             ("refusedSinceLastLine", Fact::Number(refusals as f64)),
         ];

@@ -40,13 +40,14 @@ mod persistence;
 mod ready;
 mod records;
 mod replaced;
+mod retention;
 mod seed_check;
 mod staleness;
 #[cfg(test)]
 mod tests;
 mod updates;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -55,14 +56,14 @@ use hearsay_locks::Locks;
 use crate::acks::ReplicationAcks;
 use crate::address::{OBSERVED_MAX, ObservedAddresses, OwnAddress};
 use crate::budget::Budget;
-use crate::config::Config;
 pub use crate::config::Seed;
+use crate::config::{Config, RepairRule};
 use crate::detector::Detector;
 use crate::entry::{Key, Version};
 use crate::join::Join;
 use crate::member::{
     CHECKS_RECEIVER, Generation, HAS_LOGS, Incarnation, Liveness, Member, MemberId, Profile, QUERIES_BY_LOG,
-    RESERVES_STAMPS, SERVES_MANY, TAGS_BYTES_MAX, Tags, tags_bytes,
+    RESERVES_STAMPS, SERVES_MANY, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
@@ -147,6 +148,8 @@ pub struct Gossip {
     staleness: Staleness,
     /// Users' keys whose old entries were dropped by `S7` and have not come back yet.
     dropped: BTreeMap<Key, Version>,
+    /// Live members that keep every tombstone for the full lifetime (`S9`).
+    tombstone_keepers: BTreeSet<MemberId>,
     join: Join,
     own_address: OwnAddress,
     observed_addresses: ObservedAddresses,
@@ -200,15 +203,18 @@ impl Gossip {
         let ahead = now.wall.0.saturating_add(GENERATION_AHEAD_MAX.as_millis() as u64);
         let next = identity.generation_stored.map(|g| g.0.saturating_add(1));
         let stored = next.filter(|next| *next <= ahead).unwrap_or(0);
+        let shortens =
+            if config.anti_entropy.lacks(RepairRule::ShortTombstones) { 0 } else { SHORTENS_TOMBSTONES };
         let profile = Profile {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
-            id: MemberId(rng.u64().max(1)),
+            id: retention::draw_id(&mut rng),
             revision: HAS_LOGS
                 | QUERIES_BY_LOG
                 | CHECKS_RECEIVER
                 | SERVES_MANY
                 | RESERVES_STAMPS
+                | shortens
                 | bulk::capabilities(&config),
             address: identity.address,
             tags: identity.tags,
@@ -232,6 +238,7 @@ impl Gossip {
             index: MemberIndex::default(),
             staleness: Staleness::new(&config, now),
             dropped: BTreeMap::new(),
+            tombstone_keepers: BTreeSet::new(),
             join: Join::new(&config, now, &mut rng),
             own_address: OwnAddress::default(),
             observed_addresses: ObservedAddresses::default(),

@@ -11,7 +11,7 @@ use crate::output::{Change, ChangeKind, Event};
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::{Replica, Replicas};
 use crate::roster::{Merged, Roster};
-use crate::store::{MergedEntry, Store};
+use crate::store::{MergedEntry, RefusedEntry, Retention, Store};
 use crate::sync::members::MemberIndex;
 use crate::sync::{Arrived, Found, Unequal};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
@@ -213,6 +213,7 @@ impl Gossip {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
         self.staleness.handle_forgotten(old);
+        self.update_tombstone_keepers(old);
         self.rumors.drop_claim(old);
         self.heal.forget(old);
         self.relay.forget(old);
@@ -259,6 +260,7 @@ impl Gossip {
         {
             self.rumors.handle_known_record(from, rumor);
         }
+        let (key, version) = (&entry.key, entry.version);
         match merged {
             MergedEntry::Accepted { entry, before } => {
                 self.staleness.handle_accepted(entry.version.stamp);
@@ -280,13 +282,19 @@ impl Gossip {
                     }
                     None => self.rumors.drop_entry(&entry.key),
                 }
+                if let Some(before) = before.filter(|b| Retention::of(b.version) > Retention::of(version)) {
+                    self.inherit_retention(now, key, before.version);
+                }
             }
             MergedEntry::Stale { newer } => {
                 if arrived.wanted || matches!(source, Source::Repair(_)) {
                     self.sync.handle_stale(now, from, newer);
                 }
+                self.inherit_retention(now, key, version);
             }
             MergedEntry::Known => {}
+            // Short entries often end while a member is paused or partitioned, so a late one is no sign of trouble.
+            MergedEntry::Refused(RefusedEntry::Old) if Retention::is_marked(version.writer) => {}
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
                 self.log_refusal(now, from, entry, why);
@@ -305,7 +313,7 @@ impl Gossip {
         if kind != ChangeKind::Set && !had {
             return;
         }
-        let origin = self.roster.profile(entry.version.writer).map(|p| p.name.clone());
+        let origin = self.roster.profile(self.writer_of(entry.version)).map(|p| p.name.clone());
         self.emit_numbered(kind, entry.clone(), origin);
     }
 

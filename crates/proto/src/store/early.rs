@@ -161,7 +161,14 @@ impl Store {
     /// If the entry at this key hash is this version, whose lifetime was ended but is not over by the clock as it is now, removes its tombstone
     /// from the present and the past, as if it had never been here. Returns whether it did.
     pub(super) fn take_back_end(&mut self, now: Now, key_hash: u64, version: Version) -> bool {
-        let Some(row) = self.pages.get(key_hash) else { return false };
+        let Some(row) = self.pages.get(key_hash) else {
+            // The clock was so far ahead that the tombstone is gone too, and the change log would reject the value as old.
+            let is_gone = self.timeline.last_state(key_hash).is_some_and(|last| last.version == version);
+            if is_gone {
+                self.timeline.forget(key_hash);
+            }
+            return false;
+        };
         let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.began_ms(meta) > now.wall.0;
         if !is_early || meta.version != version || self.lacks_early_ends {
@@ -172,6 +179,7 @@ impl Store {
             self.ends.remove(&(end, key_hash));
         }
         self.quotas.count(row.key, true, bytes, false);
+        self.forget_overdue(meta, key_hash);
         self.pages.remove(key_hash);
         self.tree.remove(RecordHasher::bucket(key_hash), state.sum());
         self.count(meta, bytes, false);

@@ -7,7 +7,7 @@ use super::pages::Row;
 use super::timeline::{KeyState, Phase};
 use crate::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::record::{EntryHash, RecordHasher};
-use crate::time::Wall;
+use crate::time::{Stamp, Wall};
 
 /// The part of an entry that decides when it becomes a tombstone and when it is forgotten.
 #[derive(Clone, Copy)]
@@ -56,7 +56,7 @@ impl Store {
     pub(super) fn end_ms(&self, meta: EntryMeta) -> Option<u64> {
         let (stamp, ttl) = (meta.stamp_ms(), meta.ttl_ms);
         if meta.tombstone {
-            Some(stamp.saturating_add(self.tombstone_lifetime_ms.max(ttl.unwrap_or(0))))
+            Some(stamp.saturating_add(self.retention_ms(meta.version).max(ttl.unwrap_or(0))))
         } else {
             ttl.map(|ttl| stamp.saturating_add(ttl))
         }
@@ -81,7 +81,7 @@ impl Store {
             last = EntryMeta { tombstone: true, ..meta };
             phases.push((second_of(self.began_ms(last)), self.state_of(hash, last)));
         }
-        if let Some(end) = self.end_ms(last).filter(|_| all) {
+        if let Some(end) = self.effective_end_ms(last).filter(|_| all) {
             let gone = KeyState::new(meta.version, Phase::Gone, hash.tag, 0);
             phases.push((second_of(end), gone));
         }
@@ -105,13 +105,14 @@ impl Store {
             let old = self.state_of(&of_held, held);
             current = Some(old);
             listed = self.is_listed(held, key_hash);
-            let over = self.end_ms(held).is_some_and(|end| second_of(end) <= began);
+            let over = self.effective_end_ms(held).is_some_and(|end| second_of(end) <= began);
             if over && held.version < meta.version {
                 // The old entry had ended before the new one was written, but `end_before` had not come to it yet.
                 states.splice(0..0, self.phases(&of_held, held, true));
             }
             self.tree.replace(bucket, old.sum(), state.sum());
             self.count(held, bytes, false);
+            self.forget_overdue(held, key_hash);
             self.quotas.count(&entry.key, held.tombstone, bytes, false);
         } else {
             self.tree.add(bucket, state.sum());
@@ -134,6 +135,23 @@ impl Store {
             self.ends.insert((end, key_hash));
         }
         self.timeline.insert(key_hash, current, &states);
+        if meta.tombstone {
+            // A default takes the next stamp. A write with the same stamp could lose to that default, or even share its version.
+            self.clock.adopt(Stamp(meta.version.stamp.0.saturating_add(1)));
+        }
+    }
+
+    /// When the next entry becomes a tombstone or is removed, in wall-clock milliseconds.
+    pub(super) fn next_end_ms(&self) -> Option<u64> {
+        self.ends.first().map(|(end, _)| *end).into_iter().chain(self.short.next_end_ms()).min()
+    }
+
+    /// Takes the key hash of an entry whose phase ends before `limit_ms`.
+    fn take_ended(&mut self, limit_ms: u64) -> Option<u64> {
+        if self.ends.first().is_some_and(|(end, _)| *end < limit_ms) {
+            return self.ends.pop_first().map(|(_, key_hash)| key_hash);
+        }
+        self.take_overdue(limit_ms)
     }
 
     /// Updates the counts when an entry is added or removed.
@@ -154,12 +172,14 @@ impl Store {
     /// milliseconds), the earliest first, and at most `most`. Returns whether some may be left.
     pub(super) fn end_before(&mut self, limit_ms: u64, most: usize) -> bool {
         for _ in 0..most {
-            let Some(&(end, key_hash)) = self.ends.first().filter(|(end, _)| *end < limit_ms) else {
-                return false;
-            };
-            self.ends.remove(&(end, key_hash));
+            let Some(key_hash) = self.take_ended(limit_ms) else { return false };
             let Some(row) = self.pages.get(key_hash) else { continue };
             let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
+            let end = self.effective_end_ms(meta).unwrap_or(0);
+            if end >= limit_ms {
+                self.short.keep_overdue(end, key_hash);
+                continue;
+            }
             let hash = self.hasher.version(key_hash, row.key, meta.version);
             if meta.tombstone {
                 let state = self.state_of(&hash, meta);

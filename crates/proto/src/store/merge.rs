@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::Store;
 use super::life::{EntryMeta, tombstone_of};
 use super::pages::Row;
+use super::retention::Retention;
 use crate::entry::{Entry, KEY_BYTES_MAX, Version};
 use crate::record::{EntryHash, RumorId};
 use crate::time::{CLOCK_AHEAD_MAX, Now, millis};
@@ -122,7 +123,7 @@ impl Store {
     /// Merges an entry that is a tombstone if its lifetime is over.
     fn merge_current(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
         let (entry, key_hash, meta) = (entry.clone(), hash.key_hash, EntryMeta::of(entry));
-        if self.end_ms(meta).is_some_and(|end| end <= now.wall.0) {
+        if self.effective_end_ms(meta).is_some_and(|end| end <= now.wall.0) {
             // Other members may have had this entry while it lasted. If the key is unknown here, the entry is added to its past, so that
             // roots of earlier seconds agree.
             if self.pages.get(key_hash).is_none() {
@@ -144,7 +145,8 @@ impl Store {
         }
         let held = EntryMeta::of_row(&row);
         if order > (held.version, held.phase()) {
-            let (live, renewed) = (self.is_visible(&row), is_renewal(&row, &entry));
+            let is_extension = !meta.tombstone && Retention::is_same_write(held.version, meta.version);
+            let (live, renewed) = (self.is_visible(&row), is_extension || is_renewal(&row, &entry));
             let before = Replaced { version: held.version, live, renewed };
             return self.store_winner(hash, entry, Some(before));
         }

@@ -49,7 +49,7 @@ pub(super) struct Quotas {
     pub are_waived: bool,
 }
 
-fn namespace_of(key: &[u8]) -> Option<&[u8]> {
+pub(super) fn namespace_of(key: &[u8]) -> Option<&[u8]> {
     let rest = key.strip_prefix(NAMESPACED)?;
     rest.get(..rest.iter().take(NAME_BYTES_MAX + 1).position(|&byte| byte == 0)?)
 }

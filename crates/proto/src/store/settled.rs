@@ -17,7 +17,7 @@ impl Store {
     pub(super) fn end_second(&mut self, now: Now, settled: Second) -> bool {
         let limit = (u64::from(settled.0) + 1) * 1000;
         self.end_before(limit.min(now.wall.0.saturating_add(1)), ENDED_PER_CALL_MAX);
-        self.ends.first().is_none_or(|(end, _)| *end >= limit)
+        self.next_end_ms().is_none_or(|end| end >= limit)
     }
 
     /// The Merkle root of the entries as of the end of the second `settled`. None if that is over 75 s ago or over 10 s ahead, or if lifetimes are

@@ -1,17 +1,23 @@
 //! Random histories of writes and deletes in small clusters with splits, absences beyond the life of tombstones, restarts (half
 //! of the histories with disks) and clocks that are off. No member that has seen a delete may see the deleted value again, unless
 //! it was told that it rejoined.
+//!
+//! With [`Style::ttls`] the keys have short tombstones (`S9`). Even keys always get the same TTL, and the rule above holds for them. Odd keys
+//! get any TTL or none. One of their values may appear after a newer write only if neither this member nor that writer had seen it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use hearsay_proto::entry::{Key, Version};
+use hearsay_proto::config::RepairRule;
+use hearsay_proto::entry::{Key, NAMESPACED, Version};
+use hearsay_proto::member::MemberId;
 use hearsay_proto::output::ChangeKind;
 use hearsay_proto::rng::Rng;
+use hearsay_proto::store::Retention;
 use hearsay_proto::{Config, Event};
 
-use crate::fault::{Fault, Lasts, Schedule, Timed};
+use crate::fault::{Fault, Lasts, Schedule, Timed, value_bytes};
 use crate::histories::{Figures, Summary, play};
 use crate::network::Loss;
 use crate::world::{Stall, World};
@@ -20,6 +26,11 @@ use crate::world::{Stall, World};
 pub const LIFETIME: Duration = Duration::from_secs(120);
 /// Writes and deletes of one history.
 const WRITES: usize = 65;
+/// Writes and deletes of one history with TTLs.
+const TTL_WRITES: usize = 200;
+/// TTLs in such a history, from far below G to above it.
+const TTLS_MS: [u64; 6] = [1_000, 4_000, 12_000, 30_000, 80_000, 200_000];
+const NAMESPACE: &[u8] = b"sessions";
 /// Least time a disk takes for a batch.
 const DISK_LATENCY: Duration = Duration::from_millis(10);
 /// After the end of a history all replicas must be equal within this.
@@ -31,20 +42,55 @@ struct Seen {
     newest: Vec<BTreeMap<Key, (Version, bool)>>,
     /// Every value that anybody was told of. A delete under the version of a value is nobody's: it was dropped at a rejoining.
     values: BTreeSet<(Key, Version)>,
+    /// The values that each host's process was told of.
+    values_at: Vec<BTreeSet<(Key, Version)>>,
+    /// For each write of an odd key with short tombstones, the values of that key that its writer had been told of.
+    known_to_writer: BTreeMap<(Key, Version), BTreeSet<Version>>,
     has_rejoined: Vec<bool>,
     back: Vec<String>,
     figures: Figures,
 }
 
+fn short_key(key: u32) -> Vec<u8> {
+    [NAMESPACED, NAMESPACE, &[0], key.to_string().as_bytes()].concat()
+}
+
+fn has_mixed_ttls(key: &[u8]) -> bool {
+    key.starts_with(NAMESPACED) && key.last().is_some_and(|digit| digit % 2 == 1)
+}
+
+/// A version without its retention, which can grow while the write stays the same.
+fn write_of(version: Version) -> Version {
+    let is_marked = Retention::is_marked(version.writer);
+    Version { writer: MemberId(version.writer.0 & !(u64::from(is_marked) * 0xff)), ..version }
+}
+
 impl Seen {
+    fn forget(&mut self, host: usize) {
+        self.newest[host].clear();
+        self.values_at[host].clear();
+    }
+
+    /// Whether the value `old` must not appear on `host`, which has seen the later write `newest`.
+    fn is_replaced(&self, host: usize, key: &Key, old: Version, newest: Version) -> bool {
+        !has_mixed_ttls(key)
+            || self.values_at[host].contains(&(key.clone(), old))
+            || self.known_to_writer.get(&(key.clone(), newest)).is_some_and(|known| known.contains(&old))
+    }
+
     fn told(&mut self, host: usize, at: f64, event: &Event) {
         match event {
             Event::StateChanged(change) => {
                 let deleted = change.kind != ChangeKind::Set;
-                let version = change.entry.version;
+                let version = write_of(change.entry.version);
                 let named = (change.entry.key.clone(), version);
+                // The writer is the first to be told of a write.
+                if has_mixed_ttls(&named.0) && !self.known_to_writer.contains_key(&named) {
+                    let of_key = self.values_at[host].iter().filter(|(key, _)| *key == named.0);
+                    self.known_to_writer.insert(named.clone(), of_key.map(|(_, of)| *of).collect());
+                }
                 if !deleted {
-                    self.values.insert(named);
+                    self.values.insert(named.clone());
                 } else if self.has_rejoined[host] && self.values.contains(&named) {
                     return;
                 }
@@ -53,16 +99,19 @@ impl Seen {
                     && version < newest
                 {
                     let key = String::from_utf8_lossy(&change.entry.key).into_owned();
-                    if gone && !deleted {
+                    if gone && !deleted && self.is_replaced(host, &named.0, version, newest) {
                         self.back.push(format!("{at:.1} s: {key} came back at host {host}"));
                     }
                     self.newest[host].insert(change.entry.key.clone(), (newest, gone));
+                }
+                if !deleted {
+                    self.values_at[host].insert(named);
                 }
             }
             Event::Rejoined { dropped } => {
                 self.figures.count("rejoined", 1);
                 self.figures.count("values dropped thereby", *dropped as usize);
-                self.newest[host].clear();
+                self.forget(host);
                 self.has_rejoined[host] = true;
             }
             _ => {}
@@ -97,18 +146,55 @@ pub struct Style {
     pub stale_check: bool,
     /// Larger clusters, three times as many suspensions and crashes, shorter splits.
     pub rough: bool,
+    /// Keys have TTLs and short tombstones. In every third history host 0 behaves as an older release.
+    pub ttls: bool,
+    /// A rule that is switched off.
+    pub without: Option<RepairRule>,
 }
 
-fn draw(seed: u64, rough: bool) -> History {
+impl Style {
+    /// Whether a rule is off, so that values are expected to come back.
+    pub fn is_broken(self) -> bool {
+        !self.stale_check || self.without.is_some()
+    }
+}
+
+fn draw_ttl(seed: u64, key: u32, rng: &mut Rng) -> Lasts {
+    let fixed = (seed as usize + key as usize / 2) % TTLS_MS.len();
+    // A key keeps the longest retention that it has had for as long as it is written, so most TTLs are short.
+    let any = rng.below(TTLS_MS.len() + 1).min(rng.below(TTLS_MS.len() + 1));
+    TTLS_MS.get(if key.is_multiple_of(2) { fixed } else { any }).map_or(Lasts::Always, |ms| Lasts::ForMs(*ms))
+}
+
+/// As [`World::apply`], but writes and deletes go to a namespace with short tombstones.
+fn apply_short(world: &mut World, fault: &Fault) {
+    let (Fault::Write { host, key, .. } | Fault::Delete { host, key }) = *fault else {
+        return world.apply(fault);
+    };
+    if world.hosts[host].stands_still() {
+        return;
+    }
+    world.command(host, |gossip, now| {
+        gossip.shorten_tombstones(NAMESPACE);
+        let Fault::Write { value, bytes, lasts, .. } = *fault else {
+            return gossip.delete(now, &short_key(key)).is_ok();
+        };
+        let ttl_ms = if let Lasts::ForMs(ms) = lasts { Some(ms) } else { None };
+        gossip.set(now, &short_key(key), value_bytes(host, key, value, bytes), ttl_ms).is_ok()
+    });
+}
+
+fn draw(seed: u64, Style { rough, ttls, .. }: Style) -> History {
     let (sizes, faults, longest) = if rough { (7, 12, 2) } else { (5, 4, 3) };
     let mut rng = Rng::from_number(seed ^ 0x00de_1e7e);
     let members = 3 + rng.below(sizes);
-    let keys = 1 + rng.below(6);
+    let keys = if ttls { 4 + rng.below(7) } else { 1 + rng.below(6) };
     let length = LIFETIME * 6;
     let mut schedule = Schedule::new();
-    for value in 0..WRITES {
+    for value in 0..if ttls { TTL_WRITES } else { WRITES } {
         let (host, key) = (rng.below(members), rng.below(keys) as u32);
-        let write = Fault::Write { host, key, value: value as u32, bytes: 20, lasts: Lasts::Always };
+        let lasts = if ttls { draw_ttl(seed, key, &mut rng) } else { Lasts::Always };
+        let write = Fault::Write { host, key, value: value as u32, bytes: 20, lasts };
         let fault = if rng.chance(0.5) { Fault::Delete { host, key } } else { write };
         schedule.push(at(rng.up_to(length), fault));
     }
@@ -135,7 +221,8 @@ fn draw(seed: u64, rough: bool) -> History {
     }
     let off = (LIFETIME.as_millis() / 33) as usize;
     let offsets_ms = (0..members).map(|_| rng.below(2 * off + 1) as i64 - off as i64).collect();
-    for _ in 0..rng.below(3) {
+    // These steps can exceed the margin of a short retention.
+    for _ in 0..if ttls { 0 } else { rng.below(3) } {
         let offset_ms = rng.below(2 * off + 1) as i64 - off as i64;
         schedule.push(at(rng.up_to(length), Fault::Clock { host: rng.below(members), offset_ms }));
     }
@@ -145,14 +232,20 @@ fn draw(seed: u64, rough: bool) -> History {
 }
 
 impl History {
-    /// Plays the history, with rule `S7` if `stale_check` is set. Returns values that came back, and other faults, in words.
-    fn run(&self, stale_check: bool) -> (Figures, [Vec<String>; 2]) {
+    /// Plays the history. Returns values that came back, and other faults, in words.
+    fn run(&self, style: Style) -> (Figures, [Vec<String>; 2]) {
         let mut config = Config::local();
         config.tombstone_lifetime = LIFETIME;
-        config.anti_entropy.stale_check = stale_check;
-        let mut world = World::new(self.seed, self.members, config);
+        config.anti_entropy.stale_check = style.stale_check;
+        config.anti_entropy.without = style.without;
+        let mut world = World::new(self.seed, self.members, config.clone());
+        if style.ttls && self.seed.is_multiple_of(3) {
+            config.anti_entropy.without = Some(RepairRule::ShortTombstones);
+            world.configure(0, config);
+        }
         let (newest, has_rejoined) = (vec![BTreeMap::new(); self.members], vec![false; self.members]);
-        let seen = Seen { newest, has_rejoined, ..Seen::default() };
+        let values_at = vec![BTreeSet::new(); self.members];
+        let seen = Seen { newest, values_at, has_rejoined, ..Seen::default() };
         let seen =
             world.collect_events(seen, |seen, now, host, event| seen.told(host, now.0 as f64 / 1e9, event));
         for (host, offset_ms) in world.hosts.iter_mut().zip(&self.offsets_ms) {
@@ -169,17 +262,17 @@ impl History {
             world.run((start + Duration::from_millis(timed.at_ms)).since(world.now));
             let mut seen = seen.borrow_mut();
             match timed.fault {
-                Fault::Crash { host } | Fault::Start { host } => seen.newest[host].clear(),
+                Fault::Crash { host } | Fault::Start { host } => seen.forget(host),
                 Fault::Write { .. } => seen.figures.count("writes", 1),
                 Fault::Delete { .. } => seen.figures.count("deletes", 1),
                 _ => {}
             }
             drop(seen);
-            world.apply(&timed.fault);
+            if style.ttls { apply_short(&mut world, &timed.fault) } else { world.apply(&timed.fault) }
         }
         world.clear_faults();
         for host in (0..self.members).filter(|host| !world.is_up(*host)).collect::<Vec<_>>() {
-            seen.borrow_mut().newest[host].clear();
+            seen.borrow_mut().forget(host);
             world.start_usual(host);
         }
         let every = Duration::from_millis(500);
@@ -192,12 +285,12 @@ impl History {
     }
 }
 
-/// The histories of these seeds on so many threads. Without rule `S7` only values that came back count as failures.
+/// The histories of these seeds on so many threads. With a rule off, only values that came back count as failures.
 pub fn run(seeds: Range<u64>, style: Style, threads: usize) -> Summary {
     play(seeds, threads, false, |seed| {
-        let (mut figures, [back, mut faults]) = draw(seed, style.rough).run(style.stale_check);
+        let (mut figures, [back, mut faults]) = draw(seed, style).run(style);
         figures.count("with a value that came back", usize::from(!back.is_empty()));
-        if !style.stale_check {
+        if style.is_broken() {
             faults.clear();
         }
         faults.extend(back);
@@ -209,7 +302,7 @@ pub fn run(seeds: Range<u64>, style: Style, threads: usize) -> Summary {
 mod tests {
     use super::*;
 
-    const USUAL: Style = Style { stale_check: true, rough: false };
+    const USUAL: Style = Style { stale_check: true, rough: false, ttls: false, without: None };
 
     #[test]
     fn no_deleted_value_comes_back_to_who_saw_the_delete() {
@@ -225,6 +318,17 @@ mod tests {
         for (seed, rough) in usual.into_iter().chain([2918, 302_308, 302_672].map(|seed| (seed, true))) {
             assert_eq!(run(seed..seed + 1, Style { rough, ..USUAL }, 1).failures, []);
         }
+    }
+
+    #[test]
+    fn no_replaced_value_outlives_a_short_tombstone() {
+        assert_eq!(run(1..41, Style { ttls: true, ..USUAL }, 2).failures, []);
+    }
+
+    #[test]
+    fn without_inheritance_values_outlive_short_tombstones() {
+        let style = Style { ttls: true, without: Some(RepairRule::Inheritance), ..USUAL };
+        assert!(run(1..21, style, 2).failed > 0);
     }
 
     #[test]

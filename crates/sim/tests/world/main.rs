@@ -12,4 +12,5 @@ mod modes;
 mod repairs;
 mod returning;
 mod scenarios;
+mod sessions;
 mod starts;

@@ -1,0 +1,219 @@
+//! Short tombstones (`S9`): a key whose values all have a TTL needs its tombstone only until the last of them has expired.
+//!
+//! The version of such an entry states its *retention*: how long after its stamp the key is remembered. Older releases treat the version
+//! as opaque, so the wire format and the file format stay the same.
+//!
+//! ```text
+//! writer of a short entry: low half of the member's id u32 | MARK u24 | retention u8
+//! ```
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::Store;
+use super::life::EntryMeta;
+use super::quotas::namespace_of;
+use crate::config::{Config, RepairRule};
+use crate::entry::{Entry, Version};
+use crate::member::MemberId;
+use crate::time::Now;
+
+/// Bits 8 to 31 of the writer of a short entry. One in 16 million ids has them by chance, and no new member takes such an id.
+const MARK: u64 = 0xb5_e7d3;
+/// A retention outlasts its TTL by an eighth and by this much, so that a clock can step back that far.
+const MARGIN_MS: u64 = 2_000;
+const MARGIN_SHARE: u64 = 8;
+
+/// How long after its stamp an entry is remembered: 1 s for 0, doubling every eight steps.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Retention(u8);
+
+impl Retention {
+    /// The retention of an ordinary entry, whose tombstone has the full lifetime.
+    pub const FULL: Retention = Retention(u8::MAX);
+
+    /// The retention that a version states.
+    pub fn of(version: Version) -> Retention {
+        if Retention::is_marked(version.writer) { Retention(version.writer.0 as u8) } else { Retention::FULL }
+    }
+
+    /// Whether this writer field states a retention, and is therefore no id of a member.
+    pub fn is_marked(writer: MemberId) -> bool {
+        (writer.0 >> 8) & 0xff_ffff == MARK
+    }
+
+    /// The low half of the id of the member that wrote this version, if the version states a retention.
+    pub fn writer_place(version: Version) -> Option<u32> {
+        Retention::is_marked(version.writer).then_some((version.writer.0 >> 32) as u32)
+    }
+
+    /// Whether the member `id` wrote this version.
+    pub fn is_written_by(version: Version, id: MemberId) -> bool {
+        Retention::writer_place(version).map_or(version.writer == id, |place| place == id.0 as u32)
+    }
+
+    /// Whether two versions belong to the same write, and differ at most in their retention.
+    pub fn is_same_write(a: Version, b: Version) -> bool {
+        a == b || (a.stamp == b.stamp && Retention::is_marked(a.writer) && a.writer.0 >> 8 == b.writer.0 >> 8)
+    }
+
+    /// The shortest retention that outlasts this TTL with its margin.
+    fn covering(ttl_ms: u64) -> Retention {
+        let least_ms = ttl_ms.saturating_add(ttl_ms / MARGIN_SHARE + MARGIN_MS);
+        let doublings = (least_ms / 1_000).ilog2().min(31) as u8;
+        (doublings * 8..u8::MAX).map(Retention).find(|of| of.ms() >= least_ms).unwrap_or(Retention::FULL)
+    }
+
+    /// The retention in milliseconds. The lifetime of tombstones limits it.
+    pub fn ms(self) -> u64 {
+        (125 * (8 + u64::from(self.0 % 8))) << (self.0 / 8)
+    }
+}
+
+/// Which namespaces get short tombstones, and the tombstones that stay only for members of older releases.
+#[derive(Default)]
+pub(super) struct ShortTombstones {
+    namespaces: BTreeSet<Box<[u8]>>,
+    /// Whether a live member keeps all tombstones for their full lifetime. Tombstones count in the Merkle root, so this one does too.
+    keeps_all: bool,
+    /// Tombstones past their retention that stay for that reason, each with the end of its full lifetime and its key hash.
+    overdue: BTreeSet<(u64, u64)>,
+    /// Experiments: behave as an older release; let a version ignore the retention of the one that it replaces.
+    is_older_release: bool,
+    lacks_inheritance: bool,
+}
+
+impl ShortTombstones {
+    pub fn new(config: &Config) -> ShortTombstones {
+        ShortTombstones {
+            is_older_release: config.anti_entropy.lacks(RepairRule::ShortTombstones),
+            lacks_inheritance: config.anti_entropy.lacks(RepairRule::Inheritance),
+            ..ShortTombstones::default()
+        }
+    }
+
+    /// How many tombstones are overdue.
+    pub fn overdue(&self) -> usize {
+        self.overdue.len()
+    }
+
+    /// Keeps a tombstone past its retention, until `end_ms` at the latest.
+    pub fn keep_overdue(&mut self, end_ms: u64, key_hash: u64) {
+        self.overdue.insert((end_ms, key_hash));
+    }
+
+    /// Forgets the overdue tombstones, because the store is emptied.
+    pub fn clear(&mut self) {
+        self.overdue.clear();
+    }
+
+    /// When the next overdue tombstone is to be removed, in wall-clock milliseconds.
+    pub fn next_end_ms(&self) -> Option<u64> {
+        self.overdue.first().map(|(end, _)| if self.keeps_all { *end } else { 0 })
+    }
+}
+
+impl Store {
+    /// From now on this member's writes with a TTL in this namespace, and its deletes of such values, leave short tombstones.
+    pub fn shorten_tombstones(&mut self, namespace: &[u8]) {
+        if !self.short.is_older_release {
+            self.short.namespaces.insert(namespace.into());
+        }
+    }
+
+    /// Sets whether short tombstones stay for the full lifetime, because a live member knows no others.
+    pub fn keep_all_tombstones(&mut self, keeps_all: bool) {
+        self.short.keeps_all = keeps_all;
+    }
+
+    /// The writer field for a value with this TTL that the member `id` writes.
+    pub(super) fn writer_of_value(&self, key: &[u8], ttl_ms: Option<u64>, id: MemberId) -> MemberId {
+        let Some(ttl_ms) = ttl_ms.filter(|_| self.is_shortened(key)) else { return id };
+        let held = self.version_of(key).filter(|_| !self.short.lacks_inheritance).map(Retention::of);
+        let own = Retention::covering(ttl_ms);
+        self.writer_with(held.map_or(own, |held| held.max(own)), id)
+    }
+
+    /// The writer field for a delete by the member `id`. Nothing is known of the values of a key that is not held.
+    pub(super) fn writer_of_delete(&self, key: &[u8], id: MemberId) -> MemberId {
+        let held = if self.is_shortened(key) { self.version_of(key) } else { None };
+        held.map_or(id, |held| self.writer_with(Retention::of(held), id))
+    }
+
+    fn is_shortened(&self, key: &[u8]) -> bool {
+        namespace_of(key).is_some_and(|name| self.short.namespaces.contains(name))
+    }
+
+    fn writer_with(&self, retention: Retention, id: MemberId) -> MemberId {
+        if retention.ms() >= self.tombstone_lifetime_ms {
+            return id;
+        }
+        MemberId(id.0 << 32 | MARK << 8 | u64::from(retention.0))
+    }
+
+    /// Called when the version `loser` has lost against the entry of this key. If it had the longer retention, the entry inherits that, and
+    /// is returned to be spread. Its new version is above no other write, and is the same on all members that do this.
+    pub fn inherit_retention(&mut self, now: Now, key: &[u8], loser: Version) -> Option<Arc<Entry>> {
+        if self.short.is_older_release || self.short.lacks_inheritance || namespace_of(key).is_none() {
+            return None;
+        }
+        let wanted = Retention::of(loser);
+        let held = self.row_of(key).filter(|row| Retention::of(row.version) < wanted)?.entry();
+        let writer = MemberId(held.version.writer.0 & !0xff | u64::from(wanted.0));
+        let entry = Arc::new(Entry { version: Version { writer, ..held.version }, ..Entry::clone(&held) });
+        self.advance_to(now);
+        self.accept(&self.hasher.entry(&entry), &entry);
+        Some(entry)
+    }
+
+    /// How long after its stamp the tombstone of this version is needed, in milliseconds.
+    pub(super) fn retention_ms(&self, version: Version) -> u64 {
+        let stated = if self.short.is_older_release { Retention::FULL } else { Retention::of(version) };
+        stated.ms().min(self.tombstone_lifetime_ms)
+    }
+
+    /// As [`Store::end_ms`], but a short tombstone has the full lifetime while a member of an older release is live.
+    pub(super) fn effective_end_ms(&self, meta: EntryMeta) -> Option<u64> {
+        if meta.tombstone && self.short.keeps_all { Some(self.full_end_ms(meta)) } else { self.end_ms(meta) }
+    }
+
+    fn full_end_ms(&self, meta: EntryMeta) -> u64 {
+        meta.stamp_ms().saturating_add(self.tombstone_lifetime_ms.max(meta.ttl_ms.unwrap_or(0)))
+    }
+
+    /// Whether this entry is an overdue tombstone.
+    pub(super) fn is_overdue(&self, meta: EntryMeta, key_hash: u64) -> bool {
+        meta.tombstone && self.short.overdue.contains(&(self.full_end_ms(meta), key_hash))
+    }
+
+    /// Called when an entry is replaced or taken back.
+    pub(super) fn forget_overdue(&mut self, meta: EntryMeta, key_hash: u64) {
+        if meta.tombstone && !self.short.overdue.is_empty() {
+            self.short.overdue.remove(&(self.full_end_ms(meta), key_hash));
+        }
+    }
+
+    /// Takes the key hash of an overdue tombstone that is to be removed before `limit_ms`.
+    pub(super) fn take_overdue(&mut self, limit_ms: u64) -> Option<u64> {
+        self.short.next_end_ms().filter(|end| *end < limit_ms)?;
+        self.short.overdue.pop_first().map(|(_, key_hash)| key_hash)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_outlasts_its_ttl_by_at_most_two_sevenths_and_three_seconds() {
+        for ttl_ms in (0..100_000_000).step_by(9_973).chain([1, 1_800_000, 31_536_000_000]) {
+            let ms = Retention::covering(ttl_ms).ms();
+            assert!(
+                ms >= ttl_ms + ttl_ms / 8 + 2_000 && ms <= ttl_ms + ttl_ms * 2 / 7 + 3_000,
+                "{ttl_ms}: {ms}"
+            );
+        }
+        assert_eq!(Retention::covering(u64::MAX), Retention::FULL);
+        assert!((1..=u8::MAX).all(|step| Retention(step - 1).ms() < Retention(step).ms()));
+    }
+}
