@@ -107,6 +107,8 @@ jobs:
       - run: cargo run --release --locked -p hearsay-sim -- deletes --seed "${{ github.run_number }}0000" --histories 10000
       - run: cargo run --release --locked -p hearsay-sim -- deletes --rough --seed "${{ github.run_number }}0000" --histories 5000
       - run: cargo run --release --locked -p hearsay-sim -- deletes --histories 300 --without-s7
+      - run: cargo run --release --locked -p hearsay-sim -- deletes --ttls --seed "${{ github.run_number }}0000" --histories 2000
+      - run: cargo run --release --locked -p hearsay-sim -- deletes --ttls --histories 100 --without inheritance
       - run: cargo run --release --locked -p hearsay-sim -- acceptance sync --small
       # All members restart from their disks, without seeds; one comes back and asks for what changed only.
       - run: cargo run --release --locked -p hearsay-sim -- restart --members 100 --seeds 5

@@ -279,7 +279,7 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
   'storage-failing': ({ detail }) => [
     detail,
-    'Look at the disk. The member goes on in memory and saves everything once it works again. If its folder was removed, start the member again.',
+    'Look at the disk, and delete keys if it is full. The member goes on in memory and saves everything once it works again. If its folder was removed, start the member again.',
   ],
 }
 

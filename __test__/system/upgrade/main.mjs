@@ -12,6 +12,7 @@ import { until as wait } from '../../support/until.mjs'
 import { checkKeys } from './keys.mjs'
 import { checkRealtime } from './realtime.mjs'
 import { checkStores } from './stores.mjs'
+import { checkTombstones } from './tombstones.mjs'
 import { checkTracing } from './tracing.mjs'
 import { tryBursts } from './bursts.mjs'
 import { tryUpdates } from './updates.mjs'
@@ -170,6 +171,7 @@ try {
   await checkTracing(older, newer)
   await checkRealtime(folder)
   await checkStores(folder)
+  await checkTombstones(folder)
 } catch (error) {
   failed = true
   console.error(`FAILED: ${error.message}`)
