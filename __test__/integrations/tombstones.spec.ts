@@ -3,7 +3,7 @@ import { promisify } from 'node:util'
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { hearsayStorage } from '../../ts/integrations/better-auth.js'
-import { HearsaySessions } from '../../ts/integrations/express-session.js'
+import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.mjs'
@@ -19,7 +19,7 @@ test('expired sessions, items, verifications and claims leave nothing in the sta
   await using tc = await createTestCluster(2, { profile: 'lan' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const store = new HearsaySessions(a)
-  const login = promisify(store.set).bind(store)
+  const login = promisify<string, SessionData>(store.set).bind(store)
   for (let n = 0; n < 20; n++) await login(`id ${n}`, { cookie: { expires: new Date(Date.now() + 2_000) } })
   await hearsayDriver({ cluster: b }).setItem?.('item', 'text', { ttl: 1 })
   await hearsayStorage(b).set('verification', 'text', 1)

@@ -28,7 +28,7 @@ export function beyondQuota<T>(cluster: object, write: () => T): T {
 
 /**
  * Lets this member's writes with a TTL in a namespace, and its deletes of such values, leave tombstones that last about as long as the TTL
- * instead of a day (`S9`). Does nothing if the cluster has stopped.
+ * instead of a day (`S10`). Does nothing if the cluster has stopped.
  */
 export function shortenTombstones(cluster: object, namespace: string): void {
   attempt(() => natives.get(cluster)?.shortenTombstones(namespace))

@@ -24,7 +24,11 @@ async function start(directory, options) {
 function settle(members, tombstones) {
   const found = () => members.map(({ cluster }) => `${cluster.metrics().store.tombstones} ${cluster.root()}`)
   const isDone = () => found().every((of) => of === `${tombstones} ${members[0].cluster.root()}`)
-  return until(`equal roots with ${tombstones} tombstones`, 60_000, async () => isDone() || found().join(', '))
+  return until(
+    `equal roots with ${tombstones} tombstones`,
+    60_000,
+    async () => isDone() || found().join(', '),
+  )
 }
 
 /** Throws unless both versions agree on expired sessions, and a new member takes over the older one's directory and drops its tombstones. */

@@ -240,9 +240,9 @@ pub enum RepairRule {
     Vouched,
     /// `J1`: a ready member makes nobody ready as of a second of which it may have missed versions.
     Skipped,
-    /// `S9`: short tombstones. Without them a member behaves as one of an older release.
+    /// `S10`: short tombstones. Without them a member behaves as one of an older release.
     ShortTombstones,
-    /// `S9`: a version inherits the retention of each version that it wins over.
+    /// `S10`: a version inherits the retention of each version that it wins over.
     Inheritance,
 }
 

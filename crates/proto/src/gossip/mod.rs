@@ -148,7 +148,7 @@ pub struct Gossip {
     staleness: Staleness,
     /// Users' keys whose old entries were dropped by `S7` and have not come back yet.
     dropped: BTreeMap<Key, Version>,
-    /// Live members that keep every tombstone for the full lifetime (`S9`).
+    /// Live members that keep every tombstone for the full lifetime (`S10`).
     tombstone_keepers: BTreeSet<MemberId>,
     join: Join,
     own_address: OwnAddress,

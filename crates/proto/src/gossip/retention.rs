@@ -1,4 +1,4 @@
-//! Connects short tombstones (`S9`) with the member table and with replication.
+//! Connects short tombstones (`S10`) with the member table and with replication.
 
 use super::Gossip;
 use crate::entry::Version;

@@ -1,4 +1,4 @@
-//! Short tombstones (`S9`): a key whose values all have a TTL needs its tombstone only until the last of them has expired.
+//! Short tombstones (`S10`): a key whose values all have a TTL needs its tombstone only until the last of them has expired.
 //!
 //! The version of such an entry states its *retention*: how long after its stamp the key is remembered. Older releases treat the version
 //! as opaque, so the wire format and the file format stay the same.

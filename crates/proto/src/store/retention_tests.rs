@@ -1,4 +1,4 @@
-//! Tests short tombstones (`S9`), and the stamps around defaults.
+//! Tests short tombstones (`S10`), and the stamps around defaults.
 
 use super::*;
 use crate::entry::NAMESPACED;

@@ -69,7 +69,7 @@ async fn assert_survives_restart(handle: Handle, disk: &Disk) {
 }
 
 #[tokio::test]
-async fn a_full_disk_recovers_when_keys_are_deleted_and_they_stay_deleted() {
+async fn slow_a_full_disk_recovers_when_keys_are_deleted_and_they_stay_deleted() {
     let disk = small_disk();
     let handle = start(&disk).await;
     let (keys, error) = fill(&handle, 0).await;
@@ -94,7 +94,7 @@ async fn deletes_reach_a_full_disk_when_the_member_stops() {
 }
 
 #[tokio::test]
-async fn a_constant_state_of_two_fifths_of_the_disk_can_be_overwritten_indefinitely() {
+async fn slow_a_constant_state_of_two_fifths_of_the_disk_can_be_overwritten_indefinitely() {
     let disk = small_disk();
     let handle = start(&disk).await;
     for write in 0..600 {
@@ -105,7 +105,7 @@ async fn a_constant_state_of_two_fifths_of_the_disk_can_be_overwritten_indefinit
 }
 
 #[tokio::test]
-async fn a_directory_without_room_for_a_rewrite_takes_writes_and_recovers_when_most_keys_are_deleted() {
+async fn slow_a_directory_without_room_for_a_rewrite_takes_writes_and_recovers_when_most_keys_are_deleted() {
     let disk = Disk::default();
     let handle = start(&disk).await;
     (0..120).for_each(|key| set(&handle, key, 1));

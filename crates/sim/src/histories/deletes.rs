@@ -2,7 +2,7 @@
 //! of the histories with disks) and clocks that are off. No member that has seen a delete may see the deleted value again, unless
 //! it was told that it rejoined.
 //!
-//! With [`Style::ttls`] the keys have short tombstones (`S9`). Even keys always get the same TTL, and the rule above holds for them. Odd keys
+//! With [`Style::ttls`] the keys have short tombstones (`S10`). Even keys always get the same TTL, and the rule above holds for them. Odd keys
 //! get any TTL or none. One of their values may appear after a newer write only if neither this member nor that writer had seen it.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Sessions of 30 minutes with default options, while a member is away for hours or runs an older release (`S9`).
+//! Sessions of 30 minutes with default options, while a member is away for hours or runs an older release (`S10`).
 
 use std::time::Duration;
 
