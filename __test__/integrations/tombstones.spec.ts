@@ -19,7 +19,7 @@ test('expired sessions, items, verifications and claims leave nothing in the sta
   await using tc = await createTestCluster(2, { profile: 'lan' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const store = new HearsaySessions(a)
-  const login = promisify<string, SessionData>(store.set).bind(store)
+  const login: (id: string, session: SessionData) => Promise<unknown> = promisify(store.set).bind(store)
   for (let n = 0; n < 20; n++) await login(`id ${n}`, { cookie: { expires: new Date(Date.now() + 2_000) } })
   await hearsayDriver({ cluster: b }).setItem?.('item', 'text', { ttl: 1 })
   await hearsayStorage(b).set('verification', 'text', 1)
