@@ -63,6 +63,8 @@ fn serve(world: &mut World, second: usize) {
         }
     });
     world.run(Duration::from_secs(1));
+    // The checker remembers every key that had a TTL, which is no memory of the members.
+    world.checker.limited.iter_mut().for_each(|keys| keys.clear());
 }
 
 #[test]
