@@ -7,7 +7,7 @@ import { codeOf, HearsayError, messageOf } from './common/errors.js'
 import type { ClusterEvents } from './members/events.js'
 import type { State } from './state/state.js'
 
-/** A cluster of whatever schema, as far as integrations need it. */
+/** A `Cluster` with any schema, reduced to the methods that integrations use. */
 export type AnyCluster = Pick<Cluster, 'member' | 'members' | 'namespace' | 'ring' | 'self'> &
   Pick<EventEmitter<ClusterEvents>, 'on' | 'off'>
 

@@ -28,30 +28,37 @@ const RESERVED = 'hearsay/'
 const NAMESPACES_MAX = 1_024
 
 /**
- * Limits the state of a namespace. A write on this member that would exceed it throws `ERR_HEARSAY_QUOTA`. Deletes, writes that do not grow
- * the namespace, and entries from other members or from disk are always accepted. Set the same quota on all members.
+ * Limits the state of a namespace. A local write that would exceed it throws `ERR_HEARSAY_QUOTA`.
+ *
+ * Deletes, writes that do not grow the namespace, and entries from other members or from disk are always accepted. Set the same quota on
+ * all members.
  */
 export interface Quota {
-  /** Keys that have a value. Default: no limit. */
+  /** Maximum number of keys that have a value. Default: no limit. */
   entriesMax?: number | undefined
-  /** Bytes of keys and values as they are stored. A deleted or expired key counts without its value for another day. Default: no limit. */
+  /**
+   * Maximum stored size of keys and values, in bytes. Default: no limit.
+   *
+   * A deleted or expired key counts, without its value, for another day.
+   */
   bytesMax?: number | undefined
 }
 
 /** Options of `cluster.namespace`. */
 export interface NamespaceOptions {
-  /** How values and payloads of the namespace are encoded; default: as in the cluster. Every member must use the same codec. */
+  /** The encoding of the namespace's values and payloads, which must be the same on all members. Default: the cluster's codec. */
   codec?: Codec | undefined
-  /** Replaces the quota of the namespace on this member; `{}` removes it. Default: the quota stays as it is, at first none. */
+  /** Replaces the namespace's quota on this member; `{}` removes it. Default: unchanged, and initially no quota. */
   quota?: Quota | undefined
 }
 
 /**
- * A part of a cluster with keys, topics and a codec of its own, so that libraries can use the application's cluster. Its calls are those
- * of `Cluster`. `cluster.state` neither lists nor watches what a namespace holds.
+ * An isolated set of state keys, topics and locks within a cluster, created by `cluster.namespace`.
+ *
+ * Its methods work like those of `Cluster`. `cluster.state` neither lists nor watches its keys.
  */
 export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject<S> {
-  /** The name by which `cluster.namespace` opens it. */
+  /** The name that was passed to `cluster.namespace`. */
   readonly name: string
   /** The shared state of this namespace. */
   readonly state: State<S>
@@ -65,13 +72,14 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
     this.#cluster = cluster
   }
 
-  /** As `cluster.claim`. */
+  /** Claims the right to run a job once, like `cluster.claim`, with a key in this namespace. */
   claim(key: string, options?: ClaimOptions): Promise<boolean> {
     return this.#cluster.claim(this.name, key, options)
   }
 
-  /** As `cluster.lock`. */
+  /** Acquires a distributed lock, like `cluster.lock`, with a name in this namespace. */
   lock(key: string, options?: LockOptions): Promise<Held>
+  /** Runs `work` under a distributed lock, like `cluster.lock`, with a name in this namespace. */
   lock<T>(key: string, work: (held: Held) => T | Promise<T>, options?: LockOptions): Promise<T>
   lock<T>(
     key: string,
@@ -81,7 +89,7 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
     return this.#cluster.lock(this.name, key, work, options)
   }
 
-  /** As `cluster.lead`. */
+  /** Joins a leader election, like `cluster.lead`, for a task in this namespace. */
   lead(name: string, work: (held: Held) => unknown, options?: LeadOptions): Leading {
     return this.#cluster.lead(this.name, name, work, options)
   }

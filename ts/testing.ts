@@ -21,15 +21,15 @@ const START_MAX = 16
 /** How often `converged` compares the members. */
 const POLL_INTERVAL_MS = 25
 
-/** Network faults of one member, which it applies itself when it sends and receives. They last until `heal`. */
+/** Network faults that one member injects into its own traffic. They last until `heal`. */
 export interface Faults {
-  /** Lets nothing pass between this member and these addresses, each `ip:port`. Earlier cuts remain. */
+  /** Blocks all traffic between this member and these `ip:port` addresses, in addition to earlier cuts. */
   cut(addresses: readonly string[]): void
-  /** Loses each datagram that this member sends, and each that it receives, with this probability, 0..1. */
+  /** Drops each datagram that this member sends or receives with this probability, from 0 to 1. */
   loss(probability: number): void
-  /** Holds up all that this member sends, and all that it receives, for `ms` milliseconds, 0..60000. */
+  /** Delays everything that this member sends or receives by `ms` milliseconds, from 0 to 60,000. */
   delay(ms: number): void
-  /** Ends every fault. */
+  /** Removes all faults. */
   heal(): void
 }
 
@@ -42,7 +42,16 @@ function checkRange(value: unknown, name: string, max: number): number {
   throw wrongArgument(name, `a number in 0..${max}`, value)
 }
 
-/** Lets a running cluster have network faults. Works in any process that the test starts. */
+/**
+ * Returns the fault injector of a running member, for tests with separate processes.
+ *
+ * @example
+ * ```ts
+ * import { faults } from 'hearsay/testing'
+ *
+ * faults(cluster).loss(0.1)
+ * ```
+ */
 export function faults<S extends SchemaShape>(cluster: Cluster<S>): Faults {
   return {
     cut: (addresses) => inject(cluster, (native) => native.faultCut([...addresses])),
@@ -58,12 +67,12 @@ export function faults<S extends SchemaShape>(cluster: Cluster<S>): Faults {
   }
 }
 
-/** Options of a test cluster: those of `Cluster.start` for every member, or a function of the member's index. */
+/** The `Cluster.start` options for every test member, or a function from a member's index to its options. */
 export type TestOptions = ClusterOptions | ((index: number) => ClusterOptions)
 
-/** Several members in this process. Methods take a member by its index, in the order in which they were started. */
+/** Several members in this process, with fault injection. Methods identify a member by its index in start order. */
 export class TestCluster<S extends SchemaShape = NoSchema> {
-  /** The members; killed ones stay in their place. */
+  /** All members by index, including killed ones. */
   readonly clusters: Cluster<S>[] = []
   readonly #options: (index: number) => ClusterOptions
   readonly #stopped = new Set<number>()
@@ -104,22 +113,22 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     return this.clusters.slice(from)
   }
 
-  /** The members that run, in the order in which they were started. */
+  /** The running members, in start order. */
   get running(): Cluster<S>[] {
     return this.clusters.filter((cluster, index) => !this.#stopped.has(index) && isRunning(cluster))
   }
 
-  /** Lets nothing pass between these two members. As with all faults, one that has stopped is ignored. */
+  /** Blocks all traffic between two members. As with all faults, stopped members are ignored. */
   cut(a: number, b: number): void {
     this.partition([a], [b])
   }
 
-  /** Lets nothing pass between this member and all others. */
+  /** Blocks all traffic between one member and all others. */
   isolate(index: number): void {
     this.#inject([this.#at(index)], (native) => native.faultIsolate())
   }
 
-  /** Lets nothing pass between members of different groups. Members that are in no group still reach all. */
+  /** Blocks all traffic between members of different groups. Members in no group still reach all others. */
   partition(...groups: readonly (readonly number[])[]): void {
     const named = groups.map((group) => group.map((index) => this.#at(index)))
     for (const group of named) {
@@ -129,26 +138,27 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     }
   }
 
-  /** Loses each datagram between running members with this probability, 0..1. */
+  /** Drops each datagram between running members with this probability, from 0 to 1. */
   loss(probability: number): void {
     const p = checkRange(probability, 'loss', 1)
     this.#inject(this.clusters, (native) => native.faultLoss(p, 0))
   }
 
-  /** Lets everything between running members arrive `ms` milliseconds later, 0..60000. */
+  /** Delays all traffic between running members by `ms` milliseconds, from 0 to 60,000. */
   delay(ms: number): void {
     const each = checkRange(ms, 'delay', 60_000)
     this.#inject(this.clusters, (native) => native.faultDelay(each, 0))
   }
 
-  /** Ends every fault of every member. */
+  /** Removes all faults. */
   heal(): void {
     this.#inject(this.clusters, (native) => native.faultHeal())
   }
 
   /**
-   * Resolves when all running members see each other and nobody else, none is suspected, and their replicas are equal. Rejects with
-   * `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (10,000); the message names a member that differs.
+   * Waits until all running members see exactly each other as alive, and have equal replicas.
+   *
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 10,000). The message names a member that differs.
    */
   async converged(options?: { timeoutMs?: number; signal?: AbortSignal }): Promise<void> {
     const { timeoutMs = 10_000, signal } = checkWait(options, 'converged')
@@ -164,7 +174,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     }
   }
 
-  /** Stops a member as a crash does: it does not tell the others. */
+  /** Stops a member without notifying the others, as in a crash. */
   async kill(index: number): Promise<void> {
     const cluster = this.#at(index)
     this.#stopped.add(index)
@@ -224,8 +234,20 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
 }
 
 /**
- * Starts `count` members m0, m1, ... on loopback in this process, and resolves when each knows all others. They have the profile `local`
- * unless the options name another. `await using` stops them all.
+ * Starts `count` members in this process on loopback, and resolves when all know each other.
+ *
+ * They are named `m0`, `m1` and so on, and use the `local` profile by default. Stop them with `stopAll` or `await using`.
+ *
+ * @example
+ * ```ts
+ * import { createTestCluster } from 'hearsay/testing'
+ *
+ * await using members = await createTestCluster(3)
+ * members.partition([0], [1, 2])
+ * members.clusters[0]?.state.set('written', 'during the partition')
+ * members.heal()
+ * await members.converged()
+ * ```
  */
 export async function createTestCluster<S extends SchemaShape = NoSchema>(
   count: number,

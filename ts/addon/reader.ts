@@ -1,17 +1,17 @@
 import type { LogLevel } from '../common/log.js'
 import type { Liveness, Member } from '../common/member.js'
 
-/** The end of a partition, as this member saw it. */
+/** What this member exchanged when a network partition healed. */
 export interface PartitionHealed {
-  /** Names of the members that came back. */
+  /** Names of the members that are reachable again. */
   members: string[]
-  /** Entries received. */
+  /** Number of entries received. */
   keysReceived: number
-  /** Entries sent. */
+  /** Number of entries sent. */
   keysSent: number
   /** Bytes sent and received to compare and repair the replicas. */
   bytes: number
-  /** Time from the first contact until the replicas were equal, at most 30,000. */
+  /** Milliseconds from the first contact until the replicas were equal, at most 30,000. */
   durationMs: number
 }
 

@@ -31,15 +31,24 @@ export type {
   SetOptions,
 } from './types.js'
 
-/** Takes anything if JSON changes values of this type, else nothing. */
+/** `unknown` if a JSON round trip changes this type, otherwise `never`. */
 type IfChanged<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown
 
 /**
- * Opens a cache. Members that open one of the same name share its values. The name has 1 to 32 characters. If the process has opened it
- * already, this gives the same cache, until `close`; then options may be left out. Throws `ERR_HEARSAY_OPTION`, and `ERR_HEARSAY_ARGUMENT`
- * if it is open with other options.
+ * Opens a distributed cache, shared by all members that open the same name.
  *
- * `load` gives the value of a key that no member holds. Without it, `get` resolves with undefined then.
+ * A missing value is loaded once for the whole cluster, which prevents a stampede. Without `load`, `get` resolves to `undefined` instead.
+ * Values are stored as JSON. `name` has 1 to 32 characters. Opening it again in this process returns the same cache, and needs no options.
+ *
+ * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if the cache is already open with different options.
+ * @example
+ * ```ts
+ * import { cache } from 'hearsay/cache'
+ *
+ * const users = cache(cluster, 'users', { ttlMs: 60_000, load: (id) => findUser(id) })
+ * const user = await users.get('42')
+ * await users.delete('42') // invalidates the value on every member
+ * ```
  */
 export function cache<V>(
   cluster: CacheCluster,

@@ -10,23 +10,32 @@ const DEFAULT_TTL_MS = 31_536_000_000
 /** Keyv 5 gives milliseconds from now, keyv 6 the time at which the value ends: a number above this can only be a date. */
 const DATE_FROM = 1e11
 
-/** An entry of `setMany`; keyv 5 and 6 name the time differently. */
+/** An entry of `setMany`. keyv 5 passes `ttl`, and keyv 6 passes `expires`. */
 export interface KeyvEntry {
   key: string
   value: unknown
-  /** Milliseconds from now. */
+  /** TTL in milliseconds. */
   ttl?: number | undefined
-  /** When the value ends, in milliseconds since 1970. */
+  /** Expiry time in milliseconds since the Unix epoch. */
   expires?: number | undefined
 }
 
 /**
- * A store for keyv 5 and 6, and with it for cache-manager and NestJS: `new Keyv({ store: new KeyvStore(cache(cluster, 'app')) })`. Several
- * may share one cache if their namespaces differ; each Keyv with a namespace of its own needs a store of its own. A `set` or `delete`
- * resolves when no server gives the old value any more.
+ * A store for keyv 5 and 6, and through it for cache-manager and NestJS.
+ *
+ * `set` and `delete` resolve when the old value is invalidated on all servers. Each Keyv namespace needs its own store, but the stores can
+ * share one cache.
+ *
+ * @example
+ * ```ts
+ * import { cache, KeyvStore } from 'hearsay/cache'
+ * import { Keyv } from 'keyv'
+ *
+ * const keyv = new Keyv({ store: new KeyvStore(cache(cluster, 'app')), namespace: 'users' })
+ * ```
  */
 export class KeyvStore extends EventEmitter {
-  /** Keyv 5 uses the iterators only of stores with a dialect that it knows. */
+  /** Declares a dialect that keyv 5 knows, because it otherwise disables iteration. */
   opts: Record<string, unknown> = { dialect: 'redis' }
   readonly #cache: Cache<unknown>
   #namespace: string | undefined
@@ -42,12 +51,16 @@ export class KeyvStore extends EventEmitter {
     this.#cache = cache
   }
 
-  /** Set by keyv. `clear` deletes only the values of this namespace. */
+  /** The namespace, set by keyv. `clear` deletes only its values. */
   get namespace(): string | undefined {
     return this.#namespace
   }
 
-  /** Throws `ERR_HEARSAY_ARGUMENT` for a second Keyv with another namespace: `clear` and the iterator could not tell the two apart. */
+  /**
+   * Sets the namespace.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` if a second Keyv with another namespace uses this store.
+   */
   set namespace(namespace: string | undefined) {
     if (this.#isNamed && this.#isNewUser && namespace !== this.#namespace) {
       const text = `this store has the namespace ${show(this.#namespace)} already: give the Keyv with the namespace ${show(namespace)} a KeyvStore of its own, over the same cache`
@@ -58,7 +71,7 @@ export class KeyvStore extends EventEmitter {
     this.#namespace = namespace
   }
 
-  /** A Keyv listens for errors just before it sets its namespace. */
+  /** Adds a listener. Keyv calls this just before it sets its namespace. */
   override on(event: string | symbol, listener: (...args: never[]) => void): this {
     if (event === 'error') {
       this.#isNewUser = true
@@ -69,30 +82,30 @@ export class KeyvStore extends EventEmitter {
     return super.on(event, listener as (...args: unknown[]) => void)
   }
 
-  /** Tells keyv 6 that `set` takes the time at which a value ends. Keyv 5 does not ask. */
+  /** Declares to keyv 6 that `set` takes an expiry time instead of a TTL. */
   get capabilities(): { expires: boolean } {
     this.#namesKeys = true
     return { expires: true }
   }
 
-  /** The stored value; undefined if there is none. */
+  /** Resolves with the stored value, or `undefined` if there is none. */
   // biome-ignore lint/suspicious/noExplicitAny: keyv asks for a value of whatever type the caller names.
   get(key: string): Promise<any> {
     return this.#cache.get(this.#full(key))
   }
 
-  /** The values in the order of the keys. */
+  /** Resolves with the values, in the order of the keys. */
   // biome-ignore lint/suspicious/noExplicitAny: as `get`.
   getMany(keys: string[]): Promise<any[]> {
     return Promise.all(keys.map((key) => this.get(key)))
   }
 
-  /** Whether there is a value. */
+  /** Resolves to whether the key has a value. */
   async has(key: string): Promise<boolean> {
     return (await this.get(key)) !== undefined
   }
 
-  /** Whether there are values, in the order of the keys. */
+  /** Resolves to whether each key has a value. */
   hasMany(keys: string[]): Promise<boolean[]> {
     return Promise.all(keys.map((key) => this.has(key)))
   }
@@ -110,7 +123,7 @@ export class KeyvStore extends EventEmitter {
     return true
   }
 
-  /** Stores values together. */
+  /** Stores several values. */
   setMany(entries: KeyvEntry[]): Promise<boolean[]> {
     return Promise.all(entries.map(({ key, value, ttl, expires }) => this.set(key, value, expires ?? ttl)))
   }
@@ -123,7 +136,7 @@ export class KeyvStore extends EventEmitter {
     return held
   }
 
-  /** Deletes values together. Resolves to whether there was each of them with keyv 6, and with keyv 5 to whether there was any. */
+  /** Deletes several values. Resolves to whether each existed (keyv 6), or whether any did (keyv 5). */
   // biome-ignore lint/suspicious/noExplicitAny: the two versions of keyv ask for different types.
   async deleteMany(keys: string[]): Promise<any> {
     const held = this.hasMany(keys)
@@ -136,10 +149,7 @@ export class KeyvStore extends EventEmitter {
     return this.namespace ? this.#cache.deleteTag(nameOf(this.namespace)) : this.#cache.clear()
   }
 
-  /**
-   * The values of the namespace, as `entries` of the cache lists them: it reads the whole cache. Keys of over 256 bytes are left out. Keyv
-   * 5 gives the namespace and expects it before the keys.
-   */
+  /** Iterates over the entries of the namespace, by scanning the whole cache. Keys over 256 bytes are skipped. */
   // biome-ignore lint/suspicious/noExplicitAny: as `get`.
   async *iterator(namespace: string | undefined = this.namespace): AsyncGenerator<any, void> {
     const prefix = namespace ? `${namespace}:` : ''
@@ -148,7 +158,7 @@ export class KeyvStore extends EventEmitter {
     }
   }
 
-  /** The cache stays open: it may have other users. Its own `close` ends it. */
+  /** Does nothing, because the cache may have other users. Call the cache's `close` instead. */
   async disconnect(): Promise<void> {}
 
   #full(key: string): string {

@@ -8,11 +8,11 @@ import { performance } from '../common/timers.js'
 import { environmentOptions, nameVariable } from '../options/environment.js'
 import { type Durations, SharedTags } from './next-tags.js'
 
-/** What Next.js asks of a cache handler. */
+/** The `cacheHandler` interface of Next.js. */
 export interface NextCacheHandler {
-  /** The entry of a key, null if there is none. */
+  /** Resolves with the entry of a key, or `null` if there is none. */
   get(key: string, context: object): Promise<unknown>
-  /** Keeps an entry. */
+  /** Stores an entry. */
   set(key: string, data: unknown, context: object): Promise<void>
   /** Marks the entries that have one of these tags as stale or expired. */
   revalidateTag(
@@ -24,14 +24,14 @@ export interface NextCacheHandler {
      */
     at?: number,
   ): Promise<void>
-  /** Forgets what was kept for one request. */
+  /** Clears any per-request cache. */
   resetRequestCache(): void
 }
 
-/** A class of cache handlers; Next.js makes one for each request. */
+/** A cache handler class, which Next.js instantiates for each request. */
 export type NextCacheHandlerClass = new (context: object) => NextCacheHandler
 
-/** A class of cache handlers of your own. Next.js calls the methods that it has. */
+/** A custom cache handler class. All its methods are optional. */
 export type OwnCacheHandlerClass = new (context: object) => Partial<NextCacheHandler>
 
 // Next.js loads the cache handler by its path, and the application may hold another copy in its bundle: both find the shared tags on the

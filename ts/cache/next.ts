@@ -17,7 +17,7 @@ const CLOCK = 'clock'
 /** How long a revalidation waits for the clocks of other instances. */
 const CLOCK_TIMEOUT_MS = 500
 
-/** An entry of `'use cache'`. `timestamp` is in milliseconds since 1970; the other times are seconds from then on. */
+/** A `'use cache'` entry. `timestamp` is in milliseconds since the Unix epoch, and the durations are in seconds from then. */
 export interface NextEntry {
   value: ReadableStream<Uint8Array>
   tags: string[]
@@ -27,19 +27,20 @@ export interface NextEntry {
   revalidate: number
 }
 
-/** What Next.js 16 asks of each of its `cacheHandlers`. */
+/** The interface of an entry in `cacheHandlers` of Next.js 16. */
 export interface NextUseCacheHandler {
-  /** The entry of a key. */
+  /** Resolves with the entry of a key, or `undefined` if there is none. */
   get(key: string, softTags: string[]): Promise<NextEntry | undefined>
-  /** Keeps an entry that is still being rendered. */
+  /** Stores an entry that may still be rendering. */
   set(key: string, entry: Promise<NextEntry>): Promise<void>
-  /** Does nothing: the shared state brings the tags of other instances by itself. */
+  /** Does nothing, because tags replicate in the background. */
   refreshTags(): Promise<void>
-  /** When one of the tags was last revalidated, in milliseconds; 0: never. */
+  /** Resolves with the latest revalidation time of these tags, in milliseconds since the Unix epoch, or 0 if there was none. */
   getExpiration(tags: string[]): Promise<number>
   /**
-   * Revalidates tags on all instances. Their entries expire at once; with `durations` they are stale at once, and expire after `expire`
-   * seconds.
+   * Revalidates tags on all instances.
+   *
+   * Their entries expire immediately. With `durations`, they become stale immediately and expire after `expire` seconds.
    */
   updateTags(tags: string[], durations?: { expire?: number | undefined }): Promise<void>
 }
@@ -59,9 +60,9 @@ interface Tag {
 
 const isTag = recordOf<Tag>({ staleAt: optional(isNumber), expiredAt: optional(isNumber) })
 
-/** What {@link nextUseCacheHandler} needs. */
+/** The cluster and cache that {@link nextUseCacheHandler} uses. */
 export interface NextCacheParts {
-  /** The cluster, for the times of tags. */
+  /** The cluster that replicates the revalidation times of tags. */
   cluster: CacheCluster
   /** The cache for rendered entries. */
   pages: Cache<unknown>
@@ -106,9 +107,10 @@ async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | und
 }
 
 /**
- * A handler for `cacheHandlers` of Next.js 16, so that all instances share what `'use cache'` keeps, and a revalidation on one acts on all.
- * `open` is called when the server starts, again with the next request if it has failed or the cluster has ended, and never in a build.
- * Without a cluster (it resolves with undefined) nothing is kept.
+ * Creates a handler for `cacheHandlers` of Next.js 16, which shares `'use cache'` entries and revalidations between instances.
+ *
+ * `open` is called at server start and never during a build. If it fails or the cluster stops, the next request calls it again. If it
+ * resolves to `undefined`, nothing is cached.
  */
 export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefined>): NextUseCacheHandler {
   let opened: Promise<Opened | undefined> | undefined

@@ -2,106 +2,134 @@ import type { AnyCluster } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import type { CacheMetrics } from '../common/attached.js'
 
-/** A cluster of whatever schema, as far as a cache needs it. */
+/** A `Cluster` with any schema, reduced to the methods that a cache uses. */
 export type CacheCluster = AnyCluster & Pick<Cluster, 'ready' | 'size'>
 
-/** What a `load` can say about the value it gives. */
+/** The second argument of `load`, through which it sets the tags and TTL of its value. */
 export interface Loading {
-  /** Push the tags of the value here, at most 64 of 1 to 256 characters each. `deleteTag` with one of them deletes the value. */
+  /** Push the value's tags here, for `deleteTag`: at most 64, of 1 to 256 characters each. */
   tags: string[]
-  /** How long the value is fresh, in milliseconds, at most a year; as the option says, unless `load` changes it. */
+  /** The value's TTL in milliseconds, at most a year. Assign it to override the cache's `ttlMs`. */
   ttlMs: number
-  /** Aborted when `loadMs` is over. */
+  /** Aborted when the load exceeds `loadMs`. */
   readonly signal: AbortSignal
 }
 
-/** Gives the value of a key that is not in the cache; undefined: there is none. */
+/** Loads the value of a key after a cache miss. It returns `undefined` if there is none. */
 export type Load<V> = (key: string, loading: Loading) => V | Promise<V>
 
-/** How long a delete waits for the other members. */
+/** Timeout and cancellation of a cache invalidation. */
 export interface CacheWait {
-  /** In milliseconds; default: that of the cache. */
+  /** How long to wait for the other members, in milliseconds. Default: the cache's `timeoutMs`. */
   timeoutMs?: number | undefined
-  /** Ends the wait with an `AbortError`; the members are told all the same. */
+  /** Aborting this signal rejects the call with an `AbortError`. The invalidation continues. */
   signal?: AbortSignal | undefined
 }
 
-/** Options of one `get`. */
+/** Options of {@link Cache.get}. */
 export interface GetOptions<V> {
-  /** Used in place of the `load` of the cache. */
+  /** Replaces the cache's `load` for this call. */
   load?: Load<V> | undefined
-  /** Ends the wait with an `AbortError`; the load goes on for others. */
+  /** Aborting this signal rejects the call with an `AbortError`. The load continues for other callers. */
   signal?: AbortSignal | undefined
 }
 
-/** Options of one `set`. */
+/** Options of {@link Cache.set}. */
 export interface SetOptions extends CacheWait {
-  /** How long the value is fresh, in milliseconds; default: that of the cache. */
+  /** The value's TTL in milliseconds. Default: the cache's `ttlMs`. */
   ttlMs?: number | undefined
-  /** `deleteTag` with one of them deletes the value; at most 64 of 1 to 256 characters each. */
+  /** The value's tags, for `deleteTag`: at most 64, of 1 to 256 characters each. */
   tags?: readonly string[] | undefined
 }
 
-/** Options of a cache. All members should use the same. */
+/** Options of {@link cache}. Set the same on all members. */
 export interface CacheOptions {
-  /** How long a value is fresh, in milliseconds. It also limits the harm of a partition and of a forgotten `delete`. Default 60,000. */
+  /** TTL of values in milliseconds. It also bounds staleness after a partition or a missing `delete`. Default 60,000. */
   ttlMs?: number | undefined
-  /** How long after `ttlMs`, in milliseconds, the old value is still given at once while one process loads a new one. Default 0. */
+  /** Stale-while-revalidate: how long after `ttlMs` the old value is served while one process reloads it, in milliseconds. Default 0. */
   staleMs?: number | undefined
-  /** How long it is remembered that there is no value, in milliseconds. Default 0. */
+  /** Negative caching: how long a missing value is remembered, in milliseconds. Default 0. */
   missingMs?: number | undefined
-  /** Memory for values in each process, in bytes, their overhead included. Default 64,000,000. */
+  /** Memory limit for values in each process, in bytes including overhead. Beyond it, values are evicted. Default 64,000,000. */
   maxBytes?: number | undefined
-  /** Share of `maxBytes` for copies of values that other members own; 0 keeps none. Default 0.25. */
+  /** The fraction of `maxBytes` for local copies of values that other members own; 0 disables them. Default 0.25. */
   near?: number | undefined
-  /** Longest load, in milliseconds; then `get` rejects with `ERR_HEARSAY_TIMEOUT`. Default 30,000. */
+  /** Timeout of a load in milliseconds, after which `get` rejects with `ERR_HEARSAY_TIMEOUT`. Default 30,000. */
   loadMs?: number | undefined
-  /** Longest wait of `set`, `delete`, `deleteTag` and `clear`, in milliseconds. Default 10,000. */
+  /** Timeout of `set`, `delete`, `deleteTag` and `clear`, in milliseconds. Default 10,000. */
   timeoutMs?: number | undefined
   /**
-   * With fewer members in view, this one included, nothing is served from memory and each `get` loads. With more than half of all
-   * members, the smaller side of a partition gives no old values once it has noticed the partition. Default 1.
+   * Bypasses the cache while fewer members are live, including this one, so that each `get` loads. Default 1.
+   *
+   * Set it to a majority, so that the minority side stops serving stale values once it has detected a partition.
    */
   minMembers?: number | undefined
 }
 
 /**
- * A cache that all members of a cluster share. Made by `cache()`. `V` is the type of the values that are put in, and `R` that of those that
- * come out, which JSON has changed: a `Date` is a string.
+ * A distributed cache, opened by {@link cache}.
+ *
+ * `V` is the type of the values that you store. `R` is their type after a JSON round trip, in which a `Date` becomes a string.
  */
 export interface Cache<V, R = V> {
   /**
-   * The value of a key: from memory, from the member that owns the key, or by one load in the whole cluster. Each call gives a copy of
-   * its own. Rejects with the error of `load` in the process that loaded, with `ERR_HEARSAY_LOAD` in others that waited for it, with
-   * `ERR_HEARSAY_TIMEOUT` after `loadMs`, and with an `AbortError`.
+   * Reads a value from local memory or from the key's owner, and loads it on a miss. Each call gets its own copy.
+   *
+   * @throws The error of `load` in the process that ran it, and `ERR_HEARSAY_LOAD` in other waiting processes. Also `ERR_HEARSAY_TIMEOUT`
+   * after `loadMs`, or an `AbortError`.
+   * @example
+   * ```ts
+   * const user = await users.get('42')
+   * ```
    */
   get(key: string, options?: GetOptions<V>): Promise<R>
   /**
-   * Replaces a value. When it resolves, no server gives the old one any more. Rejects with `ERR_HEARSAY_TIMEOUT` if a member has not
-   * confirmed it in time (it is told further until it answers or is dead), `ERR_HEARSAY_STOPPED`, `ERR_HEARSAY_CODEC`, an `AbortError`, and
-   * with `ERR_HEARSAY_VALUE` for a value that could not be kept: one of over 1 MB as JSON, or over a quarter of the memory.
+   * Stores a value, and resolves when the old value is invalidated on all live members.
+   *
+   * @throws `ERR_HEARSAY_TIMEOUT` if a member has not acknowledged in time. hearsay keeps retrying until that member answers or dies.
+   * @throws `ERR_HEARSAY_VALUE` if the JSON exceeds 1 MB or a quarter of the cache's memory, `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STOPPED` or
+   * an `AbortError`.
+   * @example
+   * ```ts
+   * await users.set('42', { name: 'Ada' }, { ttlMs: 10_000, tags: ['team:7'] })
+   * ```
    */
   set(key: string, value: V, options?: SetOptions): Promise<void>
-  /** Deletes values. When it resolves, no server gives them any more. Rejects as `set`. */
+  /**
+   * Invalidates keys, and resolves when no live member serves their old values.
+   *
+   * @throws `ERR_HEARSAY_TIMEOUT` as for {@link Cache.set}, `ERR_HEARSAY_STOPPED` or an `AbortError`.
+   * @example
+   * ```ts
+   * await users.delete(['42', '43'])
+   * ```
+   */
   delete(keys: string | readonly string[], options?: CacheWait): Promise<void>
-  /** Deletes all values with one of these tags, as `delete` does. */
+  /**
+   * Invalidates all values that have one of these tags, like {@link Cache.delete}.
+   *
+   * @example
+   * ```ts
+   * await users.deleteTag('team:7')
+   * ```
+   */
   deleteTag(tags: string | readonly string[], options?: CacheWait): Promise<void>
-  /** Deletes all values, as `delete` does. */
+  /** Invalidates all values, like {@link Cache.delete}. */
   clear(options?: CacheWait): Promise<void>
   /**
-   * The values that the members hold, without loading any, as copies. Meant for tools and tests, as it reads the whole cache. What is
-   * written meanwhile, or moves as members come and go, may come twice or not at all; values of over 1 MB are left out. Rejects with
-   * `ERR_HEARSAY_TIMEOUT` if a member does not answer.
+   * Iterates over copies of the cached values on all members, without loading any.
+   *
+   * It scans the whole cache, so use it for tools and tests. Values that change or move meanwhile may be repeated or missed. Values over 1
+   * MB are skipped.
+   *
+   * @throws `ERR_HEARSAY_TIMEOUT` if a member does not answer.
    */
   entries(options?: {
     /** Only keys that begin with this. */
     prefix?: string | undefined
   }): AsyncGenerator<[key: string, value: Exclude<R, undefined>], undefined>
-  /** What this process has done and holds. */
+  /** Returns this process's counters and gauges for the cache. */
   metrics(): CacheMetrics
-  /**
-   * Ends the cache in this process; the other members go on without it. Each `get` then loads, and the other calls reject with
-   * `ERR_HEARSAY_STOPPED`.
-   */
+  /** Closes the cache in this process only. Afterwards each `get` loads, and other calls reject with `ERR_HEARSAY_STOPPED`. */
   close(): void
 }

@@ -1,35 +1,35 @@
 import { EventEmitter } from 'node:events'
 import { getOrMake } from './maps.js'
 
-/** What a cache has done in this process, and what it holds. */
+/** Counters and gauges of one cache in this process. */
 export interface CacheMetrics {
-  /** Reads answered from the memory of this process. */
+  /** Reads served from local memory. */
   memory: number
-  /** Reads answered by the member that owns the key. */
+  /** Reads served by the member that owns the key. */
   owner: number
-  /** Reads answered with a value past its `ttlMs`. */
+  /** Reads served with a value older than its `ttlMs`. */
   stale: number
   /** Reads that found no value. */
   missing: number
   /** Calls of `load`. */
   loads: number
-  /** Calls of `load` that threw or took too long. */
+  /** Calls of `load` that threw or timed out. */
   loadErrors: number
-  /** Time that all calls of `load` took, in milliseconds. */
+  /** Total duration of all calls of `load`, in milliseconds. */
   loadMs: number
-  /** Times that a member waited here for the load of another one. */
+  /** Times that a member waited here for another member's load. */
   waits: number
   /** Calls of `set`, `delete`, `deleteTag` and `clear`. */
   deletes: number
-  /** Values that came too late to be kept, because their key was deleted meanwhile. */
+  /** Values that were discarded because their key was invalidated while they were loading or in transit. */
   refusedFills: number
-  /** Values that made room for others. */
+  /** Values evicted to stay within `maxBytes`. */
   evicted: number
-  /** Values held now. */
+  /** Values currently cached. */
   entries: number
   /** Bytes of values that this member owns. */
   ownBytes: number
-  /** Bytes of copies of what other members own. */
+  /** Bytes of local copies of values that other members own. */
   copyBytes: number
 }
 

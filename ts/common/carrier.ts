@@ -1,4 +1,4 @@
-/** Trace context as the text pairs that propagators write, such as `traceparent` of W3C Trace Context. */
+/** Trace context as the string pairs that propagators write, such as `traceparent` of W3C Trace Context. */
 export type Carrier = Record<string, string>
 
 /** Longest encoded carrier in bytes. `crates/messages/src/context.rs` has the same limit. */

@@ -11,15 +11,15 @@ export const codec: Check<Codec> = (value, path) => {
   throw wrong(path, "'json' or 'bytes' or { encode, decode }", value)
 }
 
-/** Turns values into bytes and back. `encode` may throw; `decode` gets exactly the bytes that `encode` returned. */
+/** A custom encoding for state values and message payloads. */
 export interface ValueCodec {
-  /** The bytes of a value. */
+  /** Encodes a value. It may throw to reject the value. */
   encode(value: unknown): Uint8Array
-  /** The value for the bytes that `encode` returned. */
+  /** Decodes exactly the bytes that `encode` returned. */
   decode(bytes: Uint8Array): unknown
 }
 
-/** How values and payloads are encoded: as JSON (default), as bytes (`Uint8Array` in and out), or by a codec of your own. */
+/** The encoding of values and payloads: JSON (the default), raw `Uint8Array` bytes, or a custom codec. */
 export type Codec = 'json' | 'bytes' | ValueCodec
 
 /** Whether a class has getters. The root of all objects, which has one too, is none. */

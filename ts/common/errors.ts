@@ -37,50 +37,64 @@ const CODES = [
 ] as const
 
 /**
- * Every code a {@link HearsayError} can carry, with what it means.
+ * The stable code of a {@link HearsayError}.
  *
  * | code | meaning |
  * |---|---|
- * | `ERR_HEARSAY_OPTION` | an option is wrong or unknown; the message begins with its path |
- * | `ERR_HEARSAY_ARGUMENT` | an argument of a call has the wrong type or form |
- * | `ERR_HEARSAY_ADDON` | the native addon cannot be loaded or is of another version |
- * | `ERR_HEARSAY_VERSION` | an entry such as `hearsay/next` does not support the installed version of the library that it serves |
- * | `ERR_HEARSAY_BIND` | the address to bind is in use by another program or cluster, not local, or not permitted |
- * | `ERR_HEARSAY_RESOLVE` | `bind` or `advertise` is a name that does not resolve |
- * | `ERR_HEARSAY_NAME` | no call gives it: a wrong `name` is `ERR_HEARSAY_OPTION` |
- * | `ERR_HEARSAY_NAME_CONFLICT` | another member lives under this name |
- * | `ERR_HEARSAY_KEYS` | the cluster keys cannot be used, or not be replaced in this way |
- * | `ERR_HEARSAY_KEY` | a key is empty, over `limits.keyBytesMax`, begins with U+0000, or (`spread`) was never seen |
- * | `ERR_HEARSAY_VALUE` | a value, payload or answer is over `limits.valueBytesMax` once encoded |
- * | `ERR_HEARSAY_TAGS` | tags are over 512 bytes once encoded |
- * | `ERR_HEARSAY_STORE_FULL` | the replica is at `limits.entriesMax` or `limits.storeBytesMax` |
- * | `ERR_HEARSAY_QUOTA` | a write would exceed the `quota` of its namespace |
- * | `ERR_HEARSAY_STORAGE` | the store on disk cannot be used: in use, read-only, full, damaged, of another version or cluster; the message has path and cause |
- * | `ERR_HEARSAY_OBSERVED` | too many members are observed |
- * | `ERR_HEARSAY_CODEC` | a value or payload cannot be encoded, or what came cannot be decoded |
- * | `ERR_HEARSAY_TOPIC` | a topic has not 1..256 bytes, or has the form of a namespace's |
- * | `ERR_HEARSAY_BUSY` | too many topics, queries, requests, sends, namespaces or waits at once; the message has the limit |
- * | `ERR_HEARSAY_UNKNOWN_MEMBER` | no member of this name is known, or it has died or left |
- * | `ERR_HEARSAY_NO_ANSWER` | a member has not answered a query in time (inside an answer), or has no responder for a request |
- * | `ERR_HEARSAY_RESPONDER` | a responder threw; its message is this error's, and `cause` also has its `name` and `code` |
- * | `ERR_HEARSAY_TIMEOUT` | what was waited for did not happen in time |
- * | `ERR_HEARSAY_NO_QUORUM` | no lock could be granted in all this time, because voters are missing; the message names them |
- * | `ERR_HEARSAY_LOCK_LOST` | a lock was lost while its function ran, or before a write that it fences; also the reason of the aborted `signal` |
- * | `ERR_HEARSAY_STOPPED` | the cluster has left or was stopped |
- * | `ERR_HEARSAY_TIME` | a time given to a failure detector is NaN, infinite or goes backwards |
- * | `ERR_HEARSAY_SEED` | a seed does not resolve or does not answer (only inside `seedFailed`) |
- * | `ERR_HEARSAY_SYSTEM` | the operating system refused a thread, a socket, a file descriptor or entropy |
- * | `ERR_HEARSAY_LOAD` | the `load` of a cache failed in another process, or asks for the key that it loads |
- * | `ERR_HEARSAY_INTERNAL` | a fault of hearsay itself |
+ * | `ERR_HEARSAY_OPTION` | An option is invalid or unknown. The message starts with its path. |
+ * | `ERR_HEARSAY_ARGUMENT` | An argument is invalid. |
+ * | `ERR_HEARSAY_ADDON` | The native addon cannot be loaded, or has a different version. |
+ * | `ERR_HEARSAY_VERSION` | An integration does not support the installed version of its library. |
+ * | `ERR_HEARSAY_BIND` | The address is in use, not local, or not permitted. |
+ * | `ERR_HEARSAY_RESOLVE` | A name in `bind` or `advertise` does not resolve. |
+ * | `ERR_HEARSAY_NAME` | Reserved. An invalid `name` throws `ERR_HEARSAY_OPTION`. |
+ * | `ERR_HEARSAY_NAME_CONFLICT` | Another live member has this name. |
+ * | `ERR_HEARSAY_KEYS` | The encryption keys are unusable, or cannot be rotated this way. |
+ * | `ERR_HEARSAY_KEY` | A state key, claim key or lock name is empty, too long or reserved. Or `spread` got an unknown key. |
+ * | `ERR_HEARSAY_VALUE` | An encoded value, payload or answer exceeds `limits.valueBytesMax`. |
+ * | `ERR_HEARSAY_TAGS` | The encoded tags exceed 512 bytes. |
+ * | `ERR_HEARSAY_STORE_FULL` | The state has reached `limits.entriesMax` or `limits.storeBytesMax`, or memory is nearly exhausted. |
+ * | `ERR_HEARSAY_QUOTA` | A write would exceed its namespace's `quota`. |
+ * | `ERR_HEARSAY_STORAGE` | The storage directory is in use, read-only, full, damaged, or from another version or cluster. |
+ * | `ERR_HEARSAY_OBSERVED` | `observe` is already watching 64 members. |
+ * | `ERR_HEARSAY_CODEC` | A value or payload cannot be encoded or decoded. |
+ * | `ERR_HEARSAY_TOPIC` | A topic is empty, over 256 bytes, or in the format reserved for namespaces. |
+ * | `ERR_HEARSAY_BUSY` | There are too many topics, queries, requests, messages, namespaces or waiting calls. |
+ * | `ERR_HEARSAY_UNKNOWN_MEMBER` | The member is unknown, has died or has left. |
+ * | `ERR_HEARSAY_NO_ANSWER` | A member has no responder for a request, or did not answer a query in time. |
+ * | `ERR_HEARSAY_RESPONDER` | The responder threw. `cause` has the `name`, `code` and `message` of its error. |
+ * | `ERR_HEARSAY_TIMEOUT` | The call did not finish within its timeout. |
+ * | `ERR_HEARSAY_NO_QUORUM` | A lock or update timed out without a quorum. The message names the missing voters. |
+ * | `ERR_HEARSAY_LOCK_LOST` | A lock was lost while its function ran, or before a fenced write. Also the abort reason of its `signal`. |
+ * | `ERR_HEARSAY_STOPPED` | The member has left or stopped. |
+ * | `ERR_HEARSAY_TIME` | A timestamp passed to a `PhiAccrualDetector` is not finite or goes backwards. |
+ * | `ERR_HEARSAY_SEED` | A seed does not resolve or answer. Reported only in the `seedFailed` event. |
+ * | `ERR_HEARSAY_SYSTEM` | The operating system could not provide a thread, socket, file descriptor or random bytes. |
+ * | `ERR_HEARSAY_LOAD` | A cache's `load` failed in another process, or requested the key that it was loading. |
+ * | `ERR_HEARSAY_INTERNAL` | A bug in hearsay. |
  */
 export type HearsayErrorCode = (typeof CODES)[number]
 
 const KNOWN: ReadonlySet<string> = new Set(CODES)
 
-/** The one error class of hearsay. Tell errors apart by `code`, never by the message. */
+/**
+ * The class of all hearsay errors. Match on `code`, because messages can change.
+ *
+ * @example
+ * ```ts
+ * import { HearsayError } from 'hearsay'
+ *
+ * try {
+ *   await cluster.request('db-1', 'compact')
+ * } catch (error) {
+ *   if (!(error instanceof HearsayError) || error.mayHaveRun) throw error
+ *   await cluster.request('db-2', 'compact')
+ * }
+ * ```
+ */
 export class HearsayError extends Error {
   override readonly name: string = 'HearsayError'
-  /** A stable code, see {@link HearsayErrorCode}. */
+  /** The stable error code; see {@link HearsayErrorCode}. */
   readonly code: HearsayErrorCode
   readonly #mayHaveRun: boolean
 
@@ -91,16 +105,18 @@ export class HearsayError extends Error {
   }
 
   /**
-   * Whether the responder or subscriber may have run although a request, a query or a message to one member failed, for example because its
-   * answer was lost. If `false`, it has not run and never will for this call, so the call can safely be repeated, also at another member.
-   * For `state.update` it says whether the change may still take effect, and it is `true` if `state.spread` timed out. `false` for all other errors.
+   * Whether the failed call may have taken effect anyway, for example because only its answer was lost.
+   *
+   * After `request`, `query` or `send`, `false` means that the remote handler has not run and never will, so a retry is safe. After
+   * `state.update`, it says whether the change may still take effect. It is `true` for a timeout of `state.spread`, and `false` for all
+   * other errors.
    */
   get mayHaveRun(): boolean {
     return this.#mayHaveRun
   }
 }
 
-/** The error of an aborted wait or loop: `name` is `AbortError`, `cause` the signal's reason. */
+/** The error of an aborted call or loop. Its `cause` is the signal's reason. */
 export class AbortError extends Error {
   override readonly name: string = 'AbortError'
   /** The same code as that of Node.js's own abort errors. */

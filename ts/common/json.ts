@@ -1,17 +1,14 @@
 type Plain = string | number | boolean | bigint | symbol | null | undefined
-/** What JSON leaves as it is. Recursive types such as `JsonValue` need it, because the compiler would not come to an end with their parts. */
+/** Types that a JSON round trip preserves. Matching them first stops the compiler from recursing forever into types such as `JsonValue`. */
 type Unchanged = Plain | readonly Unchanged[] | { readonly [name: string]: Unchanged }
 
-/**
- * The type of a value that went through JSON: that of what `toJSON` returns, so that a `Date` is a string. Types in which nothing has a
- * `toJSON` stay as they are.
- */
+/** The type of a value after a JSON round trip: anything with `toJSON` becomes its result, so a `Date` becomes a string. */
 export type FromJson<V> = 0 extends 1 & V
   ? V
   : V extends Unchanged
     ? V
     : V extends {
-          /** What JSON takes in place of the value. */
+          /** Returns what JSON stores in place of the value. */
           toJSON(...args: never[]): infer R
         }
       ? R

@@ -3,15 +3,15 @@ import { throwLater } from './errors.js'
 import { plain } from './plain.js'
 import { epochMs, setImmediate } from './timers.js'
 
-/** A logger with the methods of pino. Levels without a method are silent. */
+/** A pino-compatible logger. Levels without a method are not logged. */
 export interface Logger {
-  /** Details, such as each member that joins or leaves. */
+  /** Logs details, such as each member that joins or leaves. */
   debug?(fields: object, message: string): void
-  /** Rare events and decisions, such as why a member is suspected. */
+  /** Logs rare events and decisions, such as why a member is suspected. */
   info?(fields: object, message: string): void
-  /** What may need attention, such as a dead member or a problem. */
+  /** Logs conditions that may need attention, such as a dead member or a health problem. */
   warn?(fields: object, message: string): void
-  /** Errors that neither a caller nor a listener of `error` got. */
+  /** Logs errors that reached neither a caller nor an `error` listener. */
   error?(fields: object, message: string): void
 }
 

@@ -1,39 +1,38 @@
 import { type Check, fitsUtf8, object, oneOf, wrong } from './check.js'
 import { HearsayError } from './errors.js'
 
-/** Whether a member is believed to run. A `suspect` one does not answer, but counts as living until it is declared dead. */
+/** A member's status. A `suspect` member is not responding, but counts as live until it is declared dead. */
 export type Liveness = 'alive' | 'suspect' | 'dead' | 'left'
 
-/** One member as this process sees it; a snapshot that does not change. */
+/** A snapshot of one member (node), as this process sees it. */
 export interface Member {
-  /** Random id of this run of the member, 16 hex digits. */
+  /** A random ID of this process instance: 16 hex digits that change with each restart. */
   readonly id: string
-  /** Name, unique in the cluster. */
+  /** The member's name, unique in the cluster. */
   readonly name: string
-  /** Number that is higher in each later run of the same name. */
+  /** A number that increases when a member restarts under the same name. */
   readonly generation: number
-  /** Number that the member raises to refute a suspicion and to leave. */
+  /** A number that the member increases to refute a suspicion or to leave. */
   readonly incarnation: number
-  /** `host:port` where others reach it. */
+  /** The `host:port` at which other members reach it. */
   readonly address: string
   /** The member's tags. */
   readonly tags: Readonly<Record<string, string>>
-  /** Whether the member is believed to run. */
+  /** The member's status. */
   readonly liveness: Liveness
-  /** The tag `zone`, or null. */
+  /** The value of the `zone` tag, or `null`. */
   readonly zone: string | null
   /**
-   * When this process learned that the member is dead or has left, in milliseconds since 1970. Only in the results of `member()` and
-   * `members()`, and missing while it lives.
+   * When this process learned that the member died or left, in milliseconds since the Unix epoch. Set only by `member()` and `members()`.
    */
   readonly goneAt?: number
 }
 
-/** Which members to list. */
+/** The filter of `cluster.members`. */
 export interface MemberFilter {
-  /** Only members of this liveness, of one of these, or all. Default: alive and suspect ones. */
+  /** The status or statuses to list, or `'all'`. Default: `alive` and `suspect`. */
   liveness?: Liveness | 'all' | readonly Liveness[] | undefined
-  /** Only those that have all these tags. Default: any. */
+  /** Lists only members that have all these tags. Default: any tags. */
   tags?: Readonly<Record<string, string | undefined>> | undefined
 }
 

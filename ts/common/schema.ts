@@ -1,49 +1,64 @@
 /**
- * Types of the values, payloads and answers of a cluster. `state` maps key patterns to values, with template literals as patterns:
- * `interface Schema { state: { [key: `flags/${string}`]: { on: boolean }; leader: string } }`. `topics` maps topics to payloads of
- * `broadcast` and `send`, `queries` topics to functions: `{ 'disk-free': (payload: { path: string }) => number }`.
+ * The types of a cluster's state values, messages and requests.
+ *
+ * @example
+ * ```ts
+ * import { Cluster } from 'hearsay'
+ *
+ * interface Schema {
+ *   state: { [key: `flags/${string}`]: { on: boolean }; leader: string }
+ *   topics: { 'user.changed': number }
+ *   queries: { 'disk-free': (path: string) => number }
+ * }
+ * const cluster = await Cluster.start<Schema>()
+ * const on: boolean | undefined = cluster.state.get('flags/beta')?.on
+ * ```
  */
 export interface SchemaShape {
+  /** Maps state keys, or template literal patterns of keys, to value types. */
   state?: object
+  /** Maps the topics of `broadcast` and `send` to payload types. */
   topics?: object
+  /** Maps the topics of `request` and `query` to functions from payload to answer. */
   queries?: object
 }
 
-/** The schema of a cluster that was given none: every key holds `unknown`. */
+/** The types of a cluster without a schema: any key or topic, with `unknown` values. */
 export interface AnySchema {
   state: { [key: string]: unknown }
   topics: { [topic: string]: unknown }
-  /** Queries of any topic, with payloads and answers of any type. */
+  /** Any topic, with `unknown` payloads and answers. */
   queries: Record<string, (payload: unknown) => unknown>
 }
 
 /**
- * The schema of a cluster if the program names none. It is `any`, so that every cluster can be passed where a plain `Cluster` is asked for.
- * Keys, topics and values then have the types of {@link AnySchema}.
+ * The default schema, whose keys, topics and values have the types of {@link AnySchema}.
+ *
+ * It is `any`, so that a typed cluster can be passed wherever a plain `Cluster` is expected.
  */
 // biome-ignore lint/suspicious/noExplicitAny: no other type takes each schema
 export type NoSchema = any
 
-/** A part of a schema, of {@link AnySchema} if it has none. */
+/** One section of a schema, falling back to {@link AnySchema}. */
 type PartOf<S extends SchemaShape, P extends keyof AnySchema> = 0 extends 1 & S
   ? AnySchema[P]
   : S extends { [K in P]: infer T extends object }
     ? T
     : AnySchema[P]
 
-/** What a part of a schema has under this name. */
+/** The type that a schema section declares for a name. */
 type Under<Part, Name extends string> = Name extends keyof Part ? Part[Name] : unknown
 
-/** The state part of a schema. */
+/** The `state` section of a schema. */
 export type StateOf<S extends SchemaShape> = PartOf<S, 'state'>
 
-/** The keys of a schema's state. */
+/** The state keys that a schema allows. */
 export type KeyOf<S extends SchemaShape> = Extract<keyof StateOf<S>, string>
 
-/** The value a key of a schema's state holds. */
+/** The value type of a state key. */
 export type ValueOf<S extends SchemaShape, K extends string> = Under<StateOf<S>, K>
 
-/** Whether a key of this type can begin with a prefix. What follows a placeholder, such as that of `flags/${string}`, can be anything. */
+/** Whether a key of this type can start with a prefix. Anything can follow a placeholder, as in `flags/${string}`. */
 type CanBegin<K extends string, P extends string> = P extends `${infer A}${infer PRest}`
   ? K extends `${infer B}${infer KRest}`
     ? Record<never, never> extends Record<A | B, 1>
@@ -62,42 +77,42 @@ type Matching<K extends string, P extends string> = K extends unknown
     : K
   : never
 
-/** The keys of a schema's state that begin with a prefix; all, if the prefix is known only when the program runs. */
+/** The state keys that start with a prefix, or all keys if the prefix is known only at run time. */
 export type KeyUnder<S extends SchemaShape, P extends string> = string extends P
   ? KeyOf<S>
   : [Matching<KeyOf<S>, P>] extends [never]
     ? KeyOf<S>
     : Matching<KeyOf<S>, P>
 
-/** The topics part of a schema. */
+/** The `topics` section of a schema. */
 export type TopicsOf<S extends SchemaShape> = PartOf<S, 'topics'>
 
-/** The topics of a schema. */
+/** The topics that a schema allows for `broadcast`, `send` and `subscribe`. */
 export type TopicOf<S extends SchemaShape> = Extract<keyof TopicsOf<S>, string>
 
 /** The type of a topic's payload. */
 export type PayloadOf<S extends SchemaShape, T extends string> = Under<TopicsOf<S>, T>
 
-/** The queries part of a schema. */
+/** The `queries` section of a schema. */
 export type QueriesOf<S extends SchemaShape> = PartOf<S, 'queries'>
 
-/** The topics of a schema's queries. */
+/** The topics that a schema allows for `request`, `query` and `respond`. */
 export type QueryOf<S extends SchemaShape> = Extract<keyof QueriesOf<S>, string>
 
-/** The type of a query's payload. */
+/** The payload type of a request or query. */
 export type QueryPayloadOf<S extends SchemaShape, T extends string> =
   Under<QueriesOf<S>, T> extends (payload: infer P) => unknown ? P : unknown
 
-/** The topics whose payload may be left out. */
+/** The pub/sub topics whose payload is optional. */
 export type BareTopicOf<S extends SchemaShape> = {
   [T in TopicOf<S>]: undefined extends PayloadOf<S, T> ? T : never
 }[TopicOf<S>]
 
-/** The topics of queries whose payload may be left out. */
+/** The request and query topics whose payload is optional. */
 export type BareQueryOf<S extends SchemaShape> = {
   [T in QueryOf<S>]: undefined extends QueryPayloadOf<S, T> ? T : never
 }[QueryOf<S>]
 
-/** The type of a query's answer. */
+/** The answer type of a request or query. */
 export type AnswerOf<S extends SchemaShape, T extends string> =
   Under<QueriesOf<S>, T> extends (payload: never) => infer A ? A : unknown

@@ -2,9 +2,9 @@ import { type TracingChannel, tracingChannel } from 'node:diagnostics_channel'
 import { types } from 'node:util'
 import { type Carrier, decodeCarrier, encodeCarrier, isCarrier } from './carrier.js'
 
-/** A call or the run of a handler. */
+/** Describes a traced call or handler invocation. */
 export interface Operation {
-  /** The call. For a handler: the call that sent its message. */
+  /** The method that was called. For a handler, the method that sent its message. */
   readonly operation: 'request' | 'query' | 'send' | 'broadcast' | 'lock' | 'update'
   /** Name of this member. */
   readonly self: string
@@ -12,17 +12,17 @@ export interface Operation {
   readonly namespace: string | undefined
   /** The topic; undefined for `lock` and `update`. */
   readonly topic: string | undefined
-  /** The member that the call names, or the sender of the handler's message. */
+  /** The target member of a call, or the sender of a handler's message. */
   readonly peer: string | undefined
 }
 
-/** What subscribers of the tracing channels `hearsay:call` and `hearsay:handle` receive. */
+/** The message that subscribers of the tracing channels `hearsay:call` and `hearsay:handle` receive. */
 export interface TraceEvent extends Operation {
-  /** Trace context. On `start` of a call, add pairs to send them with the message. A handler has the pairs that arrived. */
+  /** The trace context. Add pairs on `start` of a call to send them with its message. For a handler, it has the received pairs. */
   readonly carrier: Carrier
-  /** What the call or handler returned, once it has. */
+  /** The return value, once the call or handler has finished. */
   result?: unknown
-  /** What the call or handler threw, once it has. */
+  /** The error, if the call or handler has failed. */
   error?: unknown
 }
 

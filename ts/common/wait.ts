@@ -1,10 +1,10 @@
 import { type Check, integer, object, only } from './check.js'
 
-/** How long a call waits, and how to end it. */
+/** Timeout and cancellation of an asynchronous call. */
 export interface WaitOptions {
-  /** How many milliseconds to wait at most; default 5,000, unless the call says otherwise. */
+  /** Timeout in milliseconds. Default 5,000, unless the method documents another. */
   timeoutMs?: number | undefined
-  /** If it is aborted, the call rejects with an `AbortError`. */
+  /** Aborting this signal rejects the call with an `AbortError`. */
   signal?: AbortSignal | undefined
 }
 
@@ -20,11 +20,11 @@ export const waitShape = { timeoutMs, signal, members: integer(1, 65_535) }
 const waitForMembers = object(waitShape)
 const wait = object({ timeoutMs, signal }, {}, { members: waitShape.members })
 
-/** How long a loop over changes or events goes on, and how to end it. */
+/** Duration and cancellation of a loop over changes or events. */
 export interface LoopOptions {
-  /** Ends the loop after this time, in milliseconds. Without it, the loop goes on until the cluster ends. */
+  /** Finishes the loop without an error after this many milliseconds. Default: the loop runs until the member stops. */
   timeoutMs?: number | undefined
-  /** Ends the loop with an `AbortError`. */
+  /** Aborting this signal makes the loop throw an `AbortError`. */
   signal?: AbortSignal | undefined
 }
 

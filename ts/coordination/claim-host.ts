@@ -35,11 +35,11 @@ const PROBE_TIMEOUT_MS = 5_000
 
 /** Options of `claim`. */
 export interface ClaimOptions extends WaitOptions {
-  /** How long nobody else gets the key, in milliseconds, 1..31536000000000; default 3,600,000. */
+  /** How long further claims of the key fail, in milliseconds: 1 to 31,536,000,000,000. Default 3,600,000. */
   ttlMs?: number | undefined
-  /** How many members, this one included, must be visible and know of the claim; otherwise nobody gets the key. Default 1. */
+  /** How many members, including this one, must be reachable and know of the claim; otherwise it resolves to `false`. Default 1. */
   minMembers?: number | undefined
-  /** How long the call waits for a result; default 30,000. */
+  /** Timeout in milliseconds. Default 30,000. */
   timeoutMs?: number | undefined
 }
 

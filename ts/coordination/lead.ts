@@ -18,22 +18,20 @@ const TAG_CHECK_INTERVAL_MS = 500
 
 /** Options of `lead`. */
 export interface LeadOptions {
-  /**
-   * Only members with these tags stand for the task. One that loses a tag stands down, as by `stop`, until it has them all again. Default: all
-   * that call `lead`.
-   */
+  /** Makes this member a candidate only while it has all these tags. A leader that loses one steps down. Default: no condition. */
   filter?: { tags?: Readonly<Record<string, string>> | undefined } | undefined
-  /** When it is aborted, this member stands down, as by `stop`. */
+  /** Aborting this signal withdraws this member from the election, like {@link Leading.stop}. */
   signal?: AbortSignal | undefined
 }
 
-/** A member's readiness to lead a task. */
+/** This member's candidacy in a leader election. */
 export interface Leading extends AsyncDisposable {
-  /** Whether this member leads now. */
+  /** Whether this member is currently the leader. */
   readonly leads: boolean
   /**
-   * Stands down: the signal of the task is aborted, and when it has settled another member leads. Resolves then, so the task itself must not
-   * wait for it.
+   * Withdraws from the election. A leader aborts its task's signal, and steps down when the task has settled.
+   *
+   * The promise resolves after that, so the task itself must not await it.
    */
   stop(): Promise<void>
 }

@@ -42,13 +42,13 @@ export const locksOf: WeakMap<object, Locks> = new WeakMap()
 
 /** Options of `lock`. */
 export interface LockOptions extends WaitOptions {
-  /** How long to wait for the lock; default 30,000. With 0 it is taken only if it is free now. */
+  /** How long to wait for the lock, in milliseconds. With 0, the call rejects if the lock is taken. Default 30,000. */
   timeoutMs?: number | undefined
 }
 
-/** A lock that this process holds. */
+/** A distributed lock that this process holds. */
 export interface Held extends AsyncDisposable {
-  /** The key, as it was given. */
+  /** The name of the lock. */
   readonly key: string
   /**
    * Fencing token: increases with each grant of this lock. Send it with every write, and have your database reject lower tokens. For
@@ -56,13 +56,14 @@ export interface Held extends AsyncDisposable {
    */
   readonly token: number
   /**
-   * Aborted when the lock is lost, and when this member begins to leave. Its reason has the code `ERR_HEARSAY_LOCK_LOST`. After a pause of the
-   * process, `aborted` is correct immediately and the event follows.
+   * Aborted with `ERR_HEARSAY_LOCK_LOST` when the lock is lost or this member starts to leave.
+   *
+   * After a pause of the process, `aborted` is correct immediately, and the `abort` event follows.
    */
   readonly signal: AbortSignal
   /** Whether the lease is valid at this moment, also in code that blocks the event loop. It can expire right after the check. */
   readonly valid: boolean
-  /** Gives the lock back, at once and only once. */
+  /** Releases the lock. Further calls do nothing. */
   release(): Promise<void>
 }
 

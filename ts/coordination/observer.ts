@@ -34,13 +34,14 @@ export interface Candidacy {
   end(): void
 }
 
-/** Locks and leaders in `cluster.metrics()`. */
+/** The lock and leader election metrics in `cluster.metrics()`. */
 export interface LockMetrics {
-  /** Locks that this member holds, not counting those of leaders; calls of `lock` that wait; locks that were lost, including those of leaders. */
+  /** Locks currently `held` (excluding leadership), `lock` calls that are `waiting`, and locks `lost` so far (including leadership). */
   locks: { held: number; waiting: number; lost: number }
   /**
-   * For each task for which this member is a candidate: 1 while it leads, else 0. In a namespace the key is `namespace/task`. Beyond 256 tasks,
-   * the rest are added up under the empty name.
+   * For each task that this member is a candidate for: 1 while it leads, otherwise 0.
+   *
+   * In a namespace the key is `namespace/task`. Tasks beyond the first 256 are summed under the empty name.
    */
   leaders: Record<string, number>
 }

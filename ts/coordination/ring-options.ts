@@ -1,38 +1,39 @@
 /** Options of a `HashRing`. */
 export interface HashRingOptions {
-  /** Points on the ring for a name of weight 1, 1..65536; default 100. Shares deviate by about 1 / sqrt(virtualNodes) from their mean. */
+  /** Points on the ring for a node of weight 1, from 1 to 65,536. Shares vary by about 1 / sqrt(virtualNodes). Default 100. */
   virtualNodes?: number | undefined
-  /** Whether `owners` chooses names of different zones first; default false. */
+  /** Makes `owners` pick nodes from different zones first. Default `false`. */
   zoneAware?: boolean | undefined
 }
 
-/** One name of a `HashRing`. */
+/** One node of a `HashRing`. */
 export interface RingMember {
-  /** A text that is not empty. */
+  /** The node's name, which must not be empty. */
   name: string
-  /** Share of the keys relative to other names, > 0; default 1. */
+  /** The node's relative share of the keys, above 0. Default 1. */
   weight?: number | undefined
-  /** Names of one zone are expected to fail together. All names without a zone count as one zone. */
+  /** The node's failure domain. All nodes without a zone count as one zone. */
   zone?: string | null | undefined
 }
 
-/** Options of `cluster.ring`. Rings are equal only if their options are. */
+/** Options of `cluster.ring`. Members agree on owners only if they use the same options. */
 export interface RingOptions extends HashRingOptions {
-  /** Which members take part: those with all these tags. Default all. */
+  /** Includes only members that have all these tags. Default: all live members. */
   filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
-  /** The tag that holds a member's weight, a number over 0 and at most 1000; all else counts as 1. Default: all members weigh 1. */
+  /** The tag that holds a member's weight, above 0 and at most 1,000. Any other value counts as 1. Default: equal weights. */
   weightTag?: string | undefined
 }
 
 /**
- * What changed in a ring. Both lists are empty if only weights or zones changed. Members that come or go together, as at the end of a
- * partition, are in one event, and none is told twice.
+ * A change of a ring. Members that join or leave together are reported in one event.
+ *
+ * Both lists are empty if only weights or zones changed.
  */
 export interface RingChange {
-  /** Names that were not on the ring before. */
+  /** Names of the members that were added. */
   added: string[]
-  /** Names that are no longer on the ring. */
+  /** Names of the members that were removed. */
   removed: string[]
-  /** The version of the changed ring. */
+  /** The ring's new version. */
   version: string
 }

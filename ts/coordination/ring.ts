@@ -39,7 +39,7 @@ function entryOf(member: unknown, path: string): RingEntry {
   return { name, weight, ...(zone ? { zone } : {}) }
 }
 
-/** A ring that the addon builds, with a copy of its points for lookups in TypeScript. */
+/** The lookup methods of a consistent-hash ring. */
 class Ring {
   readonly #native: NativeRing
   readonly #zoneAware: boolean
@@ -54,7 +54,7 @@ class Ring {
     this.#version = this.#native.version()
   }
 
-  /** Opaque text; equal for rings with equal names and options. */
+  /** An opaque string that is equal for rings with the same nodes and options. */
   get version(): string {
     return this.#version
   }
@@ -69,16 +69,13 @@ class Ring {
     return changed
   }
 
-  /** The name a key belongs to; undefined if the ring is empty. */
+  /** Returns the name of the node that owns a key, or `undefined` if the ring is empty. */
   owner(key: string): string | undefined {
     if (typeof key !== 'string') throw wrongArgument('key', 'a string', key)
     return this.#points().owner(key)
   }
 
-  /**
-   * The first `n` distinct names on the ring from the key on, its owner first; all if there are fewer. With `zoneAware` no zone comes
-   * twice while another has not come.
-   */
+  /** Returns up to `n` distinct nodes for a key, starting with its owner. With `zoneAware`, every zone is used before one repeats. */
   owners(key: string, n: number): string[] {
     if (typeof key !== 'string') throw wrongArgument('key', 'a string', key)
     if (!Number.isInteger(n) || n < 0 || n > 0xffff_ffff) throw wrongArgument('n', 'an integer >= 0', n)
@@ -93,14 +90,27 @@ class Ring {
 }
 
 /**
- * A consistent-hash ring (Karger et al. 1997): each name has `virtualNodes` x weight points on a circle, and a key belongs to the name of
- * the next point. When a name is added or removed, only those keys move that it gets or had. Rings with equal names and options have equal
- * owners and versions on every machine, whatever the order of changes.
+ * A standalone consistent-hash ring (Karger et al. 1997).
+ *
+ * Adding or removing a node moves only that node's keys. Rings with the same nodes and options agree on every machine, regardless of the
+ * order of changes.
+ *
+ * @example
+ * ```ts
+ * import { HashRing } from 'hearsay'
+ *
+ * const ring = new HashRing([{ name: 'a' }, { name: 'b', weight: 2 }])
+ * const owner = ring.owner('user:42')
+ * ```
  */
 export class HashRing extends Ring {
   readonly #names = new Set<string>()
 
-  /** Throws `ERR_HEARSAY_OPTION` for a wrong option or member. */
+  /**
+   * Creates a ring with these nodes.
+   *
+   * @throws `ERR_HEARSAY_OPTION` for an invalid option or node.
+   */
   constructor(members: Iterable<RingMember> = [], options?: HashRingOptions) {
     super(hashRingOptions(options ?? {}, ''))
     if (typeof members?.[Symbol.iterator] !== 'function') throw wrongArgument('members', 'a list', members)
@@ -109,7 +119,11 @@ export class HashRing extends Ring {
     for (const { name } of entries) this.#names.add(name)
   }
 
-  /** Adds a name, or gives it a new weight or zone; false if nothing changes. Throws `ERR_HEARSAY_OPTION`. */
+  /**
+   * Adds a node or updates its weight and zone, and returns whether anything changed.
+   *
+   * @throws `ERR_HEARSAY_OPTION` for an invalid node.
+   */
   add(member: RingMember): boolean {
     const entry = entryOf(member, 'member')
     const changed = this.change([entry], [])
@@ -117,19 +131,19 @@ export class HashRing extends Ring {
     return changed
   }
 
-  /** Removes a name; false if it was not there. */
+  /** Removes a node, and returns whether it existed. */
   remove(name: string): boolean {
     argument(string, name, 'name')
     this.#names.delete(name)
     return this.change([], [name])
   }
 
-  /** Whether the name is there. */
+  /** Returns whether the ring has this node. */
   has(name: string): boolean {
     return this.#names.has(name)
   }
 
-  /** Number of names. */
+  /** The number of nodes. */
   get size(): number {
     return this.#names.size
   }
@@ -137,13 +151,15 @@ export class HashRing extends Ring {
 
 /** The events of a {@link ClusterRing}. */
 export interface ClusterRingEvents {
+  /** Members, weights or zones have changed, so keys may have new owners. */
   change: [change: RingChange]
 }
 
 /**
- * A ring over the members of a cluster that are alive or suspect and match the filter, self included. Members with equal views and
- * equal options have equal rings and versions. A suspicion and its refutation move nothing. After `close`, or the cluster's end, it
- * stays as it was.
+ * A consistent-hash ring of the live members that match a filter, created by `cluster.ring`.
+ *
+ * Members with the same member list and options have the same ring. A suspect member keeps its keys. The ring stops changing after `close`
+ * or when this member stops.
  */
 export class ClusterRing extends EventEmitter<ClusterRingEvents> {
   readonly #ring: Ring
@@ -160,15 +176,12 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
     this.update(members)
   }
 
-  /** The name of the member a key belongs to; undefined if no member matches. */
+  /** Returns the name of the member that owns a key, or `undefined` if no member matches the filter. */
   owner(key: string): string | undefined {
     return this.#ring.owner(key)
   }
 
-  /**
-   * The first `n` distinct members on the ring from the key on, its owner first; all if there are fewer. With `zoneAware` no zone comes
-   * twice while another has not come.
-   */
+  /** Returns up to `n` distinct members for a key, starting with its owner. With `zoneAware`, every zone is used before one repeats. */
   owners(key: string, n: number): string[] {
     return this.#ring.owners(key, n)
   }
@@ -178,12 +191,12 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
     return this.#entries.size
   }
 
-  /** Opaque text; equal on members with equal views and options. */
+  /** An opaque string that is equal on members with the same member list and options. */
   get version(): string {
     return this.#ring.version
   }
 
-  /** Stops following the cluster: the ring stays as it is. Idempotent. */
+  /** Stops following membership changes. Idempotent. */
   close(): void {
     this.#closed(this)
   }

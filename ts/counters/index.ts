@@ -20,13 +20,19 @@ const checkOptions = object({ ttlMs: integer(1, 31_536_000_000_000) })
 const opened = new WeakMap<CountersCluster, Map<string, { set: Counters; ttlMs: number | undefined }>>()
 
 /**
- * Opens a named set of counters. The same cluster and name return the same object. A name has 1 to 55 bytes.
+ * Opens a named set of distributed counters, which stay available during a network partition.
  *
- * @throws `ERR_HEARSAY_OPTION` for a wrong option; `ERR_HEARSAY_ARGUMENT` for a wrong name, or if the set is open with another `ttlMs`.
+ * The same cluster and name (1 to 55 bytes) return the same object.
+ *
+ * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if the name is invalid or the set is open with a different `ttlMs`.
  * @example
+ * ```ts
+ * import { counters } from 'hearsay/counters'
+ *
  * const views = counters(cluster, 'views')
  * views.add('page/42')
  * views.get('page/42')
+ * ```
  */
 export function counters(cluster: CountersCluster, name: string, options: CountersOptions = {}): Counters {
   const { ttlMs } = checkOptions(options, '')

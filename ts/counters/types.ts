@@ -1,45 +1,48 @@
 import type { Cluster } from '../cluster.js'
 import type { WaitOptions } from '../common/wait.js'
 
-/** A cluster of any schema, as far as counters need it. */
+/** A `Cluster` with any schema, reduced to the method that counters use. */
 export type CountersCluster = Pick<Cluster, 'namespace'>
 
 /** Options of `counters`. Set the same on all members. */
 export interface CountersOptions {
-  /**
-   * A counter is removed when nothing was added to it for this time, in milliseconds. It is a minimum: the removal can take up to two days
-   * longer. Default: counters stay until they are deleted.
-   */
+  /** Removes a counter after this many milliseconds without an addition. Removal can take up to two days longer. Default: no expiry. */
   ttlMs?: number | undefined
 }
 
 /** A named set of counters. A key is a string of 1 to 256 bytes without U+0000. */
 export interface Counters {
   /**
-   * Adds a safe integer to a counter, 1 by default, without waiting. This member sees it immediately, and the others after about 100 ms.
+   * Adds a safe integer (default 1) to a counter, without waiting.
    *
-   * @throws `ERR_HEARSAY_ARGUMENT` or `ERR_HEARSAY_KEY` for a wrong argument, `ERR_HEARSAY_BUSY` if additions to 100,000 other counters cannot
-   * be written, and `ERR_HEARSAY_STOPPED` after the member has stopped. The addition does not count then.
+   * This member sees it immediately, and the others after about 100 ms.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` or `ERR_HEARSAY_KEY` for an invalid argument, `ERR_HEARSAY_BUSY` if 100,000 other counters have
+   * unwritten additions, or `ERR_HEARSAY_STOPPED`. The addition is then not counted.
    * @example
+   * ```ts
    * views.add('page/42')
+   * ```
    */
   add(key: string, amount?: number): void
   /**
-   * The sum as far as this member knows it; 0 for an unknown key. A sum beyond 2^53 is rounded.
+   * Returns the counter's sum from the local replica, or 0 for an unknown key. A sum beyond 2^53 is rounded.
    *
-   * @throws `ERR_HEARSAY_KEY`, `ERR_HEARSAY_STOPPED`.
+   * @throws `ERR_HEARSAY_KEY` or `ERR_HEARSAY_STOPPED`.
    */
   get(key: string): number
   /**
-   * The counters that are not 0, sorted by key.
+   * Lists the counters that are not 0, sorted by key.
    *
-   * @throws `ERR_HEARSAY_ARGUMENT`, `ERR_HEARSAY_STOPPED`.
+   * @throws `ERR_HEARSAY_ARGUMENT` or `ERR_HEARSAY_STOPPED`.
    */
   entries(options?: { prefix?: string | undefined }): [key: string, sum: number][]
   /**
-   * Resets a counter by subtracting all additions that this member knows of. Needs a quorum. `timeoutMs` is 30,000 by default.
+   * Resets a counter by subtracting all additions that this member knows of.
    *
-   * @throws As `state.update`. It is safe to retry.
+   * It needs a quorum. `timeoutMs` is 30,000 by default.
+   *
+   * @throws The errors of `state.update`. A retry is safe.
    */
   delete(key: string, options?: WaitOptions): Promise<void>
 }

@@ -28,7 +28,7 @@ const RECHECK_DELAY_MS = 1_000
 /** A check that is this late indicates that the process was paused. */
 const PAUSE_THRESHOLD_MS = 100
 
-/** Every code a {@link Problem} can carry; the manual's page on health has a table of them. */
+/** The stable code of a {@link Problem}. The manual lists their meanings (docs/health.md#problems). */
 export type ProblemCode =
   | 'not-running'
   | 'stuck'
@@ -63,37 +63,35 @@ export type ProblemCode =
   | 'exit-refuted'
   | 'storage-failing'
 
-/** One thing that is wrong with a member or around it. */
+/** A health problem of this member or its environment. */
 export interface Problem {
-  /** What kind of problem it is. Codes are stable, messages are not. */
+  /** The kind of problem. Match on the code, because messages can change. */
   code: ProblemCode
-  /**
-   * `error`: the problem hinders this member. `warning`: it hinders another one, or a stranger sends wrong packets; this member is healthy.
-   */
+  /** `error` if the problem makes this member unhealthy. `warning` if it concerns another member or an unknown sender. */
   severity: 'error' | 'warning'
-  /** What is wrong, in a sentence. */
+  /** A description of the problem. */
   message: string
-  /** What to do about it. */
+  /** The recommended action. */
   remedy: string
-  /** Name of the other member that the problem concerns. */
+  /** The name of the other member involved, if any. */
   member?: string
-  /** Address that the problem concerns, `ip:port` or a seed as the user wrote it. */
+  /** The address involved, if any: `ip:port`, or a seed as configured. */
   address?: string
-  /** Figures and texts that show the problem. */
+  /** The measurements and details behind the problem. */
   evidence: Record<string, number | string>
 }
 
-/** Whether a member works, whether it has joined, and what is wrong. */
+/** The result of `cluster.health`. */
 export interface Health {
-  /** Whether no problem hinders this member. */
+  /** Whether this member has no problem of severity `error`. */
   healthy: boolean
-  /** Messages of the problems that hinder this member. */
+  /** The messages of the problems that make this member unhealthy. */
   reasons: string[]
-  /** Whether this process works. If it does not, only a restart helps. Missing other members do not change it. */
+  /** For a liveness probe: `false` if only a restart helps. Unreachable members do not affect it. */
   live: boolean
-  /** Whether this member is in its cluster and has its state, or had nobody to join. A partition does not change it. */
+  /** For a readiness probe: whether this member should receive traffic (docs/health.md#readiness). A partition does not affect it. */
   ready: boolean
-  /** All problems, also those of other members. */
+  /** All current problems, including warnings. */
   problems: Problem[]
 }
 

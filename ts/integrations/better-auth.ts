@@ -19,19 +19,19 @@ import { countersOf } from './rate-limit/counters.js'
 
 /** Options of {@link hearsayStorage}. */
 export interface AuthStorageOptions {
-  /** Storages of the same name share their data: two applications in one cluster need two. 1..64 bytes. Default `better-auth`. */
+  /** Storages with the same name (1 to 64 bytes) share their data, so use one name per application. Default `better-auth`. */
   name?: string | undefined
   /** Limits what the storage adds to the shared state. Sign-outs and revocations are never rejected. Default: no limit. */
   quota?: Quota | undefined
-  /** Time the server that counts a rate limit has to answer, in milliseconds: 1..60000. Then this one counts alone. Default 250. */
+  /** How long to wait for the server that owns a rate limit key before counting locally, in milliseconds: 1 to 60,000. Default 250. */
   timeoutMs?: number | undefined
-  /** Rate limit keys that this process remembers. Default 100,000. */
+  /** Maximum number of rate limit keys in this process. Default 100,000. */
   keysMax?: number | undefined
 }
 
 /** The `secondaryStorage` of better-auth. All TTLs are in seconds. */
 export interface AuthStorage {
-  /** Reads a value from the local replica; null if there is none. */
+  /** Reads a value from the local replica; `null` if there is none. */
   get(key: string): Promise<string | null>
   /**
    * Writes a value, and resolves when all servers have it or after half a second.
@@ -42,9 +42,9 @@ export interface AuthStorage {
   /** Deletes a value, and resolves when all servers have done so or after half a second. A deleted session cannot be written again. */
   delete(key: string): Promise<void>
   /**
-   * Takes a value, which at most one caller in the cluster gets. Needs a quorum.
+   * Atomically reads and deletes a value, so that at most one caller in the cluster gets it. Needs a quorum.
    *
-   * @throws What `state.update` throws.
+   * @throws The errors of `state.update`.
    */
   getAndDelete(key: string): Promise<string | null>
   /** Counts a hit in a window of `ttl` seconds, and returns the count. Needs no quorum, except for the replay check of DPoP proofs. */
@@ -78,12 +78,15 @@ const isSession = (key: string, value: string): boolean =>
   attempt(() => JSON.parse(value).session.token === key) === true
 
 /**
- * Makes the `secondaryStorage` of `betterAuth()`.
+ * Creates the `secondaryStorage` for `betterAuth()`, which shares sessions, verifications and rate limits between servers.
  *
- * @throws `ERR_HEARSAY_OPTION`, `ERR_HEARSAY_ARGUMENT`, `ERR_HEARSAY_VERSION`.
+ * @throws `ERR_HEARSAY_OPTION`, `ERR_HEARSAY_ARGUMENT` or `ERR_HEARSAY_VERSION`.
  * @example
- * ```js
- * betterAuth({ database, secondaryStorage: hearsayStorage(cluster, { quota: { bytesMax: 200_000_000 } }) })
+ * ```ts
+ * import { betterAuth } from 'better-auth'
+ * import { hearsayStorage } from 'hearsay/better-auth'
+ *
+ * const auth = betterAuth({ secondaryStorage: hearsayStorage(cluster, { quota: { bytesMax: 200_000_000 } }) })
  * ```
  */
 export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions = {}): AuthStorage {

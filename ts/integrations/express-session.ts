@@ -18,11 +18,11 @@ checkVersion('express-session', 'express-session', ['1.10.0', '2.0.0'])
 
 /** Options of {@link HearsaySessions}. */
 export interface SessionsOptions {
-  /** Stores of the same name share their sessions: two applications in one cluster need two. 1..64 bytes. Default `express-session`. */
+  /** Stores with the same name (1 to 64 bytes) share their sessions, so use one name per application. Default `express-session`. */
   name?: string | undefined
-  /** Lifetime since the last use, in milliseconds, of sessions whose cookie has no `maxAge`: 1..31536000000000. Default a day. */
+  /** Idle TTL of sessions whose cookie has no `maxAge`, in milliseconds: 1 to 31,536,000,000,000. Default one day. */
   ttlMs?: number | undefined
-  /** Time another server has to confirm a write, in milliseconds: 1..60000. A slower one gets it later, with the shared state. Default 500. */
+  /** How long a write waits for other servers, in milliseconds: 1 to 60,000. Slower servers get it by replication. Default 500. */
   timeoutMs?: number | undefined
   /** Limits what sessions add to the shared state. A logout is never rejected. Default: no limit. */
   quota?: Quota | undefined
@@ -32,14 +32,14 @@ export interface SessionsOptions {
 // biome-ignore lint/suspicious/noExplicitAny: its types are a package of their own, which need not be installed
 export type SessionData = any
 
-/** How a store tells that something is done. */
+/** The completion callback of a store method. */
 export type SessionCallback = (error?: unknown) => void
 
-/** What express-session's own `Store` brings. */
+/** The methods inherited from the `Store` class of express-session. */
 export interface SessionStore extends EventEmitter {
-  /** Destroys the session of a request and gives it a new one. */
+  /** Replaces the session of a request with a new one. */
   regenerate(request: SessionData, callback: SessionCallback): void
-  /** Finds a session, and makes it an object like `request.session`. */
+  /** Loads a session as an object like `request.session`. */
   load(sid: string, callback: (error: unknown, session?: SessionData) => void): void
   /** Called by express-session. */
   createSession(request: SessionData, session: SessionData): SessionData
@@ -60,8 +60,18 @@ function warn(error: unknown): void {
 }
 
 /**
- * A store for `session({ store })` of express-session. All errors go to the callbacks: `ERR_HEARSAY_VALUE` for a session that is too large,
- * `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_KEY` for an ID that is too long, and `ERR_HEARSAY_STOPPED` once the cluster has ended.
+ * A session store for express-session that replicates sessions to all servers.
+ *
+ * Errors go to the callbacks: `ERR_HEARSAY_VALUE` for an oversized session, `ERR_HEARSAY_KEY` for an oversized ID, `ERR_HEARSAY_QUOTA`,
+ * `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
+ *
+ * @example
+ * ```ts
+ * import { HearsaySessions } from 'hearsay/express-session'
+ *
+ * // Pass it as `store` to `session()`.
+ * const store = new HearsaySessions(cluster, { quota: { entriesMax: 200_000, bytesMax: 200_000_000 } })
+ * ```
  */
 export class HearsaySessions extends Store {
   readonly #cluster: AnyCluster
@@ -69,7 +79,11 @@ export class HearsaySessions extends Store {
   readonly #ttlMs: number
   readonly #timeoutMs: number
 
-  /** Throws `ERR_HEARSAY_OPTION`. */
+  /**
+   * Creates a store on this cluster.
+   *
+   * @throws `ERR_HEARSAY_OPTION`.
+   */
   constructor(cluster: AnyCluster, options: SessionsOptions = {}) {
     super()
     const { name = 'express-session', ttlMs = 86_400_000, timeoutMs = 500, quota } = check(options, '')
@@ -81,7 +95,7 @@ export class HearsaySessions extends Store {
     this.#timeoutMs = timeoutMs
   }
 
-  /** Finds a session; null if there is none. */
+  /** Reads a session; `null` if there is none. */
   get(sid: string, callback: (error: unknown, session?: SessionData | null) => void): void {
     this.#answer(() => this.#sessions.get(sid) ?? null, callback)
   }
@@ -91,17 +105,17 @@ export class HearsaySessions extends Store {
     this.#answer(() => this.#sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
   }
 
-  /** Makes a session last longer; written only if it gains a tenth of its lifetime. */
+  /** Extends a session's TTL. It writes only if that adds at least a tenth of the TTL. */
   touch(sid: string, session: SessionData, callback?: SessionCallback): void {
     this.#answer(() => this.#sessions.touch(sid, session, this.#ttlMs), callback)
   }
 
-  /** Ends a session. Calls back when no server gives it any more, or after `timeoutMs`. */
+  /** Destroys a session. Calls back when all servers have removed it, or after `timeoutMs`. */
   destroy(sid: string, callback?: SessionCallback): void {
     this.#answer(() => this.#sessions.destroy(sid, this.#timeoutMs), callback)
   }
 
-  /** All sessions, each with its ID as `id`. */
+  /** Lists all sessions, each with its ID in `id`. */
   all(callback: (error: unknown, sessions?: SessionData[]) => void): void {
     this.#answer(() => {
       return this.#sessions.ids().flatMap((id) => {
@@ -111,17 +125,17 @@ export class HearsaySessions extends Store {
     }, callback)
   }
 
-  /** The IDs of all sessions. */
+  /** Lists the IDs of all sessions. */
   ids(callback: (error: unknown, ids?: string[]) => void): void {
     this.#answer(() => this.#sessions.ids(), callback)
   }
 
-  /** How many sessions there are. */
+  /** Counts the sessions. */
   length(callback: (error: unknown, length?: number) => void): void {
     this.#answer(() => this.#sessions.ids().length, callback)
   }
 
-  /** Ends all sessions. */
+  /** Destroys all sessions. */
   clear(callback?: SessionCallback): void {
     this.#answer(() => this.#sessions.clear(this.#timeoutMs), callback)
   }

@@ -19,7 +19,7 @@ checkVersion('graphql-subscriptions', 'graphql-subscriptions', ['2.0.0', '4.0.0'
 
 /** Options of a {@link HearsayPubSub}. */
 export interface PubSubOptions {
-  /** Engines of the same name hear each other. Default `graphql-subscriptions`. */
+  /** Engines with the same name share their events. Default `graphql-subscriptions`. */
   name?: string | undefined
 }
 
@@ -35,14 +35,22 @@ function refusePattern(triggers: string | readonly string[], options: object | u
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
 }
 
-/** What a trigger carries: anything, unless the engine was given the types of its events. */
+/** The payload type of a trigger: `unknown` unless the engine has event types. */
 export type PayloadOfTrigger<Events, K extends keyof Events> = [Events[K]] extends [never]
   ? unknown
   : Events[K]
 
 /**
- * The engine of publish and subscribe for GraphQL subscriptions, over a cluster. Like `PubSub` it can be given the types of its events:
- * `new HearsayPubSub<{ COMMENTED: { commented: Comment } }>(cluster)`.
+ * A `PubSubEngine` for GraphQL subscriptions that delivers events to the subscribers on all servers.
+ *
+ * @example
+ * ```ts
+ * import { HearsayPubSub } from 'hearsay/graphql-subscriptions'
+ *
+ * const pubsub = new HearsayPubSub<{ COMMENTED: { commented: string } }>(cluster)
+ * const Subscription = { commented: { subscribe: () => pubsub.asyncIterableIterator('COMMENTED') } }
+ * await pubsub.publish('COMMENTED', { commented: 'Well said' })
+ * ```
  */
 export class HearsayPubSub<
   Events extends { [event: string]: unknown } = Record<string, never>,
@@ -52,7 +60,7 @@ export class HearsayPubSub<
   readonly #subscriptions = new Map<number, () => void>()
   #last = 0
 
-  /** Works until the cluster ends. */
+  /** Creates an engine that works until the member stops. */
   constructor(cluster: AnyCluster, options: PubSubOptions = {}) {
     super()
     this.#space = checkedCluster(cluster).namespace(options.name ?? 'graphql-subscriptions', {
@@ -62,8 +70,9 @@ export class HearsayPubSub<
   }
 
   /**
-   * Publishes to the subscribers of all servers. Resolves at once or, if over 4 MB wait to be sent, when most of that is sent. Rejects with
-   * `ERR_HEARSAY_TOPIC`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STOPPED`.
+   * Publishes an event to the subscribers on all servers. It waits only for backpressure, when over 4 MiB are queued.
+   *
+   * @throws `ERR_HEARSAY_TOPIC`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC` or `ERR_HEARSAY_STOPPED`.
    */
   override async publish<K extends keyof Events>(
     triggerName: K & string,
@@ -74,8 +83,9 @@ export class HearsayPubSub<
   }
 
   /**
-   * Resolves with the number that ends the subscription. Rejects with `ERR_HEARSAY_TOPIC`, `ERR_HEARSAY_STOPPED`, and with
-   * `ERR_HEARSAY_ARGUMENT` for the option `pattern` of other engines, as a trigger is always a whole name here.
+   * Subscribes to a trigger, and resolves with the ID for `unsubscribe`.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` for the unsupported `pattern` option, `ERR_HEARSAY_TOPIC` or `ERR_HEARSAY_STOPPED`.
    */
   override async subscribe<K extends keyof Events>(
     triggerName: K & string,
@@ -91,7 +101,11 @@ export class HearsayPubSub<
     return this.#last
   }
 
-  /** The events of one or several triggers, for the `subscribe` of a resolver. Throws `ERR_HEARSAY_ARGUMENT` for the option `pattern`. */
+  /**
+   * Iterates over the events of one or more triggers, for the `subscribe` function of a resolver.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` for the unsupported `pattern` option.
+   */
   override asyncIterableIterator<T>(
     triggers: string | readonly string[],
     options?: object,
@@ -102,7 +116,7 @@ export class HearsayPubSub<
     return (asyncIterableIterator ?? asyncIterator)?.call(this, triggers) as never
   }
 
-  /** The name of {@link HearsayPubSub.asyncIterableIterator} in version 2 of graphql-subscriptions, and in other engines. */
+  /** An alias of {@link HearsayPubSub.asyncIterableIterator}, for code written against graphql-subscriptions 2. */
   asyncIterator<T>(
     triggers: string | readonly string[],
     options?: object,
@@ -110,7 +124,7 @@ export class HearsayPubSub<
     return this.asyncIterableIterator(triggers, options)
   }
 
-  /** Ends a subscription. */
+  /** Cancels a subscription. */
   override unsubscribe(id: number): void {
     this.#subscriptions.get(id)?.()
     this.#subscriptions.delete(id)

@@ -53,7 +53,7 @@ const GAP_BACKOFF_MAX_MS = 30_000
 
 const isPayload = either(isBuffer, isPart)
 
-/** What {@link HearsayDocuments} needs of `@hocuspocus/server`. */
+/** The exports of `@hocuspocus/server` that {@link HearsayDocuments} uses. */
 export interface HocuspocusModule {
   /** Reads messages. */
   IncomingMessage: typeof IncomingMessage
@@ -65,9 +65,9 @@ export interface HocuspocusModule {
 
 /** Options of {@link HearsayDocuments}. */
 export interface DocumentsOptions {
-  /** Servers of the same name share their documents. Default `hocuspocus`. */
+  /** Servers with the same name share their documents. Default `hocuspocus`. */
   name?: string | undefined
-  /** How long a document that is opened waits for the changes that other servers have not stored yet, in milliseconds. Default 1,000. */
+  /** How long opening a document waits for unsaved changes from other servers, in milliseconds. Default 1,000. */
   timeoutMs?: number | undefined
 }
 
@@ -100,9 +100,19 @@ function withoutPending<T>({ store }: Document, call: () => T): T {
   }
 }
 
-/** For the `extensions` of a Hocuspocus server, beside the one that stores documents. */
+/**
+ * A Hocuspocus extension that syncs documents between servers. Use it together with an extension that stores them.
+ *
+ * @example
+ * ```ts
+ * import * as hocuspocus from '@hocuspocus/server'
+ * import { HearsayDocuments } from 'hearsay/hocuspocus'
+ *
+ * const server = new hocuspocus.Server({ port: 8080, extensions: [new HearsayDocuments(cluster, hocuspocus)] })
+ * ```
+ */
 export class HearsayDocuments implements Extension {
-  /** Before extensions that store documents. */
+  /** Runs before the extensions that store documents. */
   priority = 1_000
   readonly #cluster: AnyCluster
   readonly #module: HocuspocusModule
@@ -124,8 +134,9 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * `module` is the whole of `@hocuspocus/server` as the application has imported it: `import` and `require` give two copies of Yjs, which do
-   * not understand each other's documents. Works until the cluster ends; then each server is alone.
+   * Creates the extension. After the member stops, the server continues on its own.
+   *
+   * Pass `@hocuspocus/server` as your application imported it, because `import` and `require` load incompatible copies of Yjs.
    */
   constructor(cluster: AnyCluster, module: HocuspocusModule, options: DocumentsOptions = {}) {
     const { name = 'hocuspocus', timeoutMs = 1_000 } = options
@@ -143,8 +154,9 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Called by Hocuspocus, as are the next ones. Fetches from the other servers before the database is read: a server that no longer answers
-   * has then finished its store, and later changes arrive by the subscription.
+   * Hocuspocus hook: fetches the document from other servers before the database is read.
+   *
+   * A server that no longer has the document has finished storing it by then, and later changes arrive by subscription.
    */
   async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
     this.#close(this.#open.get(name))
@@ -182,7 +194,7 @@ export class HearsayDocuments implements Extension {
     )
   }
 
-  /** Applies what other servers sent during the load, and sends them all changes from now on. */
+  /** Hocuspocus hook: applies the changes received during the load, and starts publishing local changes. */
   async afterLoadDocument({ documentName: name, document }: afterLoadDocumentPayload): Promise<void> {
     const open = this.#open.get(name)
     if (open?.document !== document) return
@@ -327,7 +339,7 @@ export class HearsayDocuments implements Extension {
     return this.#isVersion3 ? UNSTORED_3 : UNSTORED
   }
 
-  /** Passes on what `document.broadcastStateless` sends. */
+  /** Hocuspocus hook: forwards `document.broadcastStateless` to other servers. */
   async beforeBroadcastStateless({
     documentName: name,
     payload,
@@ -339,8 +351,9 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * One server after the other stores a document, so the last one has what all have written. Without a majority of the members there is no
-   * lock, and the server stores what it has.
+   * Hocuspocus hook: takes a lock, so that servers store a document one at a time and the last write has all changes.
+   *
+   * Without a quorum, the server stores its copy without the lock.
    */
   async onStoreDocument(payload: onStoreDocumentPayload): Promise<void> {
     const { documentName: name, document } = payload
@@ -378,7 +391,7 @@ export class HearsayDocuments implements Extension {
     if (this.#inbound.accepts(context, isRecord)) fields[field] = context
   }
 
-  /** Lets the next server store the document. */
+  /** Hocuspocus hook: releases the document's lock. */
   async afterStoreDocument({ documentName: name, document }: afterStoreDocumentPayload): Promise<void> {
     this.#storing.delete(document)
     await this.#release(name)
@@ -391,14 +404,14 @@ export class HearsayDocuments implements Extension {
     await lock?.held.release()
   }
 
-  /** Stops listening for a document that nobody has open here. */
+  /** Hocuspocus hook: unsubscribes from a document that is no longer open here. */
   async afterUnloadDocument({ documentName: name, instance }: afterUnloadDocumentPayload): Promise<void> {
     // It may have been opened again meanwhile, or be loading.
     if (!instance.documents.has(name) && !instance.loadingDocuments.has(name))
       this.#close(this.#open.get(name))
   }
 
-  /** Stops listening for all documents. */
+  /** Hocuspocus hook: unsubscribes from all documents. */
   async onDestroy(): Promise<void> {
     for (const open of [...this.#open.values()]) this.#close(open)
     this.#cluster.off('memberRevived', this.#renew).off('lagged', this.#renew)

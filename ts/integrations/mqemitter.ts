@@ -25,19 +25,19 @@ const TOPIC = 'messages'
 /** Topic of messages that are too large for one broadcast and are sent in parts. */
 const PARTS = 'parts'
 
-/** Options of a {@link HearsayEmitter}; all but `name` are MQEmitter's own. */
+/** Options of a {@link HearsayEmitter}. All except `name` are those of MQEmitter. */
 export interface EmitterOptions {
-  /** Emitters of the same name hear each other. Default `mqemitter`. */
+  /** Emitters with the same name share their messages. Default `mqemitter`. */
   name?: string | undefined
-  /** Messages that are with their listeners at the same time; further ones wait. Default 0: no limit. */
+  /** Maximum number of messages that listeners process concurrently; further messages are queued. Default 0, for no limit. */
   concurrency?: number | undefined
-  /** Whether a wildcard matches an empty level. Default true. */
+  /** Whether a wildcard matches an empty level. Default `true`. */
   matchEmptyLevels?: boolean | undefined
-  /** Between the levels of a topic. Default `/`. */
+  /** The separator between topic levels. Default `/`. */
   separator?: string | undefined
-  /** Stands for one level. Default `+`. */
+  /** The wildcard for one level. Default `+`. */
   wildcardOne?: string | undefined
-  /** Stands for any number of levels. Default `#`. */
+  /** The wildcard for any number of levels. Default `#`. */
   wildcardSome?: string | undefined
 }
 
@@ -55,12 +55,19 @@ function isMessage(value: unknown): value is Message {
   return brokerId === undefined || (cmd === 'publish' && (qos === 0 || qos === 1 || qos === 2))
 }
 
-/** MQEmitter declares itself a function, and is a constructor too. */
+/** MQEmitter is declared as a function, but also works as a constructor. */
 const Local: new (options?: object) => MQEmitter & { closed: boolean } = mqemitter as never
 
 /**
- * An MQEmitter over a cluster. Listeners of this process are called as by any other MQEmitter; those of other processes get the
- * messages of each process in its order.
+ * An MQEmitter that delivers messages to the listeners in all processes, in order for each sender.
+ *
+ * @example
+ * ```ts
+ * import { HearsayEmitter } from 'hearsay/mqemitter'
+ *
+ * const emitter = new HearsayEmitter(cluster)
+ * emitter.emit({ topic: 'rooms/kitchen/temperature', payload: '21.5' })
+ * ```
  */
 export class HearsayEmitter extends Local {
   readonly #space: Namespace
@@ -69,7 +76,7 @@ export class HearsayEmitter extends Local {
   readonly #id: string = randomUUID()
   readonly #separator: string
 
-  /** Works until `close`, or until the cluster ends. */
+  /** Creates an emitter that works until `close`, or until the member stops. */
   constructor(cluster: AnyCluster, options: EmitterOptions = {}) {
     const { name = 'mqemitter', ...own } = options
     super(own)
@@ -97,9 +104,13 @@ export class HearsayEmitter extends Local {
   }
 
   /**
-   * Hands a message to all listeners. `callback` is called when those of this process are done, no more than 4 MB wait for other members, and
-   * another process holds what {@link HearsayPersistence} keeps of the message; with an error if the message was not emitted at all: the
-   * emitter is closed, the cluster has ended (`ERR_HEARSAY_STOPPED`), the message has over 32 MiB (`ERR_HEARSAY_VALUE`).
+   * Delivers a message to the listeners in all processes.
+   *
+   * `callback` runs when the local listeners are done and at most 4 MiB are queued for other members. For a QoS 2 message that
+   * {@link HearsayPersistence} stores, it also waits for a copy on another member.
+   *
+   * It gets an error if nothing was emitted: the emitter is closed, the member has stopped (`ERR_HEARSAY_STOPPED`), or the message exceeds
+   * 32 MiB (`ERR_HEARSAY_VALUE`).
    */
   override emit(message: Message, callback: (error?: Error) => void = () => {}): void {
     if (this.closed || this.#isDeep(message)) {
@@ -133,7 +144,7 @@ export class HearsayEmitter extends Local {
     return topic.length > LEVELS_MAX && topic.split(this.#separator).length > LEVELS_MAX
   }
 
-  /** Ends the listening; `callback` is called soon after. */
+  /** Stops receiving messages, then calls `callback`. */
   override close(callback: () => void = () => {}): void {
     for (const end of this.#ends) end()
     super.close(callback)

@@ -45,9 +45,9 @@ const VALUES_MAX = 10_000
 
 /** Options of {@link HearsayServer}. */
 export interface ServerOptions extends RespondOptions {
-  /** Servers and clients of the same name belong together. Default `nestjs`. */
+  /** Clients reach the servers that have the same name. Default `nestjs`. */
   name?: string | undefined
-  /** How long `close` waits for handlers that run, in milliseconds. Default 10,000. */
+  /** How long `close` waits for running handlers, in milliseconds. Default 10,000. */
   gracePeriod?: number | undefined
 }
 
@@ -55,7 +55,7 @@ export interface ServerOptions extends RespondOptions {
 export interface ClientOptions extends Pick<AnyOptions, 'timeoutMs' | 'prefer' | 'idempotent'> {
   /** The `name` of the servers. Default `nestjs`. */
   name?: string | undefined
-  /** Only members with all these tags are asked. Default: any that has a handler for the pattern. */
+  /** Sends messages only to members that have all these tags. Default: any member with a handler for the pattern. */
   tags?: Readonly<Record<string, string>> | undefined
 }
 
@@ -79,21 +79,21 @@ const hasReplyFields = recordOf<Reply>({
 const isReply = (value: unknown): value is Reply =>
   hasReplyFields(value) && (value.packet ?? value.more) !== undefined
 
-/** What `@Ctx()` gives to a handler. */
+/** The context that `@Ctx()` injects into a handler. */
 export class HearsayContext extends BaseRpcContext<
   [pattern: string, sender: string, metadata: Record<string, string> | undefined]
 > {
-  /** The pattern that the handler is for. */
+  /** Returns the handler's pattern. */
   getPattern(): string {
     return this.args[0]
   }
 
-  /** The name of the member that sent the message. */
+  /** Returns the name of the member that sent the message. */
   getSender(): string {
     return this.args[1]
   }
 
-  /** What a hook of the client added (NestJS 12). */
+  /** Returns the metadata that a client hook added (NestJS 12). */
   getMetadata(): Record<string, string> | undefined {
     return this.args[2]
   }
@@ -130,8 +130,17 @@ class Outbox {
 }
 
 /**
- * The `strategy` of a microservice. A message is handled by one service that has its pattern, an event by all. Events of one sender reach
- * their handlers in the order in which they were sent.
+ * A transport `strategy` for a NestJS microservice.
+ *
+ * One service with a matching pattern handles each message, and all of them handle each event. Events from one sender arrive in order.
+ *
+ * @example
+ * ```ts
+ * import { NestFactory } from '@nestjs/core'
+ * import { HearsayServer } from 'hearsay/nestjs-microservices'
+ *
+ * const service = await NestFactory.createMicroservice(AppModule, { strategy: new HearsayServer(cluster) })
+ * ```
  */
 export class HearsayServer extends Server implements CustomTransportStrategy {
   readonly #cluster: AnyCluster
@@ -150,7 +159,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   #idle: AbortController | undefined
   #endStreams: () => void = () => {}
 
-  /** Works until `close`, or until the cluster ends. */
+  /** Creates a server that works until `close`, or until the member stops. */
   constructor(cluster: AnyCluster, options: ServerOptions = {}) {
     super()
     const { name = 'nestjs', gracePeriod = 10_000, ...rest } = options
@@ -161,7 +170,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     this.#options = rest
   }
 
-  /** Called by NestJS. */
+  /** Starts handling messages and events. Called by NestJS. */
   override listen(callback: (error?: unknown) => unknown): void {
     try {
       for (const [pattern, { isEventHandler }] of this.messageHandlers) {
@@ -182,7 +191,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     }
   }
 
-  /** Called by NestJS: takes no more messages, and waits for handlers that run. */
+  /** Stops accepting messages, and waits for running handlers. Called by NestJS. */
   override async close(): Promise<void> {
     for (const end of this.#ends.splice(0)) end()
     this.#idle = new AbortController()
@@ -194,12 +203,12 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     if (--this.#active === 0) this.#idle?.abort()
   }
 
-  /** Always throws: only the cluster has events, which tell of its members. */
+  /** Always throws. Listen to the cluster's events instead. */
   override on(): never {
     throw new Error('use the events of the cluster')
   }
 
-  /** The cluster. */
+  /** Returns the cluster. */
   override unwrap<T = AnyCluster>(): T {
     return this.#cluster as T
   }
@@ -280,7 +289,18 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   }
 }
 
-/** Sends messages to one service that has a handler for them, and events to all. */
+/**
+ * A NestJS `ClientProxy` that load-balances messages over the services with a handler, and sends events to all of them.
+ *
+ * @example
+ * ```ts
+ * import { HearsayClient } from 'hearsay/nestjs-microservices'
+ * import { firstValueFrom } from 'rxjs'
+ *
+ * const client = new HearsayClient(cluster, { timeoutMs: 1_000 })
+ * const sum = await firstValueFrom(client.send<number>('sum', [1, 2, 3]))
+ * ```
+ */
 export class HearsayClient extends ClientProxy {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
@@ -288,7 +308,7 @@ export class HearsayClient extends ClientProxy {
   readonly #tags: Readonly<Record<string, string>>
   readonly #options: AnyOptions & { timeoutMs: number }
 
-  /** Works until the cluster ends. */
+  /** Creates a client that works until the member stops. */
   constructor(cluster: AnyCluster, options: ClientOptions = {}) {
     super()
     const { name = 'nestjs', tags = {}, timeoutMs = 30_000, ...rest } = options
@@ -299,23 +319,23 @@ export class HearsayClient extends ClientProxy {
     this.#options = { ...rest, timeoutMs }
   }
 
-  /** There is nothing to connect: the cluster runs. */
+  /** Does nothing, because the cluster is already connected. */
   override async connect(): Promise<void> {}
 
-  /** There is nothing to close: the cluster is the application's. */
+  /** Does nothing, because the application owns the cluster. */
   override close(): void {}
 
-  /** Always throws: only the cluster has events, which tell of its members. */
+  /** Always throws. Listen to the cluster's events instead. */
   override on(): never {
     throw new Error('use the events of the cluster')
   }
 
-  /** The cluster. */
+  /** Returns the cluster. */
   override unwrap<T = AnyCluster>(): T {
     return this.#cluster as T
   }
 
-  /** Called by NestJS. */
+  /** Sends a message to one service. Called by NestJS. */
   protected override publish(call: ReadPacket, callback: (packet: WritePacket) => void): () => void {
     const ending = new AbortController()
     this.#request(call, callback, ending.signal).catch((err) => {
@@ -359,7 +379,7 @@ export class HearsayClient extends ClientProxy {
     }
   }
 
-  /** Called by NestJS. */
+  /** Sends an event to all services. Called by NestJS. */
   protected override async dispatchEvent<T>(packet: ReadPacket): Promise<T> {
     // Not in the declaration of this method: before version 12 the type of a packet has no metadata.
     const { pattern, data, metadata } = packet

@@ -13,17 +13,28 @@ checkVersion('nestjs-websockets', '@nestjs/platform-socket.io', ['10.0.0', '13.0
 
 type Options = Parameters<IoAdapter['createIOServer']>[1]
 
-/** For `app.useWebSocketAdapter()`: what a gateway emits reaches the clients of all servers. */
+/**
+ * A WebSocket adapter with which a NestJS gateway reaches the Socket.IO clients of all servers.
+ *
+ * @example
+ * ```ts
+ * import { NestFactory } from '@nestjs/core'
+ * import { HearsayIoAdapter } from 'hearsay/nestjs-websockets'
+ *
+ * const app = await NestFactory.create(AppModule)
+ * app.useWebSocketAdapter(new HearsayIoAdapter(app, cluster))
+ * ```
+ */
 export class HearsayIoAdapter extends IoAdapter {
   readonly #adapter: ReturnType<typeof createAdapter>
 
-  /** Takes the options of `createAdapter` of `hearsay/socket.io`. */
+  /** Creates the adapter, with the options of `createAdapter` from `hearsay/socket.io`. */
   constructor(app: INestApplicationContext, cluster: AnyCluster, options: AdapterOptions = {}) {
     super(app)
     this.#adapter = createAdapter(cluster, options)
   }
 
-  /** Called by NestJS. */
+  /** Creates a Socket.IO server that uses the cluster. Called by NestJS. */
   override createIOServer(port: number, options?: Options): ReturnType<IoAdapter['createIOServer']> {
     return super.createIOServer(port, { ...options, adapter: this.#adapter } as Options)
   }

@@ -12,16 +12,17 @@ import type { ClusterOptions } from '../options/options.js'
 /** The longest time that an application takes to close its servers. */
 const CLOSE_TIMEOUT_MS = 3_600_000
 
-/** Options of {@link HearsayModule}, beside those of its cluster. */
+/** Options of {@link HearsayModule}, in addition to those of its cluster. */
 export interface HearsayModuleOptions {
   /**
-   * Milliseconds for which the application still serves after a signal to end it, while `cluster.health().ready` is false already: load
-   * balancers need some time to send requests elsewhere. 0..600000, default 5,000. `app.close()` without a signal does not wait.
+   * How long to keep serving after a shutdown signal while `health().ready` is `false`, in milliseconds: 0 to 600,000. Default 5,000.
+   *
+   * It lets load balancers remove the instance. `app.close()` without a signal does not wait.
    */
   delayMs?: number | undefined
 }
 
-/** Options of a cluster that a factory gives, with what is injected into it. */
+/** Options of {@link HearsayModule.forRootAsync}: a factory for the cluster's options, and its dependencies. */
 export interface ClusterOptionsFactory
   extends HearsayModuleOptions,
     Pick<ModuleMetadata, 'imports'>,
@@ -58,15 +59,30 @@ function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost): obj
   }
 }
 
-/** For the `imports` of the root module: every provider can then have the {@link Cluster} injected, by its class. */
+/**
+ * A NestJS module that starts a member, and lets every provider inject it as {@link Cluster}.
+ *
+ * @example
+ * ```ts
+ * import { Module } from '@nestjs/common'
+ * import { HearsayModule } from 'hearsay/nestjs'
+ *
+ * const keys = (process.env.HEARSAY_KEYS ?? '').split(',')
+ *
+ * @Module({ imports: [HearsayModule.forRoot({ bind: '0.0.0.0:7946', seeds: ['web.internal:7946'], keys })] })
+ *
+ * class AppModule {}
+ *
+ * ```
+ */
 // biome-ignore lint/complexity/noStaticOnlyClass: NestJS knows modules by their classes
 export class HearsayModule {
-  /** Starts the cluster with the application, and leaves when that has closed. */
+  /** Starts a member with the application, and leaves the cluster when the application has closed. */
   static forRoot(options: ClusterOptions = {}, own: HearsayModuleOptions = {}): DynamicModule {
     return HearsayModule.forRootAsync({ useFactory: () => options, ...own })
   }
 
-  /** Like `forRoot`, with options that `useFactory` makes from other providers. */
+  /** Like `forRoot`, with options that `useFactory` builds from other providers. */
   static forRootAsync({
     imports = [],
     inject = [],

@@ -18,14 +18,15 @@ const onNode = (): Promise<typeof import('./next/node-runtime.js')> | undefined 
   process.env.NEXT_RUNTIME === 'edge' ? undefined : import('./next/node-runtime.js')
 
 /**
- * Shares tags over the application's own cluster, in place of one that the environment describes. Call it before the first request: in
- * `register` of `instrumentation.js`.
+ * Shares revalidations over your own cluster, instead of one configured by environment variables.
+ *
+ * Call it before the first request, in `register` of `instrumentation.js`.
  */
 export async function setCluster(cluster: Cluster): Promise<void> {
   ;(await onNode())?.setCluster(cluster)
 }
 
-/** The cluster over which tags are shared; undefined before its start, and if there is none. */
+/** Resolves with the cluster that shares revalidations, or `undefined` if none has started. */
 export async function getCluster(): Promise<Cluster | undefined> {
   return (await onNode())?.getCluster()
 }
@@ -33,7 +34,7 @@ export async function getCluster(): Promise<Cluster | undefined> {
 /** Settled once all instances know what has been revalidated for `'use cache'`. */
 let updated: Promise<unknown> = Promise.resolve()
 
-/** Adds sharing to a cache handler of your own: `module.exports = shareTags(MyCacheHandler)`. */
+/** Wraps a custom cache handler class, so that its revalidations reach all instances. */
 export function shareTags(Handler: OwnCacheHandlerClass): NextCacheHandlerClass {
   return class SharingCacheHandler implements NextCacheHandler {
     readonly #handler: Partial<NextCacheHandler>
@@ -67,7 +68,7 @@ export function shareTags(Handler: OwnCacheHandlerClass): NextCacheHandlerClass 
   }
 }
 
-/** The configuration of Next.js, as far as {@link withHearsay} changes it. */
+/** The fields of the Next.js configuration that {@link withHearsay} changes. */
 export interface NextConfig {
   /** Packages that are not bundled. */
   serverExternalPackages?: string[] | undefined
@@ -78,14 +79,22 @@ export interface NextConfig {
   [option: string]: any
 }
 
-/** A configuration of Next.js, or the function that gives one. */
+/** A Next.js configuration, or a function that returns one. */
 // biome-ignore lint/suspicious/noExplicitAny: Next.js gives the phase, and the default configuration
 export type NextConfigSource = NextConfig | ((...given: any[]) => NextConfig | Promise<NextConfig>)
 
 /**
- * Wraps the configuration in `next.config.js`, and does all that is needed: `export default withHearsay({ cacheComponents: true })`. What
- * `'use cache'` keeps is then shared by all instances, and a revalidation on one acts on all, also for static pages. A
- * `cacheHandler` and `cacheHandlers` of your own stay.
+ * Wraps a Next.js configuration, so that all instances share `'use cache'` entries and revalidations.
+ *
+ * Revalidations also apply to static pages. Your own `cacheHandler` and `cacheHandlers` are preserved.
+ *
+ * @example
+ * ```ts
+ * // next.config.mjs
+ * import { withHearsay } from 'hearsay/next'
+ *
+ * export default withHearsay({ cacheComponents: true })
+ * ```
  */
 export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]) => Promise<NextConfig> {
   return async (...given) => {
@@ -110,26 +119,27 @@ function usingCache(): Promise<NextUseCacheHandler | undefined> {
 }
 
 /**
- * The cache of Next.js with shared tags: `cacheHandler: require.resolve('hearsay/next')` in `next.config.js`. The class itself is a handler
- * for `'use cache'`, which {@link withHearsay} names in `cacheHandlers`.
+ * The Next.js cache with cluster-wide revalidation, for `cacheHandler: require.resolve('hearsay/next')`.
+ *
+ * Its static methods are the `'use cache'` handler that {@link withHearsay} puts in `cacheHandlers`.
  */
 export class CacheHandler implements NextCacheHandler {
-  /** The entry of a key of `'use cache'`. */
+  /** Resolves with a `'use cache'` entry, or `undefined` if there is none. */
   static async get(key: string, softTags: string[]): Promise<NextEntry | undefined> {
     return (await usingCache())?.get(key, softTags)
   }
 
-  /** Keeps an entry that is still being rendered. */
+  /** Stores a `'use cache'` entry that may still be rendering. */
   static async set(key: string, entry: Promise<NextEntry>): Promise<void> {
     await (await usingCache())?.set(key, entry)
   }
 
-  /** Starts the member of this process, if it does not run yet. */
+  /** Starts this process's member, unless it is already running. */
   static async refreshTags(): Promise<void> {
     await (await usingCache())?.refreshTags()
   }
 
-  /** When one of the tags was last revalidated, in milliseconds; 0: never. */
+  /** Resolves with the latest revalidation time of these tags, in milliseconds since the Unix epoch, or 0 if there was none. */
   static async getExpiration(tags: string[]): Promise<number> {
     return (await (await usingCache())?.getExpiration(tags)) ?? 0
   }
@@ -153,12 +163,12 @@ export class CacheHandler implements NextCacheHandler {
     })
   }
 
-  /** The entry of a key, null if there is none. */
+  /** Resolves with the entry of a key, or `null` if there is none. */
   async get(key: string, context: object): Promise<unknown> {
     return (await this.#handler)?.get(key, context) ?? null
   }
 
-  /** Keeps an entry. */
+  /** Stores an entry. */
   async set(key: string, data: unknown, context: object): Promise<void> {
     await (await this.#handler)?.set(key, data, context)
   }
@@ -168,7 +178,7 @@ export class CacheHandler implements NextCacheHandler {
     await (await this.#handler)?.revalidateTag(tags, durations)
   }
 
-  /** Does nothing: this handler keeps nothing for single requests. */
+  /** Does nothing, because this handler has no per-request cache. */
   resetRequestCache(): void {}
 }
 

@@ -17,28 +17,38 @@ const CLAIM_TTL_MS = 3_600_000
 /** Characters of the time at the end of a key, with the colon before it. */
 const TIME_LENGTH = ':2026-01-31T00:00:00.000Z'.length
 
-/** What node-cron asks before each run of a distributed task. */
+/** The hooks that node-cron calls around each run of a distributed task. */
 export interface RunCoordinator {
-  /** Whether this server runs it; `key` is the name of the task and the time of the run. */
+  /** Resolves to whether this server runs the task. `key` has the task's name and scheduled time. */
   shouldRun(key: string, ttlMs: number): Promise<boolean>
-  /** The run has ended, whatever came out. */
+  /** Called when the run has finished or failed. */
   onComplete(key: string): Promise<void>
 }
 
 /** Options of {@link runCoordinator}. */
 export interface RunCoordinatorOptions {
-  /** How many members must be visible for a run, this one included; default 1. */
+  /** How many members, including this one, must be reachable for a task to run. Default 1. */
   minMembers?: number | undefined
-  /** How long a run waits for the decision before it is left out; default 30,000. */
+  /** How long a run waits for the decision before it is skipped, in milliseconds. Default 30,000. */
   timeoutMs?: number | undefined
-  /**
-   * Leaves a run out while an earlier one of the same task goes on, on whatever server. That needs more than half of the servers, as locks do;
-   * default false.
-   */
+  /** Skips a run while the previous one is still running on any server. This needs a quorum, as locks do. Default `false`. */
   noOverlap?: boolean | undefined
 }
 
-/** Lets each run of a distributed task happen on one member of the cluster: `cron.setRunCoordinator(runCoordinator(cluster))`. */
+/**
+ * Creates a node-cron coordinator that starts each run of a distributed task on at most one server.
+ *
+ * During a network partition each side runs the task, unless `minMembers` is a majority.
+ *
+ * @example
+ * ```ts
+ * import { runCoordinator } from 'hearsay/node-cron'
+ * import cron from 'node-cron'
+ *
+ * cron.setRunCoordinator(runCoordinator(cluster))
+ * cron.schedule('0 3 * * *', () => console.log('backup'), { name: 'backup', distributed: true })
+ * ```
+ */
 export function runCoordinator<S extends SchemaShape>(
   cluster: Cluster<S>,
   { noOverlap = false, ...options }: RunCoordinatorOptions = {},

@@ -21,21 +21,24 @@ const instrumentOptions = object({ template: callable })
 /** Options of {@link instrument}. */
 export interface InstrumentOptions {
   /**
-   * Maps a topic to the name that its spans use, so that IDs in topics do not multiply span names. Default, also if it returns undefined or
-   * throws: the topic, or in a namespace the name of the namespace.
+   * Maps a topic to its name in spans, so that IDs in topics do not create unbounded span names.
+   *
+   * By default, and if it returns `undefined` or throws, spans use the namespace's name or else the topic.
    */
   template?: ((topic: string, namespace: string | undefined) => string | undefined) | undefined
 }
 
 /**
- * Traces the calls and handlers of a cluster and exports its metrics, until the returned function is called.
+ * Traces a member's calls and handlers and exports its metrics, until you call the returned function.
  *
  * It uses the global tracer provider, meter provider and propagators, so start the SDK first.
  *
- * @throws `ERR_HEARSAY_ARGUMENT` for a wrong argument or a cluster that is instrumented already; `ERR_HEARSAY_VERSION` if
+ * @throws `ERR_HEARSAY_ARGUMENT` if an argument is invalid or the cluster is already instrumented, or `ERR_HEARSAY_VERSION` if
  * `@opentelemetry/api` is older than 1.9.
  * @example
  * ```ts
+ * import { instrument } from 'hearsay/opentelemetry'
+ *
  * instrument(cluster, { template: (topic) => topic.replace(/\d+/g, '{id}') })
  * ```
  */

@@ -16,19 +16,23 @@ export { resumableStream, type StreamPublisher, type StreamSubscriber } from './
 
 /** Options of {@link eventTarget}. */
 export interface TargetOptions {
-  /** Servers with the same name hear each other. Default `graphql-yoga`. */
+  /** Servers with the same name share their events. Default `graphql-yoga`. */
   name?: string | undefined
 }
 
-/** What `createPubSub` of GraphQL Yoga takes as `eventTarget`. */
+/** The `eventTarget` option of GraphQL Yoga's `createPubSub`. */
 export interface ClusterEventTarget {
-  /** Hears the events of all servers. Knows the options `once` and `signal`. */
+  /** Listens for events from all servers. Supports the options `once` and `signal`. */
   // biome-ignore lint/suspicious/noExplicitAny: GraphQL Yoga gives each event a type of its own
   addEventListener(type: string, listener: any, options?: any): void
   /** Removes a listener. */
   // biome-ignore lint/suspicious/noExplicitAny: as above
   removeEventListener(type: string, listener: any, options?: any): void
-  /** Sends the `detail` of an event to the listeners of all servers. Throws as `broadcast` does. */
+  /**
+   * Sends an event's `detail` to the listeners on all servers.
+   *
+   * @throws The errors of `cluster.broadcast`.
+   */
   // biome-ignore lint/suspicious/noExplicitAny: as above
   dispatchEvent(event: any): boolean
 }
@@ -40,7 +44,17 @@ interface ListenerOptions {
   signal?: AbortSignal
 }
 
-/** Makes the `eventTarget` for `createPubSub` of GraphQL Yoga. */
+/**
+ * Creates an event target with which GraphQL Yoga's subscriptions span all servers.
+ *
+ * @example
+ * ```ts
+ * import { createPubSub } from 'graphql-yoga'
+ * import { eventTarget } from 'hearsay/pubsub'
+ *
+ * const pubSub = createPubSub({ eventTarget: eventTarget(cluster) })
+ * ```
+ */
 export function eventTarget(
   cluster: AnyCluster,
   { name = 'graphql-yoga' }: TargetOptions = {},

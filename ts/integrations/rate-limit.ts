@@ -13,26 +13,36 @@ import type { Act, Count, Over } from './rate-limit/counts.js'
 export type { RateLimitOptions } from './rate-limit/counters.js'
 export { HearsayThrottlerStorage, type ThrottlerRecord } from './rate-limit/throttler.js'
 
-/** Hits of a key and the end of its window. */
+/** A key's hit count, and the end of its window. */
 export interface Hits {
-  /** Hits in the present window. */
+  /** Hits in the current window. */
   totalHits: number
-  /** When the next window begins, by the clock of this server. */
+  /** When the next window starts, by this server's clock. */
   resetTime: Date
 }
 
-/** A store for `rateLimit({ store })` of express-rate-limit. Each limiter needs one of its own. */
+/**
+ * A store for express-rate-limit that counts hits across all servers. Each limiter needs its own.
+ *
+ * @example
+ * ```ts
+ * import { rateLimit } from 'express-rate-limit'
+ * import { HearsayStore } from 'hearsay/rate-limit'
+ *
+ * const limiter = rateLimit({ windowMs: 60_000, limit: 100, store: new HearsayStore(cluster) })
+ * ```
+ */
 export class HearsayStore {
-  /** The option `prefix`. */
+  /** The `prefix` option. */
   readonly prefix: string
-  /** Tells express-rate-limit that other servers count the same keys. */
+  /** Declares to express-rate-limit that keys are shared between servers. */
   readonly localKeys: boolean = false
   readonly #counters: Counters
   readonly #timeoutMs: number
   #windowMs = 60_000
   #limit: number | undefined
 
-  /** Works until the cluster ends; then each process counts alone. */
+  /** Creates a store. After the member stops, this process counts locally. */
   constructor(cluster: AnyCluster, options: RateLimitOptions = {}) {
     checkVersion('rate-limit', 'express-rate-limit', ['7.0.0', '9.0.0'])
     const { prefix = '', timeoutMs = 250, keysMax = 100_000 } = options
@@ -41,13 +51,13 @@ export class HearsayStore {
     this.#counters = countersOf(cluster, keysMax)
   }
 
-  /** Called by the limiter. */
+  /** Receives the limiter's options. Called by express-rate-limit. */
   init({ windowMs, limit }: { windowMs: number; limit?: unknown }): void {
     this.#limit = typeof limit === 'number' ? limit : undefined
     this.#windowMs = windowMs
   }
 
-  /** The hits of a key; undefined if there are none. */
+  /** Reads a key's hits; `undefined` if there are none. */
   async get(key: string): Promise<Hits | undefined> {
     const count = await this.#count('read', key)
     return count.leftMs === 0 ? undefined : toHits(count)
@@ -58,17 +68,17 @@ export class HearsayStore {
     return toHits(await this.#count('add', key))
   }
 
-  /** Takes a hit back. */
+  /** Removes one hit. */
   async decrement(key: string): Promise<void> {
     await this.#count('undo', key)
   }
 
-  /** Forgets the hits of a key. */
+  /** Resets a key's hits. */
   async resetKey(key: string): Promise<void> {
     await this.#count('reset', key)
   }
 
-  /** Forgets the hits of all keys with this prefix, on all servers. */
+  /** Resets all keys with this store's prefix, on all servers. */
   async resetAll(): Promise<void> {
     await this.#counters.clear(this.prefix)
   }
@@ -83,36 +93,48 @@ function toHits({ hits, leftMs }: Count): Hits {
   return { totalHits: hits, resetTime: new Date(epochMs() + leftMs) }
 }
 
-/** How @fastify/rate-limit hears of a count. */
+/** The callback through which `@fastify/rate-limit` receives a count. */
 export type FastifyCallback = (error: Error | null, result?: { current: number; ttl: number }) => void
 
-/** What @fastify/rate-limit says of a limiter. */
+/** The limiter options that `@fastify/rate-limit` passes to its store. */
 export interface FastifyLimiter {
-  /** Each hit over the limit begins the window anew. */
+  /** Whether each hit over the limit restarts the window. */
   continueExceeding?: boolean | undefined
-  /** Each hit over the limit makes the window twice as long. */
+  /** Whether each hit over the limit doubles the window. */
   exponentialBackoff?: boolean | undefined
-  /** Hits that a window allows. */
+  /** The number of hits allowed per window. */
   max?: unknown
   /** The length of a window. */
   timeWindow?: unknown
-  /** The route, if the limiter is of one. */
+  /** The route, for a per-route limiter. */
   routeInfo?: { method?: string | string[]; url?: string } | undefined
 }
 
-/** A store as @fastify/rate-limit has it. */
+/** The store interface of `@fastify/rate-limit`. */
 export interface FastifyStore {
   /** Counts a hit. */
   incr(key: string, callback: FastifyCallback, timeWindow: number, max: number): void
-  /** Reads the count, without a hit. */
+  /** Reads the count without adding a hit. */
   read(key: string, callback: FastifyCallback, timeWindow: number, max: number): void
-  /** Takes a hit back. */
+  /** Removes one hit. */
   decr(key: string, callback: FastifyCallback, timeWindow: number, max: number): void
-  /** The store of a route with limits of its own, which are a {@link FastifyLimiter}. */
+  /** Creates the store for a route with its own limits, passed as a {@link FastifyLimiter}. */
   child(route: object): FastifyStore
 }
 
-/** Makes the `store` of @fastify/rate-limit. */
+/**
+ * Creates a store class for `@fastify/rate-limit` that counts hits across all servers.
+ *
+ * @example
+ * ```ts
+ * import rateLimit from '@fastify/rate-limit'
+ * import Fastify from 'fastify'
+ * import { fastifyStore } from 'hearsay/rate-limit'
+ *
+ * const app = Fastify()
+ * await app.register(rateLimit, { max: 100, timeWindow: 60_000, store: fastifyStore(cluster) })
+ * ```
+ */
 export function fastifyStore(
   cluster: AnyCluster,
   options: RateLimitOptions = {},

@@ -17,31 +17,49 @@ import { type Act, type Count, FOREVER_MS } from './rate-limit/counts.js'
 
 checkVersion('rate-limiter-flexible', 'rate-limiter-flexible', ['3.0.0', '12.0.0'])
 
-/** Options of {@link RateLimiterHearsay}: those of every limiter with a store, `timeoutMs` and `keysMax`. */
+/** Options of {@link RateLimiterHearsay}: those of any store-based limiter, plus `timeoutMs` and `keysMax`. */
 export interface LimiterOptions extends Omit<IRateLimiterStoreOptions, 'storeClient'> {
   /** The cluster. */
   storeClient: AnyCluster
-  /** Time another server has to answer, in milliseconds. Default 250. */
+  /** How long to wait for the server that owns a key, in milliseconds. Default 250. */
   timeoutMs?: number | undefined
-  /** Keys that this process remembers, for all its limiters. Beyond it, the largest limiter loses keys, those within their limit first. Default 100,000. */
+  /**
+   * Maximum number of keys in this process, across all limiters. Default 100,000.
+   *
+   * Beyond it, keys of the largest limiter are evicted, starting with those within their limit.
+   */
   keysMax?: number | undefined
 }
 
-/** The class that all limiters with a store extend. It is exported as a type only. */
+/** The base class of store-based limiters, which rate-limiter-flexible exports only as a type. */
 const Limiter: new (
   options: IRateLimiterStoreOptions,
 ) => RateLimiterStoreAbstract & Pick<IRateLimiterStoreOptions, 'insuranceLimiter'> =
   Object.getPrototypeOf(RateLimiterRedis)
 
 /**
- * A limiter for `consume`, `penalty`, `reward`, `block`, `set`, `get` and `delete`. While another server that counts a key does not answer,
- * and once the cluster has ended, the `insuranceLimiter` takes over; without one this server counts alone, from the last count that it knows.
+ * A rate-limiter-flexible limiter that counts points across all servers.
+ *
+ * If a key's owner does not answer or the member has stopped, the `insuranceLimiter` takes over. Without one, this server counts locally
+ * from the last known count.
+ *
+ * @example
+ * ```ts
+ * import { RateLimiterHearsay } from 'hearsay/rate-limiter-flexible'
+ *
+ * const logins = new RateLimiterHearsay({ storeClient: cluster, points: 5, duration: 60 })
+ * await logins.consume('user:42') // rejects when the points are used up
+ * ```
  */
 export class RateLimiterHearsay extends Limiter {
   readonly #counters: Counters
   readonly #timeoutMs: number
 
-  /** Throws what rate-limiter-flexible says of wrong options. */
+  /**
+   * Creates a limiter.
+   *
+   * @throws The errors of rate-limiter-flexible for invalid options.
+   */
   constructor(options: LimiterOptions) {
     const { storeClient, timeoutMs = 250, keysMax = 100_000 } = options
     super(options)
@@ -49,25 +67,25 @@ export class RateLimiterHearsay extends Limiter {
     this.#timeoutMs = timeoutMs
   }
 
-  /** Called by rate-limiter-flexible, as are the next ones. */
+  /** Adds points to a key. Called by rate-limiter-flexible. */
   protected async _upsert(key: string, points: number, windowMs: number, anew = false): Promise<Count> {
     // NaN would stay in the count, which then never exceeds the limit.
     if (!Number.isFinite(Number(points))) throw wrongArgument('points', 'a finite number', points)
     return this.#count(anew ? 'set' : 'add', key, Number(points), windowMs)
   }
 
-  /** Called by rate-limiter-flexible. */
+  /** Reads a key's count. Called by rate-limiter-flexible. */
   protected async _get(key: string): Promise<Count | null> {
     const count = await this.#count('read', key)
     return count.leftMs === 0 ? null : count
   }
 
-  /** Called by rate-limiter-flexible. */
+  /** Deletes a key's count. Called by rate-limiter-flexible. */
   protected async _delete(key: string): Promise<boolean> {
     return (await this.#count('reset', key)).hits !== 0
   }
 
-  /** Called by rate-limiter-flexible. */
+  /** Converts a count to a result. Called by rate-limiter-flexible. */
   protected _getRateLimiterRes(_key: string, changed: number, { hits, leftMs }: Count): RateLimiterRes {
     const left = Math.max(this.points - hits, 0)
     const isFirst = hits === Number(changed)

@@ -67,23 +67,26 @@ const NOT_RECOVERABLE = 'the session of a client could not be handed over to oth
 
 /** Options of {@link createAdapter}. */
 export interface AdapterOptions {
-  /** Servers of the same name belong together: two applications in one cluster need two. Default `socket.io`. */
+  /** Servers with the same name share their rooms and broadcasts, so use one name per application. Default `socket.io`. */
   name?: string | undefined
-  /** Time between two heartbeats of a server, in milliseconds. Default 5,000. */
+  /** Interval between a server's heartbeats, in milliseconds. Default 5,000. */
   heartbeatInterval?: number | undefined
   /**
-   * Silence after which a server counts as gone, in milliseconds; default 10,000. It matters only if a server hangs while its process
-   * lives: of members that leave or die the adapter hears from the cluster.
+   * Time without a heartbeat after which a server counts as gone, in milliseconds. Default 10,000.
+   *
+   * It matters only for a server that hangs while its member stays alive. The cluster reports members that die or leave.
    */
   heartbeatTimeout?: number | undefined
   /**
-   * How long `fetchSockets`, `serverSideEmit` and clients that come back wait for the answers of other servers, in milliseconds; default 5,000.
-   * `io.timeout(ms).fetchSockets()` goes before it.
+   * How long `fetchSockets`, `serverSideEmit` and session recovery wait for other servers, in milliseconds. Default 5,000.
+   *
+   * `io.timeout(ms).fetchSockets()` overrides it.
    */
   requestsTimeout?: number | undefined
   /**
-   * With `connectionStateRecovery`: memory for the messages that this server keeps for clients that come back, in bytes, for each Socket.IO
-   * namespace. The oldest go first. Default 16,000,000.
+   * Memory limit for the messages retained for `connectionStateRecovery`, in bytes per Socket.IO namespace. Default 16,000,000.
+   *
+   * The oldest are evicted first.
    */
   recoveryBytesMax?: number | undefined
 }
@@ -598,13 +601,20 @@ function locally(opts: BroadcastOptions): BroadcastOptions {
 
 /** The `adapter` of a Socket.IO namespace: `io.of('/').adapter as ClusterWideAdapter`. */
 export interface ClusterWideAdapter extends Adapter {
-  /** The rooms of all servers, as the Redis adapter has it. Rejects if a server does not answer within `requestsTimeout`. */
+  /** Lists the rooms on all servers, as the Redis adapter does. Rejects if a server does not answer within `requestsTimeout`. */
   allRooms(): Promise<Set<Room>>
 }
 
 /**
- * Makes the `adapter` of a Socket.IO `Server`: emits, rooms, `fetchSockets`, `serverSideEmit` and the rest reach the clients of all
- * servers whose members are in this cluster.
+ * Creates a Socket.IO adapter with which emits, rooms, `fetchSockets` and `serverSideEmit` span all servers.
+ *
+ * @example
+ * ```ts
+ * import { createAdapter } from 'hearsay/socket.io'
+ * import { Server } from 'socket.io'
+ *
+ * const io = new Server(server, { adapter: createAdapter(cluster) })
+ * ```
  */
 export function createAdapter(
   cluster: AnyCluster,

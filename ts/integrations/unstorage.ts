@@ -43,11 +43,11 @@ const TOGETHER = 200
 
 /** Options of {@link hearsayDriver}. */
 export interface DriverOptions {
-  /** The cluster, or the promise of it. Without one the environment describes it, with `HEARSAY_SEEDS` and the other variables. */
+  /** The cluster, or a promise of it. Default: a member configured by `HEARSAY_SEEDS` and the other environment variables. */
   cluster?: AnyCluster | Promise<AnyCluster> | undefined
-  /** Storages of the same name share their items. Default `unstorage`. */
+  /** Storages with the same name share their items. Default `unstorage`. */
   name?: string | undefined
-  /** A cache of `hearsay/cache` to hold the items instead of the shared state: for many items that may be lost. */
+  /** Stores the items in this `hearsay/cache` instead of the shared state. Use it for many items that may be evicted. */
   cache?: Cache<unknown> | undefined
   /** Limits what the items add to the shared state; a cache has `maxBytes` instead. Default: no limit. */
   quota?: Quota | undefined
@@ -57,27 +57,31 @@ export interface DriverOptions {
 
 /** Options of a write. */
 export interface ItemOptions {
-  /** Seconds until the item expires. In a cache it is capped at a year. */
+  /** The item's TTL in seconds. In a cache it is capped at a year. */
   ttl?: number | undefined
 }
 
-/** What unstorage asks of a driver. */
+/** The driver interface of unstorage. */
 export interface HearsayDriver {
-  /** `hearsay`. */
+  /** Always `hearsay`. */
   name: string
-  /** Whether there is an item. */
+  /** Resolves to whether the item exists. */
   hasItem(key: string): Promise<boolean>
-  /** The text of an item; null if there is none. */
+  /** Reads an item as a string; `null` if there is none. */
   getItem(key: string): Promise<string | null>
-  /** Stores an item. Resolves when all servers have it, or after half a second. Rejects as `state.set` or, with a cache, its `set`. */
+  /**
+   * Stores an item, and resolves when all servers have it or after half a second.
+   *
+   * @throws The errors of `state.set`, or of the cache's `set`.
+   */
   setItem(key: string, value: string, options?: ItemOptions): Promise<void>
   /** Deletes an item. */
   removeItem(key: string): Promise<void>
-  /** The keys that begin with `base`. */
+  /** Lists the keys that start with `base`. */
   getKeys(base: string): Promise<string[]>
-  /** Deletes the items whose keys begin with `base`. Resolves as `setItem`. */
+  /** Deletes the items whose keys start with `base`, and waits like `setItem`. */
   clear(base: string): Promise<void>
-  /** Tells of changes, whichever server made them, until the returned function is called. Caches tell of none. */
+  /** Reports changes from any server until you call the returned function. With a cache, it reports nothing. */
   watch(callback: (event: 'update' | 'remove', key: string) => unknown): Promise<() => void>
   /** Stops all watchers. The items stay, and the cluster keeps running. */
   dispose(): void
@@ -98,7 +102,18 @@ function ownCluster(): Promise<Cluster> {
   return own
 }
 
-/** Makes the `driver` of `createStorage`. */
+/**
+ * Creates an unstorage driver that shares items between all servers.
+ *
+ * @example
+ * ```ts
+ * import { hearsayDriver } from 'hearsay/unstorage'
+ * import { createStorage } from 'unstorage'
+ *
+ * const storage = createStorage({ driver: hearsayDriver({ cluster, quota: { bytesMax: 100_000_000 } }) })
+ * await storage.setItem('flags:beta', true)
+ * ```
+ */
 export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
   return {
     name: 'hearsay',

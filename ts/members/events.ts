@@ -6,77 +6,73 @@ import type { LogLevel } from '../common/log.js'
 import type { Member } from '../common/member.js'
 import type { Problem } from '../health/health.js'
 
-/** A seed that did not answer. It is tried again. */
+/** The argument of the `seedFailed` event. */
 export interface SeedFailed {
-  /** The seed as the user wrote it; `seeds()` for the function that returns them. */
+  /** The seed as configured, or `seeds()` if the seed function failed. */
   seed: string
+  /** Why the seed failed. */
   error: HearsayError
 }
 
-/** Events, changes or messages that this process missed because it read too slowly. */
+/** The argument of the `lagged` event: what this process missed by falling behind. */
 export interface Lagged {
   /**
-   * What was missed. `events`: events of the cluster, by iterators and, after a long block of the event loop, by listeners. `watch`:
-   * changes of the state. `broadcasts`: broadcasts, and messages by `send`.
+   * What was missed: cluster `events`, state changes for `watch`, or `broadcasts`, which includes messages from `send`.
+   *
+   * Iterators miss events when they are slow, and listeners only after a long block of the event loop.
    */
   source: 'events' | 'watch' | 'broadcasts'
-  /**
-   * How many. For `watch` only older values are missed, never the newest of a key. For `broadcasts` this includes those that never arrived.
-   */
+  /** How many were missed. `watch` never misses the latest value of a key. `broadcasts` includes those that never arrived. */
   dropped: number
 }
 
 /**
- * This member was cut off for longer than deletes are remembered (a day), so its old entries could bring back keys that others have
- * deleted. It dropped these entries, took a new generation and gets the state of the others. Watchers see dropped keys that do not come
- * back as deletes.
+ * The argument of the `rejoined` event.
+ *
+ * This member was unreachable for longer than tombstones are kept (a day), so its old entries could have restored deleted keys. It dropped
+ * them, took a new generation and is fetching the cluster's state. Watchers see a delete for each dropped key that does not return.
  */
 export interface Rejoined {
-  /** How many keys were dropped: those that had a value and were last written over 12 hours ago. */
+  /** The number of dropped keys: those that had a value and were last written over 12 hours ago. */
   dropped: number
 }
 
-/**
- * The events of a cluster and the arguments of their listeners. `scripts/build/generate.mjs` writes the table of `docs/api.md` from the comments.
- */
+/** The events of a cluster, with the arguments of their listeners. */
 export type ClusterEvents = {
-  /** A member is seen for the first time, or its process has restarted. */
+  /** A new member has joined, or a member's process has restarted. */
   memberJoined: [member: Member]
-  /** Other members get no answer from it. */
+  /** A member has stopped responding and is suspected of having failed. */
   memberSuspected: [member: Member]
-  /** It was suspected, and has answered after all. */
+  /** A suspected member has responded and is alive again. */
   memberRefuted: [member: Member]
   /**
-   * Its process has ended, or it did not answer within `failureDetector.patienceMs` after it was suspected. `memberJoined` follows when the
-   * process is back.
+   * A member's process has exited, or a suspect did not respond within `failureDetector.patienceMs`. If it restarts, `memberJoined`
+   * follows.
    */
   memberDied: [member: Member]
-  /** It called `leave()`. */
+  /** A member has left gracefully with `leave()`. */
   memberLeft: [member: Member]
-  /** It was declared dead and is back, for example after a partition. */
+  /** A member that was declared dead is reachable again, for example after a network partition. */
   memberRevived: [member: Member]
-  /** Its tags or its address changed. */
+  /** A member's tags or address have changed. */
   memberUpdated: [member: Member]
-  /** Members came back, and the states of both sides were merged. */
+  /** A network partition has healed, and the states of both sides have merged. */
   partitionHealed: [healed: PartitionHealed]
-  /** This member has joined and has the state. Emitted once. */
+  /** This member has joined and received the cluster's state. Emitted once. */
   ready: [self: Member]
-  /** Something is wrong with this member or around it. `health()` lists all problems. */
+  /** A health problem was detected. `health()` lists all current problems. */
   problem: [problem: Problem]
-  /** A problem is over. */
+  /** A health problem was resolved. */
   problemEnded: [problem: Problem]
-  /** A seed does not resolve or does not answer. It is tried again. */
+  /** A seed does not resolve or respond. hearsay keeps retrying it. */
   seedFailed: [failure: SeedFailed]
-  /** Another living member has this name. This member stops. */
+  /** Another live member has this name, so this member stops. */
   nameConflict: [other: Member]
-  /** This member was cut off for over a day. It has dropped its old keys (`dropped` is their number) and takes the state of the others. */
+  /** This member was unreachable for over a day. It has dropped its old keys and is fetching the cluster's state. */
   rejoined: [rejoined: Rejoined]
-  /**
-   * This member was too slow, or cut off for too long, and has missed something. `source` says whether `events`, changes for `watch`, or
-   * `broadcasts`.
-   */
+  /** This member was too slow or unreachable for too long, and has missed events, state changes or broadcasts. */
   lagged: [lagged: Lagged]
-  /** Something failed that no call can report (docs/errors.md#where-errors-arrive). */
+  /** A background operation has failed (docs/errors.md#where-errors-arrive). */
   error: [error: Error]
 }
 
@@ -100,7 +96,7 @@ export const EVENTS: Readonly<Record<keyof ClusterEvents, LogLevel | 'none'>> = 
   error: 'error',
 }
 
-/** The argument of an event as its fields: a member, a problem and an error are one field. */
+/** The fields that an event's argument contributes to {@link ClusterEvent}. */
 type Fields<A> = A extends Member
   ? { member: Member }
   : A extends Problem
@@ -109,7 +105,7 @@ type Fields<A> = A extends Member
       ? { error: Error }
       : A
 
-/** The events of a cluster as one union on `type`, as `events()` gives them. */
+/** An event as `cluster.events()` yields it: a union discriminated by `type`. */
 export type ClusterEvent = {
   [K in keyof ClusterEvents]: { type: K } & Fields<ClusterEvents[K][0]>
 }[keyof ClusterEvents]

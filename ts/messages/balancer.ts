@@ -8,18 +8,18 @@ import { hasTags, type Member, tags } from '../common/member.js'
 import { after, performance } from '../common/timers.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
 
-/** Any one living member that has each of these tags; `{}` means any member. */
+/** Selects any one live member for a load-balanced request. */
 export interface AnyMember {
+  /** The tags that the member must have. `{}` matches every member. */
   tags: Readonly<Record<string, string | undefined>>
 }
 
-/** How any one member is asked. `prefer` and `idempotent` are refused for a member that is named. */
+/** Options of `request`. `prefer` and `idempotent` are valid only for a request by tags. */
 export interface AnyOptions extends WaitOptions {
-  /** `near`: members whose tag `zone` is that of this one go first, as long as one of them takes requests. */
+  /** `'near'` prefers members with this member's `zone` tag, as long as one has capacity. Default: no preference. */
   prefer?: 'near' | undefined
   /**
-   * The request may run more than once. So another member is asked if one is suspected, dies or leaves before it has answered. Default false:
-   * then the request rejects.
+   * Retries on another member if the first is suspected, dies or leaves before it answers, so the request may run twice. Default `false`.
    */
   idempotent?: boolean | undefined
 }

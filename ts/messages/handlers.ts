@@ -3,7 +3,7 @@ import { type Codec, decode } from '../common/codec.js'
 import { bound } from '../common/context.js'
 import type { Operation, Tracing } from '../common/tracing.js'
 
-/** Who sent a message. */
+/** The sender of a message or request. */
 export interface Sender {
   /** Name of the sending member. */
   from: string

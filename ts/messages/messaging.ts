@@ -22,28 +22,44 @@ import type { RespondOptions } from './responders.js'
 import type { MessageRouter } from './router.js'
 import type { Space } from './topic.js'
 
-/** The calls by which members talk to each other. A cluster and its namespaces have them alike. */
+/** Pub/sub and RPC, available on a cluster and on each of its namespaces. */
 export interface Messaging<S extends SchemaShape = NoSchema> {
-  /** The same call for topics whose payload may be left out. */
+  /** Publishes a message without a payload to the topic's subscribers on all members, including this one. */
   broadcast<T extends BareTopicOf<S>>(topic: T): Sent
   /**
-   * Sends a payload to all members, this one included. Each subscriber of the topic gets it once, and the broadcasts of one sender in their
-   * order. Members that are cut off for less than `broadcastRetentionMs` get it when the network is back. Throws `ERR_HEARSAY_TOPIC`,
-   * `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STORE_FULL`.
+   * Publishes a message to the topic's subscribers on all members, including this one.
+   *
+   * Delivery is at most once, and in order for each sender. After a partition shorter than `broadcastRetentionMs`, members receive what
+   * they missed. A member that loses broadcasts emits `lagged`.
+   *
+   * @throws `ERR_HEARSAY_TOPIC` unless the topic has 1 to 256 bytes, `ERR_HEARSAY_VALUE` if the payload exceeds `limits.valueBytesMax`
+   * (default 1 MiB), `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
+   * @example
+   * ```ts
+   * const { backlogged, drained } = cluster.broadcast('user.changed', { id: 42 })
+   * if (backlogged) await drained()
+   * ```
    */
   broadcast<T extends TopicOf<S>>(topic: T, payload: PayloadOf<S, T>): Sent
 
   /**
-   * Calls `handler` with each payload that `broadcast` and `send` bring under a topic from now on; returns a function that ends this.
-   * Throws `ERR_HEARSAY_TOPIC`. An error that a handler throws is not caught, as with any event listener of Node.js: it ends the process,
-   * unless `uncaughtException` is handled. If a handler returns a promise that rejects, that is an unhandled rejection.
+   * Subscribes to future `broadcast` and `send` messages on a topic, and returns a function that unsubscribes.
+   *
+   * As with an `EventEmitter`, an error in `handler` becomes an uncaught exception, and a rejected promise an unhandled rejection. All
+   * subscribers in a process share the payload object.
+   *
+   * @throws `ERR_HEARSAY_TOPIC` unless the topic has 1 to 256 bytes, or `ERR_HEARSAY_STOPPED`.
+   * @example
+   * ```ts
+   * const unsubscribe = cluster.subscribe('user.changed', (payload, { from }) => console.log(from, payload))
+   * ```
    */
   subscribe<T extends TopicOf<S>>(
     topic: T,
     handler: (payload: PayloadOf<S, T>, sender: Sender) => unknown,
   ): () => void
 
-  /** The same call for topics whose payload may be left out. */
+  /** Sends a message without a payload to the topic's subscribers on one member. */
   send<T extends BareTopicOf<S>>(
     member: string,
     topic: T,
@@ -51,9 +67,16 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
     options?: WaitOptions,
   ): Promise<void>
   /**
-   * Sends a payload to one member, whose subscribers of the topic get it at most once. Resolves when its process has received it. Rejects
-   * with `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (5,000), `ERR_HEARSAY_UNKNOWN_MEMBER`, `ERR_HEARSAY_STOPPED`, an `AbortError`, and as
-   * `broadcast` throws.
+   * Sends a message to the topic's subscribers on one member, and resolves when that process has received it.
+   *
+   * Delivery is at most once. The call also resolves if there is no subscriber, so use `request` to confirm that a message was handled.
+   *
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 5,000), `ERR_HEARSAY_UNKNOWN_MEMBER`, an `AbortError`, or the errors of
+   * `broadcast`. Check the error's `mayHaveRun` before you retry.
+   * @example
+   * ```ts
+   * await cluster.send('worker-3', 'jobs', { id: 7 })
+   * ```
    */
   send<T extends TopicOf<S>>(
     member: string,
@@ -62,17 +85,26 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
     options?: WaitOptions,
   ): Promise<void>
 
-  /** The same call for topics whose payload may be left out. */
+  /** Sends a request without a payload to all live members that match `filter`, and yields their answers as they arrive. */
   query<T extends BareQueryOf<S>>(
     topic: T,
     payload?: undefined,
     options?: QueryOptions,
   ): Answers<AnswerOf<S, T>>
   /**
-   * Asks all living members that the filter matches, this one included, and gives each answer when it arrives. Members without a responder
-   * are left out. An answer has an `error` instead of a value if the responder threw (`ERR_HEARSAY_RESPONDER`), if its queue is full
-   * (`ERR_HEARSAY_BUSY`), or if the member has not answered within `timeoutMs` (5,000; `ERR_HEARSAY_NO_ANSWER`). Throws as `broadcast`, and
-   * `ERR_HEARSAY_TAGS`.
+   * Sends a request to all live members that match `filter`, including this one, and yields their answers as they arrive.
+   *
+   * Members without a responder are skipped. An answer has an `error` instead of a `value` if the responder threw (`ERR_HEARSAY_RESPONDER`)
+   * or its queue is full (`ERR_HEARSAY_BUSY`). A member that dies, leaves or exceeds `timeoutMs` (default 5,000) yields
+   * `ERR_HEARSAY_NO_ANSWER`.
+   *
+   * @throws `ERR_HEARSAY_TAGS`, or the errors of `broadcast`.
+   * @example
+   * ```ts
+   * for await (const { from, value, error } of cluster.query('disk-free', '/var')) {
+   *   console.log(from, error ? error.code : value)
+   * }
+   * ```
    */
   query<T extends QueryOf<S>>(
     topic: T,
@@ -80,7 +112,7 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
     options?: QueryOptions,
   ): Answers<AnswerOf<S, T>>
 
-  /** The same call for topics whose payload may be left out. */
+  /** Calls the topic's responder on one member without a payload, and resolves with its result (RPC). */
   request<T extends BareQueryOf<S>>(
     member: string | AnyMember,
     topic: T,
@@ -88,15 +120,22 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
     options?: AnyOptions,
   ): Promise<Awaited<AnswerOf<S, T>>>
   /**
-   * Asks one member, which may be this one, and resolves with what its responder of the topic returns. The responder runs at most once.
-   * Rejects with `ERR_HEARSAY_RESPONDER` if it threw, `ERR_HEARSAY_NO_ANSWER` if there is none, `ERR_HEARSAY_TIMEOUT` after `timeoutMs`
-   * (5,000), `ERR_HEARSAY_UNKNOWN_MEMBER` if the member is unknown, dies or leaves, `ERR_HEARSAY_BUSY`, `ERR_HEARSAY_STOPPED`, an
-   * `AbortError`, and as `broadcast` throws. `mayHaveRun` of the error says whether the responder may have run. The `cause` of
-   * `ERR_HEARSAY_RESPONDER` has the `name`, `code` and `message` of the responder's error.
+   * Calls the topic's responder on one member, and resolves with its result (RPC).
    *
-   * With `{ tags }` instead of a name, one member that has these tags is asked: of two random ones the one with less work. If it refuses
-   * the request, is leaving or has no responder, another one is asked. While all refuse, the request waits here. If no member takes it in
-   * time, it rejects with `ERR_HEARSAY_BUSY`, and no responder has run.
+   * The responder runs at most once, unless you set `idempotent`. The error's `mayHaveRun` says whether it may have run.
+   *
+   * Pass `{ tags }` instead of a name to load-balance over the live members with those tags. hearsay picks two at random and uses the less
+   * busy one. It tries another member if that one is busy, is leaving or has no responder, and queues the request while all are.
+   *
+   * @throws `ERR_HEARSAY_RESPONDER` if the responder threw; `cause` has that error's `name`, `code` and `message`.
+   * @throws `ERR_HEARSAY_NO_ANSWER` if the member has no responder, or `ERR_HEARSAY_UNKNOWN_MEMBER` if it is unknown, dies or leaves.
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 5,000), `ERR_HEARSAY_BUSY` if no member accepted the request, an `AbortError`,
+   * or the errors of `broadcast`.
+   * @example
+   * ```ts
+   * const free = await cluster.request('db-1', 'disk-free', '/var', { timeoutMs: 1_000 })
+   * const pdf = await cluster.request({ tags: { role: 'pdf' } }, 'render', { id: 7 }, { idempotent: true })
+   * ```
    */
   request<T extends QueryOf<S>>(
     member: string | AnyMember,
@@ -106,8 +145,17 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
   ): Promise<Awaited<AnswerOf<S, T>>>
 
   /**
-   * Answers the requests and queries of a topic, which can have one responder on each member; returns a function that ends this. `options`
-   * limits how many run and wait here at a time; further ones are refused with `ERR_HEARSAY_BUSY`. Throws `ERR_HEARSAY_TOPIC`.
+   * Registers this member's responder for the requests and queries on a topic, and returns a function that removes it.
+   *
+   * Requests beyond `concurrency` and `queueMax` are rejected with `ERR_HEARSAY_BUSY`.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` if the topic already has a responder on this member, `ERR_HEARSAY_TOPIC` or `ERR_HEARSAY_STOPPED`.
+   * @example
+   * ```ts
+   * import { statfs } from 'node:fs/promises'
+   *
+   * cluster.respond('disk-free', async (path) => (await statfs(String(path))).bavail, { concurrency: 4 })
+   * ```
    */
   respond<T extends QueryOf<S>>(
     topic: T,
@@ -196,9 +244,9 @@ type MessagingClass<Base> = abstract new <S extends SchemaShape = NoSchema>(
   target: () => object,
 ) => Base & Messaging<S>
 
-/** What a namespace extends. */
+/** The base class of `Namespace`. */
 export const MessagingObject: MessagingClass<unknown> = withMessaging(Object) as never
-/** What a cluster extends. */
+/** The base class of `Cluster`. */
 export const MessagingEmitter: MessagingClass<EventEmitter<ClusterEvents>> = withMessaging(
   EventEmitter,
 ) as never

@@ -5,29 +5,39 @@ import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
 import type { MessageTransport } from './transport.js'
 
-/** How many members have a broadcast. */
+/** The result of {@link Sent.reached}. */
 export interface Reached {
-  /** Members that have the broadcast, this one included. */
+  /** The number of members that have the broadcast, including this one. */
   members: number
-  /** Members that lived when `reached` was called, this one included. */
+  /** The number of members that were live when `reached` was called, including this one. */
   of: number
 }
 
-/** What `broadcast` returns. */
+/** The result of `broadcast`, for backpressure and delivery confirmation. */
 export interface Sent {
   /**
-   * Whether over 4 MB of broadcasts wait to be sent to the slowest member. This one still arrives; but a member for which over 64 MB wait
-   * misses the oldest ones, which its event `lagged` counts. A sender of much data should therefore wait for `drained`.
+   * Backpressure signal: more than 4 MiB of broadcasts are queued for the slowest member.
+   *
+   * Await {@link Sent.drained} before you send more. A member that falls more than 64 MiB behind loses the oldest broadcasts and emits
+   * `lagged`.
    */
   readonly backlogged: boolean
   /**
-   * Resolves when most of the waiting broadcasts have been sent, and at once if this one is not `backlogged`. Rejects with
-   * `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (no limit), `ERR_HEARSAY_STOPPED`, or an `AbortError`.
+   * Waits until most queued broadcasts have been sent. Resolves immediately if there is no backlog.
+   *
+   * @throws `ERR_HEARSAY_TIMEOUT` if you set `timeoutMs`, `ERR_HEARSAY_STOPPED` or an `AbortError`.
    */
   drained(options?: WaitOptions): Promise<void>
   /**
-   * Tells how many members have the broadcast. Resolves when all that lived at this call have it, have left or have died, and after
-   * `timeoutMs` (5,000) at the latest. Rejects with `ERR_HEARSAY_STOPPED` or an `AbortError`.
+   * Waits until every live member has received the broadcast, left or died, and resolves with the count.
+   *
+   * After `timeoutMs` (default 5,000) it resolves with the count so far.
+   *
+   * @throws `ERR_HEARSAY_STOPPED` or an `AbortError`.
+   * @example
+   * ```ts
+   * const { members, of } = await cluster.broadcast('reload', { version: 2 }).reached()
+   * ```
    */
   reached(options?: WaitOptions): Promise<Reached>
 }

@@ -15,22 +15,19 @@ import type { Topic } from './topic.js'
 /** Maximum number of unread answers to one query. Each member sends one. */
 const ANSWERS_MAX = 131_072
 
-/** Whom a query asks, and how long it waits. */
+/** Options of `query`. */
 export interface QueryOptions extends WaitOptions {
-  /** Ask only members that have all these tags. */
+  /** Queries only members that have all these tags. Default: all live members. */
   filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
 }
 
-/**
- * The answers of a query as they come, in a loop or one by one. The methods are written out because `AsyncIterableIterator` of TypeScript
- * below 5.6 has no type for the end.
- */
+/** The answers to a query, in order of arrival. */
 export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
-  /** The next answer; or the end, when all have answered or the time is over. */
+  /** Resolves with the next answer. The iterator is done when all members have answered or the query times out. */
   next(): Promise<IteratorResult<Answer<V>, undefined>>
-  /** Ends the query. */
+  /** Cancels the query. */
   return(): Promise<IteratorResult<Answer<V>, undefined>>
-  /** This iterator itself, as a `for await` loop needs it. */
+  /** Returns this iterator, for `for await`. */
   [Symbol.asyncIterator](): Answers<V>
 }
 

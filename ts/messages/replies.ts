@@ -14,7 +14,7 @@ export const QUERY_GONE = 4
 /** The error text that signals a full responder queue to a query. The NUL distinguishes it from errors that responders throw. */
 export const QUERY_BUSY = 'too many requests run here\0'
 
-/** What one member answered to a query, or why it did not. */
+/** One member's answer to a query: a `value` or an `error`. */
 export type Answer<V = unknown> =
   | { from: string; value: V; error?: undefined }
   | { from: string; error: HearsayError; value?: undefined }

@@ -17,11 +17,11 @@ import type { Topic } from './topic.js'
 const RECORD_TRIES = 25
 const RECORD_POLL_INTERVAL_MS = 20
 
-/** How many requests a responder takes. */
+/** Options of `respond`. */
 export interface RespondOptions {
-  /** Requests that run at a time, 1 to 65,536; default: no limit of its own. */
+  /** Maximum number of requests that run concurrently, 1 to 65,536. Default: no limit. */
   concurrency?: number | undefined
-  /** Requests that wait while so many run, up to 65,536; more are refused at once. Default: as many as `concurrency`. */
+  /** Maximum number of further requests that wait, 0 to 65,536. More are rejected immediately. Default: `concurrency`. */
   queueMax?: number | undefined
 }
 

@@ -7,27 +7,26 @@ import { cutOff, endedHttp } from './connections.js'
 import type { Operated } from './operated.js'
 
 /**
- * A server that `cluster.shutdown` can close: one of `node:http` or `node:https` (`app.server` of Fastify, `app.getHttpServer()` of Nest),
- * the `io` of Socket.IO, a `WebSocketServer` of `ws`, or anything else whose `close` takes a callback or returns a promise.
+ * A server that `cluster.shutdown` can close: anything whose `close` takes a callback or returns a promise.
+ *
+ * Examples are a `node:http` server, `app.server` of Fastify, `app.getHttpServer()` of NestJS, Socket.IO's `io` and a `WebSocketServer` of
+ * `ws`.
  */
 export interface ClosableServer
   extends Partial<Pick<HttpServer, 'closeIdleConnections' | 'closeAllConnections'>> {
-  /** Takes no new connections; calls back when the last one has ended. */
+  /** Stops accepting connections, and calls back when the last one has closed. */
   close(done: (error?: Error) => void): unknown
-  /** A `WebSocketServer` of `ws` has its connections here. They are closed too. */
+  /** The connections of a `WebSocketServer` of `ws`, which are closed too. */
   clients?: unknown
 }
 
 /** Options of `cluster.shutdown`. */
 export interface ShutdownOptions {
-  /** The servers that take requests. Without one the member only waits for `delayMs` and leaves. */
+  /** The servers to drain. Without one, the member only waits for `delayMs` and leaves. */
   server?: ClosableServer | readonly ClosableServer[] | undefined
-  /**
-   * Milliseconds for which requests are still served while the readiness probe fails already: load balancers need some time to send
-   * them elsewhere. Default 5,000, at most 10 minutes.
-   */
+  /** How long to keep accepting requests after the readiness probe starts failing, in milliseconds: at most 600,000. Default 5,000. */
   delayMs?: number | undefined
-  /** Milliseconds that running requests have to end after `delayMs`; then their connections are closed. Default 10,000, at most an hour. */
+  /** How long in-flight requests then have before their connections are closed, in milliseconds: at most 3,600,000. Default 10,000. */
   timeoutMs?: number | undefined
 }
 

@@ -1,60 +1,57 @@
 import type { Codec } from '../common/codec.js'
 import type { Logger } from '../common/log.js'
 
-/**
- * Assumed distribution of the time between heartbeats: normal, as in the paper on phi accrual; exponential, as in Cassandra; or Pekko's.
- */
+/** The assumed distribution of heartbeat intervals: normal as in the phi accrual paper, exponential as in Cassandra, or as in Pekko. */
 export type PhiModel = 'normal' | 'exponential' | 'pekko'
 
-/** When a member stops telling a rumor, as in Demers et al. 1987. */
+/** When a member stops gossiping an update, following Demers et al. 1987. */
 export interface RumorInterest {
-  /** Count only contacts with members that knew the rumor already; otherwise all. */
+  /** Whether only contacts with members that already had the update count. */
   feedback: boolean
-  /** `coin`: stop with probability 1/k at each tick that counts. `counter`: after k of them (with feedback: k in a row). */
+  /** `coin` stops with probability 1/k at each counted round. `counter` stops after k such rounds, consecutive if `feedback` is set. */
   loss: 'coin' | 'counter'
-  /** The number k of `loss`, 1..255. */
+  /** The parameter of `loss`, 1 to 255. */
   k: number
 }
 
-/** Options of `Cluster.start`. Every one has a default; durations are milliseconds. */
+/** Options of `Cluster.start`. All are optional, and durations are in milliseconds. */
 export interface ClusterOptions {
   /**
-   * 1 to 128 bytes of printable UTF-8, unique in the cluster. Several processes with one configuration may give the same name
+   * This member's unique name: 1 to 128 bytes of printable UTF-8. Processes on one machine can share a configured name
    * (docs/networking.md#several-processes-on-one-machine). Default `<host>-<random>`.
    */
   name?: string | undefined
-  /** A label of at most 255 bytes. Packets of clusters with another label are dropped and counted. Default `''`. */
+  /** A label of at most 255 bytes that separates clusters. Packets with another label are dropped and counted. Default `''`. */
   cluster?: string | undefined
   /**
-   * `host:port` where this member listens, with UDP and TCP. With the default it reaches only members on the same machine; use
-   * `'0.0.0.0:7946'` on a network. Port 0 takes a free port. If a member of the same cluster already has the port, a free one is taken as
-   * well. Default `'127.0.0.1:0'`.
+   * The `host:port` to listen on, for UDP and TCP. Use `'0.0.0.0:7946'` to reach other machines. A free port is chosen for port 0, or if a
+   * member of the same cluster has the port. Default `'127.0.0.1:0'`.
    */
   bind?: string | undefined
   /**
-   * Where others reach this member: `host:port`, an IP address (with the bound port), the name of an interface, or a network like
-   * `10.0.0.0/8` in which an interface has an address (docs/networking.md#addresses). Without it the bound address counts, or, if that is
-   * `0.0.0.0` or `[::]`, the address under which other members see this one. Default chosen by the member.
+   * The address at which other members reach this one: `host:port`, an IP address, an interface name, or a network such as `10.0.0.0/8`
+   * (docs/networking.md#addresses). If it is unset, the bound address is used, or for a wildcard the address that other members see.
+   * Default automatic.
    */
   advertise?: string | undefined
   /**
-   * `host:port` of members to ask first, or a function that returns such a list, also asynchronously. A member that is not among its own
-   * seeds waits for one of them, so list whoever may be the first (docs/networking.md#seeds). Default `[]`.
+   * The `host:port` addresses to join through, or a function that returns them, possibly async. List every member that may start first,
+   * because the others wait for a seed (docs/networking.md#seeds). Default `[]`.
    */
   seeds?: readonly string[] | (() => readonly string[] | Promise<readonly string[]>) | undefined
   /**
-   * Names and values that other members see and filter by. Each has at most 255 bytes, all together at most 512 (their UTF-8, and two bytes
-   * for each tag). A tag whose value is undefined is left out. Hash rings use the tag `zone`. Default `{}`.
+   * Key-value metadata that other members can see and filter by. Each name and value has at most 255 bytes, and the total is at most 512,
+   * including 2 bytes per tag. Undefined values are omitted. Hash rings use the `zone` tag. Default `{}`.
    */
   tags?: Readonly<Record<string, string | undefined>> | undefined
   /**
-   * 1 to 16 keys of 32 bytes, as `Uint8Array` or base64. White space around the text is ignored, so a file can be given as it was read. The
-   * first one encrypts, all of them decrypt (SECURITY.md). Without keys, packets only carry a checksum. Default none.
+   * 1 to 16 encryption keys of 32 bytes, as `Uint8Array` or base64; surrounding whitespace is ignored. The first key encrypts, and all keys
+   * decrypt (SECURITY.md). Without keys, traffic is neither encrypted nor authenticated. Default none.
    */
   keys?: readonly (Uint8Array | string)[] | undefined
-  /** A set of defaults: `'local'` for one machine, `'lan'` for one data centre, `'wan'` for several regions. Default `'lan'`. */
+  /** A preset of defaults: `'local'` for one machine, `'lan'` for one data center, `'wan'` for several regions. Default `'lan'`. */
   profile?: 'local' | 'lan' | 'wan' | undefined
-  /** How members pass updates on. */
+  /** How updates are gossiped. */
   gossip?:
     | {
         // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
@@ -75,7 +72,7 @@ export interface ClusterOptions {
         // </gossip>
       }
     | undefined
-  /** How members find out that another one has failed. */
+  /** How failed members are detected. */
   failureDetector?:
     | {
         // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
@@ -120,7 +117,7 @@ export interface ClusterOptions {
         // </failureDetector>
       }
     | undefined
-  /** Anti-entropy: members compare their replicas and exchange what differs. */
+  /** Background repair, in which members compare their replicas and exchange the differences. */
   antiEntropy?:
     | {
         // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
@@ -131,7 +128,7 @@ export interface ClusterOptions {
         // </antiEntropy>
       }
     | undefined
-  /** How much this member may send. */
+  /** Limits on this member's outgoing traffic. */
   bandwidth?:
     | {
         // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
@@ -151,22 +148,21 @@ export interface ClusterOptions {
       }
     | undefined
   /**
-   * How values and messages are encoded: `'json'`, `'bytes'` (`Uint8Array`), or `{ encode, decode }`. The same on all members. A namespace
-   * may have another (docs/namespaces.md). Default `'json'`.
+   * The encoding of values and payloads: `'json'`, `'bytes'` (`Uint8Array`) or `{ encode, decode }`. It must be the same on all members. A
+   * namespace can have its own (docs/namespaces.md). Default `'json'`.
    */
   codec?: Codec | undefined
   /**
-   * An object with `debug`, `info`, `warn` and `error`, such as a logger of pino (docs/observability.md#logs). Each line has the name of this
-   * member as `self`, and errors are in the field `err`. Without one, only problems that hinder the member are printed, on stderr. Default
-   * none.
+   * A pino-compatible logger (docs/observability.md#logs). Each line has this member's name in `self`, and any error in `err`. Without a
+   * logger, only serious problems are printed to stderr. Default none.
    */
   logger?: Logger | undefined
-  /** Keeps the state on disk, and the addresses of other members, so that they are found again without seeds. */
+  /** Persists the state and the addresses of other members, so that a restarted member can rejoin without seeds. */
   storage?:
     | {
         /**
-         * A folder of this member's own, made if it is not there, in which the state survives restarts (docs/storage.md). One running member
-         * at a time may use it. Default none.
+         * The directory in which the state survives restarts (docs/storage.md). It is created if missing, and only one running member can
+         * use it. Default none.
          */
         path: string
       }
@@ -182,7 +178,7 @@ export interface ClusterOptions {
   /** How long `start` and `join` wait at most for the state of another member. Joining goes on afterwards. 10..600000; default 1000. */
   joinTimeoutMs?: number | undefined
   // </top>
-  /** Locks and leaders. */
+  /** Distributed locks and leader election. */
   locks?:
     | {
         // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
@@ -197,13 +193,13 @@ export interface ClusterOptions {
         // </locks>
       }
     | undefined
-  /** Largest sizes and counts. */
+  /** Maximum sizes and counts. */
   limits?: Limits | undefined
-  /** An `AbortSignal`: it aborts the start, and later stops the cluster. Default none. */
+  /** Aborting this signal cancels `start`, or stops the member if it has started. Default none. */
   signal?: AbortSignal | undefined
 }
 
-/** The largest sizes and counts that a member accepts. */
+/** The maximum sizes and counts that a member accepts. */
 export interface Limits {
   // <limits> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
   /**

@@ -21,8 +21,19 @@ const DEFAULT_GRACE_MS = 5_000
 const opened = new WeakMap<PresenceCluster, { presence: Presence; graceMs: number }>()
 
 /**
- * Who is in which room, on all servers together: the same object for the same cluster. Each server says who is connected to it, and all hold
- * the whole list. Throws `ERR_HEARSAY_OPTION`, and `ERR_HEARSAY_ARGUMENT` if it was opened with another `graceMs` before.
+ * Opens the cluster's presence tracker, which lists who is online in each room across all servers.
+ *
+ * Every server holds the complete lists in memory. The same cluster returns the same object.
+ *
+ * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if it is already open with a different `graceMs`.
+ * @example
+ * ```ts
+ * import { presence } from 'hearsay/presence'
+ *
+ * const online = presence<{ name: string }>(cluster)
+ * online.add('room:42', 'user:7', { name: 'Ada' })
+ * const names = online.list('room:42').map((person) => person.meta?.name)
+ * ```
  */
 export function presence<M = unknown>(cluster: PresenceCluster, options: PresenceOptions = {}): Presence<M> {
   const { graceMs } = check(options, '')

@@ -8,14 +8,18 @@ export interface Fence {
   readonly token: number
 }
 
-/** Options of `delete`; `set` and `update` have them too. */
+/** Options of `state.delete`, which `set` and `update` also accept. */
 export interface FenceOptions {
   /**
-   * Fences the write with a lock of this member. If the lock was lost or released, nothing is written and the call fails with
-   * `ERR_HEARSAY_LOCK_LOST`. The check and the write are one step, so a pause between them does no harm.
+   * Fences the write with a lock that this member holds.
+   *
+   * If the lock was lost or released, nothing is written and the call fails with `ERR_HEARSAY_LOCK_LOST`. The check and the write are
+   * atomic, so a pause between them does no harm.
    *
    * @example
-   * await cluster.lock('import', (lock) => cluster.state.update('cursor', () => cursor, { lock }))
+   * ```ts
+   * await cluster.lock('import', (lock) => cluster.state.update('cursor', (n = 0) => n + 100, { lock }))
+   * ```
    */
   lock?: Fence | undefined
 }

@@ -3,19 +3,19 @@ import { object, only } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { type Wait, type WaitOptions, waitShape } from '../common/wait.js'
 
-/** Which version of a key `spread` waits for, and how many other members must have it. */
+/** Options of `state.spread`. Prefer {@link OthersOptions}. */
 export interface SpreadOptions extends WaitOptions {
-  /** How long to wait, in milliseconds. The default outlasts failure detection: twice `failureDetector.patienceMs` plus 10 s. */
+  /** Timeout in milliseconds. The default outlasts failure detection: twice `failureDetector.patienceMs` plus 10 s. */
   timeoutMs?: number | undefined
-  /** As `set` returned it; default: the newest that this member knows, which may be a delete. */
+  /** The version to wait for, as returned by `set`. Default: the newest version on this member, which may be a delete. */
   version?: string | undefined
-  /** How many other members must have it. Unlike elsewhere, this member does not count, so {@link OthersOptions} is clearer. */
+  /** The same as {@link OthersOptions.others}. Unlike other `members` options, it does not count this member. */
   members: number
 }
 
-/** The options of `spread` with the clearer name `others` instead of `members`. */
+/** Options of `state.spread`. */
 export interface OthersOptions extends Omit<SpreadOptions, 'members'> {
-  /** How many other members must have the version. */
+  /** How many other members must acknowledge the version. Default: all live members. */
   others: number
 }
 

@@ -25,13 +25,12 @@ import { checkSpread, type OthersOptions, type SpreadOptions } from './spread.js
 import type { CurrentValue, UpdateOptions, Updates } from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
 
-/** What `state.set` returns. */
+/** The result of `state.set`. */
 export interface Written {
-  /** Opaque text. Of two versions of a key, `<` and `>` tell which is newer. */
+  /** The version of this write: an opaque string. Compare two versions of one key with `<` or `>` to find the newer one. */
   version: string
   /**
-   * Whether more has been written for over a second than `bytesPerSecondMax` lets this member send. The value reaches the others later, by
-   * anti-entropy at the latest.
+   * Backpressure signal: writes have exceeded `bandwidth.bytesPerSecondMax` for over a second. The write is valid, but replicates later.
    */
   backlogged: boolean
 }
@@ -41,24 +40,25 @@ const WATCH_MAX = 1_024
 /** Kind of a packed entry if another one follows; of the last entry of a page if there is a next page. */
 const MORE = 1
 
-/** Options of a write. */
+/** Options of `state.set`. */
 export interface WriteOptions extends FenceOptions {
-  /** Lifetime in milliseconds, 1..31536000000000; without, the key stays until it is deleted. */
+  /** TTL in milliseconds, 1 to 31,536,000,000,000. Default: the key stays until it is deleted. */
   ttlMs?: number | undefined
   /**
-   * The value lives as long as this member: once it has left, died or started anew, it is gone on all members, and `watch` reports
-   * `expire`. If the member was only cut off, the value comes back, and `watch` reports `set`. Not together with `ttlMs`. Default: false.
+   * Removes the value from all members when this member leaves, dies or restarts. Default `false`.
+   *
+   * Watchers get an `expire` change, and a `set` change if the member was only partitioned and returns. Cannot be combined with `ttlMs`.
    */
   ephemeral?: boolean | undefined
 }
 
-/** Which keys to list. */
+/** Options of `state.keys` and `state.entries`. */
 export interface PrefixOptions<P extends string = string> {
-  /** Only keys that begin with this text. */
+  /** Lists only keys that start with this string. Default: all keys. */
   prefix?: P | undefined
 }
 
-/** Options of `watch`. */
+/** Options of `state.watch`. */
 export type WatchOptions = LoopOptions
 
 /** @internal What a {@link State} needs of its cluster. */
@@ -81,7 +81,11 @@ export interface StateHost {
   requestOf(lock: unknown): number | undefined
 }
 
-/** The shared state: a map of the whole cluster, read and written on the local replica. */
+/**
+ * A key-value store that is replicated to every member: eventually consistent and last-writer-wins.
+ *
+ * Reads and writes are synchronous and use the local replica.
+ */
 export class State<S extends SchemaShape = NoSchema> {
   readonly #host: StateHost
 
@@ -91,8 +95,17 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * Writes a key on the local replica, from which it spreads at once. Throws `ERR_HEARSAY_KEY`, `ERR_HEARSAY_VALUE`,
-   * `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STORE_FULL`, and with the option `lock` also `ERR_HEARSAY_LOCK_LOST`.
+   * Writes a value to the local replica and starts replicating it.
+   *
+   * By default a key has at most 512 bytes and an encoded value at most 1 MiB.
+   *
+   * @throws `ERR_HEARSAY_KEY` or `ERR_HEARSAY_VALUE` for an invalid key or an oversized value, `ERR_HEARSAY_CODEC` if the value cannot be
+   * encoded, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_QUOTA` or `ERR_HEARSAY_STOPPED`. With the `lock` option, also `ERR_HEARSAY_LOCK_LOST`.
+   * @example
+   * ```ts
+   * cluster.state.set('flags/beta', { on: true })
+   * cluster.state.set('banner', 'back at noon', { ttlMs: 60_000 })
+   * ```
    */
   set<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>, options?: WriteOptions): Written {
     const full = this.#full(key)
@@ -115,8 +128,16 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * Writes a value that loses to every `set` and `delete` of the key by any member, also to earlier ones that this member has not heard of
-   * yet. Returns whether it was written: a key that has a value here keeps it. Throws as `set` does.
+   * Writes a default value, unless the key has a value on this member, and returns whether it did.
+   *
+   * Any `set` or `delete` from another member overrides a default, even an older one. That makes it safe to call before the state has
+   * arrived.
+   *
+   * @throws The errors of {@link State.set}.
+   * @example
+   * ```ts
+   * cluster.state.setDefault('config', { retries: 3 })
+   * ```
    */
   setDefault<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>): boolean
   setDefault<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>, options?: unknown): boolean {
@@ -126,7 +147,15 @@ export class State<S extends SchemaShape = NoSchema> {
     return this.#call((native) => native.setDefault(full, encoded))
   }
 
-  /** The newest known value; undefined if there is none. Throws `ERR_HEARSAY_CODEC` if it cannot be decoded. */
+  /**
+   * Reads a value from the local replica, or returns `undefined` if there is none.
+   *
+   * @throws `ERR_HEARSAY_CODEC` if the value cannot be decoded, or `ERR_HEARSAY_STOPPED`.
+   * @example
+   * ```ts
+   * const banner = cluster.state.get('banner') ?? 'Welcome'
+   * ```
+   */
   get<K extends KeyOf<S>>(key: K): ValueOf<S, K> | undefined {
     const full = this.#full(key)
     const json = this.#host.codec === 'json'
@@ -134,13 +163,21 @@ export class State<S extends SchemaShape = NoSchema> {
     return encoded === null ? undefined : (this.#decode(key, encoded) as ValueOf<S, K>)
   }
 
-  /** Whether the key has a value. */
+  /** Returns whether the key has a value in the local replica. */
   has(key: KeyOf<S>): boolean {
     const full = this.#full(key)
     return this.#call((native) => native.has(full))
   }
 
-  /** Deletes a key; returns whether it was there. Throws `ERR_HEARSAY_KEY`, and with the option `lock` also `ERR_HEARSAY_LOCK_LOST`. */
+  /**
+   * Deletes a key, starts replicating the delete, and returns whether the key had a value.
+   *
+   * @throws `ERR_HEARSAY_KEY` or `ERR_HEARSAY_STOPPED`. With the `lock` option, also `ERR_HEARSAY_LOCK_LOST`.
+   * @example
+   * ```ts
+   * cluster.state.delete('flags/beta')
+   * ```
+   */
   delete(key: KeyOf<S>, options?: FenceOptions): boolean {
     const full = this.#full(key)
     // As a callback of `forEach`, this gets an index in the place of the options.
@@ -154,14 +191,16 @@ export class State<S extends SchemaShape = NoSchema> {
    * Changes a key atomically, like `INCR` or compare-and-set in Redis, and resolves with the new value once all live members have it.
    *
    * `change` runs at most once, in this process, on a copy of the newest value. It returns the new value, or `undefined` to delete the key.
-   * It must not be async. If it throws, the value stays and the call rejects with that error. Updates of one key are linearizable; `set` and
-   * `delete` of that key are not ordered with them. Updates need a quorum, as locks do.
+   * It must not be async. If it throws, the value stays and the call rejects with that error. Updates of one key are linearizable; `set`
+   * and `delete` of that key are not ordered with them. Updates need a quorum, as locks do.
    *
-   * @throws `ERR_HEARSAY_NO_QUORUM`, `ERR_HEARSAY_TIMEOUT`, `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STOPPED` or an `AbortError`. If the error's
-   * `mayHaveRun` is false, nothing was changed; if true, the change takes effect once or not at all. Also `ERR_HEARSAY_ARGUMENT`,
+   * @throws `ERR_HEARSAY_NO_QUORUM`, `ERR_HEARSAY_TIMEOUT`, `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STOPPED` or an `AbortError`. If the
+   * error's `mayHaveRun` is false, nothing was changed; if true, the change takes effect once or not at all. Also `ERR_HEARSAY_ARGUMENT`,
    * `ERR_HEARSAY_BUSY` above 65,536 pending calls, and the errors of `set`.
    * @example
+   * ```ts
    * const number = await cluster.state.update('orders', (n = 0) => n + 1)
+   * ```
    */
   async update<K extends KeyOf<S>, R extends ValueOf<S, K> | undefined>(
     key: K,
@@ -188,7 +227,14 @@ export class State<S extends SchemaShape = NoSchema> {
     return (await this.#host.telemetry.trace('update', this.#host.space.slice(SPACES.length, -1), run)) as R
   }
 
-  /** The keys that have a value, in key order. */
+  /**
+   * Lists the keys that have a value, sorted.
+   *
+   * @example
+   * ```ts
+   * const flags = cluster.state.keys({ prefix: 'flags/' })
+   * ```
+   */
   keys(options?: PrefixOptions): KeyOf<S>[] {
     const keys: string[] = []
     for (const page of this.#pages(false, options)) {
@@ -197,7 +243,15 @@ export class State<S extends SchemaShape = NoSchema> {
     return keys as KeyOf<S>[]
   }
 
-  /** Keys and values, in key order. Throws `ERR_HEARSAY_CODEC` if one cannot be decoded. */
+  /**
+   * Lists keys and their values, sorted by key.
+   *
+   * @throws `ERR_HEARSAY_CODEC` if a value cannot be decoded.
+   * @example
+   * ```ts
+   * const flags = new Map(cluster.state.entries({ prefix: 'flags/' }))
+   * ```
+   */
   entries<const P extends string = string>(
     options?: PrefixOptions<P>,
   ): [KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>][] {
@@ -211,15 +265,28 @@ export class State<S extends SchemaShape = NoSchema> {
     return entries as [KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>][]
   }
 
-  /** Number of keys that have a value. In a namespace each read lists all keys to count them. */
+  /** The number of keys that have a value. In a namespace, each read scans all its keys. */
   get size(): number {
     if (this.#host.space !== '') return this.keys().length
     return this.#call((native) => native.length())
   }
 
   /**
-   * An iterator over the changes of keys that begin with `prefix`, from now on. An older version of a key never comes after a newer one. A
-   * slow reader gets only the newest value of each key, and the event `lagged` counts those that it missed.
+   * Iterates over future changes of the keys that start with `prefix`.
+   *
+   * The changes of one key never go back to an older version. A reader that falls 1,024 changes behind gets only the latest value of each
+   * key, and the `lagged` event counts the skipped ones.
+   *
+   * @throws `ERR_HEARSAY_STOPPED`. The loop throws an `AbortError` when `signal` is aborted.
+   * @example
+   * ```ts
+   * const changes = cluster.state.watch('flags/') // watch first, so that no change is missed
+   * const flags = new Map(cluster.state.entries({ prefix: 'flags/' }))
+   * for await (const { type, key, value } of changes) {
+   *   if (type === 'set') flags.set(key, value)
+   *   else flags.delete(key)
+   * }
+   * ```
    */
   watch<const P extends string = string>(
     prefix?: P,
@@ -248,12 +315,17 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * Resolves when `others` other members have confirmed that they hold this version of a key or a newer one; without `others`, when all have
-   * that live. Without `version`, it is the newest that this member knows, which may be a delete.
+   * Waits for replication: until all live members, or `others` other members, have acknowledged a write.
    *
-   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs`, with the members that are missing. The write still stands and keeps replicating. The
-   * default outlasts failure detection: twice `failureDetector.patienceMs` plus 10 s. Also `ERR_HEARSAY_KEY` if no version is known,
-   * `ERR_HEARSAY_STOPPED`, or an `AbortError`.
+   * It waits for `version` or a newer one. The default is the newest version on this member, which may be a delete.
+   *
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs`, naming the missing members. The write was applied and keeps replicating. Also
+   * `ERR_HEARSAY_KEY` if the key was never written, `ERR_HEARSAY_STOPPED` or an `AbortError`.
+   * @example
+   * ```ts
+   * const { version } = cluster.state.set('config', { retries: 5 })
+   * await cluster.state.spread('config', { version, others: 2 })
+   * ```
    */
   async spread(
     key: KeyOf<S>,
@@ -266,9 +338,10 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * With `storage`: resolves when all writes that this member has made or received so far are on disk and would survive a loss of power.
-   * Rejects with `ERR_HEARSAY_STORAGE` if the disk fails or the cluster was started without storage, `ERR_HEARSAY_TIMEOUT` after
-   * `timeoutMs` (5,000), `ERR_HEARSAY_STOPPED`, or an `AbortError`.
+   * Waits until all writes that this member has made or received are on disk and would survive a power loss.
+   *
+   * @throws `ERR_HEARSAY_STORAGE` if the disk fails or the `storage` option is not set, `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default
+   * 5,000), `ERR_HEARSAY_STOPPED` or an `AbortError`.
    */
   async flush(options?: WaitOptions): Promise<void> {
     await this.#host.durability.flush(options)

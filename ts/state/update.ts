@@ -17,13 +17,13 @@ const KEYS_MAX = 256
 
 /** Options of `state.update`. */
 export interface UpdateOptions extends WaitOptions, FenceOptions {
-  /** TTL in milliseconds, 1..31536000000000, if this call creates the key. An existing key keeps its expiry time. */
+  /** TTL in milliseconds if this call creates the key, 1 to 31,536,000,000,000. An existing key keeps its expiry time. */
   ttlMs?: number | undefined
-  /** How long to wait in all, in milliseconds, at least 1; default 30,000. */
+  /** Timeout of the whole call in milliseconds, at least 1. Default 30,000. */
   timeoutMs?: number | undefined
 }
 
-/** What the function of `state.update` receives: the value of the key or `undefined`. It is `any` for a key without a schema. */
+/** The argument of the function passed to `state.update`: the key's value or `undefined`. Without a schema it is `any`. */
 export type CurrentValue<S extends SchemaShape, K extends string> =
   unknown extends ValueOf<S, K> ? NoSchema : ValueOf<S, K> | undefined
 

@@ -4,7 +4,7 @@ import type { Stream } from '../common/stream.js'
 /** What the keys of namespaces begin with. Keys of the application may begin with U+10FFFF, but not with all of this. */
 export const SPACES = '\u{10ffff}\u{10ffff}hearsay/'
 
-/** One change of the local replica. */
+/** A change of the local replica, from `state.watch`. `origin` is the name of the member that wrote it, if known. */
 export type StateChange<K extends string = string, V = unknown> =
   | { type: 'set'; key: K; value: V; version: string; origin: string | null }
   | { type: 'delete' | 'expire'; key: K; value: undefined; version: string; origin: string | null }

@@ -3,8 +3,19 @@ import { checkKey, wrongArgument } from '../common/check.js'
 import { binding, type NativeMerkle } from '../native.js'
 
 /**
- * A map with a Merkle root: equal maps have equal roots whatever the order of their changes, different maps different roots (as
- * far as BLAKE3 resists collisions). It holds keys and hashes of values, not the values. A string counts as its UTF-8 bytes.
+ * A map with a Merkle root, for comparing two maps quickly.
+ *
+ * Equal maps have equal roots, regardless of the order of changes. It stores keys and BLAKE3 hashes of values, not the values. Strings are
+ * hashed as UTF-8.
+ *
+ * @example
+ * ```ts
+ * import { MerkleTree } from 'hearsay'
+ *
+ * const [a, b] = [new MerkleTree(), new MerkleTree()]
+ * a.set('key', 'value')
+ * a.diff(b) // ['key']
+ * ```
  */
 export class MerkleTree {
   readonly #native: NativeMerkle
@@ -13,7 +24,7 @@ export class MerkleTree {
     this.#native = binding().NativeMerkle.create()
   }
 
-  /** Sets a key; false if it had this value already. */
+  /** Sets a key, and returns whether its value changed. */
   set(key: string, value: string | Uint8Array): boolean {
     checkKey(key)
     if (typeof value === 'string' && value.isWellFormed()) return this.#native.setText(key, value)
@@ -21,19 +32,19 @@ export class MerkleTree {
     throw wrongArgument('value', 'a well-formed string or a Uint8Array', value)
   }
 
-  /** Removes a key; false if it was not there. */
+  /** Removes a key, and returns whether it existed. */
   delete(key: string): boolean {
     checkKey(key)
     return this.#native.delete(key)
   }
 
-  /** Whether the key is there. */
+  /** Returns whether the key exists. */
   has(key: string): boolean {
     checkKey(key)
     return this.#native.has(key)
   }
 
-  /** Removes everything. */
+  /** Removes all keys. */
   clear(): void {
     this.#native.clear()
   }
@@ -43,14 +54,12 @@ export class MerkleTree {
     return this.#native.size
   }
 
-  /** The root, 64 hex digits. */
+  /** Returns the root hash as 64 hex digits. */
   root(): string {
     return this.#native.root()
   }
 
-  /**
-   * The keys that only one of the two trees has, or that have different values, in key order. The time grows with the number of these keys.
-   */
+  /** Lists the keys that are in only one tree or have different values, sorted. The cost grows with the number of differences. */
   diff(other: MerkleTree): string[] {
     if (typeof other !== 'object' || other === null || !(#native in other))
       throw wrongArgument('other', 'a MerkleTree', other)

@@ -14,19 +14,19 @@ const phiOptions = object({
   firstHeartbeatEstimateMs: above(0),
 })
 
-/** Options of a {@link PhiAccrualDetector}. Times are milliseconds. */
+/** Options of a {@link PhiAccrualDetector}. Durations are in milliseconds. */
 export interface PhiOptions {
-  /** Assumed distribution of the intervals between heartbeats; default `normal`. */
+  /** The assumed distribution of heartbeat intervals. Default `'normal'`. */
   model?: PhiModel | undefined
-  /** Phi from which on `isAvailable` is false, > 0; default 8. */
+  /** The phi at which `isAvailable` becomes `false`, above 0. Default 8. */
   threshold?: number | undefined
-  /** How many intervals between heartbeats are kept, 1..65536; default 1000. */
+  /** The number of heartbeat intervals in the sliding window, 1 to 65,536. Default 1,000. */
   windowSize?: number | undefined
-  /** Least standard deviation that phi is computed with, >= 0; default 100. */
+  /** A lower bound for the standard deviation, so that very regular heartbeats do not make phi oversensitive. Default 100. */
   minStdDevMs?: number | undefined
-  /** Added to the mean interval, so that pauses of this length raise no suspicion, >= 0; default 0. */
+  /** Added to the mean interval, so that a pause of this length raises no suspicion. Default 0. */
   acceptablePauseMs?: number | undefined
-  /** Interval that is assumed until there is a second heartbeat, > 0. Without it phi is 0 until then. */
+  /** The interval to assume until the second heartbeat, above 0. Default: phi is 0 until then. */
   firstHeartbeatEstimateMs?: number | undefined
 }
 
@@ -36,8 +36,18 @@ const WAITING_MAX = 32
 const exchanged = new Float64Array(WAITING_MAX)
 
 /**
- * A phi accrual failure detector (Hayashibara et al. 2004) for anything that sends heartbeats. The caller passes the time, by any
- * monotonic clock in milliseconds. phi = -log10 of the probability that the next heartbeat comes later than now.
+ * A standalone phi accrual failure detector (Hayashibara et al. 2004) for any source of heartbeats.
+ *
+ * Phi is -log10 of the probability that the next heartbeat is still to come. Pass all times in milliseconds, from one monotonic clock.
+ *
+ * @example
+ * ```ts
+ * import { PhiAccrualDetector } from 'hearsay'
+ *
+ * const detector = new PhiAccrualDetector({ threshold: 8 })
+ * socket.on('data', () => detector.heartbeat(performance.now()))
+ * const isUp = detector.isAvailable(performance.now())
+ * ```
  */
 export class PhiAccrualDetector {
   readonly #native: NativePhi
@@ -49,7 +59,11 @@ export class PhiAccrualDetector {
   readonly #waiting: number[] = []
   #count = 0
 
-  /** Throws `ERR_HEARSAY_OPTION` with the option's name. */
+  /**
+   * Creates a detector with an empty window.
+   *
+   * @throws `ERR_HEARSAY_OPTION` for an invalid option.
+   */
   constructor(options?: PhiOptions) {
     const settings = phiOptions(options ?? {}, '') as PhiSettings
     this.#model = (settings.model ?? 'normal') as PhiModel
@@ -57,7 +71,11 @@ export class PhiAccrualDetector {
     this.#native = callAddon(binding(), (addon) => addon.NativePhi.create(settings))
   }
 
-  /** Records a heartbeat. Throws `ERR_HEARSAY_TIME` for a time that is NaN, infinite or before the last heartbeat. */
+  /**
+   * Records a heartbeat.
+   *
+   * @throws `ERR_HEARSAY_TIME` if `nowMs` is not finite, or is before the last heartbeat.
+   */
   heartbeat(nowMs: number): void {
     const last = this.#count > 0 ? this.#waiting[this.#count - 1] : this.#fit[LAST]
     if (!(nowMs >= (last as number) && Number.isFinite(nowMs))) this.#refuse(nowMs)
@@ -75,7 +93,11 @@ export class PhiAccrualDetector {
     for (let i = 0; i < this.#fit.length; i++) this.#fit[i] = exchanged[i] as number
   }
 
-  /** Phi at this time; 0 before two heartbeats. Throws as {@link heartbeat}. */
+  /**
+   * Returns phi at this time. By default it is 0 until the second heartbeat.
+   *
+   * @throws `ERR_HEARSAY_TIME`, as for {@link heartbeat}.
+   */
   phi(nowMs: number): number {
     const fit = this.#fit
     if (this.#count > 0) this.#record()
@@ -84,9 +106,9 @@ export class PhiAccrualDetector {
   }
 
   /**
-   * Phi of many detectors at the same time, in their order; quicker than a call for each. The result is written into `into`, or into a new
-   * array if that is not given, and returned. Throws as {@link phi} for the first detector that refuses the time, and
-   * `ERR_HEARSAY_ARGUMENT` if `into` is shorter than `detectors`.
+   * Returns the phi of many detectors, faster than one call for each. The results go into `into`, or into a new array.
+   *
+   * @throws `ERR_HEARSAY_TIME` as for {@link phi}, or `ERR_HEARSAY_ARGUMENT` if `into` is shorter than `detectors`.
    */
   static phiAll(detectors: readonly PhiAccrualDetector[], nowMs: number, into?: Float64Array): Float64Array {
     if (!Array.isArray(detectors)) throw wrongArgument('detectors', 'an array', detectors)
@@ -105,24 +127,28 @@ export class PhiAccrualDetector {
     return phis
   }
 
-  /** Whether phi is below the threshold. Throws as {@link heartbeat}. */
+  /**
+   * Returns whether phi is below the threshold.
+   *
+   * @throws `ERR_HEARSAY_TIME`, as for {@link heartbeat}.
+   */
   isAvailable(nowMs: number): boolean {
     return this.phi(nowMs) < this.#threshold
   }
 
-  /** Mean of the kept intervals in milliseconds, without the accepted pause; 0 while there are none. */
+  /** The mean interval in the window, in milliseconds and without `acceptablePauseMs`; 0 if the window is empty. */
   get mean(): number {
     this.#record()
     return this.#native.mean
   }
 
-  /** Population standard deviation of the kept intervals in milliseconds; it can be below `minStdDevMs`. */
+  /** The population standard deviation of the window, in milliseconds. It can be below `minStdDevMs`. */
   get stdDev(): number {
     this.#record()
     return this.#native.stdDev
   }
 
-  /** Number of intervals that are kept. */
+  /** The number of intervals in the window. */
   get samples(): number {
     this.#record()
     return this.#native.samples

@@ -3,44 +3,44 @@ import { binding } from '../native.js'
 import type { ClusterOptions } from '../options/options.js'
 import { checkSimulation } from './simulation.js'
 
-/** The kinds of scenario that can be simulated, each with its options. */
+/** The scenarios that {@link simulate} can run, each with its options. */
 export interface SimulationScenarios {
   /** Random members write one key each, two seconds apart. */
   rumor: {
-    /** Writes, 1..1000; default 20. */
+    /** Number of writes, 1 to 1,000. Default 20. */
     writes?: number | undefined
-    /** Bytes of each value, 1..1048576; default 64. */
+    /** Size of each value in bytes, 1 to 1,048,576. Default 64. */
     valueBytes?: number | undefined
   }
-  /** Random members broadcast, two seconds apart; all subscribe. */
+  /** Random members broadcast, two seconds apart, and all members subscribe. */
   broadcast: {
-    /** Broadcasts, 1..1000; default 20. */
+    /** Number of broadcasts, 1 to 1,000. Default 20. */
     broadcasts?: number | undefined
-    /** Bytes of each payload, 1..1048576; default 64. */
+    /** Size of each payload in bytes, 1 to 1,048,576. Default 64. */
     payloadBytes?: number | undefined
   }
-  /** Random members ask everybody, two seconds apart; all respond at once. */
+  /** Random members query all members, two seconds apart, and all respond immediately. */
   query: {
-    /** Queries, 1..1000; default 20. */
+    /** Number of queries, 1 to 1,000. Default 20. */
     queries?: number | undefined
   }
-  /** Random members crash and come back, one after the other. */
+  /** Random members crash and restart, one at a time. */
   crash: {
-    /** Crashes, 1..1000; default 5. */
+    /** Number of crashes, 1 to 1,000. Default 5. */
     crashes?: number | undefined
   }
   /** All members join through the first one. */
   join: {
-    /** Time in milliseconds over which their starts are spread evenly, 1..600000; default 2000. */
+    /** The period over which the members start, in milliseconds: 1 to 600,000. Default 2,000. */
     withinMs?: number | undefined
   }
-  /** The network is cut in two, both sides write, and the cut heals. */
+  /** The network splits in two, both sides write, and the partition heals. */
   partition: {
-    /** How long the cut lasts in milliseconds, 1..3600000; default 60000. */
+    /** Duration of the partition in milliseconds, 1 to 3,600,000. Default 60,000. */
     lastsMs?: number | undefined
-    /** Share of the members on the smaller side, over 0, at most 0.5 (default). */
+    /** The fraction of members on the smaller side, above 0 and at most 0.5. Default 0.5. */
     share?: number | undefined
-    /** Keys that each side writes during the cut, 0..10000; default 50. */
+    /** Number of keys that each side writes during the partition, 0 to 10,000. Default 50. */
     keys?: number | undefined
   }
 }
@@ -50,30 +50,27 @@ export type SimulationKind = keyof SimulationScenarios
 
 /** Options of {@link simulate}. */
 export interface SimulateOptions<K extends SimulationKind = SimulationKind> {
-  /** Members, 2..2000. */
+  /** Number of members, 2 to 2,000. */
   members: number
-  /** Seed of the random numbers, a whole number >= 0; default 1. The same options give the same figures. */
+  /** The random seed, a non-negative integer. Equal options produce equal results. Default 1. */
   seed?: number | undefined
-  /** Probability that a datagram is lost, 0..0.95; default 0. Streams lose nothing, but are slowed down by it. */
+  /** Probability that a datagram is lost, 0 to 0.95. Loss only slows streams down. Default 0. */
   loss?: number | undefined
-  /** Probability that a datagram arrives twice, 0..0.95; default 0. */
+  /** Probability that a datagram arrives twice, 0 to 0.95. Default 0. */
   duplicate?: number | undefined
-  /** Probability that a datagram is held back by up to 50 ms, 0..0.95; default 0. */
+  /** Probability that a datagram is delayed by up to 50 ms, 0 to 0.95. Default 0. */
   reorder?: number | undefined
-  /** Mean one-way delay of the network in milliseconds, 0..10000; default 0.3, in the profile `wan` 40. */
+  /** Mean one-way network latency in milliseconds, 0 to 10,000. Default 0.3, or 40 with the `wan` profile. */
   delayMs?: number | undefined
-  /** What happens in the simulation. */
+  /** The scenario to run, with its options. */
   scenario: { kind: K } & SimulationScenarios[K]
-  /**
-   * Options of `Cluster.start` that every member gets. The profile, the tags, whether there are keys, and all settings of the protocol have
-   * an effect; names, addresses and functions have none.
-   */
+  /** The `Cluster.start` options of every member. Names, addresses and functions are ignored. */
   config?: ClusterOptions | undefined
-  /** If it is aborted, the simulation ends and the promise rejects with an `AbortError`. */
+  /** Aborting this signal stops the simulation, which rejects with an `AbortError`. */
   signal?: AbortSignal | undefined
 }
 
-/** Statistics of several times in milliseconds; null if there is no value. With fewer than a hundred values `p99` is the largest. */
+/** Statistics of durations in milliseconds, or `null` without samples. With fewer than 100 samples, `p99` is the maximum. */
 export interface SimulatedTimes {
   count: number
   median: number | null
@@ -82,88 +79,88 @@ export interface SimulatedTimes {
   mean: number | null
 }
 
-/** What a member sends when nothing happens. Bytes include encryption, but not the headers of IP and UDP. */
+/** The traffic of an idle member. Bytes include encryption, but not IP and UDP headers. */
 export interface SimulatedLoad {
-  /** Mean of all members. */
+  /** Mean bytes sent per member and second. */
   bytesPerSecond: number
-  /** Mean of all members. */
+  /** Mean datagrams sent per member and second. */
   datagramsPerSecond: number
 }
 
-/** How writes or broadcasts reached the other members. */
+/** The latency and cost of propagating writes or broadcasts. */
 export interface SimulatedSpread {
-  /** Times until half of the other members had a write. */
+  /** Latency until half of the other members had a write. */
   halfMs: SimulatedTimes
-  /** Times until 99 % of the other members had a write. */
+  /** Latency until 99% of the other members had a write. */
   mostMs: SimulatedTimes
-  /** Times until all other members had a write. */
+  /** Latency until all other members had a write. */
   allMs: SimulatedTimes
-  /** Writes that some member still lacked after two seconds; anti-entropy brings them. */
+  /** Writes that some member still lacked after two seconds, and that were left to anti-entropy. */
   late: number
-  /** How often a member sent the payload of each write, mean of all members. */
+  /** Mean number of times that a member sent each payload. */
   copies: number
-  /** Bytes that a member sent for each write, without the idle load, mean of all members. */
+  /** Mean bytes sent per member and write, excluding idle traffic. */
   bytesPerWrite: number
-  /** Datagrams that a member sent for each write, without the idle load, mean of all members. */
+  /** Mean datagrams sent per member and write, excluding idle traffic. */
   datagramsPerWrite: number
-  /** What members send when nothing happens. */
+  /** Idle traffic. */
   idle: SimulatedLoad
 }
 
-/** Figures of a simulation, by kind of scenario. */
+/** The measurements of each scenario. */
 export interface SimulationFigures {
   rumor: SimulatedSpread
   broadcast: SimulatedSpread
   query: {
-    /** Times from the call until every member had answered. */
+    /** Latency until every member had answered. */
     allMs: SimulatedTimes
-    /** Answers that did not come within two seconds, of all queries together. */
+    /** Total number of answers that did not arrive within two seconds. */
     silent: number
-    /** Bytes that a member sent for each query, without the idle load, mean of all members. */
+    /** Mean bytes sent per member and query, excluding idle traffic. */
     bytesPerQuery: number
-    /** What members send when nothing happens. */
+    /** Idle traffic. */
     idle: SimulatedLoad
   }
   crash: {
-    /** Times from a crash until the first member suspected the crashed one. */
+    /** Time from a crash until the first suspicion. */
     firstSuspicionMs: SimulatedTimes
-    /** Times from a crash until the first member declared the crashed one dead. */
+    /** Time from a crash until the first member declared the crashed member dead. */
     firstDeathMs: SimulatedTimes
-    /** Times from a crash until all members knew that the crashed one was dead. */
+    /** Time from a crash until all members knew of the death. */
     lastDeathMs: SimulatedTimes
-    /** How often some member took another one for dead that had not crashed. */
+    /** False positives: times that a running member was considered dead. */
     falseDeaths: number
-    /** Crashes that some member had not noticed after a minute. */
+    /** Crashes that some member had not detected after a minute. */
     unnoticed: number
-    /** What members send when nothing happens. */
+    /** Idle traffic. */
     idle: SimulatedLoad
   }
   join: {
-    /** Time from the first start until every member knew all others; null if that was not so a minute after the last start. */
+    /** Time from the first start until all members knew each other; `null` if they did not within a minute of the last start. */
     fullViewsMs: number | null
-    /** Time from the first start until all replicas were equal; null if they did not become so. */
+    /** Time from the first start until all replicas were equal; `null` if they never were. */
     equalRootsMs: number | null
-    /** Bytes that the member through which all others joined had sent by then. */
+    /** Bytes that the seed had sent by then. */
     seedBytes: number
-    /** Bytes that a member had sent by then, mean of all members. */
+    /** Mean bytes that a member had sent by then. */
     bytesPerMember: number
-    /** What members send after the join, when nothing happens. */
+    /** Idle traffic after the join. */
     idle: SimulatedLoad
   }
   partition: {
-    /** Members on the smaller side. */
+    /** Number of members on the smaller side. */
     cut: number
-    /** Time from the cut until each side had declared the other dead; null if one never did. */
+    /** Time from the split until each side had declared the other dead; `null` if one never did. */
     buriedMs: number | null
-    /** Time from the end of the cut until every member knew all others; null if that took over a minute. */
+    /** Time from healing until all members knew each other; `null` if that took over a minute. */
     fullViewsMs: number | null
-    /** Time from the end of the cut until all replicas were equal; null if they did not become so. */
+    /** Time from healing until all replicas were equal; `null` if they never were. */
     equalRootsMs: number | null
-    /** Bytes that the member that sent most had sent between the end of the cut and then. */
+    /** Bytes that the busiest member sent during that time. */
     busiestMemberBytes: number
-    /** Most bytes that any member sent in one second, headers of IP and UDP included. */
+    /** The most bytes that any member sent in one second, including IP and UDP headers. */
     busiestSecondBytes: number
-    /** Keys that some member did not have in the end. */
+    /** Keys that some member lacked at the end. */
     keysLost: number
   }
 }
@@ -179,14 +176,23 @@ export interface Simulation<K extends SimulationKind = SimulationKind> {
   /** Number of simulated events, such as the arrival of a datagram. */
   steps: number
   figures: SimulationFigures[K]
-  /** Violated invariants of the protocol, and expected results that did not come; empty when all is well. */
+  /** Violated protocol invariants and unmet expectations. Empty if the run succeeded. */
   failures: string[]
 }
 
 /**
- * Runs one scenario with many members in virtual time, on a thread of its own: the protocol is the real one, the network is simulated.
- * Figures are plain JSON and depend on the options alone. 1,000 members take seconds and some hundred megabytes. Rejects with
- * `ERR_HEARSAY_OPTION`, as `Cluster.start` for `config`, or with an `AbortError`.
+ * Runs the real protocol on a simulated network in virtual time, on a separate thread.
+ *
+ * The result is plain JSON and depends only on the options. 1,000 members take seconds and a few hundred megabytes.
+ *
+ * @throws `ERR_HEARSAY_OPTION` for an invalid option or `config`, or an `AbortError`.
+ * @example
+ * ```ts
+ * import { simulate } from 'hearsay'
+ *
+ * const { figures } = await simulate({ members: 100, loss: 0.05, scenario: { kind: 'rumor' } })
+ * console.log(figures.allMs.p99)
+ * ```
  */
 export async function simulate<K extends SimulationKind>(
   options: SimulateOptions<K>,

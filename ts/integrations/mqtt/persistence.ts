@@ -86,17 +86,17 @@ function atOnce<T>(work: () => T): Promise<T> {
 
 /** Options of a {@link HearsayPersistence}. */
 export interface PersistenceOptions {
-  /** Brokers of the same name share their sessions. Default `mqtt`. */
+  /** Brokers with the same name share their sessions. Default `mqtt`. */
   name?: string | undefined
-  /** How long messages wait for clients that are away, in milliseconds. Default a day. */
+  /** TTL of messages that are queued for offline clients, in milliseconds. Default one day. */
   keepMs?: number | undefined
-  /** How long a session outlasts the last connection of its client, in milliseconds, or `Infinity`. Default 30 days. */
+  /** TTL of a session after its client's last connection, in milliseconds, or `Infinity`. Default 30 days. */
   sessionMs?: number | undefined
-  /** Unacknowledged messages that are queued for one client, or `Infinity`. Further ones are dropped and counted. Default 10,000. */
+  /** Maximum number of unacknowledged messages per client, or `Infinity`. Further messages are dropped and counted. Default 10,000. */
   queueMax?: number | undefined
-  /** The same limit for the bytes of their topics and payloads. Default 4,000,000. */
+  /** Maximum size of their topics and payloads per client, in bytes. Default 4,000,000. */
   queueBytesMax?: number | undefined
-  /** Subscriptions of one session, or `Infinity`. A client that asks for more is disconnected with `ERR_HEARSAY_VALUE`. Default 1,000. */
+  /** Maximum number of subscriptions per session, or `Infinity`. Exceeding it disconnects with `ERR_HEARSAY_VALUE`. Default 1,000. */
   subscriptionsMax?: number | undefined
   /** Limits what all clients together store. When it is reached, new messages are dropped and new sessions rejected. Default: no limit. */
   quota?: Quota | undefined
@@ -111,7 +111,7 @@ const checkLimits = object({
   subscriptionsMax: limit,
 })
 
-/** A packet of aedes, as far as it matters here. */
+/** The fields of an aedes packet that the persistence uses. */
 export interface Packet {
   cmd?: string
   topic: string
@@ -130,12 +130,12 @@ export interface Client {
   id: string
 }
 
-/** The broker that uses a persistence, as far as it matters here. */
+/** The fields of an aedes broker that the persistence uses. */
 export interface Broker {
   id: string
-  /** Those that are connected, by id. */
+  /** The connected clients, by ID. */
   clients?: Record<string, { publish(packet: Packet, done: () => void): void }>
-  /** Has as many messages with its listeners as it may: others wait. */
+  /** The broker's emitter. Messages are queued while `current` has reached `concurrency`. */
   mq?: { current?: number; concurrency?: number }
 }
 
@@ -171,8 +171,20 @@ const isSession = recordOf<Session>({
 })
 
 /**
- * The `persistence` of aedes, shared by all brokers of a cluster: sessions, queued messages, retained messages and wills. Clients with
- * `clean: false` may come back to any broker.
+ * An aedes `persistence` that replicates sessions, queued messages, retained messages and wills to all brokers.
+ *
+ * A client with `clean: false` can reconnect to any broker.
+ *
+ * @example
+ * ```ts
+ * import { Aedes } from 'aedes'
+ * import { HearsayEmitter, HearsayPersistence } from 'hearsay/mqemitter'
+ *
+ * const broker = await Aedes.createBroker({
+ *   mq: new HearsayEmitter(cluster, { concurrency: 100 }),
+ *   persistence: new HearsayPersistence(cluster, { quota: { bytesMax: 1_000_000_000 } }),
+ * })
+ * ```
  */
 export class HearsayPersistence {
   readonly #cluster: AnyCluster
@@ -204,7 +216,11 @@ export class HearsayPersistence {
   /** The broker that uses this persistence. */
   broker: Broker | undefined
 
-  /** Works until `destroy`, or until the cluster ends. Throws `ERR_HEARSAY_OPTION`. */
+  /**
+   * Creates a persistence that works until `destroy`, or until the member stops.
+   *
+   * @throws `ERR_HEARSAY_OPTION`.
+   */
   constructor(cluster: AnyCluster, options: PersistenceOptions = {}) {
     const { name = 'mqtt', keepMs = 86_400_000, sessionMs = 30 * 86_400_000 } = options
     const { queueMax = 10_000, queueBytesMax = 4_000_000, subscriptionsMax = 1_000 } = options
@@ -221,7 +237,7 @@ export class HearsayPersistence {
     for (const cause of Object.keys(DROPS)) countDropped(cluster, cause, 0)
   }
 
-  /** Called by aedes when the broker starts: reads the sessions that the cluster has. */
+  /** Loads the cluster's sessions. aedes calls it when the broker starts. */
   async setup(broker: Broker): Promise<void> {
     this.broker = broker
     this.#follow(SESSION, isSession, (key, session) => this.#learn(key, session))
@@ -397,30 +413,30 @@ export class HearsayPersistence {
     return done
   }
 
-  /** Takes subscriptions out of the session of a client. */
+  /** Removes subscriptions from the session of a client. */
   removeSubscriptions({ id }: Client, topics: string[]): Promise<void> {
     return this.#write(id, (old) => old.filter(({ topic }) => !topics.includes(topic)))
   }
 
-  /** The subscriptions of a client. aedes calls this when the client connects, so it also renews the TTL of the session. */
+  /** Lists a client's subscriptions. aedes calls it when the client connects, so it also renews the session's TTL. */
   async subscriptionsByClient({ id }: Client): Promise<Subscription[]> {
     const key = SESSION + hash(id)
     this.#renew(key)
     return this.#inbound.get(key, isSession)?.subscriptions ?? []
   }
 
-  /** The subscriptions with QoS 1 or 2 that match a topic, with their clients. */
+  /** Lists the QoS 1 and 2 subscriptions that match a topic, with their clients. */
   subscriptionsByTopic(topic: string): Promise<(Subscription & { clientId: string })[]> {
     return atOnce(() => this.#subscriptions.match(topic).map(([clientId, one]) => ({ ...one, clientId })))
   }
 
-  /** Forgets all subscriptions of a client. */
+  /** Removes all subscriptions of a client. */
   async cleanSubscriptions({ id }: Client): Promise<void> {
     this.#sent.delete(hash(id))
     await this.#write(id, () => [])
   }
 
-  /** How many subscriptions and clients there are. */
+  /** Counts the stored subscriptions and clients. */
   async countOffline(): Promise<{ subsCount: number; clientsCount: number }> {
     let subsCount = 0
     for (const { subscriptions } of this.#sessions.values()) {
@@ -429,20 +445,21 @@ export class HearsayPersistence {
     return { subsCount, clientsCount: this.#sessions.size }
   }
 
-  /** The ids of clients that have subscribed to a topic. */
+  /** Streams the IDs of the clients that subscribe to a topic. */
   getClientList(topic: string): Readable {
     const has = ({ subscriptions }: Session): boolean => subscriptions.some((one) => one.topic === topic)
     return Readable.from([...this.#sessions.values()].filter(has).map(({ client }) => client))
   }
 
-  /** Keeps a message until a client has acknowledged it. */
+  /** Queues a message until a client acknowledges it. */
   outgoingEnqueue(to: { clientId: string }, packet: Packet): Promise<void> {
     return this.outgoingEnqueueCombi([to], packet)
   }
 
   /**
-   * Keeps a message until each of these clients has acknowledged it. With QoS 2 `HearsayEmitter` lets the publisher wait until another process
-   * holds it too. With QoS 1 aedes has told the publisher already.
+   * Queues a message until each of these clients acknowledges it.
+   *
+   * With QoS 2, `HearsayEmitter` makes the publisher wait for a copy on another member. With QoS 1, aedes has already acknowledged it.
    */
   outgoingEnqueueCombi(to: { clientId: string }[], packet: Packet): Promise<void> {
     return atOnce(() => {
@@ -492,7 +509,7 @@ export class HearsayPersistence {
     if (sent?.size === 0) this.#sent.delete(client)
   }
 
-  /** Remembers the message id by which a packet goes to its client, or puts its release (`pubrel`) in its place. */
+  /** Records the message ID of an outgoing packet, or replaces the packet with its `pubrel`. */
   async outgoingUpdate({ id }: Client, packet: Packet): Promise<void> {
     const { messageId = 0, cmd, qos } = packet
     const sent = this.#sentTo(id)
@@ -505,10 +522,7 @@ export class HearsayPersistence {
     this.#enqueue(key, { packet: storable(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
   }
 
-  /**
-   * Deletes a message that the client has acknowledged or must not get, and resolves with it. A message that was not sent yet has no
-   * message id.
-   */
+  /** Removes and returns a message that the client has acknowledged or must not receive. An unsent message has no message ID. */
   async outgoingClearMessageId({ id }: Client, packet: Packet): Promise<Packet | undefined> {
     const { messageId } = packet
     const sent = this.#sent.get(hash(id))
@@ -522,7 +536,7 @@ export class HearsayPersistence {
     return queued && { ...queued.packet, messageId }
   }
 
-  /** The messages that wait for a client, in the order in which they came. */
+  /** Streams the messages that are queued for a client, in order of arrival. */
   outgoingStream({ id }: Client): Readable {
     const queued = this.#inbound.entries(`${OUTGOING}${hash(id)}/`, isQueued)
     queued.sort(
@@ -538,29 +552,29 @@ export class HearsayPersistence {
     return Readable.from(packets)
   }
 
-  /** Keeps a message of a client with QoS 2 until the client releases it. */
+  /** Stores a client's QoS 2 message until the client releases it. */
   async incomingStorePacket({ id }: Client, packet: Packet): Promise<void> {
     this.#put(incomingKey(id, packet), storable(packet), this.#keepMs)
   }
 
-  /** A message that `incomingStorePacket` has kept; rejects if there is none. */
+  /** Reads a message stored by `incomingStorePacket`; rejects if there is none. */
   async incomingGetPacket({ id }: Client, packet: Packet): Promise<Packet> {
     const found = this.#inbound.get(incomingKey(id, packet), isPacket)
     if (found === undefined) throw new Error('no such packet')
     return found
   }
 
-  /** Forgets a message that `incomingStorePacket` has kept; rejects if there is none. */
+  /** Deletes a message stored by `incomingStorePacket`; rejects if there is none. */
   async incomingDelPacket({ id }: Client, packet: Packet): Promise<void> {
     if (!this.#state.delete(incomingKey(id, packet))) throw new Error('no such packet')
   }
 
-  /** Forgets all messages that `incomingStorePacket` has kept for a client. */
+  /** Deletes all of a client's messages stored by `incomingStorePacket`. */
   async cleanIncoming({ id }: Client): Promise<void> {
     for (const key of this.#state.keys({ prefix: `${INCOMING}${hash(id)}/` })) this.#state.delete(key)
   }
 
-  /** Keeps the last message of a topic for later subscribers; an empty payload deletes it. */
+  /** Stores the retained message of a topic. An empty payload deletes it. */
   storeRetained(packet: Packet): Promise<void> {
     return atOnce(() => {
       const key = RETAINED + hash(packet.topic)
@@ -570,12 +584,12 @@ export class HearsayPersistence {
     })
   }
 
-  /** The retained messages that match a pattern. */
+  /** Streams the retained messages that match a pattern. */
   createRetainedStream(pattern: string): Readable {
     return this.createRetainedStreamCombi([pattern])
   }
 
-  /** The retained messages that match one of these patterns, each once. */
+  /** Streams the retained messages that match any of these patterns, each once. */
   createRetainedStreamCombi(patterns: string[]): Readable {
     const wanted = new Subscriptions()
     for (const topic of patterns) wanted.add('', { topic, qos: 0 })
@@ -596,19 +610,19 @@ export class HearsayPersistence {
     return Readable.from([...retained.values()].filter(isWanted))
   }
 
-  /** Keeps what is to be published when a client is lost. */
+  /** Stores a client's will message. */
   async putWill({ id }: Client, packet: Packet): Promise<void> {
     Object.assign(packet, { brokerId: this.broker?.id ?? '', clientId: id })
     const [key, will] = [WILL + hash(id), storable(packet)]
     if (this.#put(key, will)) this.#wills.set(key, will)
   }
 
-  /** The will of a client; undefined if there is none. */
+  /** Reads a client's will message; `undefined` if there is none. */
   async getWill({ id }: Client): Promise<Packet | undefined> {
     return this.#inbound.get(WILL + hash(id), isPacket)
   }
 
-  /** Forgets the will of a client, and returns it. With `brokerId`, the will of a connection to another broker stays. */
+  /** Deletes and returns a client's will message. With `brokerId`, the will of a connection to another broker stays. */
   async delWill({ id, brokerId }: Client & { brokerId?: string }): Promise<Packet | undefined> {
     const key = WILL + hash(id)
     const isMeant = (will: Packet | undefined): boolean =>
@@ -620,7 +634,7 @@ export class HearsayPersistence {
     return will
   }
 
-  /** The wills of clients whose brokers are not among `brokers`. */
+  /** Streams the will messages of clients whose brokers are not in `brokers`. */
   streamWill(brokers: Record<string, unknown> = {}): Readable {
     const wills = this.#inbound.entries(WILL, isPacket)
     return Readable.from(
@@ -628,7 +642,7 @@ export class HearsayPersistence {
     )
   }
 
-  /** Ends the listening; what is stored stays. */
+  /** Stops following changes. The stored data stays. */
   async destroy(): Promise<void> {
     clearInterval(this.#looking)
     clearInterval(this.#renewing)

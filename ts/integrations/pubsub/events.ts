@@ -3,30 +3,43 @@ import { type EventLog, eventLogOf } from './event-log.js'
 
 /** Options of {@link HearsayEvents}. */
 export interface EventsOptions {
-  /** Servers with the same name hear each other. Default `events`. */
+  /** Servers with the same name share their events. Default `events`. */
   name?: string | undefined
-  /** How long events are kept for clients that come back, in milliseconds. Default 60,000. */
+  /** How long events are retained for reconnecting clients, in milliseconds. Default 60,000. */
   keepMs?: number | undefined
-  /** Memory for the events that this process keeps, in bytes; the oldest go first. Default 64,000,000. */
+  /** Memory limit for retained events in this process, in bytes. The oldest are evicted first. Default 64,000,000. */
   keepBytesMax?: number | undefined
 }
 
 /** Options of {@link HearsayEvents.subscribe}. */
 export interface SubscribeOptions {
-  /** The id of the last event that the client had, from whichever server: what it missed since comes first. */
+  /** The ID of the last event that the client received from any server. Later events are replayed first. */
   lastEventId?: string | null | undefined
-  /** Ends the subscription with an `AbortError`. */
+  /** Aborting this signal cancels the subscription with an `AbortError`. */
   signal?: AbortSignal | undefined
 }
 
 /**
- * Events for the clients of all servers, with ids by which a client that lost its connection goes on where it was, on any server. Each server
- * keeps the events that it publishes, and those of topics to which it has subscribers.
+ * Resumable pub/sub, as for tRPC subscriptions: a client that reconnects to any server continues after its last event ID.
+ *
+ * Each server retains the events that it publishes, and those of the topics that it subscribes to.
+ *
+ * @example
+ * ```ts
+ * import { HearsayEvents } from 'hearsay/pubsub'
+ *
+ * const events = new HearsayEvents<{ chat: string }>(cluster)
+ * await events.publish('chat', 'hello')
+ *
+ * async function* onChat(lastEventId?: string) {
+ *   for await (const [id, text] of events.subscribe('chat', { lastEventId })) yield { id, text }
+ * }
+ * ```
  */
 export class HearsayEvents<Events extends object = Record<string, unknown>> {
   readonly #log: EventLog
 
-  /** Works until the cluster ends. */
+  /** Creates an instance that works until the member stops. */
   constructor(cluster: AnyCluster, options: EventsOptions = {}) {
     const { name = 'events', keepMs = 60_000, keepBytesMax = 64_000_000 } = options
     this.#log = eventLogOf(cluster, name)
@@ -34,8 +47,9 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
   }
 
   /**
-   * Sends an event to the subscribers of all servers. Resolves at once or, if over 4 MB wait to be sent, when most of that is sent. Rejects
-   * with `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC`, `ERR_HEARSAY_STOPPED`.
+   * Publishes an event to the subscribers on all servers. It waits only for backpressure, when over 4 MiB are queued.
+   *
+   * @throws `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC` or `ERR_HEARSAY_STOPPED`.
    */
   async publish<K extends keyof Events & string>(topic: K, data: Events[K]): Promise<void> {
     const sent = this.#log.publish(topic, data)
@@ -43,8 +57,10 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
   }
 
   /**
-   * The events of a topic from now on, or from `lastEventId` on, each with its id. If over 10,000 new ones wait for the reader, or the cluster
-   * ends, it ends with an `AbortError`, and its client can go on from its last id. Throws `ERR_HEARSAY_STOPPED`.
+   * Iterates over a topic's events and their IDs, from now or after `lastEventId`.
+   *
+   * @throws `ERR_HEARSAY_STOPPED`. The loop throws an `AbortError` if it falls over 10,000 new events behind or the member stops. The
+   * client can then resume from its last ID.
    */
   subscribe<K extends keyof Events & string>(
     topic: K,

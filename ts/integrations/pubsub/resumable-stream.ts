@@ -29,36 +29,46 @@ function unlessStopped(error: unknown): void {
   if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
 }
 
-/** What `createResumableStreamContext` takes as `publisher`. */
+/** The `publisher` option of `createResumableStreamContext`. */
 export interface StreamPublisher {
-  /** Does nothing: the cluster runs. */
+  /** Does nothing, because the cluster is already connected. */
   connect(): Promise<void>
-  /** Sends a message to the subscribers of all servers. Does nothing once the cluster has ended. */
+  /** Sends a message to the subscribers on all servers. Does nothing after the member has stopped. */
   publish(channel: string, message: string): Promise<void>
   /**
-   * Writes a value; `EX` is its lifetime in seconds. A count stands for a stream that is being written, and is gone when this process is.
-   * Resolves when all servers have the value. Does nothing once the cluster has ended.
+   * Writes a value with a TTL of `EX` seconds, and waits for its replication. Does nothing after the member has stopped.
+   *
+   * A numeric value marks a stream in progress, and disappears when this process exits.
    */
   set(key: string, value: string, options?: { EX?: number }): Promise<'OK'>
   /** Reads a value. */
   get(key: string): Promise<string | null>
-  /** Resolves with 1 once in the whole cluster, and with more afterwards. Rejects if the value is no number. */
+  /** Resolves to 1 for the first caller in the cluster, and to a higher number afterwards. Rejects if the value is not a number. */
   incr(key: string): Promise<number>
 }
 
-/** What `createResumableStreamContext` takes as `subscriber`. */
+/** The `subscriber` option of `createResumableStreamContext`. */
 export interface StreamSubscriber {
-  /** Does nothing: the cluster runs. */
+  /** Does nothing, because the cluster is already connected. */
   connect(): Promise<void>
-  /** Hears the messages of a channel from now on. */
+  /** Subscribes to future messages on a channel. */
   subscribe(channel: string, callback: (message: string) => void): Promise<void>
-  /** Ends all subscriptions to a channel. */
+  /** Cancels all subscriptions to a channel. */
   unsubscribe(channel: string): Promise<void>
 }
 
 /**
- * What resumable-stream needs instead of Redis, for `createResumableStreamContext` of `resumable-stream/generic`. Servers with the same
- * `name` (default `resumable-stream`) resume each other's streams.
+ * Creates the `publisher` and `subscriber` that replace Redis in resumable-stream.
+ *
+ * Servers with the same `name` (default `resumable-stream`) can resume each other's streams.
+ *
+ * @example
+ * ```ts
+ * import { resumableStream } from 'hearsay/pubsub'
+ * import { createResumableStreamContext } from 'resumable-stream/generic'
+ *
+ * const context = createResumableStreamContext({ waitUntil: null, ...resumableStream(cluster) })
+ * ```
  */
 export function resumableStream(
   cluster: AnyCluster,

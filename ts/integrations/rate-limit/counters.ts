@@ -13,13 +13,17 @@ import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
 import { type Count, type CountRequest, Counts, type Hit } from './counts.js'
 
-/** Options of all stores. */
+/** Options of the rate limit stores. */
 export interface RateLimitOptions {
-  /** Goes before each key. Limiters of equal prefixes share their counts. Default none. */
+  /** A prefix for all keys. Limiters with the same prefix share their counts. Default: none. */
   prefix?: string | undefined
-  /** Time another server has to answer, in milliseconds; then this one counts alone for a second. Default 250. */
+  /** How long to wait for the server that owns a key, in milliseconds. This server then counts locally for a second. Default 250. */
   timeoutMs?: number | undefined
-  /** Keys that this process remembers, for all its limiters. Beyond it, the largest limiter loses keys, those within their limit first. Default 100,000. */
+  /**
+   * Maximum number of keys in this process, across all limiters. Default 100,000.
+   *
+   * Beyond it, keys of the largest limiter are evicted, starting with those within their limit.
+   */
   keysMax?: number | undefined
 }
 

@@ -33,7 +33,7 @@ export interface Hit extends Ranked {
   blockMs?: number
 }
 
-/** Hits in the present window, and how long it still lasts. */
+/** The hits in the current window, and its remaining milliseconds. */
 export interface Count {
   hits: number
   leftMs: number

@@ -2,25 +2,35 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { checkVersion } from '../../common/supported.js'
 import { type Counters, countersOf, type RateLimitOptions } from './counters.js'
 
-/** What `@nestjs/throttler` is told after each request. Times are seconds. */
+/** The result that `@nestjs/throttler` receives for each request. Durations are in seconds. */
 export interface ThrottlerRecord {
-  /** Requests in the present window. */
+  /** Requests in the current window. */
   totalHits: number
   /** Seconds until the next window begins. */
   timeToExpire: number
-  /** Whether the request is refused. */
+  /** Whether the request is rejected. */
   isBlocked: boolean
-  /** Seconds until requests are let in again; 0 if they are. */
+  /** Seconds until the block expires; 0 if the key is not blocked. */
   timeToBlockExpire: number
 }
 
-/** The `storage` of the `ThrottlerModule` of NestJS. */
+/**
+ * A `storage` for the NestJS `ThrottlerModule` that counts requests across all servers.
+ *
+ * @example
+ * ```ts
+ * import { ThrottlerModule } from '@nestjs/throttler'
+ * import { HearsayThrottlerStorage } from 'hearsay/rate-limit'
+ *
+ * ThrottlerModule.forRoot({ throttlers: [{ ttl: 60_000, limit: 100 }], storage: new HearsayThrottlerStorage(cluster) })
+ * ```
+ */
 export class HearsayThrottlerStorage {
   readonly #counters: Counters
   readonly #prefix: string
   readonly #timeoutMs: number
 
-  /** Works until the cluster ends; then each process counts alone. */
+  /** Creates a storage. After the member stops, this process counts locally. */
   constructor(cluster: AnyCluster, options: RateLimitOptions = {}) {
     checkVersion('rate-limit', '@nestjs/throttler', ['6.0.0', '7.0.0'])
     const { prefix = '', timeoutMs = 250, keysMax = 100_000 } = options

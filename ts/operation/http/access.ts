@@ -5,26 +5,30 @@ import type { Audit } from './audit.js'
 import { isCrossOrigin, isFormPost, namesOtherSite, proxyHeader } from './origin.js'
 import { HttpError } from './reply.js'
 
-/** Options that decide which HTTP requests are served. Without `token`, `readToken` and `authorize`, only local callers are. */
+/** Access control for the HTTP API. Without `token`, `readToken` or `authorize`, only local callers are served. */
 export interface AccessOptions {
   /**
-   * Secret that allows every request, sent as `Authorization: Bearer TOKEN`: 1 to 1,024 visible ASCII characters, with a warning below 16.
-   * The page itself, `/healthz` and `/readyz` need no token, because they have no data of the cluster.
+   * The bearer token that allows every request: 1 to 1,024 visible ASCII characters, with a warning below 16.
+   *
+   * The page itself, `/healthz` and `/readyz` need no token, because they contain no cluster data.
    */
   token?: string | undefined
   /**
-   * Secret that allows only `GET` and `HEAD`, for Prometheus and the live page. It can read the shared state. It must differ from `token`.
-   * Without `token` or `authorize` beside it, nothing can be changed over HTTP.
+   * A bearer token that allows only `GET` and `HEAD`, for Prometheus and the live page.
+   *
+   * It can read the shared state, and must differ from `token`. Without `token` or `authorize`, the API is then read-only.
    */
   readToken?: string | undefined
   /**
-   * Decides in place of `token`, for applications with their own authentication. Return `true` or `false`: any truthy result admits the
-   * request. If it throws, the error is logged and the caller gets status 500 with a fixed text.
+   * Custom authentication, used instead of `token`. Any truthy result admits the request.
+   *
+   * If it throws, the error is logged and the caller gets a generic 500 response.
    */
   authorize?: ((request: IncomingMessage) => boolean | Promise<boolean>) | undefined
   /**
-   * Origins whose pages may send changes, such as `https://admin.example.com`. Default: only the origin of the handler itself. The handler
-   * sets no CORS headers.
+   * Origins whose pages may make changes, such as `https://admin.example.com`. Default: only the handler's own origin.
+   *
+   * The handler sets no CORS headers.
    */
   allowedOrigins?: readonly string[] | undefined
 }

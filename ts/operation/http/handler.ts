@@ -8,26 +8,26 @@ import { HttpError, type JsonBody, type MountedRequest, readJson, sendError, sen
 import { routes } from './routes.js'
 import { checkNames } from './values.js'
 
-/** Options of a request handler. */
+/** Options of `cluster.requestHandler`. */
 export interface HandlerOptions extends AccessOptions {
-  /** Path below which requests are served, such as `/cluster`. Others go to `next`, or get a 404. Default: all are served. */
+  /** The path prefix to serve, such as `/cluster`. Other requests go to `next`, or get a 404. Default: no prefix. */
   path?: string | undefined
 }
 
-/** A request as Fastify gives it to a route: that of Node.js in `raw`, with the body that Fastify has parsed. */
+/** A Fastify request: the Node.js request in `raw`, and the parsed body. */
 export interface WrappedRequest {
   readonly raw: IncomingMessage
   readonly body?: unknown
 }
 
-/** A reply as Fastify gives it to a route. */
+/** A Fastify reply. */
 export interface WrappedReply {
   readonly raw: ServerResponse
-  /** Tells Fastify that the answer does not come from it. */
+  /** Stops Fastify from sending its own response. */
   hijack(): unknown
 }
 
-/** Handles a request of `node:http`, Express, Connect, Nest or Fastify, also if its body was parsed before. */
+/** A request handler for `node:http`, Express, Connect, NestJS or Fastify. It also works after a body parser. */
 export type RequestHandler = (
   request: IncomingMessage | WrappedRequest,
   response: ServerResponse | WrappedReply,

@@ -11,18 +11,19 @@ import { type HandlerOptions, HttpHandler, type RequestHandler } from './handler
 
 /** Options of `cluster.listen`. */
 export interface ListenOptions extends HandlerOptions {
-  /** TCP port to listen on; default 7947, 0 takes a free one. */
+  /** The TCP port, or 0 for a free one. Default 7947. */
   port?: number | undefined
-  /** Address to listen on; default `127.0.0.1`. One that other machines reach needs `token`, `readToken` or `authorize`. */
+  /** The address to listen on. A non-loopback address requires `token`, `readToken` or `authorize`. Default `127.0.0.1`. */
   host?: string | undefined
 }
 
-/** The HTTP server of a member. */
+/** The HTTP server that `cluster.listen` started. */
 export interface Listening {
-  /** Where the server listens, such as `http://127.0.0.1:7947`, without the option `path`. */
+  /** The server's base URL without the `path` option, such as `http://127.0.0.1:7947`. */
   readonly url: string
+  /** The bound TCP port. */
   readonly port: number
-  /** Closes the server and all its connections. It closes by itself when the cluster ends. */
+  /** Closes the server and all its connections. This also happens when the member stops. */
   close(): Promise<void>
   /** Calls `close`, for `await using`. */
   [Symbol.asyncDispose](): Promise<void>

@@ -4,15 +4,15 @@ import type { Aggregator, Family, Sample } from './families.js'
 
 /** The part of a prom-client `Registry` that hearsay needs. */
 export interface MetricRegistry {
-  /** Adds a family. */
+  /** Adds a metric family. */
   registerMetric(metric: never): void
-  /** Takes a family out. */
+  /** Removes a metric family. */
   removeSingleMetric(name: string): void
 }
 
 /** Options of `cluster.registerMetrics`. */
 export interface RegisterOptions {
-  /** Labels that each value gets. Two members in one registry need different ones. */
+  /** Labels to add to every sample. Two members in one registry need different labels. */
   labels?: Readonly<Record<string, string>> | undefined
 }
 
