@@ -1,5 +1,5 @@
 /**
- * hearsay: cluster membership, failure detection and shared state by gossip.
+ * hearsay: clustering for Node.js, with gossip membership, replicated state, pub/sub, RPC, distributed locks and leader election.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * Clusters for tests: many members in one process on loopback, with injected network faults. Root rights are not needed.
+ * Test clusters: many members in one process on loopback, with fault injection that needs no root privileges.
  *
  * @packageDocumentation
  */

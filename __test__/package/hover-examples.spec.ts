@@ -1,5 +1,13 @@
 import { spawnSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -29,10 +37,12 @@ function examples() {
     .filter((file) => file.endsWith('.ts'))
     .flatMap((file) => {
       const text = readFileSync(join(ROOT, 'ts', file), 'utf8')
-      return [...text.matchAll(/@example\b(?:\n *\* ```ts\n(.*?)\n *\* ```\n)?/gs)].map(({ 1: code, index }) => ({
-        name: `${file.replace(/[\\/]/g, '_')}-line-${text.slice(0, index).split('\n').length}`,
-        code: code?.replace(/^ *\* ?/gm, ''),
-      }))
+      return [...text.matchAll(/@example\b(?:\n *\* ```ts\n(.*?)\n *\* ```\n)?/gs)].map(
+        ({ 1: code, index }) => ({
+          name: `${file.replace(/[\\/]/g, '_')}-line-${text.slice(0, index).split('\n').length}`,
+          code: code?.replace(/^ *\* ?/gm, ''),
+        }),
+      )
     })
 }
 

@@ -3,11 +3,11 @@
 /** What the addon counts, by part of `cluster.metrics()`. */
 export interface Counters {
   antiEntropy: {
-    /** Sessions started as requester. */
+    /** Sessions that this member started. */
     sessions: number
-    /** Sessions that found nothing to exchange. */
+    /** Sessions that found no difference. */
     sessionsUseless: number
-    /** Sessions given up. */
+    /** Sessions that were abandoned. */
     sessionsFailed: number
     /** Records received by sessions. */
     recordsReceived: number
@@ -17,213 +17,213 @@ export interface Counters {
     bytesSent: number
     /** Bytes of messages received for anti-entropy, records included. */
     bytesReceived: number
-    /** Requests dropped for lack of budget or rate. */
+    /** Requests dropped because of a bandwidth or rate limit. */
     requestsDropped: number
-    /** Records not asked for because too many were missing at once. */
+    /** Missing records that were not requested because too many were outstanding. */
     needsDropped: number
   }
   clock: {
-    /** How far this member's wall clock is ahead of most others, ms. */
+    /** How far this member's wall clock is ahead of the majority, in milliseconds. */
     offMs: number
   }
   detector: {
     /** Probes started. */
     probes: number
-    /** Probes after which this member accused the other one. */
+    /** Probes that failed, so that this member suspected the target. */
     accusations: number
-    /** Suspicions that began in this member's view. */
+    /** Suspicions that this member has seen. */
     suspicions: number
-    /** Suspicions that ended by refutation. */
+    /** Suspicions that were refuted. */
     refutations: number
     /** Deaths that this member declared. */
     deathsDeclared: number
-    /** Deaths that this member declared after witnesses had seen the process end (`D16`). */
+    /** Deaths that this member declared on evidence that the process had exited. */
     deathsWitnessed: number
-    /** Idle connections between this member and others, opened by either side, that show at once when a process ends. */
+    /** Liveness connections opened by either side. */
     linesOpened: number
-    /** Deaths in this member's view. */
+    /** Deaths that this member has seen. */
     deaths: number
     /** Members seen for the first time, or after a restart. */
     joins: number
-    /** Members that left by their own will. */
+    /** Members that left gracefully. */
     leaves: number
-    /** Members revived with the same generation: false deaths or healed partitions. */
+    /** Members that returned from dead without a restart: false positives or healed partitions. */
     revived: number
     /** Times that this member refuted a suspicion of itself. */
     refutedSelf: number
     /** Probes repeated because this member was isolated. */
     isolated: number
-    /** Datagrams to partners that carry a heartbeat. */
+    /** Datagrams sent that carried a heartbeat. */
     contacts: number
   }
   dropped: {
-    /** Datagrams and frames that are not of this protocol. */
+    /** Datagrams and frames that could not be decoded. */
     malformed: number
-    /** Datagrams and streams of a cluster with another label. */
+    /** Datagrams and streams from a cluster with another label. */
     label: number
-    /** Datagrams of an unknown version of the wire format. */
+    /** Datagrams with an unknown wire format version. */
     version: number
-    /** Datagrams of an unknown sender, which is asked to prove its address. */
+    /** Datagrams from an unknown sender, which is challenged to prove its address. */
     unknownSender: number
-    /** Datagrams of an earlier run of a member. */
+    /** Datagrams from an earlier process instance of a member. */
     staleGeneration: number
-    /** Members of another cluster at an address where a member of this one was. */
+    /** Members of another cluster found at the address of a former member. */
     otherCluster: number
-    /** Datagrams with this member's own id. */
+    /** Datagrams with this member's own ID. */
     own: number
-    /** Datagrams over a limit of rate or size. */
+    /** Datagrams over a rate or size limit. */
     overload: number
     /** Datagrams whose entries were dropped because this member could not keep up with its socket. */
     late: number
-    /** Records refused, because they exceed a limit, come from a wrong clock or have an impossible incarnation. */
+    /** Records rejected for exceeding a limit, a skewed timestamp or an impossible incarnation. */
     recordsRefused: number
-    /** Datagrams and streams that no key of the ring opens, or whose checksum is wrong. */
+    /** Datagrams and streams that no encryption key decrypts, or whose checksum is wrong. */
     unauthentic: number
-    /** Datagrams and streams that are too short for header and seal, or over the limit. */
+    /** Datagrams and streams that are truncated or oversized. */
     size: number
-    /** Datagrams and streams seen before, too old to tell, or meant for another process, as after a restart. */
+    /** Datagrams and streams that are replays, too old to check, or meant for another process instance. */
     replay: number
-    /** Datagrams dropped on purpose by fault injection, both ways. */
+    /** Datagrams dropped by fault injection, in either direction. */
     fault: number
-    /** Own datagrams dropped because the send queue was full. */
+    /** Outgoing datagrams dropped because the send queue was full. */
     sendQueue: number
-    /** Datagrams the kernel dropped because the receive buffer was full; 0 where the system does not say. */
+    /** Datagrams that the kernel dropped because the receive buffer was full; 0 if the OS does not report it. */
     kernel: number
   }
   join: {
-    /** Questions to seeds and members whether this one may join, repetitions included. */
+    /** Join requests sent, including retransmissions. */
     hellosSent: number
-    /** Unknown senders asked to prove their address. */
+    /** Unknown senders challenged to prove their address. */
     challengesSent: number
-    /** Newcomers let in. */
+    /** New members admitted. */
     welcomesSent: number
-    /** Answers to newcomers that the limits of rate and bytes held back. */
+    /** Replies to new members that were withheld because of a rate or bandwidth limit. */
     heldBack: number
-    /** Newcomers whose proof of address was wrong or too old. */
+    /** New members whose address proof was invalid or expired. */
     cookiesRefused: number
-    /** Requests for the lists of members and entries. */
+    /** Requests for the initial sync of members and entries. */
     pullsSent: number
-    /** Requests for the lists of members and entries that were repeated because pages were missing. */
+    /** Initial sync requests that were repeated because pages were missing. */
     pullsRepeated: number
-    /** Pages of lists sent in datagrams. */
+    /** Initial sync pages sent in datagrams. */
     pagesSent: number
-    /** Pages of lists received in datagrams. */
+    /** Initial sync pages received in datagrams. */
     pagesReceived: number
-    /** Times that this member had to stop because another one has its name. */
+    /** Times that this member stopped because of a name conflict. */
     conflicts: number
-    /** Times that this member took a new id. */
+    /** Times that this member took a new ID. */
     renewals: number
-    /** Lists that could not be pulled completely. Anti-entropy brings what is missing. */
+    /** Initial syncs that were left incomplete, for anti-entropy to finish. */
     pullsGivenUp: number
   }
   members: {
-    /** Living members that are not suspect, this one included. */
+    /** Members that are alive and not suspect, including this one. */
     alive: number
     /** Suspect members. */
     suspect: number
-    /** Dead members that are still remembered. */
+    /** Dead members that are still in the member list. */
     dead: number
-    /** Members that have left and are still remembered. */
+    /** Members that have left and are still in the member list. */
     left: number
   }
   messages: {
     /** Broadcasts that this member sent. */
     sent: number
-    /** Broadcasts of other members given to subscribers. */
+    /** Broadcasts from other members that were delivered to subscribers. */
     delivered: number
-    /** Messages of other members that were lost. */
+    /** Messages from other members that were lost. */
     lost: number
-    /** Chunks that this member sent. All broadcasts of one turn of the event loop are one chunk. */
+    /** Chunks sent. A chunk holds the broadcasts of one turn of the event loop. */
     chunksSent: number
     /** Chunks that were not sent to a member because it subscribes to none of their topics. */
     chunksSkipped: number
-    /** Chunks received from other members that were new. */
+    /** New chunks received from other members. */
     chunksReceived: number
-    /** Chunks of other members that this one passed on. */
+    /** Chunks forwarded for other members. */
     chunksRelayed: number
-    /** Chunks sent to members that asked for them. */
+    /** Chunks retransmitted on request. */
     chunksRepeated: number
-    /** Times that other members were asked for missing chunks. */
+    /** Requests for missing chunks. */
     asked: number
-    /** Messages to one member sent over a stream. */
+    /** Direct messages sent over a stream. */
     directsSent: number
-    /** Messages to this member alone received over a stream. */
+    /** Direct messages received over a stream. */
     directsReceived: number
-    /** Bytes written to the streams of broadcasts and messages. */
+    /** Bytes written to message streams. */
     bytesSent: number
-    /** Times that a stream of broadcasts and messages had to wait for bandwidth. */
+    /** Times that a message stream was throttled by the bandwidth limit. */
     throttled: number
-    /** Datagrams sent to control the streams of broadcasts and messages. */
+    /** Control datagrams sent for message streams. */
     notesSent: number
-    /** Datagrams for the control of streams that were dropped, because they were damaged or came from strangers, and damaged chunks. */
+    /** Control datagrams dropped as malformed or from an unknown sender, and malformed chunks. */
     notesDropped: number
-    /** Streams of this member that are open. */
+    /** This member's open message streams. */
     streamsOpen: number
-    /** Bytes that wait for the slowest member. */
+    /** Bytes queued for the slowest member. */
     bytesWaiting: number
-    /** Bytes kept for members that lack them. */
+    /** Bytes retained for retransmission. */
     bytesKept: number
   }
   rumors: {
-    /** Records sent whole. */
+    /** Records sent in full. */
     recordsSent: number
-    /** Ids of records sent, to announce them. */
+    /** Records announced by their ID only. */
     idsSent: number
-    /** Records asked for after their ids were announced. */
+    /** Records pulled after their IDs were announced. */
     wantsSent: number
     /** Records received that were new. */
     recordsNew: number
-    /** Records received that were known already. */
+    /** Records received that were duplicates. */
     recordsKnown: number
-    /** Records dropped because the hot list was full, or too many waited for too long to be passed on. */
+    /** Records dropped from gossip because its queue was full or they had been queued too long. */
     hotDropped: number
-    /** Writes of this member that were left to anti-entropy because too many were waiting. */
+    /** Local writes left to anti-entropy because the send queue was full. */
     unflushedDropped: number
-    /** Records that were asked for and did not come. */
+    /** Pulled records that never arrived. */
     wantsGivenUp: number
-    /** Requests for records that the bandwidth limit left unanswered. */
+    /** Pull requests left unanswered because of the bandwidth limit. */
     wantsUnanswered: number
-    /** Records sent again along the relay tree because no answer came. */
+    /** Records resent along the relay tree because no acknowledgement arrived. */
     recordsRepeated: number
-    /** Datagrams whose receivers refused to pass their records on: they were joining. */
+    /** Datagrams whose receivers declined to forward the records because they were still joining. */
     spansRefused: number
-    /** Entries in batches that were left to anti-entropy, because a member took them too slowly. */
+    /** Batched entries left to anti-entropy because their receiver was too slow. */
     batchedDropped: number
-    /** Records that are being spread. */
+    /** Records that are being gossiped. */
     hot: number
-    /** Age of this member's oldest write that has not been sent, ms. */
+    /** Age of this member's oldest unsent write, in milliseconds. */
     backlogAgeMs: number
   }
   socket: {
-    /** Datagrams the kernel took. */
+    /** Datagrams that the kernel accepted. */
     datagramsSent: number
-    /** Bytes of datagrams sent, encryption included, IP and UDP headers not. */
+    /** Bytes of datagrams sent, including encryption but not IP and UDP headers. */
     datagramBytesSent: number
-    /** Datagrams received, also those that are dropped afterwards. */
+    /** Datagrams received, including those dropped afterwards. */
     datagramsReceived: number
     /** Bytes of datagrams received. */
     datagramBytesReceived: number
     /** Frames written. */
     framesSent: number
-    /** Bytes of frames written, length and encryption included. */
+    /** Bytes of frames written, including the length prefix and encryption. */
     frameBytesSent: number
-    /** Authentic frames read. */
+    /** Authenticated frames read. */
     framesReceived: number
-    /** Bytes of frames read, length and encryption included. */
+    /** Bytes of frames read, including the length prefix and encryption. */
     frameBytesReceived: number
-    /** Sends the system refused, unreachable peers included. */
+    /** Send errors, including unreachable peers. */
     sendErrors: number
-    /** Receive errors, among them ICMP answers to what was sent. */
+    /** Receive errors, including ICMP errors for earlier sends. */
     receiveErrors: number
     /** Streams opened or accepted so far. */
     streamsTotal: number
-    /** Accepted connections refused: too many, cut, or without one authentic frame in time. */
+    /** Incoming connections closed because of a limit, fault injection, or a timeout before authentication. */
     streamsRefused: number
     /** Streams that could not be opened. */
     streamsFailed: number
-    /** Own frames dropped because their stream was gone or busy. */
+    /** Outgoing frames dropped because their stream was closed or busy. */
     framesDropped: number
-    /** Streams open now. */
+    /** Streams that are currently open. */
     streamsOpen: number
     /** Receive buffer of the UDP socket in bytes, as the system reports it. */
     receiveBufferBytes: number
@@ -231,75 +231,75 @@ export interface Counters {
     sendBufferBytes: number
   }
   storage: {
-    /** Batches saved to the store on disk. */
+    /** Batches written to disk. */
     batches: number
-    /** Times the disk refused a batch; it is tried again. */
+    /** Failed writes of a batch, which are retried. */
     failures: number
   }
   store: {
-    /** Keys of users, tombstones not counted. */
+    /** Application keys, excluding tombstones. */
     keys: number
     /** Bytes of keys and values. */
     bytes: number
-    /** Tombstones: deleted keys, and keys whose lifetime has ended, that are still remembered. */
+    /** Tombstones of deleted and expired keys. */
     tombstones: number
-    /** 1 while a limit of the store is reached or something was refused for it: new keys are refused and nothing is repaired. */
+    /** 1 while the state is at a limit or has rejected an entry for it. New keys are rejected and repair is suspended. */
     full: number
   }
   talk: {
     /** Broadcasts that this member sent. */
     broadcastsSent: number
-    /** Broadcasts delivered, own ones included. */
+    /** Broadcasts delivered, including this member's own. */
     broadcastsDelivered: number
-    /** Broadcasts of other members that never arrived here. */
+    /** Broadcasts from other members that never arrived. */
     broadcastsSkipped: number
-    /** Times that others were asked for missing broadcasts. */
+    /** Requests for missing broadcasts. */
     gapsAsked: number
     /** Queries that this member sent. */
     queriesSent: number
-    /** Queries whose filter this member passed, own ones included. */
+    /** Queries whose filter matched this member, including its own. */
     queriesReceived: number
-    /** Queries or answers not taken for lack of room. */
+    /** Queries or answers dropped because a queue was full. */
     queriesRefused: number
-    /** Answers sent, repetitions included. */
+    /** Answers sent, including retransmissions. */
     answersSent: number
     /** Answers received to this member's queries. */
     answersReceived: number
-    /** Messages to one member that it is to acknowledge, repetitions included. */
+    /** Acknowledged direct messages sent, including retransmissions. */
     mailSent: number
-    /** Messages to this member alone that it took and acknowledged. */
+    /** Direct messages received and acknowledged. */
     mailReceived: number
-    /** Repeated messages to this member alone that it had already. */
+    /** Duplicate direct messages received. */
     mailKnown: number
-    /** Messages to this member alone that were not taken for lack of room. */
+    /** Direct messages dropped because a queue was full. */
     mailRefused: number
-    /** Messages for an earlier run at this address, which were not taken. */
+    /** Direct messages dropped because they were meant for an earlier process at this address. */
     mailStray: number
-    /** Messages of this member to one member that were not acknowledged in time. */
+    /** Direct messages sent that were not acknowledged in time. */
     mailFailed: number
     /** Requests that this member sent. */
     requestsSent: number
-    /** Requests that this member sent again, because no answer had come. */
+    /** Requests retransmitted because no answer had arrived. */
     requestsRepeated: number
-    /** Requests of other members that ran here. */
+    /** Requests from other members that ran here. */
     requestsReceived: number
-    /** Reserved entries that cannot be decoded. */
+    /** Internal state entries that could not be decoded. */
     malformed: number
-    /** Questions to other members whether they have a version. */
+    /** Polls that check whether another member has a version. */
     pollsSent: number
-    /** Acknowledgements that another member has a version. */
+    /** Acknowledgements received for a version. */
     seenReceived: number
   }
   traffic: {
-    /** Datagrams handed to the host. */
+    /** Datagrams that the protocol sent. */
     datagramsSent: number
-    /** Bytes of datagrams sent, encryption included, IP and UDP headers not. */
+    /** Bytes of datagrams sent, including encryption but not IP and UDP headers. */
     bytesSent: number
     /** Valid datagrams received. */
     datagramsReceived: number
-    /** Bytes of datagrams received, encryption included, IP and UDP headers not. */
+    /** Bytes of datagrams received, including encryption but not IP and UDP headers. */
     bytesReceived: number
-    /** Frames handed to the host. */
+    /** Stream frames that the protocol sent. */
     framesSent: number
     /** Bytes of frames sent. */
     frameBytesSent: number
@@ -313,7 +313,7 @@ export interface Counters {
     streamsOpened: number
     /** Streams accepted from other members. */
     streamsAccepted: number
-    /** Streams refused or closed because a table was full or the peer broke the rules. */
+    /** Streams rejected or closed because of a limit or a protocol violation. */
     streamsRefused: number
     /** Large records received. */
     recordsReceived: number
@@ -327,15 +327,15 @@ export interface Counters {
     repairBytesReceived: number
     /** Bytes of large records sent for anti-entropy. */
     repairBytesSent: number
-    /** Times that another member was told to ask elsewhere. */
+    /** Requests rejected as busy, so that the requester tries another member. */
     busySent: number
     /** Large records that no member delivered. */
     givenUp: number
-    /** Pages of lists sent. */
+    /** Initial sync pages sent over streams. */
     pagesSent: number
-    /** Pages of lists received. */
+    /** Initial sync pages received over streams. */
     pagesReceived: number
-    /** Messages dropped: not asked for, or over a limit. */
+    /** Messages dropped because they were unsolicited or over a limit. */
     dropped: number
   }
 }

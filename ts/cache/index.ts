@@ -1,6 +1,5 @@
 /**
- * A cache that all members of a cluster share: a value is loaded once in the whole cluster, read from memory, and gone everywhere when
- * `delete` resolves.
+ * A distributed in-memory cache with cluster-wide invalidation and stampede protection.
  *
  * @packageDocumentation
  */

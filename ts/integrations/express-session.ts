@@ -1,5 +1,5 @@
 /**
- * Sessions of Express that every server knows: a store for express-session.
+ * A replicated session store for express-session.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * GraphQL subscriptions that hear what any server of the cluster publishes.
+ * A cluster-wide pub/sub engine for graphql-subscriptions.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * Yjs documents over several Hocuspocus servers: people who edit a document see each other, whichever server they are connected to.
+ * A Hocuspocus extension that syncs Yjs documents between servers.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * An MQEmitter whose messages reach the listeners of all processes: for aedes, mercurius and whatever else takes one.
+ * A cluster-wide MQEmitter for aedes and mercurius, and a replicated persistence for aedes.
  *
  * @packageDocumentation
  */

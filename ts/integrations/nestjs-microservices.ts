@@ -1,5 +1,5 @@
 /**
- * A transport for microservices of NestJS: messages go to any one service of a group, events to all.
+ * A transport for NestJS microservices that load-balances messages and broadcasts events.
  *
  * @packageDocumentation
  */

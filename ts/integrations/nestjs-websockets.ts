@@ -1,5 +1,5 @@
 /**
- * Gateways of NestJS on several servers: an adapter whose Socket.IO servers work over the application's cluster.
+ * A Socket.IO adapter for NestJS gateways that run on several servers.
  *
  * @packageDocumentation
  */

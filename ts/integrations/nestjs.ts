@@ -1,5 +1,5 @@
 /**
- * A cluster as a module of NestJS.
+ * A NestJS module that provides a cluster.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * Next.js: `revalidateTag`, `updateTag` and `revalidatePath` act on every instance, not only on the one that ran them.
+ * Next.js: applies `revalidateTag`, `updateTag` and `revalidatePath` on every instance.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * node-cron: a task that is scheduled on every server runs on one of them.
+ * A node-cron coordinator that runs each scheduled task on one server.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * OpenTelemetry: traces that cross the cluster, and the metrics of a member.
+ * OpenTelemetry: distributed tracing across members, and a member's metrics.
  *
  * @packageDocumentation
  */

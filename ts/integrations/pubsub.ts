@@ -1,5 +1,5 @@
 /**
- * Publish and subscribe for GraphQL Yoga, subscriptions of tRPC and resumable-stream, over a cluster.
+ * Cluster-wide pub/sub for GraphQL Yoga, tRPC subscriptions and resumable-stream.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * Rate limits that hold for all servers together: stores for express-rate-limit, @fastify/rate-limit and @nestjs/throttler.
+ * Cluster-wide rate limit stores for express-rate-limit, `@fastify/rate-limit` and `@nestjs/throttler`.
  *
  * @packageDocumentation
  */

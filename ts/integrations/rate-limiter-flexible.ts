@@ -1,5 +1,5 @@
 /**
- * rate-limiter-flexible: a limiter whose points hold for all servers together.
+ * A rate-limiter-flexible limiter that counts across all servers.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * Socket.IO on several servers, without a broker: an adapter that works over the application's cluster.
+ * A Socket.IO adapter for several servers that needs no broker.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * A driver for unstorage, and with it for Nitro and Nuxt: what one server stores, all have.
+ * An unstorage driver that shares items between all servers, also for Nitro and Nuxt.
  *
  * @packageDocumentation
  */

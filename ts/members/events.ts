@@ -37,6 +37,7 @@ export interface Rejoined {
   dropped: number
 }
 
+// `scripts/build/generate.mjs` builds the table of events in the manual from these comments.
 /** The events of a cluster, with the arguments of their listeners. */
 export type ClusterEvents = {
   /** A new member has joined, or a member's process has restarted. */

@@ -21,6 +21,7 @@ export interface QueryOptions extends WaitOptions {
   filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
 }
 
+// The methods are spelled out because `AsyncIterableIterator` has no return type before TypeScript 5.6.
 /** The answers to a query, in order of arrival. */
 export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
   /** Resolves with the next answer. The iterator is done when all members have answered or the query times out. */

@@ -56,17 +56,17 @@ export interface ClusterOptions {
     | {
         // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * How members pass updates on. `'push-pull'` sends an update whole while it is young and later only its id, for which others ask.
-         * `'push'` always sends it whole, `'pull'` only its id. News about who lives is always sent whole. Default `'push-pull'`.
+         * How updates are gossiped. `'push-pull'` sends a new update in full, and later only its ID so that others can pull it. `'push'`
+         * always sends it in full, and `'pull'` only its ID. Membership changes are always sent in full. Default `'push-pull'`.
          */
         mode?: 'push-pull' | 'push' | 'pull' | undefined
-        /** Time between two rounds of gossip while there is an update to pass on. 10..60000; default 200. */
+        /** Interval between gossip rounds while there are updates to send. 10..60000; default 200. */
         intervalMs?: number | undefined
-        /** Members that are told in each round. 1..16; default 3. */
+        /** Number of members that are contacted in each round. 1..16; default 3. */
         fanout?: number | undefined
         /**
-         * When members stop passing an update on: after ceil(ln N / 3) + 1 rounds among N members, or as `{ feedback, loss, k }` says, by
-         * the rules of Demers et al. 1987. Default `'adaptive'`.
+         * When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N members, and `{ feedback,
+         * loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
          */
         rumor?: 'adaptive' | RumorInterest | undefined
         // </gossip>
@@ -77,41 +77,40 @@ export interface ClusterOptions {
     | {
         // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * Assumed distribution of the time between heartbeats: `'normal'`, as in the paper on phi accrual; `'exponential'`, as in
-         * Cassandra; or `'pekko'`. The exponential one is patient: with the other defaults phi reaches 8 only after 37 s of silence.
-         * Default `'normal'`.
+         * The assumed distribution of heartbeat intervals: `'normal'` as in the phi accrual paper, `'exponential'` as in Cassandra, or
+         * `'pekko'`. With `'exponential'`, phi reaches 8 only after 37 s of silence. Default `'normal'`.
          */
         model?: PhiModel | undefined
-        /** Phi at which a silent member is probed with pings. With the other defaults, 8 is reached after 2.56 s. Above 0; default 8. */
+        /** The phi at which a silent member is probed. With the other defaults, phi reaches 8 after 2.56 s. Above 0; default 8. */
         threshold?: number | undefined
-        /** Heartbeat intervals from which phi is computed. 2..10000; default 64. */
+        /** Number of recent heartbeat intervals from which phi is computed. 2..10000; default 64. */
         windowSize?: number | undefined
-        /** Time between two heartbeats of a pair of members. 50..600000; default 2000. */
+        /** Interval between the heartbeats of one pair of members. 50..600000; default 2000. */
         heartbeatIntervalMs?: number | undefined
         /**
-         * Members that each member chooses to exchange heartbeats with. Both watch each other, so each has about twice as many watchers.
+         * Number of heartbeat partners that each member picks. Monitoring is mutual, so each member has about twice as many watchers.
          * 1..16; default 2.
          */
         partners?: number | undefined
-        /** Least standard deviation of heartbeat intervals that phi is computed with. 0..600000; default 100. */
+        /** Lower bound for the standard deviation of heartbeat intervals in the phi formula. 0..600000; default 100. */
         minStdDevMs?: number | undefined
         /**
-         * Rounds of pings, direct ones and such through others, without an answer before a member is suspected. A round lasts 100 to 250
-         * ms. 1..20; default 5.
+         * Number of unanswered rounds of direct and relayed pings before a member is suspected. A round takes 100 to 250 ms. 1..20; default
+         * 5.
          */
         probeRounds?: number | undefined
         /**
-         * Time that a suspect has to answer before it is declared dead; twice as long while only one member accuses it. All members know
-         * about 1.5 s plus this time after it that a host has vanished. A process that pauses for a shorter time is not declared dead
-         * (docs/protocol/failure-detection.md#how-patient). 100..3600000; default 4000 (`local` 2000, `wan` 8000).
+         * How long a suspect has to respond before it is declared dead, doubled while only one member suspects it. Detecting a failed host
+         * takes about this plus 1.5 s, and shorter pauses are tolerated (docs/protocol/failure-detection.md#how-patient). 100..3600000;
+         * default 4000 (`local` 2000, `wan` 8000).
          */
         patienceMs?: number | undefined
-        /** Up to this many living members, every pair exchanges heartbeats. 0..64; default 8. */
+        /** Up to this many live members, every pair exchanges heartbeats. 0..64; default 8. */
         observeAllUpTo?: number | undefined
         /**
-         * Members keep idle connections to each other, by which all know of a killed process within a fraction of a second
-         * (docs/protocol/failure-detection.md#killed-processes). Both members of a connection need the option. Turn it off behind the
-         * sidecar of a service mesh. Default true.
+         * Enables liveness connections: idle TCP connections that reveal a killed process within a fraction of a second
+         * (docs/protocol/failure-detection.md#killed-processes). Both ends must enable them. Disable them behind a service mesh sidecar.
+         * Default true.
          */
         lines?: boolean | undefined
         // </failureDetector>
@@ -121,9 +120,12 @@ export interface ClusterOptions {
   antiEntropy?:
     | {
         // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
-        /** Members compare only entries that are older than this. 1000..60000, whole seconds; default 3000. */
+        /**
+         * Minimum age of the entries that members compare, so that writes in flight do not count as differences. 1000..60000, whole
+         * seconds; default 3000.
+         */
         settleMs?: number | undefined
-        /** A difference between two members is repaired if it lasts this long. 100..60000; default 1000. */
+        /** How long a difference between two members must persist before it is repaired. 100..60000; default 1000. */
         confirmMs?: number | undefined
         // </antiEntropy>
       }
@@ -133,15 +135,15 @@ export interface ClusterOptions {
     | {
         // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * Bytes a second that this member may send for membership and state, headers included. Give all members the same: each forwards
-         * what the others write. Unless you set this option, datagrams use at most 4 MB/s of it, and the rest is for TCP. A new member's
-         * first copy of the state has another 10 MB/s. If the option is given, it is also the default of `messageBytesPerSecondMax`.
-         * Heartbeats count, but are never held back. At least 10000; default 250000000 (`wan` 256000).
+         * Outgoing limit for membership and state, in bytes per second including headers. Set the same on all members, because each
+         * forwards the others' writes. Unless you set it, UDP uses at most 4 MB/s of it and TCP the rest. Heartbeats count but are never
+         * delayed, and a new member's initial sync has a separate 10 MB/s. If set, it is also the default of `messageBytesPerSecondMax`. At
+         * least 10000; default 250000000 (`wan` 256000).
          */
         bytesPerSecondMax?: number | undefined
         /**
-         * Bytes a second that this member may send for messages: broadcasts, requests, queries and answers, to all members together. At
-         * least 10000; default 2000000000.
+         * Outgoing limit for broadcasts, requests, queries and answers, in bytes per second to all members combined. At least 10000;
+         * default 2000000000.
          */
         messageBytesPerSecondMax?: number | undefined
         // </bandwidth>
@@ -169,25 +171,28 @@ export interface ClusterOptions {
     | undefined
   // <top> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
   /**
-   * How long dead and left members are remembered. Until then dead ones are contacted now and then, which heals partitions.
+   * How long dead and left members stay in the member list. Until then, dead members are contacted periodically so that partitions heal.
    * 1000..31536000000; default 86400000.
    */
   forgetDeadAfterMs?: number | undefined
-  /** Members that were cut off for less than this get the broadcasts that they missed. 1000..3600000; default 60000. */
+  /**
+   * How long broadcasts are retained. A member that is unreachable for less than this receives the ones it missed. 1000..3600000; default
+   * 60000.
+   */
   broadcastRetentionMs?: number | undefined
-  /** How long `start` and `join` wait at most for the state of another member. Joining goes on afterwards. 10..600000; default 1000. */
+  /** How long `start` and `join` wait for another member's state. Joining then continues in the background. 10..600000; default 1000. */
   joinTimeoutMs?: number | undefined
   // </top>
   /** Distributed locks and leader election. */
   locks?:
     | {
         // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
-        /** A process whose event loop is blocked for this long gives its locks back (docs/locks.md). 1000..86400000; default 30000. */
+        /** A process whose event loop is blocked for this long releases its locks (docs/locks.md). 1000..86400000; default 30000. */
         blockedMaxMs?: number | undefined
         /**
-         * After this time a dead member counts as ended for certain. Without it, no locks are granted after most voters were lost with
-         * their machines (docs/locks.md#when-no-lock-is-granted). With it, a member that still runs on the other side of a partition may
-         * hold a lock at the same time as another. 10000..31536000000; default never.
+         * Treats a member that has been dead this long as exited, so that locks recover after most voters' hosts are lost
+         * (docs/locks.md#when-no-lock-is-granted). During a longer partition, two members can then hold the same lock. 10000..31536000000;
+         * default never.
          */
         presumeDeadAfterMs?: number | undefined
         // </locks>
@@ -203,25 +208,25 @@ export interface ClusterOptions {
 export interface Limits {
   // <limits> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
   /**
-   * Members that are remembered: living, dead and left ones. If there are more, those that died or left first are forgotten first. If so
-   * many live, nobody else can join. 2..65535; default 16384.
+   * Maximum size of the member list, including dead and left members. The longest departed are evicted first. With this many live members,
+   * no more can join. 2..65535; default 16384.
    */
   membersMax?: number | undefined
   /**
-   * Longest key in bytes. Keys of claims, sessions and other parts of hearsay are stored with a prefix, which counts. 1..512; default 512.
+   * Maximum size of a state key in bytes. The prefix that hearsay adds for claims, sessions and namespaces counts too. 1..512; default 512.
    */
   keyBytesMax?: number | undefined
-  /** Longest value, message or answer in bytes, once encoded. 1..16777216; default 1048576. */
+  /** Maximum size of an encoded value, message or answer in bytes. 1..16777216; default 1048576. */
   valueBytesMax?: number | undefined
   /**
-   * Entries of the state. Deleted and expired keys count for a day, with about 0.2 kB of memory each. What goes beyond it is refused. At
-   * least 1; default 16000000.
+   * Maximum number of state entries; further entries are rejected. Deleted and expired keys count for a day, and use about 0.2 kB of memory
+   * each. At least 1; default 16000000.
    */
   entriesMax?: number | undefined
-  /** Bytes of keys and values in the state. What goes beyond it is refused. At least 1024; default 4294967296. */
+  /** Maximum total size of state keys and values in bytes; further writes are rejected. At least 1024; default 4294967296. */
   storeBytesMax?: number | undefined
   /**
-   * Longest datagram in bytes. Every path carries the default; longer ones are sent only where probes of their length arrive
+   * Maximum size of a UDP datagram in bytes. The default fits every network path. Larger datagrams are sent only where MTU probes succeed
    * (docs/networking.md#mtu). 1200..65000; default 1232.
    */
   datagramBytesMax?: number | undefined

@@ -1,5 +1,5 @@
 /**
- * Who is online, in which room, with how many tabs, on all servers of a cluster together.
+ * Presence: who is online in each room, across all servers.
  *
  * @packageDocumentation
  */

@@ -52,15 +52,15 @@ pub fn place(part: &'static str, name: &'static str) -> (&'static str, &'static 
 counters! {
     /// Datagrams and frames sent and received, and what was dropped.
     Traffic in traffic {
-        /// Datagrams handed to the host.
+        /// Datagrams that the protocol sent.
         datagrams_sent,
-        /// Bytes of datagrams sent, encryption included, IP and UDP headers not.
+        /// Bytes of datagrams sent, including encryption but not IP and UDP headers.
         bytes_sent,
         /// Valid datagrams received.
         datagrams_received,
-        /// Bytes of datagrams received, encryption included, IP and UDP headers not.
+        /// Bytes of datagrams received, including encryption but not IP and UDP headers.
         bytes_received,
-        /// Frames handed to the host.
+        /// Stream frames that the protocol sent.
         frames_sent,
         /// Bytes of frames sent.
         frame_bytes_sent,
@@ -68,25 +68,25 @@ counters! {
         frames_received,
         /// Bytes of frames received.
         frame_bytes_received,
-        /// Datagrams and frames that are not of this protocol.
+        /// Datagrams and frames that could not be decoded.
         dropped_malformed,
-        /// Datagrams and streams of a cluster with another label.
+        /// Datagrams and streams from a cluster with another label.
         dropped_label,
-        /// Datagrams of an unknown version of the wire format.
+        /// Datagrams with an unknown wire format version.
         dropped_version,
-        /// Datagrams of an unknown sender, which is asked to prove its address.
+        /// Datagrams from an unknown sender, which is challenged to prove its address.
         dropped_unknown_sender,
-        /// Datagrams of an earlier run of a member.
+        /// Datagrams from an earlier process instance of a member.
         dropped_stale_generation,
-        /// Members of another cluster at an address where a member of this one was.
+        /// Members of another cluster found at the address of a former member.
         dropped_other_cluster,
-        /// Datagrams with this member's own id.
+        /// Datagrams with this member's own ID.
         dropped_own,
-        /// Datagrams over a limit of rate or size.
+        /// Datagrams over a rate or size limit.
         dropped_overload,
         /// Datagrams whose entries were dropped because this member could not keep up with its socket.
         dropped_late,
-        /// Records refused, because they exceed a limit, come from a wrong clock or have an impossible incarnation.
+        /// Records rejected for exceeding a limit, a skewed timestamp or an impossible incarnation.
         dropped_records_refused,
     }
 }
@@ -96,31 +96,31 @@ counters! {
     DetectorMetrics in detector {
         /// Probes started.
         probes,
-        /// Probes after which this member accused the other one.
+        /// Probes that failed, so that this member suspected the target.
         accusations,
-        /// Suspicions that began in this member's view.
+        /// Suspicions that this member has seen.
         suspicions,
-        /// Suspicions that ended by refutation.
+        /// Suspicions that were refuted.
         refutations,
         /// Deaths that this member declared.
         deaths_declared,
-        /// Deaths that this member declared after witnesses had seen the process end (`D16`).
+        /// Deaths that this member declared on evidence that the process had exited.
         deaths_witnessed,
-        /// Idle connections between this member and others, opened by either side, that show at once when a process ends.
+        /// Liveness connections opened by either side.
         lines_opened,
-        /// Deaths in this member's view.
+        /// Deaths that this member has seen.
         deaths,
         /// Members seen for the first time, or after a restart.
         joins,
-        /// Members that left by their own will.
+        /// Members that left gracefully.
         leaves,
-        /// Members revived with the same generation: false deaths or healed partitions.
+        /// Members that returned from dead without a restart: false positives or healed partitions.
         revived,
         /// Times that this member refuted a suspicion of itself.
         refuted_self,
         /// Probes repeated because this member was isolated.
         isolated,
-        /// Datagrams to partners that carry a heartbeat.
+        /// Datagrams sent that carried a heartbeat.
         contacts,
     }
 }
@@ -128,29 +128,29 @@ counters! {
 counters! {
     /// Spreading of records.
     RumorMetrics in rumors {
-        /// Records sent whole.
+        /// Records sent in full.
         records_sent,
-        /// Ids of records sent, to announce them.
+        /// Records announced by their ID only.
         ids_sent,
-        /// Records asked for after their ids were announced.
+        /// Records pulled after their IDs were announced.
         wants_sent,
         /// Records received that were new.
         records_new,
-        /// Records received that were known already.
+        /// Records received that were duplicates.
         records_known,
-        /// Records dropped because the hot list was full, or too many waited for too long to be passed on.
+        /// Records dropped from gossip because its queue was full or they had been queued too long.
         hot_dropped,
-        /// Writes of this member that were left to anti-entropy because too many were waiting.
+        /// Local writes left to anti-entropy because the send queue was full.
         unflushed_dropped,
-        /// Records that were asked for and did not come.
+        /// Pulled records that never arrived.
         wants_given_up,
-        /// Requests for records that the bandwidth limit left unanswered.
+        /// Pull requests left unanswered because of the bandwidth limit.
         wants_unanswered,
-        /// Records sent again along the relay tree because no answer came.
+        /// Records resent along the relay tree because no acknowledgement arrived.
         records_repeated,
-        /// Datagrams whose receivers refused to pass their records on: they were joining.
+        /// Datagrams whose receivers declined to forward the records because they were still joining.
         spans_refused,
-        /// Entries in batches that were left to anti-entropy, because a member took them too slowly.
+        /// Batched entries left to anti-entropy because their receiver was too slow.
         batched_dropped,
     }
 }
@@ -158,11 +158,11 @@ counters! {
 counters! {
     /// Anti-entropy.
     SyncMetrics in anti_entropy {
-        /// Sessions started as requester.
+        /// Sessions that this member started.
         sessions,
-        /// Sessions that found nothing to exchange.
+        /// Sessions that found no difference.
         sessions_useless,
-        /// Sessions given up.
+        /// Sessions that were abandoned.
         sessions_failed,
         /// Records received by sessions.
         records_received,
@@ -172,9 +172,9 @@ counters! {
         bytes_sent,
         /// Bytes of messages received for anti-entropy, records included.
         bytes_received,
-        /// Requests dropped for lack of budget or rate.
+        /// Requests dropped because of a bandwidth or rate limit.
         requests_dropped,
-        /// Records not asked for because too many were missing at once.
+        /// Missing records that were not requested because too many were outstanding.
         needs_dropped,
     }
 }
@@ -184,45 +184,45 @@ counters! {
     MessagingMetrics in talk {
         /// Broadcasts that this member sent.
         broadcasts_sent,
-        /// Broadcasts delivered, own ones included.
+        /// Broadcasts delivered, including this member's own.
         broadcasts_delivered,
-        /// Broadcasts of other members that never arrived here.
+        /// Broadcasts from other members that never arrived.
         broadcasts_skipped,
-        /// Times that others were asked for missing broadcasts.
+        /// Requests for missing broadcasts.
         gaps_asked,
         /// Queries that this member sent.
         queries_sent,
-        /// Queries whose filter this member passed, own ones included.
+        /// Queries whose filter matched this member, including its own.
         queries_received,
-        /// Queries or answers not taken for lack of room.
+        /// Queries or answers dropped because a queue was full.
         queries_refused,
-        /// Answers sent, repetitions included.
+        /// Answers sent, including retransmissions.
         answers_sent,
         /// Answers received to this member's queries.
         answers_received,
-        /// Messages to one member that it is to acknowledge, repetitions included.
+        /// Acknowledged direct messages sent, including retransmissions.
         mail_sent,
-        /// Messages to this member alone that it took and acknowledged.
+        /// Direct messages received and acknowledged.
         mail_received,
-        /// Repeated messages to this member alone that it had already.
+        /// Duplicate direct messages received.
         mail_known,
-        /// Messages to this member alone that were not taken for lack of room.
+        /// Direct messages dropped because a queue was full.
         mail_refused,
-        /// Messages for an earlier run at this address, which were not taken.
+        /// Direct messages dropped because they were meant for an earlier process at this address.
         mail_stray,
-        /// Messages of this member to one member that were not acknowledged in time.
+        /// Direct messages sent that were not acknowledged in time.
         mail_failed,
         /// Requests that this member sent.
         requests_sent,
-        /// Requests that this member sent again, because no answer had come.
+        /// Requests retransmitted because no answer had arrived.
         requests_repeated,
-        /// Requests of other members that ran here.
+        /// Requests from other members that ran here.
         requests_received,
-        /// Reserved entries that cannot be decoded.
+        /// Internal state entries that could not be decoded.
         malformed,
-        /// Questions to other members whether they have a version.
+        /// Polls that check whether another member has a version.
         polls_sent,
-        /// Acknowledgements that another member has a version.
+        /// Acknowledgements received for a version.
         seen_received,
     }
 }
@@ -230,27 +230,27 @@ counters! {
 gauges! {
     /// Current values.
     Gauges {
-        /// Living members that are not suspect, this one included.
+        /// Members that are alive and not suspect, including this one.
         members_alive,
         /// Suspect members.
         members_suspect,
-        /// Dead members that are still remembered.
+        /// Dead members that are still in the member list.
         members_dead,
-        /// Members that have left and are still remembered.
+        /// Members that have left and are still in the member list.
         members_left,
-        /// Records that are being spread.
+        /// Records that are being gossiped.
         rumors_hot,
-        /// Age of this member's oldest write that has not been sent, ms.
+        /// Age of this member's oldest unsent write, in milliseconds.
         rumors_backlog_age_ms,
-        /// Keys of users, tombstones not counted.
+        /// Application keys, excluding tombstones.
         store_keys,
         /// Bytes of keys and values.
         store_bytes,
-        /// Tombstones: deleted keys, and keys whose lifetime has ended, that are still remembered.
+        /// Tombstones of deleted and expired keys.
         store_tombstones,
-        /// 1 while a limit of the store is reached or something was refused for it: new keys are refused and nothing is repaired.
+        /// 1 while the state is at a limit or has rejected an entry for it. New keys are rejected and repair is suspended.
         store_full,
-        /// How far this member's wall clock is ahead of most others, ms.
+        /// How far this member's wall clock is ahead of the majority, in milliseconds.
         clock_off_ms,
     }
 }
@@ -258,29 +258,29 @@ gauges! {
 counters! {
     /// Joining, and letting others join.
     JoinMetrics in join {
-        /// Questions to seeds and members whether this one may join, repetitions included.
+        /// Join requests sent, including retransmissions.
         hellos_sent,
-        /// Unknown senders asked to prove their address.
+        /// Unknown senders challenged to prove their address.
         challenges_sent,
-        /// Newcomers let in.
+        /// New members admitted.
         welcomes_sent,
-        /// Answers to newcomers that the limits of rate and bytes held back.
+        /// Replies to new members that were withheld because of a rate or bandwidth limit.
         held_back,
-        /// Newcomers whose proof of address was wrong or too old.
+        /// New members whose address proof was invalid or expired.
         cookies_refused,
-        /// Requests for the lists of members and entries.
+        /// Requests for the initial sync of members and entries.
         pulls_sent,
-        /// Requests for the lists of members and entries that were repeated because pages were missing.
+        /// Initial sync requests that were repeated because pages were missing.
         pulls_repeated,
-        /// Pages of lists sent in datagrams.
+        /// Initial sync pages sent in datagrams.
         pages_sent,
-        /// Pages of lists received in datagrams.
+        /// Initial sync pages received in datagrams.
         pages_received,
-        /// Times that this member had to stop because another one has its name.
+        /// Times that this member stopped because of a name conflict.
         conflicts,
-        /// Times that this member took a new id.
+        /// Times that this member took a new ID.
         renewals,
-        /// Lists that could not be pulled completely. Anti-entropy brings what is missing.
+        /// Initial syncs that were left incomplete, for anti-entropy to finish.
         pulls_given_up,
     }
 }
@@ -292,7 +292,7 @@ counters! {
         streams_opened,
         /// Streams accepted from other members.
         streams_accepted,
-        /// Streams refused or closed because a table was full or the peer broke the rules.
+        /// Streams rejected or closed because of a limit or a protocol violation.
         streams_refused,
         /// Large records received.
         records_received,
@@ -306,15 +306,15 @@ counters! {
         repair_bytes_received,
         /// Bytes of large records sent for anti-entropy.
         repair_bytes_sent,
-        /// Times that another member was told to ask elsewhere.
+        /// Requests rejected as busy, so that the requester tries another member.
         busy_sent,
         /// Large records that no member delivered.
         given_up,
-        /// Pages of lists sent.
+        /// Initial sync pages sent over streams.
         pages_sent,
-        /// Pages of lists received.
+        /// Initial sync pages received over streams.
         pages_received,
-        /// Messages dropped: not asked for, or over a limit.
+        /// Messages dropped because they were unsolicited or over a limit.
         dropped,
     }
 }
@@ -364,40 +364,40 @@ counters! {
     LogMetrics in messages {
         /// Broadcasts that this member sent.
         sent,
-        /// Broadcasts of other members given to subscribers.
+        /// Broadcasts from other members that were delivered to subscribers.
         delivered,
-        /// Messages of other members that were lost.
+        /// Messages from other members that were lost.
         lost,
-        /// Chunks that this member sent. All broadcasts of one turn of the event loop are one chunk.
+        /// Chunks sent. A chunk holds the broadcasts of one turn of the event loop.
         chunks_sent,
         /// Chunks that were not sent to a member because it subscribes to none of their topics.
         chunks_skipped,
-        /// Chunks received from other members that were new.
+        /// New chunks received from other members.
         chunks_received,
-        /// Chunks of other members that this one passed on.
+        /// Chunks forwarded for other members.
         chunks_relayed,
-        /// Chunks sent to members that asked for them.
+        /// Chunks retransmitted on request.
         chunks_repeated,
-        /// Times that other members were asked for missing chunks.
+        /// Requests for missing chunks.
         asked,
-        /// Messages to one member sent over a stream.
+        /// Direct messages sent over a stream.
         directs_sent,
-        /// Messages to this member alone received over a stream.
+        /// Direct messages received over a stream.
         directs_received,
-        /// Bytes written to the streams of broadcasts and messages.
+        /// Bytes written to message streams.
         bytes_sent,
-        /// Times that a stream of broadcasts and messages had to wait for bandwidth.
+        /// Times that a message stream was throttled by the bandwidth limit.
         throttled,
-        /// Datagrams sent to control the streams of broadcasts and messages.
+        /// Control datagrams sent for message streams.
         notes_sent,
-        /// Datagrams for the control of streams that were dropped, because they were damaged or came from strangers, and damaged chunks.
+        /// Control datagrams dropped as malformed or from an unknown sender, and malformed chunks.
         notes_dropped,
     } gauges {
-        /// Streams of this member that are open.
+        /// This member's open message streams.
         streams_open,
-        /// Bytes that wait for the slowest member.
+        /// Bytes queued for the slowest member.
         bytes_waiting,
-        /// Bytes kept for members that lack them.
+        /// Bytes retained for retransmission.
         bytes_kept,
     }
 }

@@ -47,54 +47,54 @@ macro_rules! counters {
 counters! {
     /// Sockets and storage, as the operating system and fault injection saw them.
     HostMetrics in socket {
-        /// Datagrams the kernel took.
+        /// Datagrams that the kernel accepted.
         datagrams_sent,
-        /// Bytes of datagrams sent, encryption included, IP and UDP headers not.
+        /// Bytes of datagrams sent, including encryption but not IP and UDP headers.
         datagram_bytes_sent,
-        /// Datagrams received, also those that are dropped afterwards.
+        /// Datagrams received, including those dropped afterwards.
         datagrams_received,
         /// Bytes of datagrams received.
         datagram_bytes_received,
         /// Frames written.
         frames_sent,
-        /// Bytes of frames written, length and encryption included.
+        /// Bytes of frames written, including the length prefix and encryption.
         frame_bytes_sent,
-        /// Authentic frames read.
+        /// Authenticated frames read.
         frames_received,
-        /// Bytes of frames read, length and encryption included.
+        /// Bytes of frames read, including the length prefix and encryption.
         frame_bytes_received,
-        /// Datagrams and streams of a cluster with another label.
+        /// Datagrams and streams from a cluster with another label.
         dropped_label,
-        /// Datagrams and streams that no key of the ring opens, or whose checksum is wrong.
+        /// Datagrams and streams that no encryption key decrypts, or whose checksum is wrong.
         dropped_unauthentic,
-        /// Datagrams and streams that are too short for header and seal, or over the limit.
+        /// Datagrams and streams that are truncated or oversized.
         dropped_size,
-        /// Datagrams and streams seen before, too old to tell, or meant for another process, as after a restart.
+        /// Datagrams and streams that are replays, too old to check, or meant for another process instance.
         dropped_replay,
-        /// Datagrams dropped on purpose by fault injection, both ways.
+        /// Datagrams dropped by fault injection, in either direction.
         dropped_fault,
-        /// Own datagrams dropped because the send queue was full.
+        /// Outgoing datagrams dropped because the send queue was full.
         dropped_send_queue,
-        /// Datagrams the kernel dropped because the receive buffer was full; 0 where the system does not say.
+        /// Datagrams that the kernel dropped because the receive buffer was full; 0 if the OS does not report it.
         dropped_kernel,
-        /// Sends the system refused, unreachable peers included.
+        /// Send errors, including unreachable peers.
         send_errors,
-        /// Receive errors, among them ICMP answers to what was sent.
+        /// Receive errors, including ICMP errors for earlier sends.
         receive_errors,
         /// Streams opened or accepted so far.
         streams_total,
-        /// Accepted connections refused: too many, cut, or without one authentic frame in time.
+        /// Incoming connections closed because of a limit, fault injection, or a timeout before authentication.
         streams_refused,
         /// Streams that could not be opened.
         streams_failed,
-        /// Own frames dropped because their stream was gone or busy.
+        /// Outgoing frames dropped because their stream was closed or busy.
         frames_dropped,
-        /// Batches saved to the store on disk.
+        /// Batches written to disk.
         storage_batches,
-        /// Times the disk refused a batch; it is tried again.
+        /// Failed writes of a batch, which are retried.
         storage_failures,
     } gauges {
-        /// Streams open now.
+        /// Streams that are currently open.
         streams_open,
         /// Receive buffer of the UDP socket in bytes, as the system reports it.
         receive_buffer_bytes,

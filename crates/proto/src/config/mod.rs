@@ -77,12 +77,12 @@ options! {
     /// How records spread.
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct Gossip {
-        /// How members pass updates on. `'push-pull'` sends an update whole while it is young and later only its id, for which others ask.
-        /// `'push'` always sends it whole, `'pull'` only its id. News about who lives is always sent whole.
+        /// How updates are gossiped. `'push-pull'` sends a new update in full, and later only its ID so that others can pull it. `'push'`
+        /// always sends it in full, and `'pull'` only its ID. Membership changes are always sent in full.
         pub mode: Mode = Mode::PushPull => "gossip.mode",
-        /// Time between two rounds of gossip while there is an update to pass on.
+        /// Interval between gossip rounds while there are updates to send.
         pub interval: Duration = ms(200) => "gossip.intervalMs" in 10..=60_000,
-        /// Members that are told in each round.
+        /// Number of members that are contacted in each round.
         pub fanout: usize = 3 => "gossip.fanout" in 1..=16,
         /// How many members a new rumor is told to at once.
         pub flush_peers: usize = 4 => in 1..=16,
@@ -92,8 +92,8 @@ options! {
         pub flush_jitter: Duration = ms(5),
         /// How many copies of a record are pushed in a cluster, as a share of its members.
         pub pushed_share: f64 = 0.7,
-        /// When members stop passing an update on: after ceil(ln N / 3) + 1 rounds among N members, or as `{ feedback, loss, k }` says, by the rules
-        /// of Demers et al. 1987. Default `'adaptive'`.
+        /// When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N members, and `{ feedback,
+        /// loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
         pub interest: Interest = Interest::Adaptive => "gossip.rumor",
         /// Whether records travel along the relay tree, in mode push-pull with adaptive interest. A simulator sets it to false to get a member
         /// that behaves like one of a version without the tree.
@@ -143,27 +143,27 @@ options! {
     pub struct Detector {
         // phi(t) = -log10(1 - F((t - mu) / max(sigma, `min_std_dev`))), F the normal distribution (Hayashibara et al. 2004, section V-B).
         // Exponential: t / (mu ln 10). Pekko: normal with its logistic F.
-        /// Assumed distribution of the time between heartbeats: `'normal'`, as in the paper on phi accrual; `'exponential'`, as in Cassandra; or
-        /// `'pekko'`. The exponential one is patient: with the other defaults phi reaches 8 only after 37 s of silence.
+        /// The assumed distribution of heartbeat intervals: `'normal'` as in the phi accrual paper, `'exponential'` as in Cassandra, or
+        /// `'pekko'`. With `'exponential'`, phi reaches 8 only after 37 s of silence.
         pub model: Model = Model::Normal => "failureDetector.model",
         // The silence limit is the t with phi(t) = threshold: for the normal model mu + z max(sigma, `min_std_dev`) with z = 5.612 for 8, so
         // 2.56 s on edges that keep h; for the exponential mu ln 10 x threshold.
-        /// Phi at which a silent member is probed with pings. With the other defaults, 8 is reached after 2.56 s.
+        /// The phi at which a silent member is probed. With the other defaults, phi reaches 8 after 2.56 s.
         pub threshold: f64 = 8.0 => "failureDetector.threshold" in Above(0.0),
         // Two samples h (1 +- .1) are given beforehand.
-        /// Heartbeat intervals from which phi is computed.
+        /// Number of recent heartbeat intervals from which phi is computed.
         pub window_size: usize = 64 => "failureDetector.windowSize" in 2..=10_000,
         // This is h. A member sends one BEAT each h / edges. Of w watchers the first accuses about silence limit - h w / (w + 1) + P after a
         // crash, P the time of the probe.
-        /// Time between two heartbeats of a pair of members.
+        /// Interval between the heartbeats of one pair of members.
         pub beat_period: Duration = ms(2_000) => "failureDetector.heartbeatIntervalMs" in 50..=600_000,
-        /// Members that each member chooses to exchange heartbeats with. Both watch each other, so each has about twice as many watchers.
+        /// Number of heartbeat partners that each member picks. Monitoring is mutual, so each member has about twice as many watchers.
         pub partners: usize = 2 => "failureDetector.partners" in 1..=16,
-        /// Least standard deviation of heartbeat intervals that phi is computed with.
+        /// Lower bound for the standard deviation of heartbeat intervals in the phi formula.
         pub min_std_dev: Duration = ms(100) => "failureDetector.minStdDevMs" in 0..=600_000,
         // The probe time is P = rounds x r, r = clamp(2 srtt + 4 rttvar, 100 ms, `probe_round_max`) with the smoothed round trip and its
         // variation of RFC 6298, section 2.
-        /// Rounds of pings, direct ones and such through others, without an answer before a member is suspected. A round lasts 100 to 250 ms.
+        /// Number of unanswered rounds of direct and relayed pings before a member is suspected. A round takes 100 to 250 ms.
         pub probe_rounds: u32 = 5 => "failureDetector.probeRounds" in 1..=20,
         /// Relays per round. A living member is accused when all `probe_rounds` direct questions and all (`probe_rounds` - 1) x relays relayed
         /// ones are lost.
@@ -172,17 +172,15 @@ options! {
         pub probe_round_max: Duration = ms(250) => in 10..=60_000,
         // From a member's first news of the suspicion: patience with `accusers` accusers or a dead claim, else 2 x patience. A lone accuser's
         // claim is spread once more after 1 x patience. The last member knows of a crash at about first suspicion + patience.
-        /// Time that a suspect has to answer before it is declared dead; twice as long while only one member accuses it. All members know about
-        /// 1.5 s plus this time after it that a host has vanished. A process that pauses for a shorter time is not declared dead
-        /// (docs/protocol/failure-detection.md#how-patient).
+        /// How long a suspect has to respond before it is declared dead, doubled while only one member suspects it. Detecting a failed host
+        /// takes about this plus 1.5 s, and shorter pauses are tolerated (docs/protocol/failure-detection.md#how-patient).
         pub patience: Duration = ms(4_000) => "failureDetector.patienceMs" in 100..=3_600_000,
         /// How many accusers shorten the time to refute from twice to once `patience`; 1 while only two members are living.
         pub accusers: usize = 2 => in 1..=2,
-        /// Up to this many living members, every pair exchanges heartbeats.
+        /// Up to this many live members, every pair exchanges heartbeats.
         pub observe_all_up_to: usize = 8 => "failureDetector.observeAllUpTo" in 0..=64,
-        /// Members keep idle connections to each other, by which all know of a killed process within a fraction of a second
-        /// (docs/protocol/failure-detection.md#killed-processes). Both members of a connection need the option. Turn it off behind
-        /// the sidecar of a service mesh.
+        /// Enables liveness connections: idle TCP connections that reveal a killed process within a fraction of a second
+        /// (docs/protocol/failure-detection.md#killed-processes). Both ends must enable them. Disable them behind a service mesh sidecar.
         pub lines: bool = true => "failureDetector.lines",
         /// Contact period, +- 10 %. With probability min(1/2, dead / (dead + living)) the contact goes to a dead member.
         pub contact_period: Duration = ms(5_000) => in 100..=3_600_000,
@@ -205,9 +203,9 @@ options! {
     /// Anti-entropy (rules `S1`-`S7`).
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct AntiEntropy {
-        /// Members compare only entries that are older than this.
+        /// Minimum age of the entries that members compare, so that writes in flight do not count as differences.
         pub settle_secs: u8 = 3 => "antiEntropy.settleMs" in 1_000..=60_000,
-        /// A difference between two members is repaired if it lasts this long.
+        /// How long a difference between two members must persist before it is repaired.
         pub confirm: Duration = ms(1_000) => "antiEntropy.confirmMs" in 100..=60_000,
         /// Least time between two sessions that one member starts.
         pub session_gap: Duration = ms(1_000),
@@ -257,16 +255,17 @@ options! {
     /// Limits of sizes and counts.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Limits {
-        /// Members that are remembered: living, dead and left ones. If there are more, those that died or left first are forgotten first.
-        /// If so many live, nobody else can join.
+        /// Maximum size of the member list, including dead and left members. The longest departed are evicted first. With this many live
+        /// members, no more can join.
         pub members_max: usize = 16_384 => "limits.membersMax" in 2..=65_535,
-        /// Longest key in bytes. Keys of claims, sessions and other parts of hearsay are stored with a prefix, which counts.
+        /// Maximum size of a state key in bytes. The prefix that hearsay adds for claims, sessions and namespaces counts too.
         pub key_bytes_max: usize = 512 => "limits.keyBytesMax" in 1..=512,
-        /// Longest value, message or answer in bytes, once encoded.
+        /// Maximum size of an encoded value, message or answer in bytes.
         pub value_bytes_max: usize = 1_048_576 => "limits.valueBytesMax" in 1..=16_777_216,
-        /// Entries of the state. Deleted and expired keys count for a day, with about 0.2 kB of memory each. What goes beyond it is refused.
+        /// Maximum number of state entries; further entries are rejected. Deleted and expired keys count for a day, and use about 0.2 kB of
+        /// memory each.
         pub entries_max: usize = 16_000_000 => "limits.entriesMax" in 1..,
-        /// Bytes of keys and values in the state. What goes beyond it is refused.
+        /// Maximum total size of state keys and values in bytes; further writes are rejected.
         pub store_bytes_max: usize = 4_294_967_296 => "limits.storeBytesMax" in 1_024..,
         /// Most entries that are rumors at the same time.
         pub hot_entries_max: usize = 4_096,
@@ -278,8 +277,8 @@ options! {
         pub needs_max: usize = 65_536,
         /// Most changes in the store's log, from which the entries of an earlier second are derived.
         pub change_log_max: usize = 262_144,
-        /// Longest datagram in bytes. Every path carries the default; longer ones are sent only where probes of their length arrive
-        /// (docs/networking.md#mtu).
+        /// Maximum size of a UDP datagram in bytes. The default fits every network path. Larger datagrams are sent only where MTU probes
+        /// succeed (docs/networking.md#mtu).
         pub datagram_bytes_max: usize = 1_232 => "limits.datagramBytesMax" in 1_200..=65_000,
     }
 }
@@ -287,11 +286,10 @@ options! {
 options! {
     /// What users can set of the locks. [`LocksConfig`] has the rest, and its times in microseconds.
     pub struct LockTimes {
-        /// A process whose event loop is blocked for this long gives its locks back (docs/locks.md).
+        /// A process whose event loop is blocked for this long releases its locks (docs/locks.md).
         pub blocked_max: Duration = ms(30_000) => "locks.blockedMaxMs" in 1_000..=86_400_000,
-        /// After this time a dead member counts as ended for certain. Without it, no locks are granted after most voters were lost with their
-        /// machines (docs/locks.md#when-no-lock-is-granted). With it, a member that still runs on the other side of a partition may hold a
-        /// lock at the same time as another. Default never.
+        /// Treats a member that has been dead this long as exited, so that locks recover after most voters' hosts are lost
+        /// (docs/locks.md#when-no-lock-is-granted). During a longer partition, two members can then hold the same lock. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
     }
 }
@@ -326,22 +324,22 @@ options! {
         pub detector: Detector = Detector::lan(),
         /// How members find and repair differences between their records.
         pub anti_entropy: AntiEntropy = AntiEntropy::lan(),
-        /// Bytes a second that this member may send for membership and state, headers included. Give all members the same: each forwards what the
-        /// others write. Unless you set this option, datagrams use at most 4 MB/s of it, and the rest is for TCP. A new member's first copy of the
-        /// state has another 10 MB/s. If the option is given, it is also the default of `messageBytesPerSecondMax`. Heartbeats count, but are
-        /// never held back.
+        /// Outgoing limit for membership and state, in bytes per second including headers. Set the same on all members, because each
+        /// forwards the others' writes. Unless you set it, UDP uses at most 4 MB/s of it and TCP the rest. Heartbeats count but are never
+        /// delayed, and a new member's initial sync has a separate 10 MB/s. If set, it is also the default of `messageBytesPerSecondMax`.
         pub bytes_per_second_max: u64 = 250_000_000 => "bandwidth.bytesPerSecondMax" in 10_000..,
         /// The part of `bytes_per_second_max` that datagrams may use. They have no congestion control, so only a user's setting raises it.
         pub datagram_bytes_per_second_max: u64 = 4_000_000,
-        /// Bytes a second that this member may send for messages: broadcasts, requests, queries and answers, to all members together.
+        /// Outgoing limit for broadcasts, requests, queries and answers, in bytes per second to all members combined.
         pub message_bytes_per_second_max: u64 = 2_000_000_000 => "bandwidth.messageBytesPerSecondMax" in 10_000..,
-        /// How long dead and left members are remembered. Until then dead ones are contacted now and then, which heals partitions.
+        /// How long dead and left members stay in the member list. Until then, dead members are contacted periodically so that partitions
+        /// heal.
         pub forget_dead_after: Duration = ms(86_400_000) => "forgetDeadAfterMs" in 1_000..=31_536_000_000,
-        /// Members that were cut off for less than this get the broadcasts that they missed.
+        /// How long broadcasts are retained. A member that is unreachable for less than this receives the ones it missed.
         pub broadcast_retention: Duration = ms(60_000) => "broadcastRetentionMs" in 1_000..=3_600_000,
         /// How long the tombstones of deleted keys are kept.
         pub tombstone_lifetime: Duration = ms(86_400_000),
-        /// How long `start` and `join` wait at most for the state of another member. Joining goes on afterwards.
+        /// How long `start` and `join` wait for another member's state. Joining then continues in the background.
         pub join_timeout: Duration = ms(1_000) => "joinTimeoutMs" in 10..=600_000,
         /// Times and counts for locks.
         pub locks: LocksConfig = LockTimes::lan().within(LocksConfig::lan()),
