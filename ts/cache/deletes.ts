@@ -145,7 +145,7 @@ export class Deletes {
     })
   }
 
-  /** Calls `tell` for every member with this cache, those that appear meanwhile included. */
+  /** Calls `notify` for every member with this cache, including members that appear meanwhile. */
   async #all(notify: (name: string, run: string) => Promise<void>): Promise<void> {
     const notified = new Set<string>()
     for (;;) {

@@ -1,6 +1,6 @@
 /**
  * The signal of `controller`, which finds out whether it must be aborted whenever somebody asks. After a process has stood still, code that
- * waited for a timer may run before any event, and would otherwise go on for a while with what it no longer has. `look` aborts the controller
+ * waited for a timer may run before any event, and would otherwise go on for a while with what it no longer has. `refresh` aborts the controller
  * if that is due.
  */
 export function honest(controller: AbortController, refresh: () => void): AbortSignal {

@@ -200,7 +200,7 @@ export class Locks {
   /** The requests of those that have a function that runs. */
   readonly #working = new Set<number>()
   readonly #queue = new LockQueue()
-  /** Ends the wait of `standDown`. */
+  /** Ends the wait of `stepDown`. */
   #resting: AbortController | undefined
   #attending: NodeJS.Timeout | undefined
   #ended: Error | undefined
@@ -306,7 +306,7 @@ export class Locks {
 
   /**
    * Waits for a lock. The process stays alive meanwhile, unless the call `isBackground`. With `hasWork`, a function will run under the lock and
-   * give it back when it has settled; `standDown` waits for that.
+   * give it back when it has settled; `stepDown` waits for that.
    *
    * Holders read in the state what those before them wrote, so a member that joins or was cut off gets no lock before it has that.
    */

@@ -23,7 +23,7 @@ const REPORT_BACKOFF_MS = 30_000
 /** What {@link Joining} needs of its cluster. */
 export interface JoinHost {
   /**
-   * Begins a join through `seeds`. The addon also goes on asking `kept`, but does not wait for them. Throws once the cluster has stopped.
+   * Begins a join through `seeds`. The addon also keeps trying `retained`, without waiting for them. Throws once the cluster has stopped.
    */
   begin(seeds: string[], retained: string[]): void
   /** Throws once the cluster is leaving or stopping. */

@@ -24,7 +24,7 @@ export class Traffic {
   readonly values: { state: State; key: string; value: unknown }[] = []
   /** What responders threw other than a `HearsayError`. A responder's error ends no process, but shows a missing check. */
   readonly untyped: unknown[] = []
-  /** The `Topics` of the member that started last. */
+  /** The `MessageRouter` of the member that started last. */
   newest!: MessageRouter
   isRecording = true
 

@@ -339,7 +339,7 @@ export class HearsayPersistence {
     this.#looking = undefined
   }
 
-  /** Calls `hear` for each change of a key with this prefix, until `destroy`. */
+  /** Calls `listener` for each change of a key with this prefix, until `destroy`. */
   #follow<T>(prefix: string, shape: Shape<T>, listener: (key: string, value: T | undefined) => void): void {
     this.#inbound.watch(prefix, shape, listener, { signal: this.#end.signal }).catch((error: unknown) => {
       if (!this.#end.signal.aborted) process.emitWarning(error as Error)

@@ -162,7 +162,7 @@ export class Counters {
 
   /**
    * Resolves with the count after the change; for `reset`, with the hits before it. If the owner of the key does not answer, or the cluster has
-   * ended, this server counts alone, or the promise rejects if `mustAsk`.
+   * ended, this server counts alone, or the promise rejects if `requiresOwner`.
    */
   async count(hit: Hit, timeoutMs: number, requiresOwner = false): Promise<Count> {
     const key =
