@@ -86,7 +86,9 @@ test('a value expires on every member although its writer has crashed, and ephem
   await a.state.spread('expiring', PATIENT)
   await a.stop()
   await converge([b, c], { lasting: 1 })
-  t.deepEqual([b.state.size, c.state.size], [1, 1])
+  // `size` drops when the expiry is processed, a moment after reads stop returning the value.
+  await until('sizes', 60_000, async () => b.state.size === 1 && c.state.size === 1)
+  t.deepEqual([b.state.get('expiring'), c.state.has('ephemeral')], [undefined, false])
 })
 
 test('the writes of a member that leaves directly after them reach the others', async (t) => {

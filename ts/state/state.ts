@@ -265,7 +265,7 @@ export class State<S extends SchemaShape = NoSchema> {
     return entries as [KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>][]
   }
 
-  /** The number of keys that have a value. In a namespace, each read scans all its keys. */
+  /** The number of keys that have a value. A key that has just expired can still count. In a namespace, each read scans all its keys. */
   get size(): number {
     if (this.#host.space !== '') return this.keys().length
     return this.#call((native) => native.length())
