@@ -29,8 +29,8 @@ export interface Lagged {
 /**
  * The argument of the `rejoined` event.
  *
- * This member was unreachable for longer than tombstones are kept (a day), so its old entries could have restored deleted keys. It dropped
- * them, took a new generation and is fetching the cluster's state. Watchers see a delete for each dropped key that does not return.
+ * This member was unreachable for over 12 hours, half of a tombstone's TTL, so its old entries could have restored deleted keys. It
+ * dropped them, took a new generation and is fetching the cluster's state. Watchers see a delete for each dropped key that does not return.
  */
 export interface Rejoined {
   /** The number of dropped keys: those that had a value and were last written over 12 hours ago. */
@@ -69,7 +69,7 @@ export type ClusterEvents = {
   seedFailed: [failure: SeedFailed]
   /** Another live member has this name, so this member stops. */
   nameConflict: [other: Member]
-  /** This member was unreachable for over a day. It has dropped its old keys and is fetching the cluster's state. */
+  /** This member was unreachable for over 12 hours. It has dropped its old keys and is fetching the cluster's state. */
   rejoined: [rejoined: Rejoined]
   /** This member was too slow or unreachable for too long, and has missed events, state changes or broadcasts. */
   lagged: [lagged: Lagged]
