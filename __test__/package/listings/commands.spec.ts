@@ -1,0 +1,111 @@
+import { existsSync } from 'node:fs'
+import { join, posix } from 'node:path'
+import test from 'ava'
+import { parse as parseYaml } from 'yaml'
+import { parse } from '../../../ts/cli/command.js'
+import { GROUPS } from '../../../ts/cli/groups.js'
+import { filesIn, type Listing, listings, listingsIn, read, root } from './manual.js'
+
+const { scripts } = JSON.parse(read('package.json'))
+const commands = (await Promise.all(GROUPS.map(([, load]) => load()))).flat()
+
+/** The simple commands of a shell listing as words, without comments, redirections and leading variables. */
+function commandsOf({ language, code }: Listing): string[][] {
+  const lines = code.replaceAll('\\\n', ' ').split('\n')
+  const typed = language === 'console' ? lines.filter((line) => line.startsWith('$ ')) : lines
+  return typed
+    .flatMap((line) => line.replace(/^\$ |\s#.*|\s[<>]+ \S+|\$\(.*?\)/g, '').split(/\s(?:&&?|\\?\|)(?:\s|$)/))
+    .map((command) => command.replace(/^\s*(\w+=\S*\s+)*(npx )?/, '').match(/'[^']*'|"[^"]*"|\S+/g) ?? [])
+}
+
+/** Throws if the CLI rejects the arguments. A sentence may name a command without its arguments, or a family such as `keys`. */
+function checkHearsay(args: string[], isInline: boolean): void {
+  if (args.length === 0 || args[0] === '--help' || args[0] === '--version') return
+  const named = (words: number) => commands.find(({ name }) => name === args.slice(0, words).join(' '))
+  const command = named(2) ?? named(1)
+  if (command !== undefined)
+    parse(command, [...(isInline ? ['--help'] : []), ...args.slice(command.name.split(' ').length)])
+  else if (!isInline || !commands.some(({ name }) => name.startsWith(`${args.join(' ')} `)))
+    throw new Error('no such command')
+}
+
+const sources = new Map<string, string>()
+
+/** Throws unless the program's source has the subcommand and each flag. Running these programs takes minutes. */
+function checkArguments(directory: string, args: string[]): void {
+  const source =
+    sources.get(directory) ??
+    filesIn(directory)
+      .flatMap((file) => [file, read(file)])
+      .join('\n')
+  sources.set(directory, source)
+  for (const [i, word] of args.entries()) {
+    const [, name] = (i === 0 ? /^(?:--)?([a-z][a-z-]*)$/ : /^--([a-z][a-z-]*)/).exec(word) ?? []
+    if (name === undefined || name === 'help') continue
+    // A string, a file name, or a field or variant from which a parser derives the name.
+    const declared = new RegExp(`(["'/]|--)${name}\\b|\\b${name.replaceAll('-', '_?')}(: | \\{|\\(|,$)`, 'im')
+    if (!declared.test(source)) throw new Error(`${directory} does not know ${word}`)
+  }
+}
+
+function check(words: string[], { page, language }: Listing): void {
+  const [program, first = '', second = ''] = words
+  const passed = words.includes('--') ? words.slice(words.indexOf('--') + 1) : []
+  if (program === 'hearsay') checkHearsay(words.slice(1), language === 'inline')
+  if (program === 'npm' && (first === 'run' || first === 'test')) {
+    const script: string | undefined = scripts[first === 'run' ? second : first]
+    if (script === undefined) throw new Error('no such script')
+    const [, file] = /^node (\S+)/.exec(script) ?? []
+    if (file !== undefined && passed.length > 0) checkArguments(posix.dirname(file), passed)
+  }
+  if (program === 'cargo' && words.includes('-p')) {
+    const crate = `crates/${words[words.indexOf('-p') + 1]?.replace('hearsay-', '')}`
+    if (!existsSync(join(root, crate))) throw new Error('no such crate')
+    if (first === 'run') checkArguments(crate, passed)
+  }
+  if (program === 'node' && /\.[cm]?[jt]s$/.test(first) && !existsSync(join(root, first))) {
+    // The reader's own file has no directory, and a listing uses it only if the page introduces it.
+    const isOwn = !first.includes('/') && (language === 'inline' || read(page).includes(`\`${first}\``))
+    if (!isOwn) throw new Error('no such file')
+  }
+}
+
+const faultsOf = (listing: Listing): string[] =>
+  commandsOf(listing).flatMap((words) => {
+    try {
+      check(words, listing)
+      return []
+    } catch (error) {
+      return `${listing.page}:${listing.line}: ${words.join(' ')}: ${(error as Error).message}`
+    }
+  })
+
+test('the scripts, commands, flags and files that the manual names exist', (t) => {
+  t.true(listingsIn('sh').length > 5)
+  t.deepEqual(listingsIn('sh', 'console', 'inline').flatMap(faultsOf), [])
+  for (const code of [
+    'npm run gone',
+    'npm run test:system -- no-such-program',
+    'A=1 npx hearsay gone',
+    'cd app && hearsay members --gone',
+    'hearsay kv set key',
+    'node examples/gone/main.mjs',
+    'cargo run -p hearsay-gone',
+    'cargo run -p hearsay-sim -- crash --no-such-flag',
+  ])
+    t.is(faultsOf({ page: 'README.md', line: 1, language: 'sh', code }).length, 1, code)
+})
+
+test('JSON and YAML listings parse', (t) => {
+  t.true(listingsIn('yaml').length > 0)
+  for (const { page, line, language, code } of listingsIn('json', 'yaml'))
+    t.notThrows(() => (language === 'json' ? JSON.parse(code) : parseYaml(code)), `${page}:${line}`)
+})
+
+test('every listing is in a language that a test checks, or is plain text', (t) => {
+  const known = ['js', 'ts', 'sh', 'console', 'json', 'yaml', 'mermaid', 'inline', 'text', '']
+  t.deepEqual(
+    listings.filter(({ language }) => !known.includes(language)).map(({ page, line }) => `${page}:${line}`),
+    [],
+  )
+})

@@ -1,0 +1,78 @@
+// The configuration of VitePress. `build.mjs` prepares the pages that it reads.
+import { defineConfig } from 'vitepress'
+import { BASE, CONTENTS, contents, manifest, PAGES, placeOf, REPOSITORY, SITE } from './pages.mjs'
+
+/** GitHub's anchor for a heading, so that a link works in both places. */
+const slugify = (heading) =>
+  heading
+    .toLowerCase()
+    .replace(/[^\p{L}\p{N}\s_-]/gu, '')
+    .trim()
+    .replace(/\s/g, '-')
+
+/** Marks tables with many columns of prose, and labels their cells, so that the theme can show each row as a card. */
+function markWideTables({ tokens }) {
+  for (const [start, table] of tokens.entries()) {
+    if (table.type !== 'table_open') continue
+    const body = tokens.slice(
+      start,
+      start + tokens.slice(start).findIndex(({ type }) => type === 'table_close'),
+    )
+    const texts = (type) => body.filter((_, i) => body[i - 1]?.type === type).map(({ content }) => content)
+    const [labels, cells] = [texts('th_open'), texts('td_open')]
+    if (labels.length < 6 || cells.join('').length < 40 * cells.length) continue
+    table.meta = { cards: true }
+    for (const [i, cell] of body.filter(({ type }) => type === 'td_open').entries())
+      cell.attrSet('data-label', labels[i % labels.length])
+  }
+}
+
+/** Renders the pages as GitHub does where VitePress would give their text another meaning. */
+function configure(md) {
+  md.core.ruler.push('wide_tables', markWideTables)
+  const { table_open: table, text, code_inline: code } = md.renderer.rules
+  md.renderer.rules.table_open = (tokens, i, ...rest) =>
+    tokens[i].meta?.cards ? '<table class="cards">\n' : table(tokens, i, ...rest)
+  // Vue evaluates text between double braces.
+  for (const [name, rule] of Object.entries({ text, code_inline: code }))
+    md.renderer.rules[name] = (...args) => rule(...args).replaceAll('{{', '{&#123;')
+}
+
+export default defineConfig({
+  title: manifest.name,
+  description: manifest.description,
+  base: BASE,
+  srcDir: '.vitepress/cache/pages',
+  cacheDir: '.vitepress/cache/vite',
+  sitemap: { hostname: SITE },
+  metaChunk: true,
+  head: [['link', { rel: 'icon', href: 'data:,' }]],
+  markdown: { anchor: { slugify }, attrs: { disable: true }, config: configure },
+  // The search index is one large chunk, which loads on demand.
+  vite: { build: { assetsInlineLimit: 0, chunkSizeWarningLimit: 2_000 } },
+  transformPageData(page) {
+    const file = PAGES.find((one) => placeOf(one) === page.relativePath)
+    if (file === undefined) Object.assign(page.frontmatter, { editLink: false, outline: [2, 3], next: false })
+    else {
+      page.filePath = file
+      page.frontmatter.pageClass = 'manual'
+    }
+  },
+  themeConfig: {
+    nav: [
+      { text: 'Manual', link: `/${placeOf(CONTENTS)}` },
+      { text: 'API reference', link: '/reference/', activeMatch: '^/reference/' },
+    ],
+    sidebar: contents(),
+    socialLinks: [{ icon: 'github', link: REPOSITORY }],
+    editLink: { pattern: `${REPOSITORY}/edit/main/:path` },
+    search: {
+      provider: 'local',
+      options: {
+        detailedView: true,
+        // A guide is a better first result than a signature. VitePress sends this function to the browser as text.
+        miniSearch: { searchOptions: { boostDocument: (id) => (id.includes('/reference/') ? 0.15 : 1) } },
+      },
+    },
+  },
+})
