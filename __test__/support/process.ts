@@ -34,10 +34,17 @@ export class Process {
     this.#child = child
   }
 
-  /** Runs a script that calls `serve`; it is killed with the test. */
-  static async start(t: ExecutionContext, script: URL, env: NodeJS.ProcessEnv = {}): Promise<Process> {
+  /** Runs a script that calls `serve`; it is killed with the test. `wrapper` is a command that executes Node.js in its own place. */
+  static async start(
+    t: ExecutionContext,
+    script: URL,
+    env: NodeJS.ProcessEnv = {},
+    wrapper: string[] = [],
+  ): Promise<Process> {
+    const [execPath, ...args] = [...wrapper, process.execPath]
     const child = fork(script, {
-      execArgv: ['--disable-warning=DEP0205', '--import=@oxc-node/core/register'],
+      execPath,
+      execArgv: [...args, '--disable-warning=DEP0205', '--import=@oxc-node/core/register'],
       env: { ...process.env, ...env },
     })
     t.teardown(() => child.kill('SIGKILL'))

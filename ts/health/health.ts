@@ -55,6 +55,7 @@ export type ProblemCode =
   | 'overload'
   | 'state-differs'
   | 'store-full'
+  | 'writes-refused'
   | 'quota-reached'
   | 'limiter-full'
   | 'counters-stalled'
@@ -267,7 +268,11 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
       ? 'the store is full: new keys are refused'
       : 'the store is full: this member lacks keys that others have, or that are on its disk, and new ones are refused') +
       (found.detail === '' ? '' : `; ${usage(found)}`),
-    'Raise `limits.entriesMax` or `limits.storeBytesMax` on all members, to the same value. Deleted keys make room for bytes at once, but still count as entries for a day.',
+    'Raise `limits.entriesMax` or `limits.storeBytesMax` on all members, to the same value. Deleted keys make room for bytes at once, but still count as entries for a day. With `memory-low`, raise the memory limit instead.',
+  ],
+  'writes-refused': ({ member }) => [
+    `${member} has no room for keys that this member writes, so it lacks them and \`spread\` times out`,
+    'Give that member more memory or the same `limits` as the others, or delete keys. It catches up once it has room.',
   ],
   'members-full': ({ own, address, member }) => [
     own

@@ -192,6 +192,10 @@ impl EventQueue {
         }
     }
 
+    pub fn has_watchers(&self) -> bool {
+        !self.lock().watched.is_empty()
+    }
+
     /// Drops all events, also later ones.
     pub fn close(&self) {
         *self.lock() = Inner { closed: true, ..Inner::default() };

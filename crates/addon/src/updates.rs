@@ -6,8 +6,9 @@ use hearsay_proto::gossip::{UpdateTtl, UpdateWrite, UpdateWritten};
 use napi_derive::napi;
 
 use crate::calls::Copied;
-use crate::cluster::{NativeCluster, check_memory, version_text};
+use crate::cluster::{NativeCluster, check_memory};
 use crate::convert::{JsError, refused};
+use crate::text::VersionText;
 
 #[napi]
 impl NativeCluster {
@@ -44,7 +45,7 @@ impl NativeCluster {
         fence: Option<f64>,
     ) -> Result<&'static str, JsError> {
         if let Some(value) = value {
-            check_memory(&*self.handle()?, &key, value)?;
+            check_memory(&*self.handle()?, key.as_bytes(), value)?;
         }
         let ttl = if keeps_ttl { UpdateTtl::Unchanged } else { UpdateTtl::New(ttl_ms.map(|ms| ms as u64)) };
         let write = UpdateWrite { value: value.map(Arc::from), ttl, fence: fence.map(|fence| fence as u64) };
@@ -71,7 +72,7 @@ impl NativeCluster {
     }
 
     /// As `setBytes`, if the lock of the request `fence` is held; otherwise null.
-    #[napi]
+    #[napi(ts_return_type = "string | null")]
     pub fn set_fenced(
         &self,
         fence: f64,
@@ -79,8 +80,8 @@ impl NativeCluster {
         value: &[u8],
         ttl_ms: Option<f64>,
         ephemeral: Option<bool>,
-    ) -> Result<Option<String>, JsError> {
-        check_memory(&*self.handle()?, &key, value)?;
+    ) -> Result<Option<VersionText>, JsError> {
+        check_memory(&*self.handle()?, key.as_bytes(), value)?;
         let (key, value) = (key.as_bytes(), Arc::from(value));
         let written = self.update(|gossip, now| {
             gossip.holds_lock(now, fence as u64).then(|| match ephemeral {
@@ -88,7 +89,7 @@ impl NativeCluster {
                 _ => gossip.set(now, key, value, ttl_ms.map(|ms| ms as u64)),
             })
         })?;
-        Ok(written.transpose().map_err(refused)?.map(|written| version_text(&written)))
+        Ok(written.transpose().map_err(refused)?.map(VersionText))
     }
 
     /// As `delete`, if the lock of the request `fence` is held; otherwise null.

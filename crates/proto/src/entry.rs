@@ -52,14 +52,23 @@ impl fmt::Debug for Version {
     }
 }
 
-impl fmt::Display for Version {
-    /// Writes 32 hex digits, whose order as strings is that of the versions.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Version {
+    /// 32 hex digits, whose order as strings is that of the versions.
+    pub fn digits(self) -> [u8; 32] {
         // Every write returns its version, and padded hex by `write!` would take a tenth of its time.
-        let number = u128::from(self.stamp.0) << 64 | u128::from(self.writer.0);
-        let digits: [u8; 32] =
-            std::array::from_fn(|i| b"0123456789abcdef"[(number >> (124 - 4 * i)) as usize & 15]);
-        f.write_str(std::str::from_utf8(&digits).map_err(|_| fmt::Error)?)
+        let mut digits = [0; 32];
+        let bytes = (u128::from(self.stamp.0) << 64 | u128::from(self.writer.0)).to_be_bytes();
+        for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(bytes) {
+            *pair = [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]);
+        }
+        digits
+    }
+}
+
+impl fmt::Display for Version {
+    /// Writes [`Version::digits`].
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(std::str::from_utf8(&self.digits()).map_err(|_| fmt::Error)?)
     }
 }
 

@@ -2,10 +2,11 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
+mod counting;
+
 use std::sync::Arc;
 
+use counting::{BYTES, allocations};
 use hearsay_proto::Config;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::merkle::MerkleTree;
@@ -13,34 +14,6 @@ use hearsay_proto::record::RecordHasher;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::store::Store;
 use hearsay_proto::time::{Mono, Now, Wall};
-
-thread_local! {
-    /// Bytes that this thread has allocated, less those that it has freed.
-    static BYTES: Cell<isize> = const { Cell::new(0) };
-    /// Allocations of this thread.
-    static CALLS: Cell<usize> = const { Cell::new(0) };
-}
-
-struct Counted;
-
-#[global_allocator]
-static ALLOCATOR: Counted = Counted;
-
-// SAFETY: the allocator of the system does everything.
-unsafe impl GlobalAlloc for Counted {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        CALLS.set(CALLS.get() + 1);
-        BYTES.set(BYTES.get() + layout.size() as isize);
-        // SAFETY: the caller's promises are those that the system's allocator needs.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        BYTES.set(BYTES.get() - layout.size() as isize);
-        // SAFETY: as above.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
 
 /// The heap that a value holds, in bytes.
 fn heap<T>(make: impl FnOnce() -> T) -> (T, isize) {
@@ -89,15 +62,34 @@ fn a_write_takes_three_allocations_and_a_read_none() {
     let value: Arc<[u8]> = Arc::from([b'v'; 100]);
     let keys: Vec<String> = (0..KEYS).map(|n| format!("user/{:09}", n * 7_919 % KEYS)).collect();
     for round in ["new", "existing"] {
-        let before = CALLS.get();
-        for key in &keys {
-            store.set(now, key.as_bytes(), value.clone(), None, MemberId(7)).unwrap();
-        }
+        let calls = allocations(|| {
+            for key in &keys {
+                store.set(now, key.as_bytes(), value.clone(), None, MemberId(7)).unwrap();
+            }
+        });
         // The entry that is returned, its key, and its phases. Pages and indexes grow rarely.
-        let each = (CALLS.get() - before) as f64 / KEYS as f64;
+        let each = calls as f64 / KEYS as f64;
         assert!(each < 3.5, "{each:.2} allocations for each {round} key");
     }
-    let before = CALLS.get();
-    assert!(keys.iter().all(|key| store.value(now, key.as_bytes()) == Some(&value)));
-    assert_eq!(CALLS.get(), before);
+    let read = || assert!(keys.iter().all(|key| store.value(now, key.as_bytes()) == Some(&value)));
+    assert_eq!(allocations(read), 0);
+}
+
+#[test]
+fn a_store_without_peers_frees_its_change_log_by_a_timer() {
+    const KEYS: isize = 10_000;
+    let at = |mono: Mono| Now { mono, wall: Wall(1_700_000_000_000 + mono.0 / 1_000_000) };
+    let mut store = Store::new(&Config::lan(), RecordHasher::new("heap"));
+    for n in 0..KEYS {
+        store.set(at(Mono(0)), format!("k{n}").as_bytes(), Arc::default(), None, MemberId(7)).unwrap();
+    }
+    let ((), change) = heap(|| {
+        for _ in 0..20 {
+            if store.deadline() != Mono::FAR {
+                store.handle_timeout(at(store.deadline()));
+            }
+        }
+    });
+    assert_eq!(store.deadline(), Mono::FAR);
+    assert!((-80..=-64).contains(&(change / KEYS)), "{} B for each change", change / KEYS);
 }

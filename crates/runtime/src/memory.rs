@@ -7,7 +7,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use hearsay_proto::gossip::Gossip;
+
 use crate::lock::lock;
+use crate::reclaim::{TrimSchedule, trim};
+use crate::shared::Shared;
 
 /// After so many bytes of writes the memory is looked at again.
 const CHECK_BYTES: u64 = 512 << 10;
@@ -31,7 +35,7 @@ const NO_LIMIT: u64 = 1 << 60;
 pub struct Memory {
     /// Bytes that the container may have.
     pub limit: u64,
-    /// Bytes in use, without the cache of files.
+    /// Bytes in use, without the caches that the kernel can reclaim.
     pub used: u64,
 }
 
@@ -62,21 +66,21 @@ struct Version {
     folder: &'static str,
     limit: &'static str,
     usage: &'static str,
-    /// Fields of `memory.stat` that count the cache of files.
-    cache: [&'static str; 2],
+    /// Fields of `memory.stat` that count what the kernel can reclaim: file contents and, in version 2, directory entries and inodes.
+    cache: &'static [&'static str],
 }
 
 const V1: Version = Version {
     folder: "memory",
     limit: "memory.limit_in_bytes",
     usage: "memory.usage_in_bytes",
-    cache: ["total_inactive_file", "total_active_file"],
+    cache: &["total_inactive_file", "total_active_file"],
 };
 const V2: Version = Version {
     folder: "",
     limit: "memory.max",
     usage: "memory.current",
-    cache: ["inactive_file", "active_file"],
+    cache: &["inactive_file", "active_file", "slab_reclaimable"],
 };
 
 fn number(path: &Path) -> Option<u64> {
@@ -155,22 +159,48 @@ pub(crate) fn recent(store_bytes: usize) -> Option<Memory> {
 /// Bytes that were written since the memory was last looked at. It is that of the process, and so of all its members.
 static WRITTEN: AtomicU64 = AtomicU64::new(0);
 
-/// Whether the container has room for an entry whose key and value have so many bytes.
-///
-/// # Errors
-/// The memory of the container, if too little is left.
-pub fn has_room(bytes: usize) -> Result<(), Memory> {
-    let bytes = bytes as u64 + ENTRY_BYTES;
+/// Counts stored entries, and reads the memory again if enough was written. After an error the next call reads it again.
+fn count(entries: usize, bytes: usize) -> Result<(), Memory> {
+    let bytes = bytes as u64 + entries as u64 * ENTRY_BYTES;
     let written = WRITTEN.fetch_add(bytes, Ordering::Relaxed) + bytes;
     if written < CHECK_BYTES {
         return Ok(());
     }
     if let Some(memory) = read().filter(Memory::is_out) {
-        // The next write looks again.
         return Err(memory);
     }
     WRITTEN.store(0, Ordering::Relaxed);
     Ok(())
+}
+
+/// Whether the container has room for an entry whose key and value have so many bytes. Returns freed memory to the system before it fails.
+///
+/// # Errors
+/// The memory of the container, if too little is left.
+pub fn has_room(bytes: usize) -> Result<(), Memory> {
+    count(1, bytes).or_else(|memory| if trim() { count(0, 0) } else { Err(memory) })
+}
+
+/// Counts the entries of other members that were stored, and has further ones refused if too little memory is left.
+pub(crate) fn check_intake(gossip: &mut Gossip) {
+    let intake = gossip.take_intake();
+    if intake.entries > 0 {
+        gossip.set_memory_exhausted(count(intake.entries, intake.bytes).is_err());
+    }
+}
+
+/// Returns freed memory to the system if that is due, and finds out whether exhausted memory has room again. Called every second or two.
+pub(crate) async fn tick(shared: &Shared, trims: &mut TrimSchedule) {
+    let is_exhausted = count(0, 0).is_err();
+    let heap = shared.with(|gossip, _| {
+        gossip.set_memory_exhausted(is_exhausted);
+        gossip.take_heap_use()
+    });
+    if heap.is_ok_and(|heap| trims.is_due(heap) || is_exhausted)
+        && tokio::task::spawn_blocking(trim).await.unwrap_or(false)
+    {
+        trims.record_trim();
+    }
 }
 
 #[cfg(test)]
@@ -219,6 +249,16 @@ mod tests {
             "only the top is there"
         );
         fs::remove_dir_all(&root).unwrap();
+    }
+
+    #[test]
+    fn reclaimable_slab_counts_as_free() {
+        let root = std::env::temp_dir().join(format!("hearsay-slab-{}", std::process::id()));
+        let stat = "inactive_file 100\nslab_reclaimable 700\nslab_unreclaimable 20\nslab 720\n";
+        group(&root, "app", &[("memory.max", "1000\n"), ("memory.current", "990\n"), ("memory.stat", stat)]);
+        let memory = tightest(&root, "0::/app\n");
+        fs::remove_dir_all(&root).unwrap();
+        assert_eq!(memory, Some(Memory { limit: 1000, used: 190 }));
     }
 
     #[test]

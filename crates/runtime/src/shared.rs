@@ -137,7 +137,9 @@ impl Shared {
             }
             let now = now_since(self.origin);
             gossip.set_slept(slept());
-            Some(f(&mut gossip, now))
+            let value = f(&mut gossip, now);
+            crate::memory::check_intake(&mut gossip);
+            Some(value)
         }));
         match result {
             Ok(Some(value)) => Ok(value),

@@ -21,6 +21,7 @@ use crate::neighbour;
 use crate::options::Options;
 use crate::process::Process;
 use crate::resolve::{Target, check_seeds, resolve_seeds};
+use crate::restore::restore_rows;
 use crate::seal::Sealer;
 use crate::shared::{Parts, SeedNames, Shared, now_since};
 use crate::socket::{Sockets, Udp};
@@ -208,7 +209,7 @@ fn restore(
     if let Some(id) = folder_id {
         gossip.use_folder(id);
     }
-    store.read(|rows| gossip.restore(now_since(origin), rows))?;
+    restore_rows(&mut gossip, &mut store, origin)?;
     let batch = gossip.persist_own(now_since(origin));
     store.write(&batch.writes).map_err(|failure| failure.at(&store.path))?;
     gossip.handle_persisted(batch.seq);

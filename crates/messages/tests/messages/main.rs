@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod allocations;
 mod backlog;
 mod common;
+#[path = "../../../proto/tests/counting/mod.rs"]
+mod counting;
 mod log;

@@ -77,6 +77,8 @@ pub struct HealthSignals {
     pub store_bytes: usize,
     /// How many entries of other members, or of the disk, were refused since the store is full.
     pub entries_refused: u64,
+    /// Members that refuse entries of this one for lack of room.
+    pub full_members: Vec<Arc<str>>,
 }
 
 /// The addresses and names of the live members.
@@ -189,6 +191,7 @@ impl Gossip {
             quotas_reached: self.store.quotas_reached(),
             store_bytes: self.store.bytes(),
             entries_refused: self.reports.entries_refused,
+            full_members: self.full_members(now),
         }
     }
 
@@ -225,11 +228,6 @@ impl Gossip {
     /// The time since this member learned that the member with this id is dead or has left.
     pub fn gone_for(&self, now: Now, id: MemberId) -> Option<Duration> {
         self.roster.gone_since(id).map(|since| now.mono.since(since))
-    }
-
-    /// Forgets that entries were refused, because the store has room again and anti-entropy brings them.
-    pub fn forget_refusals(&mut self) {
-        self.reports.entries_refused = 0;
     }
 
     /// Age of the oldest record that waits to be spread.

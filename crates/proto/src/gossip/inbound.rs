@@ -338,6 +338,7 @@ impl Gossip {
             }
             Message::History { living, table } => self.handle_history(now, from.id, living, &table),
             Message::NoStream => self.handle_no_stream(now, from.id),
+            Message::StoreFull => self.handle_store_full(now, from.id),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
             // These come on streams only, where `transfer` and `handle_frame` handle them.
             Message::Part { .. }

@@ -113,7 +113,9 @@ impl Gossip {
 
     /// Logs that an entry from another member was refused.
     pub(crate) fn log_refusal(&mut self, now: Now, from: MemberId, entry: &Entry, refused: RefusedEntry) {
-        self.reports.entries_refused += u64::from(refused == RefusedEntry::Full);
+        if refused == RefusedEntry::Full {
+            self.record_no_room(now, entry.version.writer);
+        }
         if !self.logging.on {
             return;
         }

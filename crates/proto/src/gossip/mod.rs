@@ -19,6 +19,7 @@ mod actions;
 mod address;
 mod beats;
 mod bulk;
+mod capacity;
 mod claims;
 mod clock;
 mod commands;
@@ -91,6 +92,7 @@ use leave::Leave;
 pub use lines::LineEnd;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
+pub use persistence::HashedRows;
 pub use updates::{UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
 
 /// Name, address and tags of a new member.
@@ -176,10 +178,12 @@ pub struct Gossip {
     rumor_counts: RumorMetrics,
     /// How many changes of users' keys there were.
     changes: u64,
+    is_watched: bool,
     notice_limiter: NoticeLimiter,
     beats: Beats,
     clock: clock::Clock,
     reports: health::Reports,
+    capacity: capacity::Capacity,
     heal: Heal,
     leave: Leave,
     handover: handover::Handover,
@@ -260,10 +264,12 @@ impl Gossip {
             detector_counts: DetectorMetrics::default(),
             rumor_counts: RumorMetrics::default(),
             changes: 0,
+            is_watched: true,
             notice_limiter: NoticeLimiter::new(),
             beats: Beats::default(),
             clock: clock::Clock::default(),
             reports: health::Reports::default(),
+            capacity: capacity::Capacity::default(),
             heal: Heal::new(),
             leave: Leave::No,
             handover: handover::Handover::default(),

@@ -6,11 +6,29 @@ use crate::output::Output;
 use crate::persistence;
 use crate::persistence::rows::{Batch, Write};
 use crate::persistence::votes;
+use crate::record::{EntryHash, RecordHasher};
 use crate::time::Now;
 
 /// A member that has at least this many entries from its disk pulls none when it joins, and anti-entropy brings those that differ (`J1`).
 /// With fewer it pulls all, because a stream is quicker and costs little.
 const ENTRIES_TO_SKIP_PULL: usize = 1_024;
+
+/// The index slots of this many restored entries are prefetched together.
+const PREFETCHED_ROWS: usize = 16;
+
+/// Rows from the disk, with the hashes of their entries. Another thread can prepare them for [`Gossip::restore_hashed`].
+pub struct HashedRows(Vec<(Write, Option<EntryHash>)>);
+
+impl HashedRows {
+    /// `hasher` is [`Gossip::hasher`].
+    pub fn new(hasher: &RecordHasher, rows: &[Write]) -> HashedRows {
+        let hash = |row: &Write| match row {
+            Write::Entry { entry, .. } => Some(hasher.entry(entry)),
+            _ => None,
+        };
+        HashedRows(rows.iter().map(|row| (row.clone(), hash(row))).collect())
+    }
+}
 
 impl Gossip {
     /// Lets this member save its changes from now on, by [`crate::Output::Persist`]. To be called before any other input or command. Then
@@ -23,30 +41,46 @@ impl Gossip {
     /// Takes rows that were read from the disk, in any order and any number of calls, before [`Gossip::join`]. The generation of this
     /// member's row belongs into [`crate::Identity`]. No events follow, because nothing has changed.
     pub fn restore(&mut self, now: Now, rows: &[Write]) {
-        for row in rows {
-            match row {
-                Write::Own(own) => {
-                    self.store.clock.adopt(own.clock);
-                    self.locking.last_run = Some(own.id);
-                }
-                Write::Member(row) if votes::is_vote(row) => self.locks_restore(row),
-                Write::Member(row) => match self.persistence.restore_cluster(row) {
-                    Some(id) => self.join.restore_cluster(id),
-                    None if self.persistence.restore(row) => {
-                        let name = self.roster.hasher().key_hash(row.name.as_bytes());
-                        self.join.remember(row.address, row.id, name, &mut self.rng);
-                    }
-                    None => {}
-                },
-                Write::History(table) => self.staleness.restore(table, &self.roster),
-                Write::Entry { key_hash, entry } => {
-                    self.staleness.handle_accepted(entry.version.stamp);
-                    self.reports.entries_refused += u64::from(!self.store.restore(now, *key_hash, entry));
-                }
-                Write::NoMember(_) | Write::NoEntry { .. } => {}
-            }
+        self.restore_hashed(now, &HashedRows::new(self.hasher(), rows));
+    }
+
+    /// Computes the hashes of this cluster's records.
+    pub fn hasher(&self) -> &RecordHasher {
+        self.roster.hasher()
+    }
+
+    /// As [`Gossip::restore`].
+    pub fn restore_hashed(&mut self, now: Now, rows: &HashedRows) {
+        for rows in rows.0.chunks(PREFETCHED_ROWS) {
+            rows.iter().flat_map(|(_, hash)| hash).for_each(|hash| self.store.prefetch(hash.key_hash));
+            rows.iter().for_each(|(row, hash)| self.restore_row(now, row, hash.as_ref()));
         }
         self.join.hold_entries(self.store.rows() >= ENTRIES_TO_SKIP_PULL);
+    }
+
+    fn restore_row(&mut self, now: Now, row: &Write, hash: Option<&EntryHash>) {
+        match row {
+            Write::Own(own) => {
+                self.store.clock.adopt(own.clock);
+                self.locking.last_run = Some(own.id);
+            }
+            Write::Member(row) if votes::is_vote(row) => self.locks_restore(row),
+            Write::Member(row) => match self.persistence.restore_cluster(row) {
+                Some(id) => self.join.restore_cluster(id),
+                None if self.persistence.restore(row) => {
+                    let name = self.roster.hasher().key_hash(row.name.as_bytes());
+                    self.join.remember(row.address, row.id, name, &mut self.rng);
+                }
+                None => {}
+            },
+            Write::History(table) => self.staleness.restore(table, &self.roster),
+            Write::Entry { key_hash, entry } => {
+                self.staleness.handle_accepted(entry.version.stamp);
+                let fits = hash.is_some_and(|hash| self.store.restore(now, *key_hash, entry, hash));
+                self.reports.entries_refused += u64::from(!fits);
+            }
+            Write::NoMember(_) | Write::NoEntry { .. } => {}
+        }
     }
 
     /// Asks for all writes so far to be saved without delay. They are saved once [`Gossip::persisted`] has reached the returned number.

@@ -313,6 +313,10 @@ impl Gossip {
         if kind != ChangeKind::Set && !had {
             return;
         }
+        if !self.is_watched {
+            self.changes += 1;
+            return;
+        }
         let origin = self.roster.profile(self.writer_of(entry.version)).map(|p| p.name.clone());
         self.emit_numbered(kind, entry.clone(), origin);
     }
@@ -320,6 +324,11 @@ impl Gossip {
     pub(super) fn emit_numbered(&mut self, kind: ChangeKind, entry: Arc<Entry>, origin: Option<Arc<str>>) {
         self.changes += 1;
         self.emit(Event::StateChanged(Change { number: self.changes, kind, entry, origin }));
+    }
+
+    /// Whether writes and merges become [`Event::StateChanged`]. They do by default; a host without watchers saves the events.
+    pub fn set_watched(&mut self, is_watched: bool) {
+        self.is_watched = is_watched;
     }
 
     /// Number of the latest [`Change`], whether or not the user was told of it.
@@ -350,6 +359,10 @@ impl Gossip {
         let record = Record::Entry(entry.clone());
         if self.relay.carries(&record) || self.relay.batches_large(now.mono, &record, &self.roster) {
             self.rumors.drop_entry(&entry.key);
+            if self.roster.living() <= 1 && self.own_records_from() <= now.mono {
+                self.relay.put_unsent(now.mono, id);
+                return false;
+            }
             let is_queued = self.relay.put_entry(now.mono, record, id);
             self.relay.make_full_batches(now.mono, &self.roster);
             return !is_queued;

@@ -27,13 +27,13 @@ impl HashKey {
     /// The element that stands for a record in a tree: the hash of its 64-byte digest input.
     #[must_use]
     pub fn element(&self, block: &[u8; 64]) -> u128 {
-        first_u128(&blake3::keyed_hash(&self.element, block))
+        first_u128(&keyed_hash(&self.element, block))
     }
 
     /// The hash of a record's name or key, which orders records.
     #[must_use]
     pub fn name(&self, name: &[u8]) -> u64 {
-        first_u64(&blake3::keyed_hash(&self.name, name))
+        first_u64(&keyed_hash(&self.name, name))
     }
 
     /// The bucket of a record: the first 16 bits of [`Self::name`], so that buckets keep its order.
@@ -45,7 +45,7 @@ impl HashKey {
     /// A 256-bit hash of input of any length. It stands in the 64 bytes of [`Self::element`] for input that is too long for them.
     #[must_use]
     pub fn long(&self, bytes: &[u8]) -> [u8; 32] {
-        *blake3::keyed_hash(&self.long, bytes).as_bytes()
+        *keyed_hash(&self.long, bytes).as_bytes()
     }
 
     /// The digest of a node with this sum, as it is sent. It costs the hash of one block.
@@ -56,7 +56,7 @@ impl HashKey {
         block[4] = level;
         block[5..7].copy_from_slice(&index.to_le_bytes());
         block[7..].copy_from_slice(&sum.to_le_bytes());
-        first_u64(&blake3::keyed_hash(&self.node, &block)) as u32
+        first_u64(&keyed_hash(&self.node, &block)) as u32
     }
 
     /// The root that a BEAT carries: [`Self::node`] of level 0. `total` is [`super::MerkleTree::total`], for entries without the
@@ -71,6 +71,18 @@ impl core::fmt::Debug for HashKey {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str("HashKey")
     }
+}
+
+#[cfg(test)]
+thread_local! {
+    /// How many hashes this thread has computed.
+    pub(crate) static HASHES: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
+fn keyed_hash(key: &[u8; 32], bytes: &[u8]) -> blake3::Hash {
+    #[cfg(test)]
+    HASHES.set(HASHES.get() + 1);
+    blake3::keyed_hash(key, bytes)
 }
 
 fn first_u64(hash: &blake3::Hash) -> u64 {

@@ -19,6 +19,8 @@ mod tree;
 #[cfg(test)]
 mod tests;
 
+#[cfg(test)]
+pub(crate) use key::HASHES;
 pub use key::HashKey;
 pub use map::{Diff, MerkleMap};
 pub use tree::{

@@ -160,6 +160,14 @@ impl MerkleTree {
         self.change(bucket, new.wrapping_sub(old));
     }
 
+    /// Any word from the sum of a bucket if the tree is large, for prefetching.
+    pub(crate) fn peek(&self, bucket: u16) -> u32 {
+        match &self.bottom {
+            Bottom::Dense(sums) => sums.get(usize::from(bucket)).map_or(0, |sum| *sum as u32),
+            Bottom::Sparse(_) => 0,
+        }
+    }
+
     /// The number of elements.
     #[must_use]
     pub fn len(&self) -> usize {

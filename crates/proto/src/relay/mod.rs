@@ -193,6 +193,13 @@ impl Relay {
         put
     }
 
+    /// Takes an entry written here while no other member is live. A member that joins within a second is told its id (`T11`), and the
+    /// write counts towards [`Relay::records_per_second`], so that the host does not wake for each one.
+    pub fn put_unsent(&mut self, now: Mono, id: RumorId) {
+        self.queue_id(now, Tree::Entries, id);
+        self.count_arrival(now);
+    }
+
     /// Starts this member's own record on its way to everybody.
     pub fn put_me(&mut self, now: Mono, record: Record, id: RumorId) {
         self.queue_to_pass_on(Arc::new(RelayRecord::new(record, id, true, now)), None);

@@ -154,7 +154,7 @@ fn an_early_end_on_the_disk_is_not_restored() {
     let (mut s, entry) = (store(), value(b"k", HALF_HOUR_MS));
     s.track_unsaved();
     let key_hash = s.hasher.key_hash(b"k");
-    s.restore(at(1_000, 0), key_hash, &tombstone_of(&entry));
+    s.restore(at(1_000, 0), key_hash, &tombstone_of(&entry), &s.hasher.entry(&entry));
     assert_eq!(s.rows(), 0);
     let mut writes = Vec::new();
     s.take_unsaved(&mut writes, 10, 1_000);

@@ -1,167 +1,152 @@
-//! The sorted list of users' keys that have a value. It consists of chunks of key hashes; the keys themselves are in the pages.
+//! The sorted list of users' keys that have a value: a B+ tree of three levels. Its leaves hold key hashes; the keys are in the pages.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
+use super::heads::{GROWTH, Heads, insert_at, remove_at};
 use super::pages::{Pages, Row};
 use crate::entry::NAMESPACED;
 
-const CHUNK_MAX: usize = 256;
-/// A full chunk grows by this many key hashes at a time.
-const CHUNK_GROWTH: usize = 16;
+/// Most keys of a leaf, and most leaves of a branch. The root has no limit: 16 million keys make at most a thousand branches.
+const NODE_MAX: usize = if cfg!(test) { 8 } else { 256 };
 
 /// Users' keys that have a value, in their order. The pages hold an entry for each.
 #[derive(Default)]
 pub(super) struct Keys {
-    /// Each chunk is found by a key that is greater than all keys before the chunk and not greater than its first one; that of the first
-    /// chunk is empty.
-    chunks: BTreeMap<Box<[u8]>, Chunk>,
+    root: Branch<Branch<Leaf>>,
     pub len: usize,
     /// How many of them belong to namespaces.
     pub namespaced: usize,
 }
 
-/// Up to [`CHUNK_MAX`] keys that follow each other. Of each key it holds the four bytes after the common prefix, so that a search seldom
-/// has to read a key from the pages, which are mostly not in the processor's cache.
+/// Consecutive keys.
 #[derive(Default)]
-struct Chunk {
-    /// The common prefix of its keys.
-    common: Box<[u8]>,
-    /// For each key the four bytes after the common prefix, filled up with zeros.
-    heads: Vec<u32>,
+struct Leaf {
+    heads: Heads,
     key_hashes: Vec<u64>,
+}
+
+/// Consecutive nodes.
+#[derive(Default)]
+struct Branch<T> {
+    /// For each child but the first, a key that is greater than all keys before that child and not greater than its first one.
+    bounds: Vec<Box<[u8]>>,
+    /// The heads of `bounds`.
+    heads: Heads,
+    children: Vec<T>,
 }
 
 fn key_of(pages: &Pages, key_hash: u64) -> &[u8] {
     pages.get(key_hash).map_or(&[], |row| row.key)
 }
 
-fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
-    a.iter().zip(b).take_while(|(a, b)| a == b).count()
-}
-
-fn head(key: &[u8], common: usize) -> u32 {
-    let byte = |at: usize| u32::from(key.get(common + at).copied().unwrap_or(0));
-    byte(0) << 24 | byte(1) << 16 | byte(2) << 8 | byte(3)
-}
-
-impl Chunk {
-    /// The range of the keys that have the same head as `key`. It is empty at the place where `key` belongs if there are none.
-    fn with_head_of(&self, key: &[u8]) -> (usize, usize) {
-        if !key.starts_with(&self.common) {
-            let at = if *key < *self.common { 0 } else { self.key_hashes.len() };
-            return (at, at);
-        }
-        let head = head(key, self.common.len());
-        (self.heads.partition_point(|&h| h < head), self.heads.partition_point(|&h| h <= head))
-    }
-
+impl Leaf {
     /// How many of its keys are less than `key`.
     fn count_below(&self, key: &[u8], pages: &Pages) -> usize {
-        let (from, to) = self.with_head_of(key);
-        let same_head = self.key_hashes.get(from..to).unwrap_or_default();
+        let ties = self.heads.ties(key);
+        let tied = &self.key_hashes[ties.clone()];
         // Quick for keys that count up, which belong at the end.
-        if same_head.last().is_some_and(|&last| key_of(pages, last) < key) {
-            return to;
+        if tied.last().is_none_or(|&last| key_of(pages, last) < key) {
+            return ties.end;
         }
-        from + same_head.partition_point(|&key_hash| key_of(pages, key_hash) < key)
+        ties.start + tied[..tied.len() - 1].partition_point(|&key_hash| key_of(pages, key_hash) < key)
     }
 
-    /// Inserts a key at the index `at`.
     fn insert(&mut self, at: usize, key: &[u8], key_hash: u64) {
-        let shared = if self.key_hashes.is_empty() { key.len() } else { shared_bytes(&self.common, key) };
-        if self.key_hashes.is_empty() {
-            self.common = key.into();
-        } else if shared < self.common.len() {
-            // The common prefix becomes shorter, and the bytes that it loses become the first ones of each head.
-            let lost = self.common.get(shared..).unwrap_or_default();
-            let first = head(lost, 0);
-            let kept = |h: u32| h.checked_shr(8 * lost.len() as u32).unwrap_or(0);
-            self.heads.iter_mut().for_each(|h| *h = first | kept(*h));
-            self.common = self.common.get(..shared).unwrap_or_default().into();
-        }
-        if self.key_hashes.len() == self.key_hashes.capacity() {
-            self.key_hashes.reserve_exact(CHUNK_GROWTH);
-            self.heads.reserve_exact(CHUNK_GROWTH);
-        }
-        self.heads.insert(at, head(key, self.common.len()));
-        self.key_hashes.insert(at, key_hash);
+        self.heads.insert(at, key);
+        insert_at(&mut self.key_hashes, at, key_hash);
     }
 
-    /// Splits off the upper half.
-    fn split(&mut self, pages: &Pages) -> Chunk {
-        let middle = CHUNK_MAX / 2;
-        let mut upper = Chunk {
-            common: self.common.clone(),
-            heads: self.heads.split_off(middle),
-            key_hashes: self.key_hashes.split_off(middle),
-        };
-        self.heads.shrink_to(middle + CHUNK_GROWTH);
-        self.key_hashes.shrink_to(middle + CHUNK_GROWTH);
-        self.lengthen_prefix(pages);
-        upper.lengthen_prefix(pages);
-        upper
+    /// Splits off the keys from this index on, and returns them with their bound.
+    fn split(&mut self, at: usize, pages: &Pages) -> (Box<[u8]>, Leaf) {
+        let key_hashes = self.key_hashes.split_off(at);
+        self.key_hashes.shrink_to(at + GROWTH);
+        let heads = self.heads.part(at..at + key_hashes.len(), |i| key_of(pages, key_hashes[i]));
+        self.heads = self.heads.part(0..at, |i| key_of(pages, self.key_hashes[i]));
+        (key_of(pages, key_hashes[0]).into(), Leaf { heads, key_hashes })
+    }
+}
+
+impl<T: Default> Branch<T> {
+    /// The index of the child to which a key belongs.
+    fn index_of(&self, key: &[u8]) -> usize {
+        let ties = self.heads.ties(key);
+        ties.start + self.bounds[ties].partition_point(|bound| **bound <= *key)
     }
 
-    /// Lengthens the common prefix if its keys have more in common by now, and takes new heads.
-    fn lengthen_prefix(&mut self, pages: &Pages) {
-        let (Some(&first), Some(&last)) = (self.key_hashes.first(), self.key_hashes.last()) else { return };
-        let first = key_of(pages, first);
-        let shared = shared_bytes(first, key_of(pages, last));
-        if shared > self.common.len() {
-            self.common = first.get(..shared).unwrap_or_default().into();
-            let heads = self.key_hashes.iter().map(|&key_hash| head(key_of(pages, key_hash), shared));
-            self.heads = heads.collect();
+    /// The child to which a key belongs, with its index and whether it is the last one. An empty branch gets its first child.
+    fn child_mut(&mut self, key: &[u8]) -> (usize, bool, &mut T) {
+        if self.children.is_empty() {
+            self.children = vec![T::default()];
         }
+        let at = self.index_of(key);
+        (at, at == self.bounds.len(), &mut self.children[at])
+    }
+
+    fn insert_after(&mut self, at: usize, (bound, child): (Box<[u8]>, T)) {
+        self.heads.insert(at, &bound);
+        insert_at(&mut self.bounds, at, bound);
+        insert_at(&mut self.children, at + 1, child);
+    }
+
+    fn remove(&mut self, at: usize) {
+        remove_at(&mut self.children, at);
+        if !self.bounds.is_empty() {
+            remove_at(&mut self.bounds, at.saturating_sub(1));
+            self.heads.remove(at.saturating_sub(1));
+        }
+    }
+
+    /// Splits off the upper half of the children, and returns it with its bound.
+    fn split(&mut self) -> (Box<[u8]>, Branch<T>) {
+        let at = self.children.len() / 2;
+        let (children, bounds) = (self.children.split_off(at), self.bounds.split_off(at));
+        let bound = self.bounds.remove(at - 1);
+        self.children.shrink_to_fit();
+        self.bounds.shrink_to_fit();
+        let heads = self.heads.part(at..at + bounds.len(), |i| &bounds[i]);
+        self.heads = self.heads.part(0..at - 1, |i| &self.bounds[i]);
+        (bound, Branch { bounds, heads, children })
     }
 }
 
 impl Keys {
-    /// Adds a key. The pages must hold it at this key hash.
+    /// Adds a key. The pages must hold it under this hash.
     pub fn insert(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
-        if self.chunks.is_empty() {
-            self.chunks.insert(Box::default(), Chunk::default());
-        }
-        let last = self.chunks.last_key_value().is_some_and(|(first, _)| **first <= *key);
-        let Some((_, chunk)) =
-            self.chunks.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()
-        else {
-            return;
-        };
-        let at = chunk.count_below(key, pages);
-        if chunk.key_hashes.get(at) == Some(&key_hash) {
+        let (branch_at, is_last_branch, branch) = self.root.child_mut(key);
+        let (leaf_at, is_last_leaf, leaf) = branch.child_mut(key);
+        let at = leaf.count_below(key, pages);
+        if leaf.key_hashes.get(at) == Some(&key_hash) {
             return;
         }
         self.len += 1;
         self.namespaced += usize::from(key.starts_with(NAMESPACED));
-        if last && at == chunk.key_hashes.len() && at >= CHUNK_MAX {
-            let mut next = Chunk::default();
-            next.insert(0, key, key_hash);
-            self.chunks.insert(key.into(), next);
+        leaf.insert(at, key, key_hash);
+        if leaf.key_hashes.len() <= NODE_MAX {
             return;
         }
-        chunk.insert(at, key, key_hash);
-        if chunk.key_hashes.len() > CHUNK_MAX {
-            let upper = chunk.split(pages);
-            if let Some(&first) = upper.key_hashes.first() {
-                self.chunks.insert(key_of(pages, first).into(), upper);
-            }
+        // Keys that count up leave full leaves behind.
+        let is_appended = is_last_branch && is_last_leaf && at == NODE_MAX;
+        let upper = leaf.split(if is_appended { NODE_MAX } else { NODE_MAX / 2 }, pages);
+        branch.insert_after(leaf_at, upper);
+        if branch.children.len() > NODE_MAX {
+            let upper = branch.split();
+            self.root.insert_after(branch_at, upper);
         }
     }
 
-    /// Removes a key. The pages must hold it at this key hash.
+    /// Removes a key, if it is listed.
     pub fn remove(&mut self, key: &[u8], key_hash: u64) {
-        let found = self.chunks.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
-        let Some((first, chunk)) = found else { return };
-        let (from, to) = chunk.with_head_of(key);
-        let Some(at) = chunk.key_hashes[from..to].iter().position(|&p| p == key_hash) else { return };
-        chunk.key_hashes.remove(from + at);
-        chunk.heads.remove(from + at);
-        self.len -= 1;
-        self.namespaced -= usize::from(key.starts_with(NAMESPACED));
-        if chunk.key_hashes.is_empty() && !first.is_empty() {
-            let first = first.clone();
-            self.chunks.remove(&first);
+        let (branch_at, _, branch) = self.root.child_mut(key);
+        let (leaf_at, _, leaf) = branch.child_mut(key);
+        if let Some(at) = leaf.heads.ties(key).find(|&at| leaf.key_hashes[at] == key_hash) {
+            leaf.heads.remove(at);
+            remove_at(&mut leaf.key_hashes, at);
+            self.len -= 1;
+            self.namespaced -= usize::from(key.starts_with(NAMESPACED));
+        }
+        if leaf.key_hashes.is_empty() {
+            branch.remove(leaf_at);
+        }
+        if branch.children.is_empty() {
+            self.root.remove(branch_at);
         }
     }
 
@@ -173,16 +158,61 @@ impl Keys {
         after: Option<&'a [u8]>,
     ) -> impl Iterator<Item = Row<'a>> {
         let from = after.map_or(prefix, |after| after.max(prefix));
-        let chunk = self.chunks.range::<[u8], _>((Bound::Unbounded, Bound::Included(from))).next_back();
-        let start: &[u8] = chunk.map_or(&[], |(first, _)| first);
-        self.chunks
-            .range::<[u8], _>((Bound::Included(start), Bound::Unbounded))
-            .flat_map(move |(first, chunk)| {
-                let at = if **first > *from { 0 } else { chunk.count_below(from, pages) };
-                chunk.key_hashes.get(at..).unwrap_or_default()
+        let branches = self.root.children[self.root.index_of(from)..].iter().enumerate();
+        branches
+            .flat_map(move |(i, branch)| &branch.children[if i == 0 { branch.index_of(from) } else { 0 }..])
+            .enumerate()
+            .flat_map(move |(i, leaf)| {
+                &leaf.key_hashes[if i == 0 { leaf.count_below(from, pages) } else { 0 }..]
             })
             .filter_map(move |&key_hash| pages.get(key_hash))
             .skip_while(move |row| after == Some(row.key))
             .take_while(move |row| row.key.starts_with(prefix))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::entry::{Entry, Version};
+    use crate::record::RecordHasher;
+    use crate::rng::Rng;
+
+    #[test]
+    fn keys_agree_with_a_sorted_set_while_the_tree_grows_and_empties() {
+        let (mut rng, hasher) = (Rng::from_number(1), RecordHasher::new("keys"));
+        let (mut keys, mut pages, mut model) = (Keys::default(), Pages::default(), BTreeSet::new());
+        let mut all: Vec<Vec<u8>> = (0..300).map(|n| format!("z/{n:07}").into_bytes()).collect();
+        for _ in 0..1_200 {
+            let prefix = ["a", "a\0\0\0\0\0", "session/", "session/of/user/"][rng.u64() as usize % 4];
+            let rest = (0..rng.u64() % 9).map(|_| [0, b'a', 0xff][rng.u64() as usize % 3]);
+            all.push(prefix.bytes().chain(rest).collect());
+        }
+        for key in &all {
+            let (value, version) = (Arc::default(), Version::default());
+            let entry = Entry { key: key[..].into(), value, version, tombstone: false, ttl_ms: None };
+            pages.put(hasher.key_hash(key), 0, &entry);
+        }
+        for round in 0..4 {
+            for step in 0..all.len() {
+                let key = &all[if round == 0 { step } else { step * 7 % all.len() }];
+                if round == 3 || (round > 0 && rng.u64().is_multiple_of(2)) {
+                    keys.remove(key, hasher.key_hash(key));
+                    model.remove(&key[..]);
+                } else {
+                    keys.insert(key, hasher.key_hash(key), &pages);
+                    model.insert(&key[..]);
+                }
+                let after = &all[rng.u64() as usize % all.len()][..];
+                let expected = model.range(after..).copied().filter(|key| *key != after).take(12);
+                assert!(keys.scan(&pages, b"", Some(after)).map(|row| row.key).take(12).eq(expected));
+            }
+            assert!(keys.scan(&pages, b"", None).map(|row| row.key).eq(model.iter().copied()));
+            assert_eq!((keys.len, keys.root.children.len() > 8), (model.len(), round < 3));
+        }
+        assert!(keys.root.children.is_empty());
     }
 }

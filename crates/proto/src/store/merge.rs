@@ -51,7 +51,7 @@ pub enum RefusedEntry {
     Size,
     /// It is a tombstone that has outlived its lifetime.
     Old,
-    /// The store is full.
+    /// The store is full, or the host has no memory left.
     Full,
     /// The store holds another key with the same hash. With a million keys this happens in one of 37 million clusters.
     KeyHash,
@@ -65,6 +65,7 @@ impl Store {
 
     /// [`Store::merge`] for a caller that has computed the entry's hashes already.
     pub fn merge_hashed(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
+        self.prefetch(hash.key_hash);
         self.advance_to(now);
         if !(1..=KEY_BYTES_MAX).contains(&entry.key.len())
             || entry.is_reserved()
@@ -163,10 +164,17 @@ impl Store {
     }
 
     fn store_winner(&mut self, hash: &EntryHash, entry: Arc<Entry>, before: Option<Replaced>) -> MergedEntry {
-        if !self.has_room(self.pages.get(hash.key_hash), entry.key.len() + entry.value.len()) {
+        let (held, bytes) = (self.pages.get(hash.key_hash), entry.key.len() + entry.value.len());
+        if !self.has_room(held, bytes) {
             self.refused = true;
             return MergedEntry::Refused(RefusedEntry::Full);
         }
+        if self.memory.is_exhausted && held.is_none_or(|row| row.bytes() < bytes) {
+            self.memory.has_refused = true;
+            return MergedEntry::Refused(RefusedEntry::Full);
+        }
+        self.memory.intake.entries = self.memory.intake.entries.saturating_add(1);
+        self.memory.intake.bytes = self.memory.intake.bytes.saturating_add(bytes);
         self.accept(hash, &entry);
         MergedEntry::Accepted { entry, before }
     }

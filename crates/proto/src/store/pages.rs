@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use super::segments::Segments;
 use super::slots::Slots;
 use super::unsaved::Unsaved;
 use crate::entry::{Entry, Version};
@@ -18,13 +19,15 @@ use crate::record::{RecordHasher, RumorId};
 use crate::time::Stamp;
 
 /// A page with more valid bytes is split. Rewriting one takes well under a millisecond. Unit tests split pages after a few rows.
-const PAGE_BYTES: usize = if cfg!(test) { 2 << 10 } else { 256 << 10 };
-/// A growing page reserves a sixteenth more than it needs.
-const SPARE_SHARE: usize = 16;
+const PAGE_BYTES: usize = if cfg!(test) { 4 << 10 } else { 256 << 10 };
 /// A page is rewritten when over a quarter of its bytes are outdated.
 const OUTDATED_SHARE: usize = 4;
 /// Values of this length or more are stored outside of the pages, and are not copied for readers.
 const LARGE_BYTES: usize = 1024;
+/// A slot holds the offset of its row in this many bits, and above them the low bits of the row's tag, so that a search by rumor id reads
+/// hardly any other row.
+const OFFSET_BITS: u32 = 20;
+const OFFSET_MASK: u32 = (1 << OFFSET_BITS) - 1;
 const HEAD_BYTES: usize = 23;
 const KEY_MASK: u32 = 0x3ff;
 const TOMBSTONE: u32 = 0x400;
@@ -83,10 +86,15 @@ fn meta_of(row: &[u8]) -> Option<u32> {
     bytes_at(row, 20).map(|[a, b, c]| u32::from_le_bytes([a, b, c, 0]))
 }
 
-/// The rows of a range of key hashes, in the order in which they were written.
+fn slot_of(offset: usize, row: &[u8]) -> u32 {
+    debug_assert!(offset < OFFSET_MASK as usize);
+    bytes_at(row, 0).map_or(0, u32::from_le_bytes) << OFFSET_BITS | offset as u32
+}
+
+/// The rows of a range of places, in the order in which they were written.
 struct Page {
     slots: Slots,
-    bytes: Vec<u8>,
+    bytes: Segments,
     /// Bytes of rows that were replaced or removed.
     outdated: usize,
 }
@@ -95,21 +103,18 @@ impl Page {
     /// A page with these rows, which are sorted by key hash.
     fn of(range: RangeInclusive<u64>, rows: &[(u64, &[u8])]) -> Page {
         let len: usize = rows.iter().map(|(_, row)| row.len()).sum();
-        let (mut slots, mut bytes) =
-            (Slots::new(range, rows.len()), Vec::with_capacity(len + len / SPARE_SHARE));
-        for (key_hash, row) in rows {
-            slots.add(*key_hash, bytes.len() as u32);
-            bytes.extend_from_slice(row);
-        }
+        let mut bytes = Segments::with_capacity(len);
+        let stored = rows.iter().map(|(key_hash, row)| (*key_hash, slot_of(bytes.append(&[row]), row)));
+        let slots = Slots::of(range, rows.len(), stored);
         Page { slots, bytes, outdated: 0 }
     }
 
     fn valid_bytes(&self) -> usize {
-        self.bytes.len() - self.outdated
+        self.bytes.len - self.outdated
     }
 
-    fn row_at(&self, offset: u32) -> Option<&[u8]> {
-        let row = self.bytes.get(offset as usize..)?;
+    fn row_at(&self, slot: u32) -> Option<&[u8]> {
+        let row = self.bytes.from((slot & OFFSET_MASK) as usize)?;
         let meta = meta_of(row)?;
         let ttl = if meta & TTL != 0 { 8 } else { 0 };
         row.get(..HEAD_BYTES + ttl + ((meta & KEY_MASK) + (meta >> VALUE_SHIFT)) as usize)
@@ -123,24 +128,19 @@ impl Page {
     fn put(&mut self, key_hash: u64, parts: [&[u8]; 4]) -> bool {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let old =
-            self.slots.get(key_hash).and_then(|offset| Some((offset as usize, self.row_at(offset)?.len())));
-        match old {
-            Some((mut at, old_len)) if len <= old_len => {
-                for part in parts {
-                    self.bytes[at..at + part.len()].copy_from_slice(part);
-                    at += part.len();
-                }
+            self.slots.get(key_hash).and_then(|slot| Some((slot & OFFSET_MASK, self.row_at(slot)?.len())));
+        let offset = match old {
+            Some((offset, old_len)) if len <= old_len => {
+                self.bytes.overwrite(offset as usize, &parts);
                 self.outdated += old_len - len;
+                offset as usize
             }
             _ => {
-                if self.bytes.capacity() - self.bytes.len() < len {
-                    self.bytes.reserve_exact(len + self.bytes.len() / SPARE_SHARE);
-                }
-                self.slots.insert(key_hash, self.bytes.len() as u32);
-                parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
                 self.outdated += old.map_or(0, |(_, old_len)| old_len);
+                self.bytes.append(&parts)
             }
-        }
+        };
+        self.slots.insert(key_hash, slot_of(offset, parts[0]));
         old.is_none()
     }
 }
@@ -182,6 +182,11 @@ impl Pages {
         self.firsts.partition_point(|first| *first <= key_hash).saturating_sub(1)
     }
 
+    /// As [`Slots::peek`].
+    pub fn peek(&self, key_hash: u64) -> u32 {
+        self.pages.get(self.index_of(key_hash)).map_or(0, |page| page.slots.peek(key_hash))
+    }
+
     pub fn get(&self, key_hash: u64) -> Option<Row<'_>> {
         let page = self.pages.get(self.index_of(key_hash))?;
         self.parse(key_hash, page.row_at(page.slots.get(key_hash)?)?)
@@ -196,10 +201,10 @@ impl Pages {
     /// cluster.
     pub fn find_all(&self, id: RumorId) -> impl Iterator<Item = Row<'_>> {
         let first = u64::from(id.bucket) << 48;
-        let tagged = self.offsets(first, first | u64::MAX >> 16).filter(move |(page, _, offset)| {
-            bytes_at(&page.bytes, *offset as usize) == Some(id.tag.to_le_bytes())
-        });
-        tagged.filter_map(|(page, key_hash, offset)| self.parse(key_hash, page.row_at(offset)?))
+        let in_bucket = self.offsets(first, first | u64::MAX >> 16);
+        let likely = in_bucket.filter(move |(.., slot)| slot & !OFFSET_MASK == id.tag << OFFSET_BITS);
+        let rows = likely.filter_map(|(page, key_hash, slot)| self.parse(key_hash, page.row_at(slot)?));
+        rows.filter(move |row| row.tag == id.tag)
     }
 
     /// Rows from the first key hash to the last, inclusive, in order of key hash.
@@ -268,7 +273,7 @@ impl Pages {
     fn tidy(&mut self, index: usize) {
         let page = &self.pages[index];
         let is_full = page.valid_bytes() > PAGE_BYTES && page.slots.len() > 1;
-        if !is_full && page.outdated <= page.bytes.len() / OUTDATED_SHARE {
+        if !is_full && page.outdated <= page.bytes.len / OUTDATED_SHARE {
             return;
         }
         let joins = |before: &usize| self.pages[*before].valid_bytes() + page.valid_bytes() <= PAGE_BYTES / 2;

@@ -7,6 +7,7 @@ use super::unsaved::Unsaved;
 use super::{MergedEntry, RefusedEntry, Store};
 use crate::entry::Entry;
 use crate::persistence::rows::Write;
+use crate::record::EntryHash;
 use crate::time::Now;
 
 /// Bytes that each saved entry counts besides its key and value.
@@ -20,18 +21,17 @@ impl Store {
 
     /// Merges an entry that was read from the disk. Its stamp was checked before it was saved, so it is not compared with the wall clock.
     /// If its lifetime has ended meanwhile, it becomes a tombstone or is dropped. Returns false if limits were lowered and it does not fit:
-    /// then it stays on the disk only.
-    pub fn restore(&mut self, now: Now, key_hash: u64, entry: &Arc<Entry>) -> bool {
+    /// then it stays on the disk only. `key_hash` is the one that was saved with it, and `hash` has those computed now.
+    pub fn restore(&mut self, now: Now, key_hash: u64, entry: &Arc<Entry>, hash: &EntryHash) -> bool {
         self.advance_to(now);
         self.clock.adopt(entry.version.stamp);
         let unsaved = self.pages.unsaved.take();
-        let hash = self.hasher.entry(entry);
         let meta = EntryMeta::of(entry);
         // A clock that was ahead has ended its lifetime, and a release that knew no better has saved that.
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.began_ms(meta) > now.wall.0;
         // Early releases also saved entries of the protocol.
         let merged = if hash.key_hash == key_hash && !is_early && !entry.is_reserved() {
-            self.merge_checked(now, entry, &hash, meta)
+            self.merge_checked(now, entry, hash, meta)
         } else {
             MergedEntry::Refused(RefusedEntry::KeyHash)
         };

@@ -48,9 +48,10 @@ impl Store {
         self.live_row(now, key).map(|row| row.value())
     }
 
-    /// The rumor id of an entry. For the version that is held this takes one hash instead of three.
+    /// The rumor id of an entry. For the version that is held this takes one hash instead of three, and for the last write none.
     pub fn rumor_of(&self, entry: &Entry) -> RumorId {
-        let held = self.row_of(&entry.key).filter(|row| row.version == entry.version);
+        let last = self.pages.get(self.last_written).filter(|row| row.key == &*entry.key);
+        let held = last.or_else(|| self.row_of(&entry.key)).filter(|row| row.version == entry.version);
         held.map_or_else(|| self.hasher.entry_rumor(entry), |row| row.rumor())
     }
 

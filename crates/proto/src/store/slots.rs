@@ -25,6 +25,10 @@ impl Slot {
     fn is_used(&self) -> bool {
         self.offset != EMPTY.offset
     }
+
+    fn holds(&self, key_hash: u64) -> bool {
+        self.is_used() && { self.key_hash } == key_hash
+    }
 }
 
 /// Offsets by key hash. Used slots are sorted by key hash, and no empty slot lies between a key hash and its home.
@@ -38,13 +42,22 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// An empty table with room for `len` key hashes of this range.
-    pub fn new(range: RangeInclusive<u64>, len: usize) -> Slots {
+    /// A table with these key hashes of this range, which are sorted, and room for `len`.
+    pub fn of(range: RangeInclusive<u64>, len: usize, sorted: impl Iterator<Item = (u64, u32)>) -> Slots {
         let homes = len * LOAD_NEW.1 / LOAD_NEW.0 + 2;
         let scale = ((homes as u128) << 64) / (u128::from(range.end() - range.start()) + 1);
         let mut slots = Vec::with_capacity(homes + OVERFLOW);
         slots.resize(homes, EMPTY);
-        Slots { slots, range, homes, scale, len: 0 }
+        let (mut table, mut next) = (Slots { slots, range, homes, scale, len: 0 }, 0);
+        sorted.for_each(|(key_hash, offset)| {
+            let at = table.home(key_hash).max(next);
+            match table.slots.get_mut(at) {
+                Some(slot) => *slot = Slot { key_hash, offset },
+                None => table.push(Slot { key_hash, offset }),
+            }
+            (table.len, next) = (table.len + 1, at + 1);
+        });
+        table
     }
 
     pub fn len(&self) -> usize {
@@ -59,6 +72,11 @@ impl Slots {
         ((u128::from(key_hash.saturating_sub(*self.range.start())) * self.scale) >> 64) as usize
     }
 
+    /// Any word from where a search for this key hash starts, for prefetching.
+    pub fn peek(&self, key_hash: u64) -> u32 {
+        self.slots.get(self.home(key_hash)).map_or(0, |slot| slot.offset)
+    }
+
     /// The slot that has this key hash, or at which it belongs.
     fn seek(&self, key_hash: u64) -> usize {
         let home = self.home(key_hash);
@@ -71,10 +89,7 @@ impl Slots {
 
     fn find(&self, key_hash: u64) -> Option<(usize, u32)> {
         let at = self.seek(key_hash);
-        self.slots
-            .get(at)
-            .filter(|slot| slot.is_used() && { slot.key_hash } == key_hash)
-            .map(|slot| (at, slot.offset))
+        self.slots.get(at).filter(|slot| slot.holds(key_hash)).map(|slot| (at, slot.offset))
     }
 
     pub fn get(&self, key_hash: u64) -> Option<u32> {
@@ -89,32 +104,32 @@ impl Slots {
 
     /// Sets the offset of a key hash of this table's range.
     pub fn insert(&mut self, key_hash: u64, offset: u32) {
-        if let Some((at, _)) = self.find(key_hash) {
-            self.slots[at].offset = offset;
+        let mut at = self.seek(key_hash);
+        if let Some(slot) = self.slots.get_mut(at).filter(|slot| slot.holds(key_hash)) {
+            slot.offset = offset;
             return;
         }
         if self.len * LOAD_MAX.1 >= self.homes * LOAD_MAX.0 {
-            let mut larger = Slots::new(self.range(), self.len + 1);
-            self.from(0).for_each(|(key_hash, offset)| larger.add(key_hash, offset));
-            *self = larger;
+            *self = Slots::of(self.range(), self.len + 1, self.from(0));
+            at = self.seek(key_hash);
         }
-        self.add(key_hash, offset);
-    }
-
-    /// Adds a key hash that the table lacks, and moves the larger ones behind it up to the next empty slot.
-    pub fn add(&mut self, key_hash: u64, offset: u32) {
         self.len += 1;
-        let (at, mut moving) = (self.seek(key_hash), Slot { key_hash, offset });
+        // The larger key hashes move up, as far as the next empty slot.
+        let mut moving = Slot { key_hash, offset };
         for slot in self.slots.iter_mut().skip(at) {
             moving = std::mem::replace(slot, moving);
             if !moving.is_used() {
                 return;
             }
         }
+        self.push(moving);
+    }
+
+    fn push(&mut self, slot: Slot) {
         if self.slots.len() == self.slots.capacity() {
             self.slots.reserve_exact(OVERFLOW.max(self.slots.len() - self.homes));
         }
-        self.slots.push(moving);
+        self.slots.push(slot);
     }
 
     /// Removes a key hash and returns its offset.
@@ -143,7 +158,7 @@ mod tests {
     fn slots_agree_with_a_sorted_map_also_when_places_crowd() {
         for (seed, mask) in (0..).zip([u64::MAX, 0xff, 0xf000_0000_0000_00ff, 0x0fff << 52]) {
             let mut rng = Rng::from_number(seed);
-            let (mut slots, mut model) = (Slots::new(0..=u64::MAX, 0), BTreeMap::new());
+            let (mut slots, mut model) = (Slots::of(0..=u64::MAX, 0, [].into_iter()), BTreeMap::new());
             let key_hashes: Vec<u64> =
                 (0..300).flat_map(|_| [rng.u64() & mask, !(rng.u64() & mask)]).chain([0, u64::MAX]).collect();
             for step in 0..4_000 {

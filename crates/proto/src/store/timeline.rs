@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::changelog::ChangeLog;
+use super::changelog::{Change, ChangeLog, Logged};
 use crate::entry::Version;
 use crate::merkle::Delta;
 use crate::record::{RecordHasher, RumorId};
@@ -15,8 +15,6 @@ use crate::time::{CLOCK_AHEAD_MAX, Second};
 
 /// For how many seconds sums are kept: a little more than the longest settle time and [`crate::time::CLOCK_AHEAD_MAX`] together.
 pub(super) const SUMS_SECS: u32 = 75;
-/// The changes since a second are looked up one by one if they are at most one in 8 of the log; otherwise the whole log is read.
-const SCAN_SHARE: usize = 8;
 
 /// The phases of an entry's life, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -60,14 +58,6 @@ fn sum_of(state: Option<&KeyState>) -> u128 {
     state.map_or(0, KeyState::sum)
 }
 
-#[derive(Clone, Copy)]
-struct Change {
-    before: Option<KeyState>,
-    after: KeyState,
-    /// Tag of the version that `after` replaced within the same second.
-    replaced_tag: u32,
-}
-
 /// What a view of an earlier second has to undo.
 pub(super) struct Undo {
     /// The difference of the tree's sums.
@@ -81,12 +71,8 @@ pub(super) struct Undo {
 pub(super) struct Timeline {
     /// By second the sum of the hashes that its changes added, less those that they removed.
     sums: BTreeMap<u32, u128>,
-    /// The changes by key hash and second.
-    log: ChangeLog<Change>,
-    /// Key hashes of the changes of each second. Some of these changes may have been dropped from the log since.
-    by_second: BTreeMap<u32, Vec<u64>>,
-    /// Changes in the log by which an entry was removed for good.
-    logged_removals: usize,
+    /// The changes by place and second.
+    log: ChangeLog,
     log_max: usize,
     /// For how many seconds the log keeps changes.
     log_secs: u32,
@@ -109,16 +95,11 @@ impl Timeline {
     pub fn trim(&mut self, now: Second) {
         // If the wall clock was ahead and has been set back, changes from now on are in the log again.
         let newest = now.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0;
-        (self.horizon, self.last_lost) = (self.horizon.min(newest), self.last_lost.min(newest));
-        self.horizon = self.horizon.max(now.minus(self.log_secs).0);
-        self.undo.take_if(|(settled, _)| settled.0 < self.horizon);
-        while let Some(key_hashes) = self.by_second.first_entry().filter(|entry| *entry.key() <= self.horizon)
-        {
-            let (second, key_hashes) = key_hashes.remove_entry();
-            for key_hash in key_hashes {
-                self.unlog(key_hash, second);
-            }
-            self.log.shrink();
+        self.last_lost = self.last_lost.min(newest);
+        let horizon = self.horizon.min(newest).max(now.minus(self.log_secs).0);
+        if std::mem::replace(&mut self.horizon, horizon) < horizon {
+            self.undo.take_if(|(settled, _)| settled.0 < horizon);
+            self.log.remove_until(horizon);
         }
         let oldest = now.minus(SUMS_SECS).0;
         while self.sums.first_key_value().is_some_and(|(&s, _)| s < oldest) {
@@ -126,36 +107,34 @@ impl Timeline {
         }
     }
 
-    /// The logged changes of a key, each with its second, in no order.
-    fn changes_of(&self, key_hash: u64) -> impl Iterator<Item = (u32, &Change)> {
-        self.log
-            .near(key_hash)
-            .filter(move |(p, ..)| *p == key_hash)
-            .map(|(_, second, change)| (second, change))
+    /// Approximate bytes of memory.
+    pub fn heap_bytes(&self) -> usize {
+        self.log.heap_bytes()
     }
 
-    fn last_change(&self, key_hash: u64) -> Option<(u32, &Change)> {
-        self.changes_of(key_hash).max_by_key(|(second, _)| *second)
+    /// As [`ChangeLog::peek`].
+    pub fn peek(&self, key_hash: u64) -> u32 {
+        self.log.peek(key_hash)
+    }
+
+    /// The second and the result of a key's last logged change.
+    fn last_change(&self, key_hash: u64) -> Option<(u32, KeyState)> {
+        self.log.of(key_hash).max_by_key(|logged| logged.second).map(|logged| (logged.second, logged.after))
     }
 
     /// Whether the log has a change of this key. If not, the key's current state is older than the log, and older versions do not matter.
     pub fn has_changes_of(&self, key_hash: u64) -> bool {
-        self.changes_of(key_hash).next().is_some()
+        self.log.of(key_hash).next().is_some()
     }
 
     /// Whether the log may have changes of keys that the store no longer holds. The removal itself may not have fitted into the log.
     fn may_have_gone_keys(&self) -> bool {
-        self.logged_removals > 0 || self.last_lost > self.horizon
+        self.log.removals > 0 || self.last_lost > self.horizon
     }
 
     /// The last state of a key that the store no longer holds, if the log has it.
     pub fn last_state(&self, key_hash: u64) -> Option<KeyState> {
-        if self.may_have_gone_keys() { self.last_change(key_hash).map(|(_, c)| c.after) } else { None }
-    }
-
-    fn unlog(&mut self, key_hash: u64, second: u32) {
-        let change = self.log.remove(key_hash, second);
-        self.logged_removals -= usize::from(change.is_some_and(|change| !change.after.is_counted()));
+        if self.may_have_gone_keys() { self.last_change(key_hash).map(|(_, after)| after) } else { None }
     }
 
     /// Forgets all states that a key had, so that it counts in no second. The store must not hold it any more.
@@ -166,10 +145,10 @@ impl Timeline {
     /// Takes the changes of a key out of the log and the sums.
     fn take_changes(&mut self, key_hash: u64) -> Vec<(u32, Change)> {
         let mut changes: Vec<(u32, Change)> =
-            self.changes_of(key_hash).map(|(second, c)| (second, *c)).collect();
+            self.log.of(key_hash).map(|logged| (logged.second, self.log.change(logged))).collect();
         changes.sort_unstable_by_key(|(second, _)| *second);
         for (second, change) in &changes {
-            self.unlog(key_hash, *second);
+            self.log.remove(key_hash, *second);
             self.add_to_sum(*second, sum_of(change.before.as_ref()), change.after.sum());
         }
         changes
@@ -179,8 +158,7 @@ impl Timeline {
     pub fn insert(&mut self, key_hash: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
         let may_have_changes = current.is_some() || self.may_have_gone_keys();
         if let [(second, state)] = *states {
-            let last =
-                if may_have_changes { self.last_change(key_hash).map(|(s, c)| (s, c.after)) } else { None };
+            let last = if may_have_changes { self.last_change(key_hash) } else { None };
             let is_newest = current.is_none_or(|held| held.order() < state.order());
             let follows =
                 |(s, after): (u32, KeyState)| s <= second && s > self.horizon && Some(after) == current;
@@ -218,8 +196,7 @@ impl Timeline {
         let mut before = base;
         for (second, after, replaced_tag) in events {
             self.add_to_sum(second, after.sum(), sum_of(before.as_ref()));
-            let is_listed = old.iter().any(|(s, _)| *s == second);
-            self.log_change(key_hash, second, Change { before, after, replaced_tag }, is_listed);
+            self.log_change(key_hash, second, Change { before, after, replaced_tag });
             before = Some(after);
         }
     }
@@ -227,20 +204,12 @@ impl Timeline {
     /// The usual case of [`Timeline::insert`], without allocations: one state that follows all others of its key.
     fn append(&mut self, key_hash: u64, second: u32, before: Option<KeyState>, after: KeyState) {
         self.add_to_sum(second, after.sum(), sum_of(before.as_ref()));
-        match before.and_then(|_| self.log.get_mut(key_hash, second)) {
-            Some(change) => {
-                self.logged_removals += usize::from(!after.is_counted());
-                self.logged_removals -= usize::from(!change.after.is_counted());
-                (change.replaced_tag, change.after) = (change.after.tag, after);
-            }
-            None => {
-                self.log_change(key_hash, second, Change { before, after, replaced_tag: after.tag }, false)
-            }
+        if before.is_none() || !self.log.amend(key_hash, second, after) {
+            self.log_change(key_hash, second, Change { before, after, replaced_tag: after.tag });
         }
     }
 
-    /// `is_listed`: `by_second` has the key hash already.
-    fn log_change(&mut self, key_hash: u64, second: u32, change: Change, is_listed: bool) {
+    fn log_change(&mut self, key_hash: u64, second: u32, change: Change) {
         if second <= self.horizon {
             return;
         }
@@ -248,16 +217,15 @@ impl Timeline {
             self.last_lost = self.last_lost.max(second);
             return;
         }
-        self.logged_removals += usize::from(!change.after.is_counted());
         self.log.insert(key_hash, second, change);
-        if !is_listed {
-            self.by_second.entry(second).or_default().push(key_hash);
-        }
     }
 
     fn add_to_sum(&mut self, second: u32, after: u128, before: u128) {
         self.undo.take_if(|(settled, _)| second > settled.0);
-        let sum = self.sums.entry(second).or_default();
+        let sum = match self.sums.last_entry() {
+            Some(last) if *last.key() == second => last.into_mut(),
+            _ => self.sums.entry(second).or_default(),
+        };
         *sum = sum.wrapping_add(after).wrapping_sub(before);
     }
 
@@ -271,21 +239,12 @@ impl Timeline {
         settled.0 >= self.horizon && settled.0 >= self.last_lost
     }
 
-    /// The changes after the second `settled`, by key hash and then by second.
-    fn changes_after(&self, settled: Second) -> Vec<(u64, &Change)> {
-        let later = || self.by_second.range(settled.0.saturating_add(1)..);
-        if later().map(|(_, key_hashes)| key_hashes.len()).sum::<usize>() > self.log.len() / SCAN_SHARE {
-            // Looking up each change would take several times as long as reading the whole log.
-            let mut all: Vec<_> = self.log.iter().filter(|(_, second, _)| *second > settled.0).collect();
-            all.sort_unstable_by_key(|(key_hash, second, _)| (*key_hash, *second));
-            return all.into_iter().map(|(key_hash, _, change)| (key_hash, change)).collect();
-        }
-        let mut keys: Vec<(u64, u32)> = later()
-            .flat_map(|(&second, key_hashes)| key_hashes.iter().map(move |&key_hash| (key_hash, second)))
-            .collect();
-        keys.sort_unstable();
-        keys.dedup();
-        keys.into_iter().filter_map(|key| Some((key.0, self.log.get(key.0, key.1)?))).collect()
+    /// The changes after the second `settled`, by place and then by second.
+    fn changes_after(&self, settled: Second) -> Vec<(u64, &Logged)> {
+        let later = self.log.within(settled.0.saturating_add(1)..=u32::MAX);
+        let mut all: Vec<_> = later.map(|logged| (logged.key_hash, logged)).collect();
+        all.sort_unstable_by(|(a, of_a), (b, of_b)| a.cmp(b).then_with(|| of_a.second.cmp(&of_b.second)));
+        all
     }
 
     /// What a view of the second `settled` has to undo.
@@ -294,19 +253,13 @@ impl Timeline {
             return undo.clone();
         }
         let after = self.changes_after(settled);
-        let counted = |f: &KeyState| f.is_counted().then(|| f.sum());
-        let sums = after.iter().map(|(key_hash, change)| {
-            (
-                RecordHasher::bucket(*key_hash),
-                change.before.as_ref().and_then(counted),
-                counted(&change.after),
-            )
-        });
-        let delta = Delta::new(sums);
-        let mut earlier: Vec<(u64, Option<KeyState>)> = after
-            .into_iter()
-            .map(|(key_hash, change)| (key_hash, change.before.filter(KeyState::is_counted)))
-            .collect();
+        let mut earlier = Vec::with_capacity(after.len());
+        let delta = Delta::new(after.into_iter().map(|(key_hash, logged)| {
+            let before = self.log.change(logged).before.filter(KeyState::is_counted);
+            earlier.push((key_hash, before));
+            let added = logged.after.is_counted().then(|| logged.after.sum());
+            (RecordHasher::bucket(key_hash), before.as_ref().map(KeyState::sum), added)
+        }));
         earlier.dedup_by_key(|(key_hash, _)| *key_hash);
         let undo = Arc::new(Undo { delta, earlier });
         self.undo = Some((settled, undo.clone()));
@@ -315,13 +268,10 @@ impl Timeline {
 
     /// The hash of a key of which the log knows this version.
     pub fn find(&self, id: RumorId) -> Option<u64> {
-        let knows = |c: &Change| {
+        let knows = |logged: &&Logged| {
+            let c = self.log.change(logged);
             c.after.tag == id.tag || c.replaced_tag == id.tag || c.before.is_some_and(|f| f.tag == id.tag)
         };
-        self.log
-            .near(u64::from(id.bucket) << 48)
-            .filter(|(.., c)| knows(c))
-            .map(|(key_hash, ..)| key_hash)
-            .min()
+        self.log.in_bucket(id.bucket).filter(knows).map(|logged| logged.key_hash).min()
     }
 }

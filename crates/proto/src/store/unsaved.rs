@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+/// How many key hashes the queue keeps room for while it is empty.
+const QUEUE_CAPACITY: usize = 1_024;
+
 /// The queue of key hashes whose entries are to be saved.
 #[derive(Default)]
 pub(super) struct Unsaved {
@@ -39,6 +42,9 @@ impl Unsaved {
         let key_hash = self.queue.pop_front()?;
         self.waiting.remove(&key_hash);
         self.taken += 1;
+        if self.queue.is_empty() {
+            self.queue.shrink_to(QUEUE_CAPACITY);
+        }
         Some(key_hash)
     }
 

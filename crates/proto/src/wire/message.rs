@@ -483,6 +483,8 @@ messages! {
         },
         /// Begins a frame whose other messages belong to an anti-entropy session (`S9`).
         55 "repair" Repair,
+        /// Tells a writer that the sender has no room for its entries. Repeated every 5 s while that lasts. 3 B.
+        58 "store_full" StoreFull,
     }
 }
 

@@ -3,6 +3,7 @@
 mod acks;
 mod alone;
 mod bulk;
+mod capacity;
 mod clocks;
 mod health;
 mod locks;
@@ -11,6 +12,7 @@ mod network;
 mod newcomers;
 mod rewritten;
 mod room;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -152,6 +152,7 @@ fn messages() -> Vec<Message> {
         Message::Batch { span: Some(Span { first: 1, last: 2 }), entries: Arc::default() },
         Message::BatchAck { refused: true },
         Message::Repair,
+        Message::StoreFull,
     ];
     messages.extend(
         lock_bodies()

@@ -1,0 +1,86 @@
+// Members under a container's memory limit. In a mount namespace of its own, a member sees a directory in place of /sys/fs/cgroup.
+import { spawnSync } from 'node:child_process'
+import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test, { type ExecutionContext } from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { Process } from '../support/process.js'
+
+const SCRIPT = new URL('./container.process.ts', import.meta.url)
+const MEGABYTE = 1_000_000
+const LIMIT = 1_000 * MEGABYTE
+const failureDetector = { patienceMs: 30_000 }
+
+const mounting = (directory: string) => [
+  ...['unshare', '--mount', 'sh', '-c'],
+  ...['mount --bind "$0" /sys/fs/cgroup && exec "$@"', directory],
+]
+const [program = '', ...probe] = mounting(tmpdir())
+const onLinux = process.platform === 'linux' ? test.serial : test.serial.skip
+const inContainer = spawnSync(program, [...probe, 'true']).status === 0 ? test.serial : test.serial.skip
+
+async function until(t: ExecutionContext, what: string, holds: () => boolean | Promise<boolean>) {
+  const deadline = Date.now() + 60_000
+  while (!(await holds())) {
+    if (Date.now() > deadline) t.fail(what)
+    await sleep(100)
+  }
+}
+
+async function contained(t: ExecutionContext) {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-cgroup-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  mkdirSync(join(directory, 'memory'))
+  const put = (names: string[], bytes: number) => {
+    for (const name of names) {
+      writeFileSync(join(directory, 'next'), String(bytes))
+      renameSync(join(directory, 'next'), join(directory, name))
+    }
+  }
+  const setUsed = (bytes: number) => put(['memory.current', 'memory/memory.usage_in_bytes'], bytes)
+  put(['memory.max', 'memory/memory.limit_in_bytes'], LIMIT)
+  setUsed(0)
+  return { member: await Process.start(t, SCRIPT, {}, mounting(directory)), setUsed }
+}
+
+for (const [count, bytes] of [
+  [4_000, 20_000],
+  [50_000, 900],
+] as const) {
+  onLinux(`deleting keys of ${bytes} bytes returns their memory to the system`, async (t) => {
+    t.timeout(180_000)
+    const member = await Process.start(t, SCRIPT)
+    await member.call('start', {})
+    await member.call('write', count, bytes)
+    const full = await member.call<number>('usedBytes')
+    await member.call('deleteNineOfTen', count)
+    const freed = async () => full - (await member.call<number>('usedBytes'))
+    await until(t, 'the process keeps its memory', async () => (await freed()) > (count * bytes) / 2)
+    t.is(await member.call('size'), count / 10)
+  })
+}
+
+inContainer(
+  'a nearly full container refuses keys of others, warns their writer, and catches up',
+  async (t) => {
+    t.timeout(240_000)
+    await using writer = await Cluster.start({ name: 'writer', failureDetector, logger: {} })
+    const { member, setUsed } = await contained(t)
+    await member.call('start', { name: 'small', seeds: [writer.self.address], failureDetector })
+    await writer.ready({ members: 2, timeoutMs: 60_000 })
+    setUsed(LIMIT - MEGABYTE)
+    for (let i = 0; i < 400; i++) writer.state.set(`key/${i}`, 'x'.repeat(20_000))
+    const warning = () => writer.health().problems.find(({ code }) => code === 'writes-refused')
+    await until(t, 'the writer is not warned', () => warning() !== undefined)
+    t.like(warning(), { member: 'small', severity: 'warning' })
+    const problems = await member.call<string[]>('problems')
+    t.true(problems.includes('memory-low') && problems.includes('store-full'), problems.join())
+    t.true((await member.call<number>('size')) < 200)
+    await t.throwsAsync(member.call('write', 1, 30_000), { message: /this container has 1 MB/ })
+
+    setUsed(0)
+    await until(t, 'the member does not catch up', async () => (await member.call('size')) === 400)
+  },
+)

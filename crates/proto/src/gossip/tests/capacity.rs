@@ -1,0 +1,67 @@
+//! A member that has no room for the entries of others.
+
+use std::time::Duration;
+
+use super::network::{World, config};
+use crate::gossip::Gossip;
+use crate::member::Tags;
+
+fn secs(n: u64) -> Duration {
+    Duration::from_secs(n)
+}
+
+fn write(world: &mut World, key: &str, value: &str) {
+    world.command(0, |g, now| g.set(now, key.as_bytes(), value.as_bytes().into(), None)).unwrap();
+}
+
+fn value(world: &World, host: usize, key: &str) -> Option<String> {
+    let bytes = world.hosts[host].gossip.value(world.now_of(host), key.as_bytes())?;
+    Some(String::from_utf8(bytes.to_vec()).unwrap())
+}
+
+/// How many members have reported to this one that they refuse its entries.
+fn refusers(world: &World, host: usize) -> usize {
+    world.hosts[host].gossip.health_signals(world.now_of(host)).full_members.len()
+}
+
+#[test]
+fn a_member_without_memory_refuses_growth_notifies_the_writer_and_catches_up_later() {
+    let mut world = World::joined(3);
+    ["same", "longer", "deleted"].into_iter().for_each(|key| write(&mut world, key, "1"));
+    world.run(secs(5));
+    world.command(1, |g, _| g.set_memory_exhausted(true));
+    for (key, value) in [("new", "2"), ("longer", "22"), ("same", "2")] {
+        write(&mut world, key, value);
+    }
+    world.command(0, |g, now| g.delete(now, b"deleted")).unwrap();
+    for _ in 0..20 {
+        world.run(secs(2));
+        assert_eq!([0, 2].map(|host| refusers(&world, host)), [1, 0], "only the writer is notified");
+        assert!(world.hosts[1].gossip.health_signals(world.now_of(1)).store_full);
+        world.command(1, Gossip::repeat_refusals);
+    }
+    let held = ["new", "longer", "same", "deleted"].map(|key| value(&world, 1, key));
+    assert_eq!(held, [None, Some("1".into()), Some("2".into()), None]);
+
+    world.command(1, |g, _| g.set_memory_exhausted(false));
+    world.command(1, |g, _| g.forget_refusals());
+    world.run_until(secs(60), |w| w.hosts[1].gossip.root() == w.hosts[0].gossip.root());
+    world.command(1, Gossip::repeat_refusals);
+    world.run(secs(15));
+    assert_eq!((value(&world, 1, "longer"), refusers(&world, 0)), (Some("22".into()), 0));
+}
+
+#[test]
+fn the_writer_is_also_notified_by_a_member_with_lower_limits() {
+    let mut small = config();
+    small.limits.entries_max = 1;
+    let mut world = World::new();
+    world.add_with(config(), "a", Tags::new(), 0);
+    let b = world.add_with(small, "b", Tags::new(), 0);
+    world.join(b, 0);
+    world.run(secs(5));
+    (0..50).for_each(|n| write(&mut world, &format!("key{n}"), "1"));
+    world.run(secs(2));
+    assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).full_members, ["b".into()]);
+    assert_eq!(world.kinds.get(&58), Some(&1), "one notice for all of them");
+}

@@ -1,0 +1,91 @@
+//! Searches sorted keys by the four bytes after their common prefix. The keys themselves are rarely in the CPU's cache, and are read only
+//! where these bytes tie.
+
+use std::ops::Range;
+
+/// A full list grows by this many items at a time.
+pub(super) const GROWTH: usize = 16;
+
+/// The heads of a sorted list of keys.
+#[derive(Default)]
+pub(super) struct Heads {
+    /// A prefix that all keys have.
+    common: Box<[u8]>,
+    /// For each key the four bytes after the common prefix, padded with zeros.
+    heads: Vec<u32>,
+}
+
+fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
+    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+}
+
+fn head(key: &[u8], common: usize) -> u32 {
+    let byte = |at: usize| u32::from(key.get(common + at).copied().unwrap_or(0));
+    byte(0) << 24 | byte(1) << 16 | byte(2) << 8 | byte(3)
+}
+
+impl Heads {
+    /// The indexes of the keys that have the same head as `key`. Keys before them are less than `key`, and keys after them greater.
+    pub fn ties(&self, key: &[u8]) -> Range<usize> {
+        if shared_bytes(&self.common, key) < self.common.len() {
+            let at = if *key < *self.common { 0 } else { self.heads.len() };
+            return at..at;
+        }
+        let head = head(key, self.common.len());
+        // Counting beats a binary search here: it is vectorized, and its cache misses overlap.
+        let from = self.heads.iter().map(|&other| u32::from(other < head)).sum::<u32>() as usize;
+        let rest = &self.heads[from..];
+        from..from
+            + if rest.first() == Some(&head) { rest.partition_point(|&other| other == head) } else { 0 }
+    }
+
+    pub fn insert(&mut self, at: usize, key: &[u8]) {
+        let shared = shared_bytes(&self.common, key);
+        if self.heads.is_empty() {
+            self.common = key.into();
+        } else if shared < self.common.len() {
+            // The common prefix becomes shorter, and the bytes that it loses become the first ones of each head.
+            let lost = &self.common[shared..];
+            let first = head(lost, 0);
+            let shifted = |head: u32| head.checked_shr(8 * lost.len() as u32).unwrap_or(0);
+            self.heads.iter_mut().for_each(|head| *head = first | shifted(*head));
+            self.common = self.common[..shared].into();
+        }
+        insert_at(&mut self.heads, at, head(key, self.common.len()));
+    }
+
+    pub fn remove(&mut self, at: usize) {
+        remove_at(&mut self.heads, at);
+    }
+
+    /// The heads of the keys at these indexes. `key_at` returns a key by its index in the part, and is called for all of them only if they
+    /// have a longer common prefix.
+    pub fn part<'a>(&self, range: Range<usize>, key_at: impl Fn(usize) -> &'a [u8]) -> Heads {
+        let Some(last) = range.len().checked_sub(1) else { return Heads::default() };
+        let first = key_at(0);
+        let shared = shared_bytes(first, key_at(last));
+        let mut heads = Vec::with_capacity(range.len() + GROWTH);
+        if shared > self.common.len() {
+            heads.extend((0..=last).map(|at| head(key_at(at), shared)));
+        } else {
+            heads.extend_from_slice(&self.heads[range]);
+        }
+        Heads { common: first[..shared].into(), heads }
+    }
+}
+
+/// As `Vec::insert`, but grows by [`GROWTH`] items instead of doubling.
+pub(super) fn insert_at<T>(list: &mut Vec<T>, at: usize, item: T) {
+    if list.len() == list.capacity() {
+        list.reserve_exact(GROWTH.min(list.len() + 1));
+    }
+    list.insert(at, item);
+}
+
+/// As `Vec::remove`, and frees memory once half of it is unused.
+pub(super) fn remove_at<T>(list: &mut Vec<T>, at: usize) {
+    list.remove(at);
+    if list.capacity() > 2 * list.len() + GROWTH {
+        list.shrink_to(list.len() + GROWTH / 2);
+    }
+}

@@ -1,0 +1,84 @@
+//! Returns freed memory to the system. glibc keeps what the store has freed, and a container counts it as used.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use hearsay_proto::store::HeapUse;
+
+use crate::lock::lock;
+
+/// A change of fewer bytes is not worth a trim.
+const CHANGE_BYTES_MIN: usize = 1 << 20;
+/// A store has shrunk when it has lost one part in this many.
+const SHRUNK_SHARE: usize = 64;
+/// A store has grown when it has gained one part in this many. Growth leaves freed indexes and queues behind.
+const GROWN_SHARE: usize = 4;
+/// A trim blocks allocations of other threads, so the pause after it is this many times as long, and at least [`PAUSE_MIN`].
+const PAUSE_FACTOR: u32 = 50;
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+
+/// When the process may trim again.
+static NEXT_TRIM: Mutex<Option<Instant>> = Mutex::new(None);
+
+/// Returns the free pages of the allocator to the system. Returns false if the previous call was too recent. Blocks for milliseconds.
+pub(crate) fn trim() -> bool {
+    let mut next = lock(&NEXT_TRIM);
+    let began = Instant::now();
+    if next.is_some_and(|next| began < next) {
+        return false;
+    }
+    // Other allocators return free pages by themselves.
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[allow(unsafe_code)]
+    // SAFETY: the function has no preconditions and is thread-safe.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+    *next = Some(Instant::now() + (began.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN));
+    true
+}
+
+/// Follows the size of one store, and says when a trim is due. A store of steady size never causes one.
+#[derive(Default)]
+pub(crate) struct TrimSchedule {
+    /// Bytes at the last trim, the most since then, and those of the last sample.
+    trimmed: usize,
+    peak: usize,
+    latest: usize,
+}
+
+impl TrimSchedule {
+    /// Takes a sample. Returns whether the store has shrunk since the last trim, or has grown and stopped growing.
+    pub(crate) fn is_due(&mut self, heap: HeapUse) -> bool {
+        let is_growing = heap.bytes > std::mem::replace(&mut self.latest, heap.bytes);
+        self.peak = self.peak.max(heap.peak_bytes);
+        let has_shrunk = self.peak - heap.bytes >= CHANGE_BYTES_MIN.max(self.peak / SHRUNK_SHARE);
+        let has_grown = heap.bytes >= self.trimmed + CHANGE_BYTES_MIN.max(self.trimmed / GROWN_SHARE);
+        !is_growing && (has_shrunk || has_grown)
+    }
+
+    pub(crate) fn record_trim(&mut self) {
+        (self.trimmed, self.peak) = (self.latest, self.latest);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trim_follows_growth_and_shrinking_but_not_a_steady_size() {
+        let mut schedule = TrimSchedule::default();
+        let mut sample = |mib: usize, peak_mib: usize| {
+            let is_due = schedule.is_due(HeapUse { bytes: mib << 20, peak_bytes: peak_mib << 20 });
+            if is_due {
+                schedule.record_trim();
+            }
+            is_due
+        };
+        assert_eq!([0, 100, 400, 400, 400].map(|mib| sample(mib, mib)), [false, false, false, true, false]);
+        assert_eq!([402, 399, 403, 400].map(|mib| sample(mib, mib)), [false; 4]);
+        assert_eq!([40, 40].map(|mib| sample(mib, mib)), [true, false]);
+        assert!(sample(40, 90), "written and deleted between two samples");
+    }
+}
