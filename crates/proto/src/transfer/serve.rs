@@ -136,7 +136,7 @@ fn control(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
 
 impl Transfer {
     /// The next action for the engine. All frames are charged to the budget, records piece by piece, except for pages: they have a rate of
-    /// 10 MB/s of their own.
+    /// 10 MB/s of their own, and only what exceeds it counts as a bulk transfer.
     pub fn poll_action(
         &mut self,
         now: Now,

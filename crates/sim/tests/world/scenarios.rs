@@ -149,7 +149,6 @@ fn members_that_join_together_get_the_entries_of_one_that_was_there() {
     }
     let whole = |w: &World| w.up().all(|h| w.gossip(h).is_some_and(|g| g.len() == KEYS));
     let took = world.run_until(Duration::from_secs(60), Duration::from_millis(20), whole);
-    // A member serves copies at 10 MB/s, so five copies of 1.3 MB take 0.65 s.
     assert!(took.is_some_and(|t| t <= Duration::from_secs(3)), "{took:?}");
     let floor = 5 * KEYS * (12 + 100 + 19);
     let sent = (world.bytes_sent() - from) as usize;

@@ -171,7 +171,7 @@ pub fn draw(seed: u64) -> Case {
     let length_ms = 15_000 + rng.below(75_000) as u64;
     let mode = ["push-pull", "push-pull", "push", "pull"][rng.below(4)];
     let patience_ms = [2_000, 4_000, 4_000, 8_000][rng.below(4)];
-    let bytes_per_second = [4_000_000, 256_000, 60_000][rng.below(3)];
+    let bytes_per_second = [250_000_000, 256_000, 60_000][rng.below(3)];
     let mut draw = Draw { rng, members, length_ms, schedule: Vec::new() };
     for kind in KINDS {
         if draw.rng.chance(0.3) {
