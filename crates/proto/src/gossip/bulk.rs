@@ -8,7 +8,7 @@ use crate::bulk::{BulkStreams, StreamState};
 use crate::config::Config;
 use crate::member::{MemberId, REPAIRS_BY_STREAM, TAKES_BATCHES};
 use crate::output::StreamId;
-use crate::record::Record;
+use crate::record::{Record, Tree};
 use crate::roster::Roster;
 use crate::sync::RepairSource;
 use crate::time::{Mono, Now};
@@ -100,13 +100,12 @@ impl Gossip {
 /// Removes the messages that replicate entries from a datagram. Their senders repeat them, or anti-entropy finds the entries later.
 /// Returns whether there were any.
 pub(super) fn shed_entries(messages: &mut Vec<Message>) -> bool {
-    use crate::record::Tree::Entries;
     let has_entry = messages.iter().any(|m| matches!(m, Message::Record { record: Record::Entry(_), .. }));
     let before = messages.len();
     messages.retain(|message| match message {
         // A RELAY describes all records of its datagram, so none of them can stay without the others.
         Message::Relay { .. } | Message::Record { .. } | Message::IHave { .. } if has_entry => false,
-        Message::Walk { tree: Entries, .. } | Message::List { tree: Entries, .. } => false,
+        Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. } => false,
         _ => true,
     });
     messages.len() < before

@@ -1,22 +1,20 @@
-//! Decodes datagrams and frames, and gives each message to its component.
+//! Decodes datagrams, and gives each message to its component.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::Gossip;
-use super::bulk::{is_of_session, shed_entries};
+use super::bulk::shed_entries;
 use super::notice_limiter::Notice;
 use super::records::{Source, Trees, find_record, for_sending};
 use crate::budget::Class;
 use crate::detector::AckMatch;
 use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
 use crate::member::{Claim, Liveness, Member, MemberId};
-use crate::output::StreamId;
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
 use crate::sync::{self, Comparison, Mine};
 use crate::time::{Now, Stamp};
-use crate::transfer::Delivered;
 use crate::wire::{
     self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HEADER_UNREADY,
     HOP_COLD, Message, Page, Roots,
@@ -26,17 +24,17 @@ use crate::wire::{
 const NEWCOMER_CONTACT_DELAY: Duration = Duration::from_secs(1);
 /// The sender of a message.
 #[derive(Clone, Copy)]
-struct Sender<'a> {
-    id: MemberId,
-    address: SocketAddr,
+pub(super) struct Sender<'a> {
+    pub id: MemberId,
+    pub address: SocketAddr,
     /// Whether its datagram belongs to an anti-entropy session, so that `S6` applies to claims in it.
-    in_session: bool,
+    pub in_session: bool,
     /// Whether it has the whole state (`J1`).
-    is_ready: bool,
+    pub is_ready: bool,
     /// The CLUSTER message in the same datagram.
-    cluster: Option<&'a Cluster>,
+    pub cluster: Option<&'a Cluster>,
     /// The sender's wall clock, which comes with HELLO and WELCOME.
-    wall_ms: Option<u64>,
+    pub wall_ms: Option<u64>,
 }
 
 impl Gossip {
@@ -144,80 +142,6 @@ impl Gossip {
         }
     }
 
-    /// A frame has arrived on this stream; the host has decrypted and authenticated it.
-    pub fn handle_frame(&mut self, now: Now, stream: StreamId, plain: &[u8]) {
-        if self.has_stopped() {
-            return;
-        }
-        let Some(decoded) = self.decode(plain, Framing::Frame) else {
-            self.transfer.refuse(now, stream, &self.roster);
-            return;
-        };
-        self.traffic.frames_received += 1;
-        wire::count_kinds(plain, Framing::Frame, &mut self.messages.received);
-        self.traffic.frame_bytes_received += plain.len() as u64;
-        let sender = decoded.header.sender;
-        if sender == self.roster.my_id() {
-            self.traffic.dropped_own += 1;
-            self.transfer.refuse(now, stream, &self.roster);
-            return;
-        }
-        self.join.handle_sender_alive(now, sender);
-        if let [Message::Inquiry { name, address }] = decoded.messages.as_slice() {
-            self.handle_inquiry(now, stream, name.clone(), *address);
-            self.transfer.refuse(now, stream, &self.roster);
-            return;
-        }
-        let Some(address) = self.roster.profile(sender).map(|p| p.address) else {
-            self.transfer.refuse(now, stream, &self.roster);
-            return;
-        };
-        let is_ready = decoded.header.flags & HEADER_UNREADY == 0;
-        let from = Sender { id: sender, address, in_session: false, is_ready, cluster: None, wall_ms: None };
-        self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
-        self.relay.handle_header(sender, decoded.header.flags);
-        let mut messages = decoded.messages.into_iter();
-        while let Some(message) = messages.next() {
-            if matches!(message, Message::Want { repair: true, .. }) {
-                self.sync.handle_fetched();
-            }
-            match self.transfer.handle_message(now, stream, sender, message, &self.roster) {
-                Delivered::Nothing => {}
-                Delivered::Record { hop, record, repair } => {
-                    let source = if repair { Source::Repair(hop) } else { Source::Rumor(hop) };
-                    if self.handle_record(now, sender, &record, source) && repair {
-                        self.sync.handle_streamed(sender, record.tree());
-                    }
-                }
-                Delivered::Page(page) => self.handle_page(now, from, &page),
-                Delivered::Message(Message::Batch { span, entries }) => {
-                    self.handle_batch(now, stream, sender, span, entries);
-                }
-                Delivered::Message(Message::BatchAck { refused }) => {
-                    self.relay.handle_batch_ack(now.mono, sender, stream, refused);
-                }
-                Delivered::Message(Message::Repair) => {
-                    self.sync.count_received(plain.len());
-                    return self.handle_repair(now, stream, from, messages.collect());
-                }
-                Delivered::Message(message) => self.handle_message(now, from, message),
-            }
-        }
-    }
-
-    /// Handles the messages that follow REPAIR in a frame as those of a session's datagram (`S9`).
-    fn handle_repair(&mut self, now: Now, stream: StreamId, from: Sender<'_>, mut messages: Vec<Message>) {
-        if !messages.iter().all(is_of_session) || !self.sync.handle_frame(now, from.id, stream) {
-            return self.transfer.refuse(now, stream, &self.roster);
-        }
-        messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
-        for message in messages {
-            if !self.has_stopped() {
-                self.handle_message(now, Sender { in_session: true, ..from }, message);
-            }
-        }
-    }
-
     pub(super) fn decode(&mut self, plain: &[u8], framing: Framing) -> Option<Decoded> {
         let limits = wire::Limits { value_bytes_max: self.config.limits.value_bytes_max };
         match wire::peek_header(plain) {
@@ -251,7 +175,7 @@ impl Gossip {
         }
     }
 
-    fn handle_message(&mut self, now: Now, from: Sender<'_>, message: Message) {
+    pub(super) fn handle_message(&mut self, now: Now, from: Sender<'_>, message: Message) {
         match message {
             Message::Hello { cookie, spread, member } => {
                 self.handle_hello(now, cookie, spread, &member, from);
@@ -644,7 +568,7 @@ impl Gossip {
         }
     }
 
-    fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
+    pub(super) fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
         let from = sender.id;
         self.record_ready(from, sender.is_ready);
         // The last page makes this member ready before its records are merged.

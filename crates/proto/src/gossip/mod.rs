@@ -1,7 +1,7 @@
 //! The engine, [`Gossip`]: the only module that knows all components. Every input enters and every output leaves here.
 //!
 //! - `mod.rs` has the state, and handles time and outputs
-//! - `inbound.rs` decodes datagrams and frames, and gives each message to its component
+//! - `inbound.rs` and `frames.rs` decode datagrams and frames, and give each message to its component
 //! - `actions.rs` carries out what components ask for
 //! - `outbound.rs` packs messages into datagrams and frames, within the budget
 //! - `commands.rs` has the calls for users
@@ -24,6 +24,7 @@ mod claims;
 mod clock;
 mod commands;
 mod ephemeral;
+mod frames;
 mod handover;
 mod handshakes;
 mod heal;

@@ -110,7 +110,7 @@ fn many_values_that_fit_no_datagram_travel_in_batches() {
 }
 
 #[test]
-fn a_stalled_member_delays_no_other_and_gets_its_batches_later() {
+fn a_stalled_member_is_bypassed_and_gets_its_batches_later() {
     const KEYS: usize = 10_000;
     let mut world = cluster(10, Config::lan());
     let ring = ring(&world);

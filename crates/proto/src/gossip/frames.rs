@@ -1,0 +1,86 @@
+//! Decodes the frames of streams, and gives each message to its component.
+
+use super::Gossip;
+use super::bulk::is_of_session;
+use super::inbound::Sender;
+use super::records::Source;
+use crate::output::StreamId;
+use crate::time::Now;
+use crate::transfer::Delivered;
+use crate::wire::{self, Framing, HEADER_FEEDBACK, HEADER_UNREADY, Message};
+
+impl Gossip {
+    /// A frame has arrived on this stream; the host has decrypted and authenticated it.
+    pub fn handle_frame(&mut self, now: Now, stream: StreamId, plain: &[u8]) {
+        if self.has_stopped() {
+            return;
+        }
+        let Some(decoded) = self.decode(plain, Framing::Frame) else {
+            self.transfer.refuse(now, stream, &self.roster);
+            return;
+        };
+        self.traffic.frames_received += 1;
+        wire::count_kinds(plain, Framing::Frame, &mut self.messages.received);
+        self.traffic.frame_bytes_received += plain.len() as u64;
+        let sender = decoded.header.sender;
+        if sender == self.roster.my_id() {
+            self.traffic.dropped_own += 1;
+            self.transfer.refuse(now, stream, &self.roster);
+            return;
+        }
+        self.join.handle_sender_alive(now, sender);
+        if let [Message::Inquiry { name, address }] = decoded.messages.as_slice() {
+            self.handle_inquiry(now, stream, name.clone(), *address);
+            self.transfer.refuse(now, stream, &self.roster);
+            return;
+        }
+        let Some(address) = self.roster.profile(sender).map(|p| p.address) else {
+            self.transfer.refuse(now, stream, &self.roster);
+            return;
+        };
+        let is_ready = decoded.header.flags & HEADER_UNREADY == 0;
+        let from = Sender { id: sender, address, in_session: false, is_ready, cluster: None, wall_ms: None };
+        self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
+        self.relay.handle_header(sender, decoded.header.flags);
+        let mut messages = decoded.messages.into_iter();
+        while let Some(message) = messages.next() {
+            if matches!(message, Message::Want { repair: true, .. }) {
+                self.sync.handle_fetched();
+            }
+            match self.transfer.handle_message(now, stream, sender, message, &self.roster) {
+                Delivered::Nothing => {}
+                Delivered::Record { hop, record, repair } => {
+                    let source = if repair { Source::Repair(hop) } else { Source::Rumor(hop) };
+                    if self.handle_record(now, sender, &record, source) && repair {
+                        self.sync.handle_streamed(sender, record.tree());
+                    }
+                }
+                Delivered::Page(page) => self.handle_page(now, from, &page),
+                Delivered::Message(Message::Batch { span, entries }) => {
+                    self.handle_batch(now, stream, sender, span, entries);
+                }
+                Delivered::Message(Message::BatchAck { refused }) => {
+                    self.relay.handle_batch_ack(now.mono, sender, stream, refused);
+                }
+                Delivered::Message(Message::Repair) => {
+                    self.sync.count_received(plain.len());
+                    return self.handle_repair(now, stream, from, messages.collect());
+                }
+                Delivered::Message(message) => self.handle_message(now, from, message),
+            }
+        }
+    }
+
+    /// Handles the messages that follow REPAIR in a frame as those of a session's datagram (`S9`).
+    fn handle_repair(&mut self, now: Now, stream: StreamId, from: Sender<'_>, mut messages: Vec<Message>) {
+        if !messages.iter().all(is_of_session) || !self.sync.handle_frame(now, from.id, stream) {
+            return self.transfer.refuse(now, stream, &self.roster);
+        }
+        messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
+        for message in messages {
+            if !self.has_stopped() {
+                self.handle_message(now, Sender { in_session: true, ..from }, message);
+            }
+        }
+    }
+}
