@@ -10,7 +10,7 @@ const slugify = (heading) =>
     .trim()
     .replace(/\s/g, '-')
 
-/** Marks tables with many columns of prose, and labels their cells, so that the theme can show each row as a card. */
+/** Marks cells of prose, which need a minimum width, and tables with many such columns, whose rows the theme shows as cards. */
 function markWideTables({ tokens }) {
   for (const [start, table] of tokens.entries()) {
     if (table.type !== 'table_open') continue
@@ -20,6 +20,8 @@ function markWideTables({ tokens }) {
     )
     const texts = (type) => body.filter((_, i) => body[i - 1]?.type === type).map(({ content }) => content)
     const [labels, cells] = [texts('th_open'), texts('td_open')]
+    for (const [i, token] of body.entries())
+      if (token.type === 'td_open' && body[i + 1].content.length > 60) token.attrSet('class', 'prose')
     if (labels.length < 6 || cells.join('').length < 40 * cells.length) continue
     table.meta = { cards: true }
     for (const [i, cell] of body.filter(({ type }) => type === 'td_open').entries())
@@ -70,8 +72,12 @@ export default defineConfig({
       provider: 'local',
       options: {
         detailedView: true,
-        // A guide is a better first result than a signature. VitePress sends this function to the browser as text.
-        miniSearch: { searchOptions: { boostDocument: (id) => (id.includes('/reference/') ? 0.15 : 1) } },
+        // A guide is a better first result than a signature or a protocol rule. VitePress sends this function to the browser as text.
+        miniSearch: {
+          searchOptions: {
+            boostDocument: (id) => (id.includes('/reference/') ? 0.15 : id.includes('/protocol/') ? 0.4 : 1),
+          },
+        },
       },
     },
   },
