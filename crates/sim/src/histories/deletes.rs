@@ -188,7 +188,7 @@ fn draw(seed: u64, Style { rough, ttls, .. }: Style) -> History {
     let (sizes, faults, longest) = if rough { (7, 12, 2) } else { (5, 4, 3) };
     let mut rng = Rng::from_number(seed ^ 0x00de_1e7e);
     let members = 3 + rng.below(sizes);
-    let keys = if ttls { 4 + rng.below(7) } else { 1 + rng.below(6) };
+    let keys = if ttls { 6 + rng.below(30) } else { 1 + rng.below(6) };
     let length = LIFETIME * 6;
     let mut schedule = Schedule::new();
     for value in 0..if ttls { TTL_WRITES } else { WRITES } {
@@ -328,7 +328,7 @@ mod tests {
     #[test]
     fn without_inheritance_values_outlive_short_tombstones() {
         let style = Style { ttls: true, without: Some(RepairRule::Inheritance), ..USUAL };
-        assert!(run(1..21, style, 2).failed > 0);
+        assert!(run(1..61, style, 2).failed > 0);
     }
 
     #[test]
