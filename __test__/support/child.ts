@@ -1,4 +1,6 @@
 import { spawn } from 'node:child_process'
+import { pathToFileURL } from 'node:url'
+import { bundle } from './bundle.js'
 
 /** How a child process ended. `code` is null if it was still alive after the time and had to be killed. */
 export interface Ended {
@@ -8,7 +10,7 @@ export interface Ended {
   stderr: string
 }
 
-const door = new URL('../../ts/index.ts', import.meta.url).href
+const entry = new URL('../../ts/index.ts', import.meta.url)
 
 /** How to run a child. */
 export interface ChildOptions {
@@ -28,13 +30,16 @@ export interface ChildOptions {
 }
 
 /** Runs a script, with `Cluster` imported, in a Node of its own. */
-export function child(script: string, options: ChildOptions = {}): Promise<Ended> {
+export async function child(script: string, options: ChildOptions = {}): Promise<Ended> {
   const { withinMs = 60_000, aliveMs, nodeArguments = [], fileBlocksMax, filesMax } = options
   const limits = [fileBlocksMax && `ulimit -f ${fileBlocksMax};`, filesMax && `ulimit -n ${filesMax};`]
   const limit = limits.filter(Boolean).join(' ')
-  const source = `import { Cluster } from ${JSON.stringify(door)}\n${script}`
+  // A script that imports TypeScript files needs the loader, and must share their copy of the library.
+  const needsLoader = /\.ts['"]/.test(script)
+  const library = needsLoader ? entry : pathToFileURL(await bundle(entry))
+  const source = `import { Cluster } from ${JSON.stringify(library.href)}\n${script}`
   // The loader of TypeScript calls what Node.js 26 deprecates, and stderr is the script's.
-  const loader = ['--disable-warning=DEP0205', '--import=@oxc-node/core/register']
+  const loader = needsLoader ? ['--disable-warning=DEP0205', '--import=@oxc-node/core/register'] : []
   const args = [...nodeArguments, ...loader, '--input-type=module', '--eval', source]
   args.push(...(options.arguments === undefined ? [] : ['--', ...options.arguments]))
   return new Promise((resolve, reject) => {

@@ -1,22 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { copyFileSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { build } from 'esbuild'
+import { bundle } from './bundle.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
-/** The command line in one file, as deep as `dist`: it starts several times faster than its sources do. */
-export const main: string = join(root, `.cache/hearsay-${process.pid}.mjs`)
-await build({
-  entryPoints: [join(root, 'ts/cli/main.ts')],
-  outfile: main,
-  bundle: true,
-  format: 'esm',
-  platform: 'node',
-  target: 'node20.19',
-})
-copyFileSync(join(root, 'ts/operation/http/page.html'), join(root, '.cache/page.html'))
-process.once('exit', () => rmSync(main, { force: true }))
+/** The script of the command line. */
+export const main: string = await bundle(new URL('../../ts/cli/main.ts', import.meta.url))
 
 /** How a command ended. */
 export interface Told {

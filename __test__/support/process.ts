@@ -1,6 +1,7 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import type { ExecutionContext } from 'ava'
+import { bundle } from './bundle.js'
 
 /** What the other process answers calls with: functions by name. */
 export type Actions = Record<string, (...given: never[]) => unknown>
@@ -42,9 +43,9 @@ export class Process {
     wrapper: string[] = [],
   ): Promise<Process> {
     const [execPath, ...args] = [...wrapper, process.execPath]
-    const child = fork(script, {
+    const child = fork(await bundle(script), {
       execPath,
-      execArgv: [...args, '--disable-warning=DEP0205', '--import=@oxc-node/core/register'],
+      execArgv: args,
       env: { ...process.env, ...env },
     })
     t.teardown(() => child.kill('SIGKILL'))
