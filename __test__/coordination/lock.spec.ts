@@ -301,15 +301,6 @@ test('operators see who holds which lock and who leads, on every member', async 
   t.regex(shown.stdout, /^order\\u001b\[2J +lock +m1 .*\nprices +leader +m2 .* shop\n$/m)
 })
 
-test('processes that are killed, stopped, cut off and replaced never write with an old token', async (t) => {
-  const { trial } = (await import('../system/trials/locks.mjs' as string)) as {
-    trial(of: object): Promise<{ locks: number; violations: string[] }>
-  }
-  const { locks, violations } = await trial({ rounds: 5, members: 4, seed: 1, longestMs: 1_000 })
-  t.deepEqual(violations, [])
-  t.true(locks > 5)
-})
-
 test('hearsay lock runs a command while it holds the lock, and passes its exit code on', async (t) => {
   await using members = await createTestCluster(2)
   const [a, b] = members.clusters as [Cluster, Cluster]

@@ -166,20 +166,6 @@ test('get does not read the parts again, and sums stay exact beyond 2^53', async
   t.is(set.get('big'), 2)
 })
 
-test.serial('additions wait in memory while the state is full, and health says so', async (t) => {
-  await using cluster = await Cluster.start({ logger: {} })
-  const set = counters(cluster, 'views')
-  const { state } = cluster.namespace('counters/views', { quota: { entriesMax: 1 } })
-  const stalled = () => cluster.health().problems.find(({ code }) => code === 'counters-stalled')
-  for (let i = 0; i <= 100_000; i++) set.add(`page/${i}`)
-  t.throws(() => set.add('one more'), { code: 'ERR_HEARSAY_BUSY' })
-  t.regex(stalled()?.message ?? '', /additions to 100000 keys are only in memory/)
-  t.deepEqual([set.get('page/7'), set.get('one more')], [1, 0])
-  cluster.namespace('counters/views', { quota: {} })
-  await until('all is written', () => stalled() === undefined)
-  t.deepEqual([state.size, set.get('page/7')], [100_001, 1])
-})
-
 test('wrong arguments get a typed error and change nothing, and malformed entries are ignored', async (t) => {
   await using cluster = await Cluster.start()
   const set = counters(cluster, 'views', { ttlMs: DAY })

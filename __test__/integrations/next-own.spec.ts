@@ -3,6 +3,7 @@ import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { type Cache, cache, nextUseCacheHandler } from '../../ts/cache/index.js'
 import { dated } from '../../ts/cache/next-static.js'
+import { SharedTags } from '../../ts/cache/next-tags.js'
 import { Cluster } from '../../ts/index.js'
 import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.js'
 
@@ -122,4 +123,20 @@ test.serial("an instance serves no entry of 'use cache' before it has the revali
   isReady = true
   while ((await handler.get('page', [])) === undefined)
     await new Promise((resolve) => setTimeout(resolve, 10))
+})
+
+test('a member that cannot share tags is stopped, as another one is started in its place', async (t) => {
+  const tags = new SharedTags()
+  // JSON has no such number, so writing the tag fails once the member runs.
+  await tags.publish(['prices'], { expire: 1n as unknown as number })
+  const members: Cluster[] = []
+  tags.keep(async () => {
+    const member = await Cluster.start({ bind: '127.0.0.1:0', seeds: [] })
+    t.teardown(() => member.stop())
+    members.push(member)
+    return member
+  })
+  await tags.joined()
+  while (members[0]?.health().live !== false) await sleep(10)
+  t.is(tags.cluster, undefined)
 })

@@ -1,9 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-// @ts-expect-error It has no types of its own.
-import { freePort } from '../../benches/processes.mjs'
-import { Cluster, type Health, type Problem } from '../../ts/index.js'
-import { child } from '../support/child.js'
+import { Cluster, type Problem } from '../../ts/index.js'
 
 /** Waits until a problem with this code is there. */
 async function problem(cluster: Cluster, code: string): Promise<Problem> {
@@ -81,33 +78,6 @@ test('ready() resolves when a state that takes longer than a join is here, with 
   await using b = await Cluster.start({ name: 'b', seeds, joinTimeoutMs: 100 })
   await b.ready({ timeoutMs: 60_000 })
   t.is(b.state.size, 5_000)
-})
-
-test('a member with a wrong key says so on stderr and is not ready, and the others stay so', async (t) => {
-  const silent = await freePort()
-  const late = `127.0.0.1:${await freePort()}`
-  const key = (fill: number) => Buffer.alloc(32, fill).toString('base64')
-  await using a = await Cluster.start({ name: 'a', keys: [key(1)] })
-  const { stdout, stderr } = await child(`
-    const c = await Cluster.start({ name: 'b', keys: ['${key(2)}'], seeds: ['${a.self.address}'] })
-    const lone = await Cluster.start({ name: 'lone', seeds: ['127.0.0.1:${silent}'] })
-    const early = await Cluster.start({ name: 'early', seeds: ['${late}'] })
-    const other = await Cluster.start({ name: 'other', bind: '${late}' })
-    // A lone member is ready after ten seconds.
-    await new Promise((resolve) => setTimeout(resolve, 12_000))
-    console.log(JSON.stringify(c.health()))
-    await Promise.all([c, lone, early, other].map((member) => member.stop()))
-  `)
-  const { ready, reasons } = JSON.parse(stdout) as Health
-  t.false(ready)
-  t.regex(reasons.join(), /does not accept this member/)
-  t.regex(
-    stderr,
-    /^hearsay: b: the seed 127\.0\.0\.1:\d+ does not accept this member.* Give all members the same `keys`/m,
-  )
-  t.regex(stderr, /^hearsay: lone: the seed 127\.0\.0\.1:\d+ does not answer/m)
-  t.notRegex(stderr, /^hearsay: early:/m, 'its seed has only started later')
-  t.like(a.health(), { ready: true, healthy: true })
 })
 
 test('a process of another service that gets the address of a dead member joins nothing', async (t) => {

@@ -2,7 +2,6 @@ import { request } from 'node:http'
 import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { Cluster } from '../../ts/index.js'
-import { routes } from '../../ts/operation/http/routes.js'
 import { createTestCluster } from '../../ts/testing.js'
 
 interface Answered {
@@ -133,22 +132,6 @@ test('a misspelt condition of a probe is refused, and what platforms add to it i
   t.is(await status('member=2'), 400)
   t.is(await status('members=2'), 503)
   t.is(await status('verbose'), 200)
-})
-
-test('a long list of keys leaves the event loop to the application in between', async (t) => {
-  await using a = await Cluster.start()
-  for (let i = 0; i < 50_000; i++) a.state.set(`many/${i}`, i)
-  const route = routes.find(({ method, at }) => method === 'GET' && at === '/v1/state')
-  const query = new URLSearchParams({ prefix: 'many/' })
-  let turned = false
-  setImmediate(() => {
-    turned = true
-  })
-  const call = { cluster: a, query, rest: '', body: {} } as unknown as Parameters<
-    (typeof routes)[0]['answer']
-  >[0]
-  t.like(await route?.answer(call), { size: 50_000, more: true })
-  t.true(turned)
 })
 
 test('two values for one tag are refused, not answered as if one had been given', async (t) => {

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
+import { HearsayError } from '../../ts/common/errors.js'
 import { malformedIn } from '../../ts/common/malformed.js'
 import { Cluster } from '../../ts/index.js'
 import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
@@ -83,4 +84,22 @@ test('a malformed answer to an operator is counted, and its member is listed as 
     (await queryLocks(answering({ held: [{ ...lock, later: 1 }], more: 0, later: 1 }), 1_000)).locks.length,
     1,
   )
+})
+
+test('the problem of a member is told without its name', async (t) => {
+  const error = (message: string) => new HearsayError('ERR_HEARSAY_NO_ANSWER', message)
+  const cluster = {
+    members: () => [{ name: 'a' }, { name: 'b' }, { name: 'c' }],
+    async *query() {
+      yield { from: 'a', error: error('a left or died before it answered') }
+      yield { from: 'b', error: error('no answer of b within 5 ms') }
+    },
+  }
+  const told: unknown[] = []
+  for await (const answer of queryAll(cluster as never, { ask: 'locks' }, 5)) told.push(answer)
+  t.deepEqual(told, [
+    { from: 'a', problem: 'left or died before it answered' },
+    { from: 'b', problem: 'no answer of b within 5 ms' },
+    { from: 'c', problem: 'does not answer operators: its version is older' },
+  ])
 })

@@ -156,3 +156,23 @@ test('memory, descriptors and threads stay flat', async (t) => {
   for (const phase of phases ?? []) t.log(JSON.stringify(phase))
   t.true(ok)
 })
+
+test('starting and stopping does not pile up memory', async (t) => {
+  const ended = await child(
+    `
+    const turn = async (n) => { for (let i = 0; i < n; i++) { const c = await Cluster.start(); c.state.set('k', 'x'.repeat(10000)); await c.stop() } }
+    // Not V8's own heap, which grows as it likes under the loader of TypeScript; the soak watches that one.
+    const held = () => { gc(); const { rss, heapTotal } = process.memoryUsage(); return rss - heapTotal }
+    // V8 touches its reserved pages only over the first few hundred starts. A leak shows in every round, so the median finds it.
+    const growth = []
+    await turn(100)
+    while (growth.length < 9) { const before = held(); await turn(100); growth.push(held() - before) }
+    console.log(Math.round(growth.sort((a, b) => a - b)[4] / 100))
+  `,
+    { withinMs: 90_000, nodeArguments: ['--expose-gc'] },
+  )
+  t.is(ended.code, 0, ended.stderr)
+  // A leaked member would hold its buffers and its store: over 100 kB each.
+  t.log(ended.stdout.trim())
+  t.true(Number(ended.stdout) < 50_000, `${ended.stdout.trim()} bytes per member`)
+})

@@ -25,3 +25,12 @@ test('the cache of processes that fail, or start apart and meet, gives no old va
   t.deepEqual(violations, [])
   t.truthy(played['start apart and meet'] && calls.get && calls.delete)
 })
+
+test('processes that are killed, stopped, cut off and replaced never write with an old token', async (t) => {
+  const { trial } = (await import('./trials/locks.mjs' as string)) as {
+    trial(of: object): Promise<{ locks: number; violations: string[] }>
+  }
+  const { locks, violations } = await trial({ rounds: 5, members: 4, seed: 1, longestMs: 1_000 })
+  t.deepEqual(violations, [])
+  t.true(locks > 5)
+})

@@ -5,7 +5,7 @@ import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
 
 const { MemberProcess } = await import('../support/member-process.mjs' as string)
-const LOCKER = [process.execPath, fileURLToPath(new URL('../system/trials/lock-holder.mjs', import.meta.url))]
+const LOCKER = [process.execPath, fileURLToPath(new URL('./trials/lock-holder.mjs', import.meta.url))]
 const wait = { timeoutMs: 60_000 }
 const withSignals = process.platform === 'win32' ? test.skip : test.serial
 
