@@ -23,6 +23,7 @@ import { attach } from '../../ts/common/attached.js'
 import { type Cluster, HashRing } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { until } from '../support/until.js'
 
 // The tests run one after the other: many clusters in one busy event loop take each other for dead, and load values again.
 
@@ -98,7 +99,7 @@ test.serial('errors of load reach all who wait, are not kept, and name their cau
   let isDown = true
   const waiting = (): number => caches.reduce((sum, one) => sum + one.metrics().waits, 0)
   const caches: Cache<string>[] = await open(tc.clusters, 'errors', async (key: string) => {
-    while (isDown && waiting() < 2) await sleep(5)
+    await until(() => !isDown || waiting() >= 2)
     if (isDown) throw new RangeError('the database is down')
     return key
   })
@@ -208,7 +209,7 @@ test.serial('a stale value is given at once while one process loads a new one', 
   t.is(await caches[0]?.get('x'), 1)
   await sleep(100)
   t.is(await caches[0]?.get('x'), 1)
-  while ((await caches[0]?.get('x')) === 1) await sleep(5)
+  await until(async () => (await caches[0]?.get('x')) !== 1)
   t.true(version >= 2)
 })
 
@@ -218,7 +219,7 @@ test.serial('a load may read the stale value that it renews', async (t) => {
   const load = async (key: string): Promise<number> => (loads++ === 0 ? 1 : (await counts.get(key)) + 1)
   const [counts] = (await open(tc.clusters, 'counts', load, { ttlMs: 1, staleMs: 60_000 })) as [Cache<number>]
   t.is(await counts.get('n'), 1)
-  while ((await counts.get('n')) === 1) await sleep(5)
+  await until(async () => (await counts.get('n')) !== 1)
   t.true(loads > 1)
 })
 
@@ -338,7 +339,7 @@ test.serial('members that join one after the other get the values of their keys'
     ring = new HashRing(tc.running.map(({ self }) => ({ name: self.name })))
     const share = keys.filter((key) => ring.owner(key) === tc.running.at(-1)?.self.name)
     t.true(share.length > 5)
-    while ((come?.metrics().entries ?? 0) < share.length) await sleep(10)
+    await until(() => (come?.metrics().entries ?? 0) >= share.length)
   }
   const listed: string[] = []
   for await (const [key] of first?.entries() ?? []) listed.push(key)

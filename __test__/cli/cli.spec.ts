@@ -2,7 +2,6 @@ import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync }
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Args } from '../../ts/cli/args.js'
 import { GROUPS } from '../../ts/cli/groups.js'
@@ -11,6 +10,7 @@ import { Cluster } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { hearsay, type Running, start, type Told } from '../support/cli.js'
 import { afterSignal, hasSignals } from '../support/signals.js'
+import { until } from '../support/until.js'
 
 let cluster: TestCluster
 let http: string
@@ -152,8 +152,9 @@ test('kv: set, get, list, watch, delete', async (t) => {
   t.is((await json('kv', 'get', 'cfg/n')).value, -5)
   t.is((await at('kv', 'list', 'cfg/')).stdout, 'cfg/a b\ncfg/in\ncfg/n\n')
   t.deepEqual(await json('kv', 'list', 'cfg/'), ['cfg/a b', 'cfg/in', 'cfg/n'])
-  while (!(await at('kv', 'set', 'cfg/w', '1')).code && !/cfg\/w/.test(await watching.printed(/^/)))
-    await sleep(10)
+  await until(
+    async () => (await at('kv', 'set', 'cfg/w', '1')).code || /cfg\/w/.test(await watching.printed(/^/)),
+  )
   t.is((await at('kv', 'delete', 'cfg/n')).code, 0)
   t.like(await at('kv', 'delete', 'cfg/n'), { code: 1, stderr: 'hearsay: cfg/n was not there\n' })
   t.like(await at('kv', 'get', 'cfg/n'), { code: 1, stderr: 'hearsay: the key has no value\n' })
@@ -244,7 +245,7 @@ test('join, leave, force-leave', async (t) => {
   t.regex(silent.stderr, /127\.0\.0\.1:9 did not answer; the member goes on asking/)
   t.like(await hearsay(['join', '127.0.0.1:9', a.self.address], to), { code: 0 })
   t.like(await hearsay(['leave'], to), { code: 0, stdout: 'b leaves\n' })
-  while (a.member('b')?.liveness !== 'left') await sleep(20)
+  await until(() => a.member('b')?.liveness === 'left')
   await b.stop()
   t.is(a.size, 1)
 })

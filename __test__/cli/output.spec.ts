@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
@@ -6,6 +5,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { hearsay, start } from '../support/cli.js'
 import { onTerminal, startOnTerminal } from '../support/terminal.js'
+import { until } from '../support/until.js'
 
 const ODD = '\x1b]0;t\x07\x9b31m\nforged\u202e\u{e0001}'
 /** One line without control characters. */
@@ -17,7 +17,7 @@ test('control characters of values and errors never reach the terminal', async (
   const env = { HEARSAY_HTTP: (await a.listen({ port: 0 })).url }
   a.state.set('k', ODD)
   raw.state.set('foreign', Buffer.from(ODD))
-  while (!a.state.has('foreign')) await sleep(20)
+  await until(() => a.state.has('foreign'))
   const [got, json] = [
     await hearsay(['kv', 'get', 'k'], env),
     await hearsay(['kv', 'get', 'k', '--json'], env),
@@ -61,7 +61,7 @@ test('members marks a dead member as replaced once another one has started in it
   await a.waitFor({ members: 3 })
   const env = { HEARSAY_HTTP: (await a.listen({ port: 0 })).url }
   await c.stop()
-  while (a.member('web-c')?.liveness !== 'dead') await sleep(20)
+  await until(() => a.member('web-c')?.liveness === 'dead')
   t.regex((await hearsay(['members'], env)).stderr, /web-c has been dead.*\n.*start it again/)
   await using _d = await join('web-d')
   await a.waitFor({ members: 3 })

@@ -1,10 +1,9 @@
 // The command line with members that stand still, end, or are of another release.
-
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { hearsay } from '../support/cli.js'
+import { until } from '../support/until.js'
 
 /** A server in place of a member, and the environment in which commands ask it. */
 async function served(
@@ -41,7 +40,7 @@ test('an answer may take its time while the process answers other requests', asy
       asked++
       response.writeHead(503).end()
     } else {
-      while (asked < 7) await sleep(20)
+      await until(() => asked >= 7)
       response.end('{"members":[]}')
     }
   })

@@ -4,6 +4,7 @@ import { pino } from 'pino'
 import { Cluster, type Logger } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { until } from '../support/until.js'
 
 interface Line {
   level: string
@@ -24,7 +25,7 @@ test('who was declared dead, by whom, and on what evidence', async (t) => {
   await sleep(1_000)
   await tc.kill(3)
   const of = (message: string) => lines.filter((line) => line.message === message)
-  while (of('memberDied').length < 3) await sleep(20)
+  await until(() => of('memberDied').length >= 3)
 
   const [suspected] = of('memberSuspected')
   t.like(suspected, { level: 'info', fields: { member: 'm3' } })
@@ -50,7 +51,7 @@ test('who saw a process end', async (t) => {
   await sleep(1_000)
   await tc.kill(3)
   const suspected = () => lines.find((line) => line.message === 'memberSuspected')
-  while (suspected() === undefined) await sleep(20)
+  await until(() => suspected() !== undefined)
   const accusers = suspected()?.fields.accusers as { member: string; sawProcessEnd?: boolean }[]
   t.true(
     accusers.some(({ member, sawProcessEnd }) => /^m[0-2]$/.test(member) && sawProcessEnd === true),
@@ -67,7 +68,7 @@ test('why an entry was refused, once for all that come within a minute', async (
   const [, b] = tc.clusters
   for (let n = 0; n < 30; n++) b?.state.set(`k/${n}`, n)
   const refused = () => lines.filter((line) => line.message === 'refused an entry')
-  while (refused().length === 0) await sleep(20)
+  await until(() => refused().length > 0)
   t.like(refused()[0], {
     level: 'warn',
     fields: { reason: 'the store is full', writer: 'm1', from: 'm1' },
@@ -123,7 +124,7 @@ test('a logger such as pino prints why the work of a leader failed, and its own 
   const task = cluster.lead('digest', async () => {
     throw failure
   })
-  while (lines.length === 0) await sleep(10)
+  await until(() => lines.length > 0)
   task.stop()
   t.deepEqual(lines[0]?.match(/"name":/g), ['"name":'])
   t.like(JSON.parse(lines[0] ?? ''), {

@@ -1,10 +1,10 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 /** Every member claims every key at once; who got each. */
 async function claimAll(
@@ -108,7 +108,7 @@ test('each call counts, a lifetime ends, namespaces have keys of their own, wron
   t.deepEqual([await cluster.claim('k', { ttlMs: 300 }), await cluster.claim('k')], [true, false])
   const space = cluster.namespace('x')
   t.deepEqual([await space.claim('k'), await space.claim('k')], [true, false])
-  while (!(await cluster.claim('k'))) await sleep(20)
+  await until(() => cluster.claim('k'))
   t.deepEqual([cluster.state.size, space.state.size], [0, 0])
   const rejects = (key: unknown, options = {}) => t.throwsAsync(cluster.claim(key as string, options))
   t.like(await rejects(''), { code: 'ERR_HEARSAY_KEY' })

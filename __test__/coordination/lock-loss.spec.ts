@@ -5,6 +5,7 @@ import { type LeadHost, type Leading, lead } from '../../ts/coordination/lead.js
 import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Cluster } from '../../ts/index.js'
 import { child } from '../support/child.js'
+import { until } from '../support/until.js'
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
 
@@ -118,19 +119,19 @@ test('only members with the tags of the filter lead, also when the tags change',
     },
     { filter: { tags: { role: 'worker' } } },
   )
-  const until = async (leads: boolean): Promise<void> => {
-    while (post.leads !== leads) await sleep(5)
+  const untilLeads = async (leads: boolean): Promise<void> => {
+    await until(() => post.leads === leads)
   }
-  await until(true)
+  await untilLeads(true)
   tags.zone = 'b'
   await sleep(1_200)
   t.deepEqual([post.leads, reasons], [true, []], 'other tags do not matter')
   tags.role = 'draining'
-  await until(false)
+  await untilLeads(false)
   await sleep(1_200)
   t.deepEqual([post.leads, reasons], [false, ['ERR_HEARSAY_LOCK_LOST']])
   tags.role = 'worker'
-  await until(true)
+  await untilLeads(true)
   await post.stop()
   t.is(reasons.length, 2)
 })
@@ -150,13 +151,13 @@ test('who waits to lead and loses the tags waits no more', async (t) => {
   const control = new AbortController()
   const options = { filter: { tags: { role: 'worker' } }, signal: control.signal }
   const post = lead(host, '', 'task', () => t.fail(), options)
-  while (waits.length === 0) await sleep(5)
+  await until(() => waits.length > 0)
   delete tags.role
-  while (!waits[0]?.aborted) await sleep(5)
+  await until(() => waits[0]?.aborted)
   await sleep(1_200)
   t.is(waits.length, 1)
   tags.role = 'worker'
-  while (waits.length === 1) await sleep(5)
+  await until(() => waits.length !== 1)
   await post.stop()
   t.true(waits[1]?.aborted)
   t.is(getEventListeners(control.signal, 'abort').length, 0)
@@ -165,7 +166,7 @@ test('who waits to lead and loses the tags waits no more', async (t) => {
 test('the engine hears as often as it wants that the event loop turns, while a lock is held', async (t) => {
   const { addon, locks } = locksAlone({ attendMs: 10 })
   const held = await locks.acquire('', 'key', {})
-  while (addon.attended < 5) await sleep(5)
+  await until(() => addon.attended >= 5)
   await held.release()
   const { attended } = addon
   await sleep(100)
@@ -204,7 +205,7 @@ test('calls that wait for a lock or a claim keep a process running whose cluster
   const ended = Promise.all(
     calls.map((call) => child(`${start}; ${call}; console.log('done'); await c.stop()`)),
   )
-  while (joined < 2) await sleep(20)
+  await until(() => joined >= 2)
   await sleep(1_000)
   await held.release()
   for (const { code, stdout } of await ended) {

@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Held } from '../../ts/index.js'
 import { faults } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 type Fields = Record<string, unknown>
 
@@ -13,10 +14,6 @@ function logged() {
       lines.push({ level, message, ...fields })
   }
   return { lines, logger: { info: keep('info'), warn: keep('warn') } }
-}
-
-async function until(done: () => boolean): Promise<void> {
-  while (!done()) await sleep(10)
 }
 
 const untilAborted = ({ signal }: Held): Promise<void> => sleep(1e6, undefined, { signal })

@@ -6,6 +6,7 @@ import { type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Cluster, type Held } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { hearsay } from '../support/cli.js'
+import { until } from '../support/until.js'
 
 /** Generous: tests end when what they wait for has come. */
 const timeoutMs = 60_000
@@ -144,7 +145,7 @@ test('a member that was cut off gets a lock only when it has what holders wrote 
     )
   t.is(await count(away), 1)
   tc.partition([0], [1, 2, 3, 4])
-  while (near.member('m0')?.liveness !== 'dead') await sleep(20)
+  await until(() => near.member('m0')?.liveness === 'dead')
   for (let value = 2; value <= 20; value++) t.is(await count(near), value)
   const waits = count(away)
   tc.heal()
@@ -202,7 +203,7 @@ test('a member that is cut off loses its lock before another one gets it, and it
     { timeoutMs },
   )
   const failed = t.throwsAsync(lost)
-  while (order.length === 0) await sleep(5)
+  await until(() => order.length > 0)
   const next = b.lock('key', () => order.push('next'), { timeoutMs })
   members.isolate(2)
   await next
@@ -225,8 +226,8 @@ test('who cannot lock learns which voters are missing, and can give them up', as
     const { problems } = await a.health()
     return problems.find(({ code }) => code === 'no-lock-quorum')?.message ?? ''
   }
-  while (!names.every((name) => b.member(name)?.liveness === 'dead')) await sleep(50)
-  while (!names.every((name) => a.member(name)?.liveness === 'dead')) await sleep(50)
+  await until(() => names.every((name) => b.member(name)?.liveness === 'dead'), { everyMs: 50 })
+  await until(() => names.every((name) => a.member(name)?.liveness === 'dead'), { everyMs: 50 })
   const refused = await t.throwsAsync(a.lock('key', { timeoutMs: 500 }))
   t.is(code(refused), 'ERR_HEARSAY_NO_QUORUM')
   for (const text of [String(refused), await problem()]) {
@@ -249,7 +250,7 @@ test('a task has one leader, and another one when that stands down or ends', asy
     }),
   )
   const leader = async (count: number): Promise<number> => {
-    while (led.length < count) await sleep(5)
+    await until(() => led.length >= count)
     t.is(posts.filter((post) => post.leads).length, 1)
     return posts.findIndex((post) => post.leads)
   }

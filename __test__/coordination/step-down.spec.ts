@@ -3,6 +3,7 @@ import test from 'ava'
 import type { Cluster, Held } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { gate } from '../support/gate.js'
+import { until } from '../support/until.js'
 
 /** Work that needs some time to end once it is told to. */
 const work =
@@ -10,7 +11,7 @@ const work =
   async ({ signal }: Held) => {
     events.push(`${name} begins`)
     begun()
-    while (!signal.aborted) await sleep(5)
+    await until(() => signal.aborted)
     await sleep(200)
     events.push(`${name} ends`)
     return name

@@ -8,18 +8,13 @@ import { type Counters, counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { seeded } from '../support/seeded.js'
+import { until } from '../support/until.js'
 import { DAY } from './model.js'
 
 const timeoutMs = 90_000
 const defaults = { profile: 'lan' } as const
-
-async function until(what: string, holds: () => boolean): Promise<void> {
-  for (const end = Date.now() + timeoutMs; !holds(); await sleep(20)) {
-    if (Date.now() > end) throw new Error(`timed out waiting until ${what}`)
-  }
-}
 const allHave = (sets: Counters[], key: string, sum: number) =>
-  until(`${key} is ${sum}`, () => sets.every((set) => set.get(key) === sum))
+  until(() => sets.every((set) => set.get(key) === sum))
 
 test('both sides of a partition count, the sums merge, and leave loses nothing', async (t) => {
   await using members = await createTestCluster(3, defaults)
@@ -58,7 +53,7 @@ test('concurrent deletes subtract once, and later additions stay', async (t) => 
   c.add('yes', 1)
   await deleted
   c.add('yes', 10)
-  await until('all agree', () => sets.every((set) => set.get('yes') === c.get('yes')))
+  await until(() => sets.every((set) => set.get('yes') === c.get('yes')))
   t.true([10, 11].includes(a.get('yes')))
 })
 
@@ -109,7 +104,7 @@ test('a member that is joining, or whose store has rejected entries, does not fo
   const set = new ClusterCounters(cluster, 'views', undefined, () => now)
   const { state } = cluster.namespace('counters/views')
   set.add('hits')
-  await until('it is written', () => state.size === 1)
+  await until(() => state.size === 1)
   const [part = ''] = state.keys()
   now += 2 * DAY
   const health = cluster.health.bind(cluster)
@@ -134,7 +129,7 @@ test('at its quota, a set folds the counters that have a base, which makes room 
   const addTo = async (prefix: string) => {
     const size = state.size + 40
     for (let i = 0; i < 40; i++) set.add(`${prefix}/${i}`)
-    await until('they are written', () => state.size === size)
+    await until(() => state.size === size)
   }
   await addTo('old')
   now += 2 * DAY
@@ -159,7 +154,7 @@ test('get does not read the parts again, and sums stay exact beyond 2^53', async
   }
   const began = performance.now()
   for (const amount of [Number.MAX_SAFE_INTEGER, 2, Number.MAX_SAFE_INTEGER]) set.add('big', amount)
-  await until('it is written', () => set.get('big') > 2 ** 53 && state.size === 1)
+  await until(() => set.get('big') > 2 ** 53 && state.size === 1)
   for (let i = 0; i < 1_000; i++) set.get('big')
   t.true(scans <= 1 + (performance.now() - began) / 1_000, `${scans} scans`)
   for (let i = 0; i < 2; i++) set.add('big', -Number.MAX_SAFE_INTEGER)

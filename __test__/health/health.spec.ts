@@ -7,6 +7,7 @@ import test from 'ava'
 import { isRunning, nativeOf } from '../../ts/addon/natives.js'
 import { Cluster, type ClusterOptions, type Problem, type ProblemCode } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 const key = (fill: number): Buffer => Buffer.alloc(32, fill)
 
@@ -109,7 +110,7 @@ test('members with the same wrong keys, who have found only each other, are not 
   await Promise.all([d, e].map((cluster) => cluster.waitFor({ members: 2 })))
   for (const apart of [d, e]) {
     const refused = () => apart.health().problems.find((p) => p.severity === 'error')
-    while (refused()?.code !== 'key-differs') await sleep(100)
+    await until(() => refused()?.code === 'key-differs', { everyMs: 100 })
     t.true(seeds.includes(refused()?.address ?? ''))
     t.like(apart.health(), { healthy: false, live: true })
   }
@@ -203,7 +204,7 @@ test('a seed whose process stands still is not taken for one with other keys', a
       .health()
       .problems.map(({ message }) => message)
       .join()
-  while (!messages().includes('nothing answers')) await sleep(50)
+  await until(() => messages().includes('nothing answers'), { everyMs: 50 })
   t.false(cluster.health().problems.some(({ code }) => code.startsWith('key-')))
 })
 

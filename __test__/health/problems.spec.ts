@@ -4,6 +4,7 @@ import test from 'ava'
 import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
+import { until } from '../support/until.js'
 
 /** The problem of this code, once the member has it. */
 async function problem(cluster: Cluster, code: ProblemCode): Promise<Problem> {
@@ -58,7 +59,7 @@ test('after a crash the command line says who is dead, since when, and what to d
 
   await using _again = await Cluster.start(options)
   await a.waitFor({ members: 3, timeoutMs: 60_000 })
-  while (codes(a).includes('member-dead')) await sleep(50)
+  await until(() => !codes(a).includes('member-dead'), { everyMs: 50 })
   t.is(a.member(name)?.goneAt, undefined, 'it runs again')
 })
 
@@ -74,9 +75,9 @@ test('a dead member is no problem once another one runs at its address, or it is
   // Their closed ports may be problems of their own for a moment.
   const dead = () =>
     a.health().problems.flatMap(({ code, member }) => (code === 'member-dead' ? [member] : []))
-  while (dead().length < 2) await sleep(50)
+  await until(() => dead().length >= 2, { everyMs: 50 })
   await using _successor = await Cluster.start({ name: 'd', profile: 'local', seeds, bind: address })
-  while (dead().length > 1) await sleep(50)
+  await until(() => dead().length <= 1, { everyMs: 50 })
   t.deepEqual(dead(), ['c'])
   await a.forceLeave('c')
   t.deepEqual(dead(), [])
@@ -123,7 +124,7 @@ test('leaders and responders that fail again and again are counted by name, and 
   const leading = a.lead('task "1"', () => {
     throw new Error('no paper')
   })
-  while (codes(a).length < 2) await sleep(50)
+  await until(() => codes(a).length >= 2, { everyMs: 50 })
   leading.stop()
   t.true(a.health().healthy)
   t.regex(a.prometheus(), /^hearsay_failures_total\{kind="leader",name="task \\"1\\""\} [3-9]$/m)
@@ -190,7 +191,7 @@ test('a problem whose severity changes ends before it begins anew, for those who
       if (code === 'seeds-failing') told.push(`${severity} ends`)
     })
   })
-  while (told.length === 0) await sleep(20)
+  await until(() => told.length > 0)
   await using _b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
   await changed
   t.deepEqual(told, ['error begins', 'error ends', 'warning begins'])

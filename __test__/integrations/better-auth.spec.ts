@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { type BetterAuthOptions, betterAuth } from 'better-auth'
 import { memoryAdapter } from 'better-auth/adapters/memory'
@@ -10,6 +9,7 @@ import {
   hearsayStorage,
 } from '../../ts/integrations/better-auth.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 const PASSWORD = 'password123'
 const WAIT = { timeoutMs: 60_000 }
@@ -152,7 +152,7 @@ test('values expire, guessed tokens leave nothing, and a DPoP proof is accepted 
   t.like(tc.clusters[0]?.metrics().store, { keys: 0, tombstones: 0 })
   await a.set('verification:1', 'again', 0.5)
   await a.set('lasting', '1', 0)
-  while ((await a.get('verification:1')) !== null) await sleep(20)
+  await until(async () => (await a.get('verification:1')) === null)
   t.is(await a.get('lasting'), '1')
 
   const counts = await Promise.all([a, b, a, b].map((storage) => storage.increment('dpop-proof:x', 600)))

@@ -1,7 +1,6 @@
 import { EventEmitter, once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 // @ts-expect-error: its types are a package of their own
@@ -11,6 +10,7 @@ import session from 'express-session'
 import type { Cluster } from '../../ts/index.js'
 import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 /** Busy machines answer late. */
 const PATIENT = { timeoutMs: 20_000 }
@@ -111,11 +111,11 @@ test('the next call on any server finds what was written or destroyed', async (t
   for (const store of [a, b, c]) t.is(await ask(store, 'get', first), null)
   // Nor is it there once the mark of the destroyed one has ended.
   const { state } = (tc.clusters[2] as Cluster).namespace('express-session')
-  while (state.has(`+${first}`)) await sleep(10)
+  await until(() => !state.has(`+${first}`))
   // As it comes from the other side of a partition.
   const [last = ''] = IDS.slice(-1)
   tc.clusters[0]?.namespace('express-session').state.set(`-${last}`, 1)
-  while (state.has(`+${last}`)) await sleep(10)
+  await until(() => !state.has(`+${last}`))
 
   const other = new HearsaySessions(tc.clusters[0] as Cluster, { ...PATIENT, name: 'other' })
   await ask(other, 'set', second, { cookie: {} })
@@ -145,7 +145,7 @@ test('a session ends with its cookie, and is touched only if it gains a tenth of
   t.is(await ask(store, 'get', 'a'), null)
   const brief = new HearsaySessions(tc.clusters[0] as Cluster, { ttlMs: 50 })
   await ask(brief, 'set', 'b', { cookie: { expires: null } })
-  while ((await ask(brief, 'get', 'b')) !== null) await sleep(10)
+  await until(async () => (await ask(brief, 'get', 'b')) === null)
   t.is(await ask(brief, 'length'), 0)
 })
 
@@ -218,7 +218,7 @@ test('a logout holds after a partition, with a mark that outlasts the session', 
     await ask(b, 'set', sid, { ...inDays(7), page: 2 })
   }
   tc.heal()
-  while (there.has('+known') || there.has('+unknown')) await sleep(20)
+  await until(() => !there.has('+known') && !there.has('+unknown'))
   for (const sid of ['known', 'unknown']) {
     t.deepEqual([await ask(a, 'get', sid), await ask(b, 'get', sid)], [null, null])
   }

@@ -7,6 +7,7 @@ import { applyUpdate, Doc, encodeStateAsUpdate } from 'yjs'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 /** What a database would hold. */
 class Stored implements Extension {
@@ -53,23 +54,23 @@ test('people on several servers edit one document', async (t) => {
   const servers = serve(t, tc.clusters, database)
   const all = await Promise.all(servers.map((server) => server.openDirectConnection('notes')))
   await Promise.all(all.map((one, i) => write(one, 'abc'[i] ?? '')))
-  while (all.some((one) => textOf(one).length < 3)) await sleep(5)
+  await until(() => !all.some((one) => textOf(one).length < 3))
   t.is(new Set(all.map(textOf)).size, 1, 'all have the same order')
   t.is(sorted(textOf(all[0] as DirectConnection)), 'abc')
 
   // Larger than a message may be.
   await write(all[1] as DirectConnection, 'x'.repeat(1_500_000))
-  while (all.some((one) => textOf(one).length < 1_500_003)) await sleep(10)
+  await until(() => !all.some((one) => textOf(one).length < 1_500_003))
 
   const stateless: string[] = []
   servers[2]?.documents.get('notes')?.on('update', () => stateless.push('no change is told twice'))
   servers[0]?.documents.get('notes')?.awareness.setLocalState({ name: 'Ann' })
   const id = servers[0]?.documents.get('notes')?.awareness.clientID ?? 0
-  while (servers[2]?.documents.get('notes')?.awareness.getStates().get(id)?.name !== 'Ann') await sleep(5)
+  await until(() => servers[2]?.documents.get('notes')?.awareness.getStates().get(id)?.name === 'Ann')
   t.deepEqual(stateless, [])
 
   await Promise.all(all.map((one) => one.disconnect()))
-  while (servers.some((server) => server.documents.size > 0)) await sleep(5)
+  await until(() => !servers.some((server) => server.documents.size > 0))
   const [again] = await Promise.all([servers[1]?.openDirectConnection('notes')])
   t.is(textOf(again as DirectConnection).length, 1_500_003, 'the last one that stored it had all changes')
 })
@@ -94,7 +95,7 @@ test('a server lets go of a document that only people on other servers go on wri
   const writing = (async () => {
     for (; isOpen; await sleep(1)) await write(writer, 'x')
   })()
-  while (textOf(reader).length < 100) await sleep(5)
+  await until(() => textOf(reader).length >= 100)
   await reader.disconnect()
   for (const end = Date.now() + 20_000; b.documents.size > 0 && Date.now() < end; ) await sleep(5)
   isOpen = false
@@ -119,13 +120,13 @@ test('after a partition both sides have all changes', async (t) => {
     serve(t, tc.clusters).map((server) => server.openDirectConnection('notes')),
   )) as unknown as [DirectConnection, DirectConnection]
   await write(a, '1')
-  while (textOf(b) !== '1') await sleep(5)
+  await until(() => textOf(b) === '1')
   tc.partition([0], [1])
   await Promise.all([write(a, 'a'), write(b, 'b')])
   await sleep(100)
   t.is(textOf(a).length, 2)
   tc.heal()
-  while (textOf(a).length < 3 || textOf(b).length < 3) await sleep(5)
+  await until(() => textOf(a).length >= 3 && textOf(b).length >= 3)
   t.is(textOf(a), textOf(b))
 })
 
@@ -153,10 +154,8 @@ test('what is lost while a server asks the others is asked for again', async (t)
   t.is(questions.length, 0)
 })
 
-/** Waits until a condition holds, for 20 s at most: less than a store waits for its lock. */
-async function until(holds: () => unknown): Promise<void> {
-  for (const end = Date.now() + 20_000; !holds() && Date.now() < end; ) await sleep(5)
-}
+/** Less time than a store waits for its lock. */
+const PROMPTLY = { timeoutMs: 20_000 }
 
 function storedText({ state }: Stored): string {
   const document = new Doc()
@@ -174,12 +173,12 @@ test('a document that is closed on one server while another reads the database l
   database.onLoadDocument = async () => {
     await write(first, 'second ')
     await first.disconnect()
-    await until(() => a.documents.size === 0)
+    await until(() => a.documents.size === 0, PROMPTLY)
     // No broadcast of the changes is still in flight when the read ends.
     await tc.clusters[0]?.broadcast('barrier').reached()
   }
   const next = await b.openDirectConnection('notes')
-  await until(() => textOf(next) === 'first second ')
+  await until(() => textOf(next) === 'first second ', PROMPTLY)
   await write(next, 'third')
   await next.disconnect()
   t.is(storedText(database), 'first second third')
@@ -196,12 +195,12 @@ test('a failed store releases the lock of its document', async (t) => {
     throw new Error('the database is down, as this test expects')
   }
   await write(connection, 'a')
-  await until(() => hasFailed)
+  await until(() => hasFailed, PROMPTLY)
   const space = (tc.clusters[1] as Cluster).namespace('hocuspocus')
   t.true(await space.lock('notes', () => true, { timeoutMs: 20_000 }))
   database.onStoreDocument = Stored.prototype.onStoreDocument
   await write(connection, 'b')
-  await until(() => storedText(database) === 'ab')
+  await until(() => storedText(database) === 'ab', PROMPTLY)
   t.is(storedText(database), 'ab')
 })
 
@@ -220,12 +219,12 @@ test('a closed document whose store failed is stored and unloaded after a change
   // As when a WebSocket closes: `disconnect` would unload the document even after a failed store.
   document.removeDirectConnection()
   await write(writer, 'a')
-  await until(() => hasFailed)
+  await until(() => hasFailed, PROMPTLY)
   await document.saveMutex.waitForUnlock()
   t.is(a.getDocumentsCount(), 1)
   database.onStoreDocument = Stored.prototype.onStoreDocument
   await write(writer, 'b')
-  await until(() => a.getDocumentsCount() === 0)
+  await until(() => a.getDocumentsCount() === 0, PROMPTLY)
   t.deepEqual([storedText(database), a.getDocumentsCount()], ['ab', 0])
 })
 
@@ -242,7 +241,7 @@ test('servers store a document with a long name one after the other', async (t) 
   const servers = serve(t, tc.clusters, database)
   const [writer] = await Promise.all(servers.map((server) => server.openDirectConnection('n'.repeat(300))))
   await write(writer as DirectConnection, 'a')
-  await until(() => database.times >= 2)
+  await until(() => database.times >= 2, PROMPTLY)
   t.is(most, 1)
 })
 
@@ -256,10 +255,10 @@ test('a server that stores the change of another server gets the context of its 
   const writer = await a.openDirectConnection('notes', { user: { id: 'writer' } })
   await b.openDirectConnection('notes', { user: { id: 'reader' } })
   await write(writer, 'a')
-  await until(() => contexts.length >= 2)
+  await until(() => contexts.length >= 2, PROMPTLY)
   // This server gets the change as the reply to its fetch.
   await c.openDirectConnection('notes', { user: { id: 'late reader' } })
-  await until(() => contexts.length >= 3)
+  await until(() => contexts.length >= 3, PROMPTLY)
   t.deepEqual(contexts, Array(3).fill({ user: { id: 'writer' } }))
 })
 
@@ -277,14 +276,14 @@ test('a change whose predecessor never comes does not make later changes expensi
   const before = received()
   for (let length = 1; length <= 40; length++) {
     await write(b, 'z')
-    await until(() => textOf(a).length === length)
+    await until(() => textOf(a).length === length, PROMPTLY)
     await sleep(10)
   }
   t.true(received() - before < 200_000, `${received() - before} bytes`)
 
   // The predecessor arrives at the other server, and both get the change that waited.
   await b.transact((document) => applyUpdate(document, updates[0] as Uint8Array))
-  await until(() => textOf(b).length === 200_041)
+  await until(() => textOf(b).length === 200_041, PROMPTLY)
   t.deepEqual([textOf(a).length, textOf(b).length], [200_041, 200_041])
 })
 
@@ -309,10 +308,10 @@ test('changes of a server that crashes before it stores are stored by another on
   const [b] = serve(t, tc.clusters.slice(1, 2), database, 60_000) as [Hocuspocus]
   const [writer, reader] = [await a.openDirectConnection('notes'), await b.openDirectConnection('notes')]
   await write(writer, 'a')
-  await until(() => textOf(reader) === 'a')
+  await until(() => textOf(reader) === 'a', PROMPTLY)
   await tc.clusters[0]?.stop()
   b.flushPendingStores()
-  while (database.times === 0) await sleep(5)
+  await until(() => database.times > 0)
   t.is(storedText(database), 'a')
 })
 
@@ -336,6 +335,6 @@ test('an update of another server keeps its origin where Hocuspocus drops it, as
   const writer = await (serve(t, [a])[0] as Hocuspocus).openDirectConnection('notes', { user: 'writer' })
   await b.broadcast('barrier').reached()
   await write(writer, 'a')
-  await until(() => contexts.length > 0)
+  await until(() => contexts.length > 0, PROMPTLY)
   t.deepEqual(contexts, [{ user: 'writer' }])
 })

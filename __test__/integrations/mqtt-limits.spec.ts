@@ -1,6 +1,5 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Aedes } from 'aedes'
@@ -15,6 +14,7 @@ import {
 import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { seeded } from '../support/seeded.js'
+import { until } from '../support/until.js'
 
 process.removeAllListeners('warning')
 
@@ -55,10 +55,6 @@ async function brokers(
   const tc = await createTestCluster(2, { limits, logger: {} })
   t.teardown(() => tc[Symbol.asyncDispose]())
   return (await Promise.all(tc.clusters.map((cluster) => broker(t, cluster, options)))) as [Broker, Broker]
-}
-
-async function until(holds: () => unknown): Promise<void> {
-  for (const end = Date.now() + 20_000; !(await holds()) && Date.now() < end; ) await sleep(10)
 }
 
 /** Leaves a session that subscribes to a filter. */

@@ -9,6 +9,7 @@ import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { HearsayPersistence } from '../../ts/integrations/mqtt/persistence.js'
 import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 /** Starts a broker; returns its port and its persistence. */
 async function broker(t: ExecutionContext, cluster: Cluster): Promise<[number, HearsayPersistence]> {
@@ -40,23 +41,23 @@ test('a client with a session gets all messages of other brokers, and those it m
   const display = await login(second, 'display')
   hear(display)
   await display.subscribeAsync('rooms/+', { qos: 1 })
-  while ((await near.subscriptionsByTopic('rooms/1')).length === 0) await sleep(10)
+  await until(async () => (await near.subscriptionsByTopic('rooms/1')).length > 0)
 
   const say = async (from: number, to: number): Promise<void> => {
     for (let n = from; n < to; n++) await sensor.publishAsync('rooms/1', `${n}`, { qos: 1 })
   }
   await say(0, 50)
-  while (heard.length < 50) await sleep(10)
+  await until(() => heard.length >= 50)
   await display.endAsync()
   t.deepEqual(heard, [...Array(50).keys()])
   // What was acknowledged waits no longer.
-  while ((await near.outgoingStream({ id: 'display' }).toArray()).length > 0) await sleep(10)
+  await until(async () => (await near.outgoingStream({ id: 'display' }).toArray()).length === 0)
   await say(50, 60)
   await sensor.publishAsync('rooms/2', '60', { qos: 2, retain: true })
 
   const back = connect(`mqtt://127.0.0.1:${first}`, { clientId: 'display', clean: false, reconnectPeriod: 0 })
   hear(back)
-  while (heard.length < 61) await sleep(10)
+  await until(() => heard.length >= 61)
   t.deepEqual(heard, [...Array(61).keys()])
 
   const retained = once(sensor as never, 'message')
@@ -88,7 +89,7 @@ test('no message is lost whatever is under way beside it', async (t) => {
     return numbers
   })
   for (const display of displays) await display.subscribeAsync('rooms/+', { qos: 2 })
-  while ((await there.subscriptionsByTopic('rooms/1')).length < 2) await sleep(10)
+  await until(async () => (await there.subscriptionsByTopic('rooms/1')).length >= 2)
 
   const sensors = [await login(first, 'one'), await login(first, 'two')]
   const count = 300
@@ -125,9 +126,9 @@ test('a connected client also gets what came to its broker after it, or only by 
     }
     await near.outgoingEnqueueCombi([{ clientId: 'display' }], packet)
   }
-  while (heard.length < 2) await sleep(10)
+  await until(() => heard.length >= 2)
   t.deepEqual(heard.sort(), ['QoS 1', 'QoS 2'])
-  while ((await far.outgoingStream({ id: 'display' }).toArray()).length > 0) await sleep(10)
+  await until(async () => (await far.outgoingStream({ id: 'display' }).toArray()).length === 0)
   t.is(heard.length, 2)
   await display.endAsync()
 })
@@ -160,9 +161,9 @@ test('what a client does at one broker holds at the next', async (t) => {
       brokerCounter,
     })
   say('open', 1)
-  while ((await retained())[0] !== 'open') await sleep(5)
+  await until(async () => (await retained())[0] === 'open')
   say('', 2)
-  while ((await retained()).length > 0) await sleep(5)
+  await until(async () => (await retained()).length === 0)
   t.pass()
 })
 

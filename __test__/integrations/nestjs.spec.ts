@@ -25,6 +25,7 @@ import {
   type ServerOptions,
 } from '../../ts/integrations/nestjs-microservices.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 /** Starts a service as NestJS does. */
 async function serve(
@@ -57,7 +58,7 @@ test('the module starts a cluster, gives it to providers, and leaves at the end'
   const { name } = app.get(Cluster).self
   t.is(other.member(name)?.liveness, 'alive')
   await app.close()
-  while (other.member(name)?.liveness !== 'left') await sleep(5)
+  await until(() => other.member(name)?.liveness === 'left')
 })
 
 test('after a signal the application still serves, while its readiness fails', async (t) => {
@@ -135,7 +136,7 @@ test('a message is handled by one service that has its pattern, an event by all'
   // As if a controller returned it.
   for (let i = 0; i < 50; i++) await null
   t.is(await lastValueFrom(emitted), undefined)
-  while (told.length < 2) await sleep(5)
+  await until(() => told.length >= 2)
   t.deepEqual(told.sort(), [`${a.self.name} 7`, `${b.self.name} 7`].sort())
 })
 
@@ -172,10 +173,10 @@ test('observables arrive value by value, end with their reader, and errors as th
     await lastValueFrom(client.send('endless', {}).pipe(take(4), toArray())),
     [0, 1, 2, 3].map((n) => ({ n })),
   )
-  while (ended === 0) await sleep(5)
+  await until(() => ended !== 0)
   const impatient = new HearsayClient(b, { timeoutMs: 1_000 })
   await t.throwsAsync(firstValueFrom(impatient.send('silent', {})), { code: 'ERR_HEARSAY_TIMEOUT' })
-  while (silent === 0) await sleep(5)
+  await until(() => silent !== 0)
   t.deepEqual(await t.throwsAsync(all('wrong'), { any: true }), {
     status: 'error',
     message: 'no such post',
@@ -192,7 +193,7 @@ test('a server that closes takes no more messages, and lets handlers finish', as
   const running: ((value: string) => void)[] = []
   const server = await serve(a, { slow: () => new Promise((finish) => running.push(finish)) })
   const answer = firstValueFrom(new HearsayClient(b).send('slow', {}))
-  while (running.length === 0) await sleep(5)
+  await until(() => running.length > 0)
   const closed = server.close()
   const refused = firstValueFrom(new HearsayClient(b, { timeoutMs: 3_000 }).send('slow', {}))
   await t.throwsAsync(refused, { code: 'ERR_HEARSAY_BUSY' })
@@ -205,7 +206,7 @@ test('a server that closes takes no more messages, and lets handlers finish', as
   const hasty = await serve(a, { endless: () => interval(5) }, {}, { gracePeriod: 0 })
   const [got, whole] = [new Set(), new HearsayClient(b).send('endless', {})]
   const ended = lastValueFrom(whole.pipe(tap((n) => got.add(n))))
-  while (got.size === 0) await sleep(5)
+  await until(() => got.size > 0)
   await hasty.close()
   await t.throwsAsync(ended, { any: true })
 })

@@ -6,6 +6,7 @@ import { dated } from '../../ts/cache/next-static.js'
 import { SharedTags } from '../../ts/cache/next-tags.js'
 import { Cluster } from '../../ts/index.js'
 import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.js'
+import { until } from '../support/until.js'
 
 test('one line of configuration names the handlers, and keeps what is there', async (t) => {
   const given = { cacheComponents: true, cacheHandlers: { remote: 'own.js' }, serverExternalPackages: ['pg'] }
@@ -121,8 +122,7 @@ test.serial("an instance serves no entry of 'use cache' before it has the revali
   nativeOf(young).isReady = () => isReady
   t.is(await handler.get('page', []), undefined)
   isReady = true
-  while ((await handler.get('page', [])) === undefined)
-    await new Promise((resolve) => setTimeout(resolve, 10))
+  await until(async () => (await handler.get('page', [])) !== undefined)
 })
 
 test('a member that cannot share tags is stopped, as another one is started in its place', async (t) => {
@@ -137,6 +137,6 @@ test('a member that cannot share tags is stopped, as another one is started in i
     return member
   })
   await tags.joined()
-  while (members[0]?.health().live !== false) await sleep(10)
+  await until(() => members[0]?.health().live === false)
   t.is(tags.cluster, undefined)
 })

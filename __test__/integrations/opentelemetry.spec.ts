@@ -19,6 +19,7 @@ import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { type InstrumentOptions, instrument } from '../../ts/integrations/opentelemetry.js'
 import { CONTEXT_TOPIC } from '../../ts/messages/envelope.js'
 import { faults } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 // The SDK is global.
 const test = anyTest.serial
@@ -45,10 +46,6 @@ async function start(
   }
   await Promise.all(all.map((cluster) => cluster.waitFor({ members: count })))
   return all as [Cluster, Cluster, ...Cluster[]]
-}
-
-async function until(done: () => boolean): Promise<void> {
-  while (!done()) await sleep(5)
 }
 
 const traceId = (): string | undefined => trace.getSpanContext(context.active())?.traceId

@@ -7,6 +7,7 @@ import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { eventTarget } from '../../ts/integrations/pubsub.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 interface Posts {
   posts: number
@@ -128,7 +129,7 @@ test('a client goes on after its last event, on any server, once and in order', 
   const lastEventId = had[24]?.[0] ?? ''
   const again = (servers[3] as HearsayEvents<Posts>).subscribe('posts', { lastEventId })
   const missed = take(again, 15 + 20 + 10)
-  while (tc.clusters.at(-1)?.size !== 3) await sleep(10)
+  await until(() => tc.clusters.at(-1)?.size === 3)
   for (let n = 60; n < 70; n++) await (n % 2 ? a : c).publish('posts', n)
   const got = await missed
   const all = [...numbers(had.slice(0, 25)), ...numbers(got)]
@@ -163,7 +164,7 @@ test('the events of a server that could not be asked come once it can be', async
   await b.publish('posts', 2)
   t.deepEqual(numbers(await alone), [2])
   tc.heal()
-  while (tc.clusters[1]?.members({ liveness: 'alive' }).length !== 2) await sleep(10)
+  await until(() => tc.clusters[1]?.members({ liveness: 'alive' }).length === 2)
   const late = b.subscribe('posts', { lastEventId })
   t.deepEqual(numbers(await take(late, 2)).sort(), [1, 2])
 
@@ -242,7 +243,7 @@ test('resumable-stream resumes a stream on another server', async (t) => {
   t.true((await read(original)) === whole)
   t.true((await read(resumed)) === whole.slice(2))
   t.true((await read(joined)) === whole)
-  while ((await b.hasExistingStream('s')) !== 'DONE') await sleep(10)
+  await until(async () => (await b.hasExistingStream('s')) === 'DONE')
   t.is(await c.resumableStream('s', make), null)
 })
 

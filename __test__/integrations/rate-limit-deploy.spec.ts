@@ -4,6 +4,7 @@ import type { Cluster } from '../../ts/index.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 60 }, (_, n) => `client ${n}`)
 /** Busy machines answer late. */
@@ -17,7 +18,7 @@ function storeOf(cluster: Cluster | undefined): HearsayStore {
 
 /** Waits until the last member sees only `count` members, and all of these see each other. */
 async function settled(clusters: readonly Cluster[], count: number): Promise<void> {
-  while (clusters.some((cluster) => cluster.members({ liveness: 'alive' }).length !== count)) await sleep(10)
+  await until(() => !clusters.some((cluster) => cluster.members({ liveness: 'alive' }).length !== count))
 }
 
 test('counts that nobody asks for, and blocks, outlast the replacement of all servers', async (t) => {

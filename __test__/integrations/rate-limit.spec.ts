@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import rateLimitPlugin from '@fastify/rate-limit'
 import test, { type ExecutionContext } from 'ava'
 import type { Store } from 'express-rate-limit'
@@ -7,6 +6,7 @@ import type { Cluster } from '../../ts/index.js'
 import type { RateLimitOptions } from '../../ts/integrations/rate-limit/counters.js'
 import { fastifyStore, HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 40 }, (_, n) => `client ${n}`)
 
@@ -44,7 +44,7 @@ test('all servers count together, on from there when an owner dies or is cut off
   const rest = KEYS.slice(2)
   const alone = await Promise.all(rest.map((one) => hits(a, one)))
   t.deepEqual(new Set(alone), new Set([4]))
-  while (tc.clusters[0]?.size !== 2 || tc.clusters[1]?.size !== 2) await sleep(10)
+  await until(() => tc.clusters[0]?.size === 2 && tc.clusters[1]?.size === 2)
   // The new owner goes on from the last that it was told, and from what the others know when they ask it.
   for (const one of rest) t.true([3, 4, 5].includes(await hits(b, one)))
   for (const one of rest) t.true([5, 6].includes(await hits(a, one)))
@@ -92,7 +92,7 @@ test('a full table forgets the oldest window, a window ends, and long keys are t
   store.init({ windowMs: 5 })
   const { totalHits, resetTime } = await store.increment('short')
   t.is(totalHits, 1)
-  while (resetTime.getTime() >= Date.now() - 1) await sleep(10)
+  await until(() => resetTime.getTime() < Date.now() - 1)
   t.is(await store.get('short'), undefined)
   t.is(await hits(store, 'short'), 1)
 })

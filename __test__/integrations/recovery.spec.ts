@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { type Broken, Recovery, wantedOf } from '../../ts/integrations/socket-io/recovery.js'
+import { until } from '../support/until.js'
 
 const ALL = { rooms: [], except: [] }
 const take = (recovery: Recovery, pid: string, offset: string): Broken | undefined => {
@@ -122,7 +123,7 @@ test('packets take no more memory than they may, and none when their time is ove
   const short = new Recovery('a', 10)
   short.keep('a', 1, ['x'.repeat(1_000)], ALL)
   t.true(short.bytes > 1_000)
-  while (short.bytes > 0) await sleep(50)
+  await until(() => short.bytes <= 0, { everyMs: 50 })
   t.pass('nothing came later, and yet the memory is free')
 })
 

@@ -1,13 +1,13 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Server, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
 import type { Cluster } from '../../ts/index.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 const warnings: string[] = []
 process.removeAllListeners('warning').on('warning', ({ message }) => warnings.push(message))
@@ -24,7 +24,7 @@ async function servers(t: ExecutionContext): Promise<[Server, Server]> {
     const adapter = createAdapter(cluster, { requestsTimeout: 20_000 })
     const io = new Server(http, { adapter, connectionStateRecovery: {} })
     t.teardown(() => io.close())
-    while ((await io.of('/').adapter.serverCount()) !== 2) await sleep(10)
+    await until(async () => (await io.of('/').adapter.serverCount()) === 2)
     return io
   }
   return (await Promise.all(tc.clusters.map(start))) as [Server, Server]
@@ -96,12 +96,12 @@ test('a broadcast that cannot be encoded is dropped with a warning, and later on
   const heard: unknown[] = []
   both[0].on('said', (what) => heard.push(what))
   a.emit('said', 'first')
-  while (heard.length < 1) await sleep(5)
+  await until(() => heard.length >= 1)
   await comeBack(both, b, async () => {
     for (const what of [nested(30_000), 1n, 'last']) a.emit('said', what)
     await a.fetchSockets()
   })
-  while (heard.length < 2) await sleep(5)
+  await until(() => heard.length >= 2)
   t.deepEqual(heard, ['first', 'last'])
   t.true(both[0].recovered)
   t.true(warnings.some((text) => text.includes('could not be encoded')))

@@ -13,6 +13,7 @@ import {
 } from '../../ts/integrations/socket-io.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { Process } from '../support/process.js'
+import { until } from '../support/until.js'
 
 /** A heartbeat that tells nothing during a test: what is known of other servers comes from the cluster. */
 const SLOW: AdapterOptions = {
@@ -45,7 +46,7 @@ async function client(t: ExecutionContext, port: number, path = ''): Promise<Soc
 /** Resolves when the servers of these know `count` servers in all. */
 async function known(count: number, ...servers: Server[]): Promise<void> {
   for (const io of servers) {
-    while ((await io.of('/').adapter.serverCount()) !== count) await sleep(10)
+    await until(async () => (await io.of('/').adapter.serverCount()) === count)
   }
 }
 
@@ -385,7 +386,7 @@ test('what is said to a room goes to the servers that have clients there, and to
   near.to('\ud800').emit('odd', 'half')
   await told('a', 103)
   // The client has just come into these rooms: what is said to them may be late, also later than the rest, but is never lost.
-  while (odd.length < 2) await sleep(5)
+  await until(() => odd.length >= 2)
   await told('a', 104)
   t.deepEqual(odd.sort(), [5, 'half'])
   const rooms = await (near.of('/').adapter as ClusterWideAdapter).allRooms()

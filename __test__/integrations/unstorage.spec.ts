@@ -5,6 +5,7 @@ import { type Cache, cache } from '../../ts/cache/index.js'
 import { Cluster } from '../../ts/index.js'
 import { type DriverOptions, hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 /** For each place where items can be held, the options of a server. */
 const PLACES: Readonly<Record<string, (cluster: Cluster) => DriverOptions>> = {
@@ -36,7 +37,7 @@ for (const [place, options] of Object.entries(PLACES)) {
     await c.clear()
     t.deepEqual(await Promise.all(all.map((storage) => storage.getKeys())), [[], [], []])
     await a.setItem('short', 1, { ttl: 0.05 })
-    while (await b.hasItem('short')) await new Promise((resolve) => setTimeout(resolve, 5))
+    await until(async () => !(await b.hasItem('short')))
     t.is(await b.getItem('short'), null)
   })
 }
@@ -51,7 +52,7 @@ test('a server hears what others store, until it ends that', async (t) => {
   const end = await b.watch((event, key) => void heard.push(`${event} ${key}`))
   await a.setItem('x', 1)
   await a.removeItem('x')
-  while (heard.length < 2) await new Promise((resolve) => setTimeout(resolve, 5))
+  await until(() => heard.length >= 2)
   t.deepEqual(heard, ['update x', 'remove x'])
   await end()
   await a.setItem('y', 1)
@@ -86,7 +87,7 @@ test('a key that fits is stored as it is, under the quota and the default TTL', 
   t.is(cluster.namespace('unstorage').state.get(fits), 'text')
   await t.throwsAsync(driver.setItem('third', '3'), { code: 'ERR_HEARSAY_QUOTA' })
   await driver.setItem(over, 'brief')
-  while (await driver.hasItem(over)) await sleep(10)
+  await until(async () => !(await driver.hasItem(over)))
 })
 
 test('a server whose seeds are slow reads nothing before it has the items', async (t) => {
@@ -123,7 +124,7 @@ test.serial('a watcher that throws is reported and hears later changes, until di
   await witness.watch((_event, key) => witnessed.push(key))
   const write = async (key: string) => {
     await witness.setItem(key, 1)
-    while (!witnessed.includes(key)) await sleep(5)
+    await until(() => witnessed.includes(key))
   }
   await write('bad')
   await witness.removeItem(long)
@@ -142,7 +143,7 @@ test('a value that cannot be decoded reads as missing, is counted, and is remove
   const { state } = other.namespace('unstorage')
   const keys = ['bad', `long?${'a'.repeat(43)}`]
   for (const key of keys) state.set(key, Buffer.from('{'))
-  while ((await storage.getKeys()).length < 3) await sleep(5)
+  await until(async () => (await storage.getKeys()).length >= 3)
 
   const changes: string[] = []
   await storage.watch((event, key) => changes.push(`${event} ${key}`))
@@ -152,7 +153,7 @@ test('a value that cannot be decoded reads as missing, is counted, and is remove
   t.is(cluster.metrics().malformed.unstorage, before + 2)
   t.true((await storage.getKeys()).includes('good'))
   await storage.setItem('good', 2)
-  while (!changes.includes('update good')) await sleep(5)
+  await until(() => changes.includes('update good'))
   await storage.clear()
   t.deepEqual(await storage.getKeys(), [])
 })

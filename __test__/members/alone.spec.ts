@@ -1,11 +1,11 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
+import { until } from '../support/until.js'
 
 const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64')
 
@@ -50,9 +50,8 @@ async function lonely(): Promise<[what: string, options: ClusterOptions, why: Re
 test('a member that is alone says why and what to do, by health() and on the command line', async (t) => {
   for (const [what, options, why, remedy] of await lonely()) {
     await using member = await Cluster.start({ profile: 'local', joinTimeoutMs: 100, logger: {}, ...options })
-    const until = performance.now() + 60_000
     const own = () => member.health().problems.find(({ severity }) => severity === 'error')
-    while (!why.test(own()?.message ?? '') && performance.now() < until) await sleep(50)
+    await until(() => why.test(own()?.message ?? ''), { everyMs: 50 })
     const problem = own()
     t.regex(problem?.message ?? '', why, what)
     t.regex(

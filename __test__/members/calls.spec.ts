@@ -4,6 +4,7 @@ import test from 'ava'
 import { Cluster, type HearsayError, type Member, type Problem } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { until } from '../support/until.js'
 
 test('advertise: the address others are told, and reach', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
@@ -37,7 +38,7 @@ test('observe: a live phi where there was none, until it is ended', async (t) =>
   if (unwatched === undefined) return t.fail('everybody is watched')
   const ends = [a.observe(unwatched), a.observe(unwatched)]
   const live = async (): Promise<void> => {
-    while (!((a.phi(unwatched) ?? 0) > 0)) await sleep(20)
+    await until(() => (a.phi(unwatched) ?? 0) > 0)
   }
   await live()
   const samples = new Set<number | null>()
@@ -50,7 +51,7 @@ test('observe: a live phi where there was none, until it is ended', async (t) =>
   t.throws(() => a.observe(1 as never), { code: 'ERR_HEARSAY_ARGUMENT' })
   for (const end of ends) end()
   for (const end of ends) end()
-  while (a.phi(unwatched) !== null) await sleep(20)
+  await until(() => a.phi(unwatched) === null)
   t.is(a.phi(unwatched), null)
   const later = a.observe(unwatched)
   await tc.stopAll()
@@ -216,7 +217,7 @@ test.serial('a member is observed until all who asked for it have ended that', a
   const unwatched = tc.clusters.slice(1).find(({ self }) => a.phi(self.name) === null)?.self.name
   if (unwatched === undefined) return t.fail('everybody is watched')
   const [first, second] = [a.observe(unwatched), a.observe(unwatched)]
-  while (a.phi(unwatched) === null) await sleep(10)
+  await until(() => a.phi(unwatched) !== null)
   first()
   first()
   for (let i = 0; i < 50; i++) {
@@ -224,6 +225,6 @@ test.serial('a member is observed until all who asked for it have ended that', a
     await sleep(10)
   }
   second()
-  while (a.phi(unwatched) !== null) await sleep(10)
+  await until(() => a.phi(unwatched) === null)
   t.pass()
 })

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Problem } from '../../ts/index.js'
+import { until } from '../support/until.js'
 
 /** Waits until a problem with this code is there. */
 async function problem(cluster: Cluster, code: string): Promise<Problem> {
@@ -100,7 +101,7 @@ test('a process of another service that gets the address of a dead member joins 
   await dying.stop()
   await using reused = await Cluster.start({ name: 'mail-2', bind: address, seeds: [mail.self.address] })
   t.like(await met, { address, member: 'orders-2' })
-  while (orders.member('orders-2')?.liveness !== 'dead') await sleep(20)
+  await until(() => orders.member('orders-2')?.liveness === 'dead')
   t.deepEqual([orders.size, mail.size, reused.size], [1, 2, 2])
   t.deepEqual(
     [orders.state.get('db'), mail.state.get('db'), reused.state.get('db')],

@@ -9,6 +9,7 @@ import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { gate } from '../support/gate.js'
+import { until } from '../support/until.js'
 
 async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
   const list: Answer[] = []
@@ -204,7 +205,7 @@ test.serial('calls read no records of members that have left', async (t) => {
   await using one = await Cluster.start({ name: 'one' })
   const seeds = [one.self.address]
   for (let n = 0; n < 5; n++) await (await Cluster.start({ name: `gone-${n}`, seeds })).leave()
-  while (one.size > 1) await new Promise((resolve) => setTimeout(resolve, 10))
+  await until(() => one.size <= 1)
   const left = one.members({ liveness: 'left' })
   t.is(left.filter(({ goneAt }) => goneAt !== undefined).length, 5)
 

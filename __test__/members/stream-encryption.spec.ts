@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { portOf, startRecorder } from '../support/recorder.js'
+import { until } from '../support/until.js'
 
 const keys = [randomBytes(32)]
 const timeoutMs = 60_000
@@ -54,7 +55,7 @@ test('a recorded stream reveals nothing, and its replay runs nothing and gets no
   for (let n = 0; n < 3; n++)
     await sender.request('receiver', 'secret-topic', 'secret-payload', { timeoutMs })
   await sender.send('receiver', 'secret-topic', 'secret-payload', { timeoutMs })
-  while (runs < 4 || !receiver.state.has('secret-key')) await sleep(10)
+  await until(() => runs >= 4 && receiver.state.has('secret-key'))
   t.false(Buffer.concat([...recorder.streams.flat(), ...recorder.datagrams]).includes('secret-'))
 
   // Liveness connections carry one datagram and no frames.
@@ -126,7 +127,7 @@ test('idle connections do not keep a new member out, and health reports them', a
     for (const socket of idle) socket.destroy()
   })
   for (let n = 0; n < 140; n++) open()
-  while (seed.metrics().socket.streamsRefused < 40) await sleep(10)
+  await until(() => seed.metrics().socket.streamsRefused >= 40)
 
   await using newcomer = await Cluster.start({ keys, seeds: [seed.self.address] })
   await newcomer.ready({ timeoutMs })

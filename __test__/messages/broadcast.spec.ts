@@ -3,14 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Lagged } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
-
-async function until(done: () => boolean, withinMs = 10_000): Promise<void> {
-  const end = performance.now() + withinMs
-  while (!done()) {
-    if (performance.now() > end) throw new Error(`not within ${withinMs} ms`)
-    await sleep(10)
-  }
-}
+import { until } from '../support/until.js'
 
 test('every member gets each broadcast once, in the order of its sender, the sender too', async (t) => {
   await using tc = await createTestCluster(3)
@@ -83,7 +76,7 @@ test('who was cut off gets them after the heal', async (t) => {
   await sleep(4_000)
   t.deepEqual(heard, [])
   tc.heal()
-  await until(() => heard.length === 10, 20_000)
+  await until(() => heard.length === 10)
   t.deepEqual(heard, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
 })
 
@@ -93,7 +86,7 @@ test('a payload of 300 kB, and the small one behind it', async (t) => {
   tc.clusters[2]?.subscribe('t', (payload) => heard.push((payload as Uint8Array).length))
   tc.clusters[0]?.broadcast('t', new Uint8Array(300_000).fill(7))
   tc.clusters[0]?.broadcast('t', new Uint8Array(5))
-  await until(() => heard.length === 2, 20_000)
+  await until(() => heard.length === 2)
   t.deepEqual(heard, [300_000, 5])
 })
 
@@ -169,7 +162,7 @@ test('a subscriber that blocks the loop for long is told what it missed', async 
   const sent = 12_000
   for (let n = 0; n < sent; n++) a.broadcast('t', n)
   const count = (): number => lags.reduce((sum, { dropped }) => sum + dropped, 0)
-  await until(() => heard + count() >= sent, 60_000)
+  await until(() => heard + count() >= sent)
   t.is(heard + count(), sent)
   t.true(lags.every(({ source }) => source === 'broadcasts'))
 })

@@ -7,6 +7,7 @@ import type { Cluster, Member } from '../../ts/index.js'
 import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { seeded } from '../support/seeded.js'
+import { until } from '../support/until.js'
 
 const member = (name: string, tags: Record<string, string> = {}): Member => ({
   id: name,
@@ -157,7 +158,7 @@ test('requests that wait for a place do not run any more once the cluster has en
   const ask = (payload: string) =>
     t.throwsAsync(a.request(b.self.name, 'job', payload, { timeoutMs: 60_000 }))
   const first = ask('first')
-  while (runs.length < 1) await sleep(5)
+  await until(() => runs.length >= 1)
   const second = ask('second')
   // A later request is refused, as the second one waits.
   await t.throwsAsync(a.request(b.self.name, 'job', 'third'), { code: 'ERR_HEARSAY_BUSY' })
@@ -205,13 +206,13 @@ test('a member with the tags answers; while all are full the request waits, and 
   const pdf = { tags: { role: 'pdf' } }
   // m2 has no responder yet, so both go to m1, one after the other.
   const first = a.request(pdf, 'render', 1, { timeoutMs: 60_000 })
-  while (begun.length < 1) await sleep(5)
+  await until(() => begun.length >= 1)
   const busy = await t.throwsAsync(a.request(pdf, 'render', 2, { timeoutMs: 2_000 }))
   t.like(busy, { code: 'ERR_HEARSAY_BUSY', mayHaveRun: false })
   const second = a.request(pdf, 'render', 3, { timeoutMs: 60_000 })
   finish[0]?.()
   t.deepEqual(await first, ['m1', 1])
-  while (begun.length < 2) await sleep(5)
+  await until(() => begun.length >= 2)
   c.respond('render', (n) => ['m2', n])
   t.deepEqual(await a.request(pdf, 'render', 4, { timeoutMs: 60_000 }), ['m2', 4])
   finish[1]?.()
@@ -241,14 +242,14 @@ async function workers(tc: TestCluster, places: { concurrency: number; queueMax:
   await Promise.all([b, c].map((worker) => worker.updateTags({ role: 'worker' })))
   b.respond('work', (what) => (what === 'long' ? released : 'b'), places)
   c.respond('work', (what) => (what === 'endless' ? new Promise(() => {}) : 'c'))
-  while (a.members({ tags: { role: 'worker' } }).length < 2) await sleep(10)
+  await until(() => a.members({ tags: { role: 'worker' } }).length >= 2)
   const ask = (what: string, timeoutMs = 5_000) =>
     a.request({ tags: { role: 'worker' } }, 'work', what, { timeoutMs })
   /** Asks one after the other until the first one answers, for 20 s at most. */
   const first = async () => {
-    const until = Date.now() + 20_000
+    const deadline = Date.now() + 20_000
     let answer: unknown
-    while (answer !== 'b' && Date.now() < until) {
+    while (answer !== 'b' && Date.now() < deadline) {
       answer = await ask('short')
       await sleep(5)
     }

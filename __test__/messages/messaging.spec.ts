@@ -6,14 +6,7 @@ import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
-
-async function until(done: () => boolean, withinMs = 30_000): Promise<void> {
-  const end = performance.now() + withinMs
-  while (!done()) {
-    if (performance.now() > end) throw new Error(`not within ${withinMs} ms`)
-    await sleep(10)
-  }
-}
+import { until } from '../support/until.js'
 
 const numbers = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, n) => from + n)
 

@@ -8,6 +8,7 @@ import { Cluster, type HearsayError } from '../../ts/index.js'
 import { Requests } from '../../ts/messages/requests.js'
 import type { NativeCluster } from '../../ts/native.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 test('one member answers, oneself too; the responder serves queries as well', async (t) => {
   await using tc = await createTestCluster(3)
@@ -164,7 +165,7 @@ test('an answer that is too long for mail alone goes over the stream, and no lat
   t.is((fits as string).length, valueBytesMax - 2)
   await c.leave()
   await left
-  while (b.members().length > 2) await sleep(20)
+  await until(() => b.members().length <= 2)
   for (const act of finish) act()
   t.is(finish.length, 1)
   // An unhandled rejection would fail the whole file.

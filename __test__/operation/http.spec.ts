@@ -10,6 +10,7 @@ import { Cluster, type HearsayError, type ListenOptions } from '../../ts/index.j
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { ask } from '../support/http.js'
+import { until } from '../support/until.js'
 
 type Events = [type: string, data: Record<string, unknown>][]
 
@@ -151,9 +152,11 @@ test('broadcasts, queries and a force-leave over HTTP', async (t) => {
   t.regex(alive.json.error.message, /not dead/)
   t.is((await ask(port, '/v1/force-leave/nobody', { method: 'POST' })).status, 404)
   await tc.kill(2)
-  while (a.member('m2')?.liveness !== 'dead' || b.member('m2')?.liveness !== 'dead') await sleep(50)
+  await until(() => a.member('m2')?.liveness === 'dead' && b.member('m2')?.liveness === 'dead', {
+    everyMs: 50,
+  })
   t.is((await ask(port, '/v1/force-leave/m2', { method: 'POST' })).status, 200)
-  while (b.member('m2')?.liveness !== 'left') await sleep(20)
+  await until(() => b.member('m2')?.liveness === 'left')
   t.is(a.member('m2')?.liveness, 'left')
 })
 

@@ -5,6 +5,7 @@ import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 const [OLD, NEW] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)] as const
 
@@ -32,8 +33,8 @@ function traffic(clusters: readonly Cluster[]) {
   })
   /** Resolves when so many more messages to one member have arrived. */
   const more = async (count: number): Promise<void> => {
-    const until = sends + count
-    while (sends < until) await sleep(5)
+    const target = sends + count
+    await until(() => sends >= target)
   }
   const count = async () => {
     running = false
@@ -74,7 +75,7 @@ test('three rounds under traffic lose nothing: rotateKeys', async (t) => {
   })
   await late.waitFor({ members: 5 })
   const keys = tc.clusters[0]?.state.size
-  while (late.state.size !== keys) await sleep(20)
+  await until(() => late.state.size === keys)
   t.true(late.state.size > 100)
 })
 
@@ -108,8 +109,8 @@ test('a rotation under load loses no request and no broadcast, and runs none twi
     })
   })
   const more = async () => {
-    const until = answered + 100
-    while (answered < until) await Promise.race([sleep(5), ...callers])
+    const target = answered + 100
+    while (answered < target) await Promise.race([sleep(5), ...callers])
   }
   for (const keys of [[OLD, NEW], [NEW, OLD], [NEW]]) {
     for (const cluster of tc.clusters) {
@@ -138,7 +139,7 @@ test('a member that was unreachable during a rotation gets the broadcasts of the
   const heard: unknown[] = []
   b.subscribe('all', (payload) => void heard.push(payload))
   a.broadcast('all', 'before')
-  while (heard.length < 1) await sleep(5)
+  await until(() => heard.length >= 1)
   tc.cut(0, 1)
   a.broadcast('all', 'under the old key')
   await sleep(0)
@@ -186,7 +187,7 @@ test('after the procedure for a leaked key, its holder can no longer send, read 
     [...sent, ...read].map(({ status }) => status),
     Array(4).fill('rejected'),
   )
-  while (!seen.includes('m1 got secret') || !b.state.has('secret/large')) await sleep(20)
+  await until(() => seen.includes('m1 got secret') && b.state.has('secret/large'))
   t.deepEqual(
     seen.filter((line) => /m[01] got forged|m2 got secret/.test(line)),
     [],
@@ -196,7 +197,7 @@ test('after the procedure for a leaked key, its holder can no longer send, read 
       a.state.has(`forged/${size}`) || b.state.has(`forged/${size}`) || holder.state.has(`secret/${size}`),
     )
   }
-  while (a.members().length > 2) await sleep(20)
+  await until(() => a.members().length <= 2)
   t.like(await listKeys(a), { complete: true, of: 2 })
   t.deepEqual((await listKeys(a)).keys, [{ id: keyId(NEW), members: 2, sealing: 2 }])
 })
@@ -219,7 +220,7 @@ test('a key that arrives before rotateKeys removes the key of its sender is not 
   await Promise.all(removed)
   await holder.stop()
   await installing
-  while (a.members().length > 2) await sleep(20)
+  await until(() => a.members().length <= 2)
   t.deepEqual((await listKeys(a)).keys, [{ id: keyId(NEW), members: 2, sealing: 2 }])
   t.true((await changeKeys(a, { change: 'install', key: next })).complete, 'a current key can install')
 })

@@ -13,6 +13,7 @@ import type { Family } from '../../ts/operation/metrics/families.js'
 import { register } from '../../ts/operation/metrics/registry.js'
 import { exposition } from '../../ts/operation/metrics/text.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 /** Whether the machine has a program; a test that needs one it lacks says so by name. */
 function has(program: string): boolean {
@@ -53,7 +54,7 @@ test('prometheus() has every family with help and type, and counts what happens'
   // All three may have met and parted before the first heartbeat.
   const hasBeats = (direction: string): boolean =>
     sampleOf(a.prometheus(), `hearsay_messages_total{kind="heartbeat",direction="${direction}"}`) > 0
-  while (a.size > 2 || !hasBeats('sent') || !hasBeats('received')) await sleep(20)
+  await until(() => a.size <= 2 && hasBeats('sent') && hasBeats('received'))
   const text = a.prometheus()
   for (const name of NAMES) {
     t.regex(text, new RegExp(`^# HELP ${name} \\S.*\n# TYPE ${name} (counter|gauge)\n${name}[{ ]`, 'm'), name)
@@ -149,7 +150,7 @@ test('workers of node:cluster: what all see is not added up, what each does is',
   await a.waitFor({ members: 2, timeoutMs: 20_000 })
   a.state.set('k', 1)
   await b.ready({ timeoutMs: 20_000 })
-  while (!b.state.has('k')) await sleep(10)
+  await until(() => b.state.has('k'))
   const workers = [a, b].map((cluster) => {
     const registry = new Registry()
     cluster.registerMetrics(registry)
@@ -215,8 +216,8 @@ test('a real Prometheus scrapes /metrics with a token', async (t) => {
   const ended = new Promise((resolve) => server.once('exit', resolve))
   try {
     let found: { metric: Record<string, string>; value: [number, string] }[] = []
-    const until = performance.now() + 60_000
-    while (found.length === 0 && performance.now() < until) {
+    const deadline = performance.now() + 60_000
+    while (found.length === 0 && performance.now() < deadline) {
       await sleep(250)
       const query = encodeURIComponent('hearsay_members{liveness="alive"}')
       const answer = await fetch(`http://${own}/api/v1/query?query=${query}`).catch(() => undefined)

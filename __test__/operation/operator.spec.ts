@@ -1,5 +1,4 @@
 import { randomBytes } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { HearsayError } from '../../ts/common/errors.js'
 import { malformedIn } from '../../ts/common/malformed.js'
@@ -10,6 +9,7 @@ import { queryAll, queryLocks } from '../../ts/operation/operator/ask.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { report } from '../../ts/operation/operator/report.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
+import { until } from '../support/until.js'
 
 const [old, next] = [randomBytes(32), randomBytes(32)]
 
@@ -46,7 +46,7 @@ test('malformed operator messages are dropped and counted, and change no key', a
     await t.throwsAsync(b.request('a', OPERATOR_TOPIC, payload), { message: /does not know the request/ })
     await b.send('a', OPERATOR_TOPIC, payload)
   }
-  while (Number(malformedIn(a)) < payloads.length * 2) await sleep(10)
+  await until(() => Number(malformedIn(a)) >= payloads.length * 2)
   t.is(malformedIn(a), payloads.length * 2)
   t.deepEqual((await listKeys(a)).keys[1], { id, members: 2, sealing: 0 })
 })

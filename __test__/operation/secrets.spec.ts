@@ -1,13 +1,13 @@
 import { chmodSync, mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { SPACES } from '../../ts/state/watchers.js'
 import { child } from '../support/child.js'
 import { ask, collect, type Line } from '../support/http.js'
 import { unix } from '../support/signals.js'
+import { until } from '../support/until.js'
 
 const modeOf = (path: string) => (statSync(path).mode & 0o777).toString(8)
 
@@ -34,7 +34,7 @@ test('keys of namespaces appear neither over HTTP nor in the log of a refused en
       t.like((await ask(port, `/v1/state?${query}`)).json, { size: 0, more: false })
   }
   const refused = () => lines.find(({ message }) => message === 'refused an entry')
-  while (refused() === undefined) await sleep(20)
+  await until(() => refused() !== undefined)
   t.like(refused()?.fields, { namespace: 'sessions', key: undefined })
   t.false(JSON.stringify(lines).includes('SECRET'))
 })

@@ -8,6 +8,7 @@ import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { WebSocket, WebSocketServer } from 'ws'
 import { Cluster } from '../../ts/index.js'
+import { until } from '../support/until.js'
 
 test('a server whose close throws does not keep the member from leaving', async (t) => {
   const cluster = await Cluster.start()
@@ -32,7 +33,7 @@ test('shutdown: the probe fails, requests are served, HTTP closes, the member le
   const { port } = server.address() as AddressInfo
   const url = `http://127.0.0.1:${port}`
   const slow = fetch(`${url}/slow`)
-  while (held.length === 0) await sleep(5)
+  await until(() => held.length > 0)
   await t.throwsAsync(cluster.shutdown({ delay: 1 } as never), {
     message: /unknown option delay; did you mean delayMs/,
   })
@@ -46,14 +47,14 @@ test('shutdown: the probe fails, requests are served, HTTP closes, the member le
   const during = await fetch(url)
   t.is(await during.text(), 'false')
   t.is(during.headers.get('connection'), 'close')
-  while (server.listening) await sleep(5)
+  await until(() => !server.listening)
   t.is(other.size, 2)
   t.is(cluster.size, 2)
   for (const answer of held) answer()
   t.is(await (await slow).text(), 'x')
   await ended
   await cluster.shutdown()
-  while (other.size > 1) await sleep(5)
+  await until(() => other.size <= 1)
   await other.stop()
 })
 
@@ -124,10 +125,10 @@ for (const kind of ['http', 'https'] as const) {
     await once(client, 'open')
     const asked = { ...tls, host: '127.0.0.1', port, agent: false as const }
     const slow = once((kind === 'http' ? get : getSecurely)(asked), 'response')
-    while (held.length === 0) await sleep(5)
+    await until(() => held.length > 0)
     // It would last a minute if the open connection held it up.
     const ended = cluster.shutdown({ server, delayMs: 0, timeoutMs: 60_000 })
-    while (server.listening) await sleep(5)
+    await until(() => !server.listening)
     await sleep(500)
     t.is(client.readyState, WebSocket.OPEN)
     for (const end of held) end()

@@ -1,6 +1,5 @@
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Server } from 'socket.io'
 import type { Cluster } from '../../ts/index.js'
@@ -8,6 +7,7 @@ import { type Changes, presence } from '../../ts/presence/index.js'
 import { Rooms, Seat } from '../../ts/presence/rooms.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { seeded } from '../support/seeded.js'
+import { until } from '../support/until.js'
 
 test('a list that is read at any moment and then follows the changes ends up right', (t) => {
   for (let seed = 0; seed < 300; seed++) {
@@ -69,7 +69,7 @@ test('the listing that watches the rooms of Socket.IO takes any room', async (t)
     new Set([42, '', 'x'.repeat(300), `room:${'é'.repeat(200)}`, 'room:\ud800', 'room:42'] as string[]),
   )
   online.add('room:42', 'ann')
-  while (told.length === 0) await sleep(5)
+  await until(() => told.length > 0)
   adapter.delAll('id')
   t.deepEqual(told, ['room:42'])
 })

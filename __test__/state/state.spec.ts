@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { Cluster, type StateChange } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 interface Schema {
   state: { [key: `flags/${string}`]: { on: boolean } } & { leader: string }
@@ -394,7 +395,7 @@ test('a default loses to values and deletes that it did not know of, and applies
   faults(a).heal()
   faults(b).heal()
   const equal = () => a.size === 2 && b.size === 2 && a.root() === b.root() && a.state.has('new')
-  while (!equal()) await new Promise((resolve) => setTimeout(resolve, 20))
+  await until(() => equal())
   for (const { state } of [a, b]) {
     t.deepEqual(
       ['old', 'config', 'gone', 'new'].map((key) => state.get(key)),

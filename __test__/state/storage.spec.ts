@@ -6,6 +6,7 @@ import anyTest, { type TestFn } from 'ava'
 import { freePort } from '../../benches/processes.mjs'
 import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
 import { child } from '../support/child.js'
+import { until } from '../support/until.js'
 
 const test = anyTest as TestFn<{ folder: string; clusters: Cluster[] }>
 
@@ -25,15 +26,6 @@ async function start(t: Context, name: string, options: ClusterOptions = {}): Pr
   const cluster = await Cluster.start({ name, storage, ...options })
   t.context.clusters.push(cluster)
   return cluster
-}
-
-async function until(ready: () => boolean, withinMs = 30_000): Promise<boolean> {
-  const end = Date.now() + withinMs
-  while (!ready()) {
-    if (Date.now() > end) return false
-    await new Promise((resolve) => setTimeout(resolve, 20))
-  }
-  return true
 }
 
 function refused(path: string): { instanceOf: typeof HearsayError; code: string; message: RegExp } {
@@ -73,14 +65,14 @@ test('a whole cluster restarted together comes back with its state, without seed
   const first = await each((_, i) => (i === 0 ? {} : { seeds: [binds[0] as string] }))
   await Promise.all(first.map((cluster) => cluster.waitFor({ members: 4 })))
   for (const [i, cluster] of first.entries()) cluster.state.set(`of/${i}`, 'x'.repeat(i * 1_000))
-  t.true(await until(() => first.every((cluster) => cluster.state.size === 4)))
+  await until(() => first.every((cluster) => cluster.state.size === 4))
   // Members are saved within two seconds of their coming.
   await new Promise((resolve) => setTimeout(resolve, 2_500))
   await Promise.all(first.map((cluster) => cluster.state.flush()))
   await Promise.all(first.map((cluster) => cluster.stop()))
   const second = await each(() => ({}))
   await Promise.all(second.map((cluster) => cluster.waitFor({ members: 4 })))
-  t.true(await until(() => second.every((cluster) => cluster.root() === second[0]?.root())))
+  await until(() => second.every((cluster) => cluster.root() === second[0]?.root()))
   for (const cluster of second) {
     t.deepEqual(cluster.state.keys(), ['of/0', 'of/1', 'of/2', 'of/3'])
     t.is((cluster.state.get('of/3') as string).length, 3_000)
@@ -91,15 +83,15 @@ test('what a member missed while it was away it gets, deletes included', async (
   const a = await start(t, 'a')
   const b = await start(t, 'b', { seeds: [a.self.address] })
   for (let i = 0; i < 50; i++) a.state.set(`k${i}`, i)
-  t.true(await until(() => b.state.size === 50))
+  await until(() => b.state.size === 50)
   await b.state.flush()
   await b.leave()
   a.state.delete('k7')
   a.state.set('k8', 'changed')
   const again = await start(t, 'b', { seeds: [a.self.address] })
-  t.true(await until(() => again.state.get('k8') === 'changed' && !again.state.has('k7')))
+  await until(() => again.state.get('k8') === 'changed' && !again.state.has('k7'))
   t.is(again.state.size, 49)
-  t.true(await until(() => again.root() === a.root()))
+  await until(() => again.root() === a.root())
   t.false(a.state.has('k7'), 'the delete stays')
 })
 

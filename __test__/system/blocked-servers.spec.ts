@@ -9,6 +9,7 @@ import { Cluster } from '../../ts/index.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { Process } from '../support/process.js'
+import { until } from '../support/until.js'
 
 test('a stream begins while the event loop of another server is blocked for good', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
@@ -43,8 +44,7 @@ test('clients of a server whose event loop is blocked for good can go on at anot
     SEED: cluster.self.address,
     RECOVERY: '',
   })
-  while ((await io.of('/').adapter.serverCount()) !== 2)
-    await new Promise((resolve) => setTimeout(resolve, 10))
+  await until(async () => (await io.of('/').adapter.serverCount()) === 2)
   const ports = [await other.call<number>('port'), (http.address() as AddressInfo).port]
   const [before, again] = ports.map((port) => {
     const options = { transports: ['websocket'], forceNew: true, autoConnect: false }

@@ -1,7 +1,7 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Process } from '../support/process.js'
 import { hasSignals, unix } from '../support/signals.js'
+import { until } from '../support/until.js'
 
 const server = (t: ExecutionContext, NAME: string, SEED?: string): Promise<Process> =>
   Process.start(t, new URL('./cache.process.ts', import.meta.url), {
@@ -32,7 +32,7 @@ test('real servers: one load for all, one more for each death, and no old value 
   await all([...others, d], 'slow', 400)
   const asked = others.map((one) => get(one))
   const lost = get(d).catch(() => {})
-  while ((await loads([d])).every((count) => count === 0)) await sleep(5)
+  await until(async () => !(await loads([d])).every((count) => count === 0))
   await d.end('SIGKILL')
   for (const values of await Promise.all(asked)) t.true(values.every((value) => value === 1))
   await lost

@@ -4,6 +4,7 @@ import test from 'ava'
 import { SilentMembers } from '../../ts/coordination/silent.js'
 import { Cluster } from '../../ts/index.js'
 import { Process } from '../support/process.js'
+import { until } from '../support/until.js'
 
 const BLOCKED_MS = 30_000
 
@@ -17,7 +18,7 @@ test('claims are decided without a member whose event loop is blocked', async (t
   const blocked = await Process.start(t, new URL('./blocked.process.ts', import.meta.url), {
     OPTIONS: JSON.stringify({ ...options, name: 'blocked', seeds }),
   })
-  while (clusters.some((cluster) => cluster.size !== 4)) await sleep(10)
+  await until(() => !clusters.some((cluster) => cluster.size !== 4))
   const claimed = async (n: number): Promise<boolean[]> =>
     Promise.all(clusters.map((cluster) => cluster.claim(`job ${n}`, { timeoutMs: 60_000 })))
   const began = Date.now()
@@ -43,13 +44,13 @@ test('a member that answers nothing is left out until it answers', async (t) => 
   t.deepEqual([silent.has('blocked'), silent.has('busy'), silent.size], [true, false, 1])
   // It is asked again, and left out until it answers.
   answers[0]?.(false)
-  while (answers.length === 1) await sleep(10)
+  await until(() => answers.length !== 1)
   t.true(silent.has('blocked'))
   answers[1]?.(true)
   await sleep(0)
   t.deepEqual([silent.has('blocked'), silent.size], [false, 0])
   silent.doubt('doubted')
   t.is(answers.length, 3)
-  while (!silent.has('doubted')) await sleep(10)
+  await until(() => silent.has('doubted'))
   answers[2]?.(true)
 })

@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
+import { until } from '../support/until.js'
 
 const { MemberProcess } = await import('../support/member-process.mjs' as string)
 const LOCKER = [process.execPath, fileURLToPath(new URL('./trials/lock-holder.mjs', import.meta.url))]
@@ -82,7 +83,7 @@ withSignals('health() names a member that was given up and then answers', async 
   const refuted = () => a.health().problems.find(({ code }) => code === 'exit-refuted')
   t.is(refuted(), undefined)
   paused.child.kill('SIGCONT')
-  while (refuted() === undefined) await sleep(50)
+  await until(() => refuted() !== undefined, { everyMs: 50 })
   t.like(refuted(), { member: name, address: paused.address })
   t.truthy((await paused.call('hold', 'key')).token)
 })

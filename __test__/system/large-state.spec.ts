@@ -1,16 +1,9 @@
-import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
+import { setImmediate as turn } from 'node:timers/promises'
 import test from 'ava'
 import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { routes } from '../../ts/operation/http/routes.js'
-
-const timeoutMs = 90_000
-
-async function until(what: string, holds: () => boolean): Promise<void> {
-  for (const end = Date.now() + timeoutMs; !holds(); await sleep(20)) {
-    if (Date.now() > end) throw new Error(`timed out waiting until ${what}`)
-  }
-}
+import { until } from '../support/until.js'
 
 test.serial('additions wait in memory while the state is full, and health says so', async (t) => {
   await using cluster = await Cluster.start({ logger: {} })
@@ -22,7 +15,7 @@ test.serial('additions wait in memory while the state is full, and health says s
   t.regex(stalled()?.message ?? '', /additions to 100000 keys are only in memory/)
   t.deepEqual([set.get('page/7'), set.get('one more')], [1, 0])
   cluster.namespace('counters/views', { quota: {} })
-  await until('all is written', () => stalled() === undefined)
+  await until(() => stalled() === undefined)
   t.deepEqual([state.size, set.get('page/7')], [100_001, 1])
 })
 

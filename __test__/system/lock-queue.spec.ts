@@ -1,8 +1,8 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { LockQueue } from '../../ts/coordination/lock-queue.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 test('a few hundred requests are asked at a time, in their order, and the next ones when these are answered', async (t) => {
   const line = new LockQueue()
@@ -25,7 +25,7 @@ test('a few hundred requests are asked at a time, in their order, and the next o
 
   // One that is about to give up does not wait for its turn. Those that nobody answers make room.
   line.enqueue(ask(5_000), performance.now())
-  while (asked.at(-1) !== 1_999) await sleep(10)
+  await until(() => asked.at(-1) === 1_999)
   t.is(asked.length, 2_000)
   t.true(asked.indexOf(5_000) < asked.indexOf(1_999))
 

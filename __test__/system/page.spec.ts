@@ -1,10 +1,10 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Browser, Page } from 'playwright-core'
 import { cache } from '../../ts/cache/index.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { launchBrowser } from '../support/browser.js'
+import { until } from '../support/until.js'
 
 const MARKUP = '<img src=x onerror="window.hurt=1"><script>window.hurt=1</script>'
 
@@ -138,7 +138,7 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   await picture('healed')
 
   await page.getByLabel('Show members with this').fill('role=api')
-  while ((await page.locator('.members tbody tr').count()) !== 2) await sleep(20)
+  await until(async () => (await page.locator('.members tbody tr').count()) === 2)
   t.deepEqual(errors, [])
 })
 

@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import type { ExecutionContext } from 'ava'
 import { unix } from '../support/signals.js'
+import { until } from '../support/until.js'
 
 /** How a request ended: its status, or the code of the error. */
 function ask(agent: Agent, port: number, path: string): Promise<number | string> {
@@ -49,7 +50,7 @@ async function instance(t: ExecutionContext, name: string, seeds = ''): Promise<
       await sleep(100)
     }
   })()
-  while (!made.inService) await sleep(20)
+  await until(() => made.inService)
   return made
 }
 
@@ -72,7 +73,7 @@ unix('a rolling deployment under load loses no request', async (t) => {
   for (const [at, one] of old.entries()) {
     all.push(await instance(t, `new-${at + 1}`, seed))
     one.process.kill('SIGTERM')
-    while (one.inService) await sleep(20)
+    await until(() => !one.inService)
   }
   for (const { process: ended } of old) {
     if (ended.exitCode === null) await once(ended, 'exit')

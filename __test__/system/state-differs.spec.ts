@@ -1,7 +1,7 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster, Problem } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 const differs = (cluster: Cluster): Problem | undefined =>
   cluster.health().problems.find(({ code }) => code === 'state-differs')
@@ -15,7 +15,7 @@ test('a value that one member cannot take is named by health, until the members 
   }))
   const [has, lacks] = members.clusters as [Cluster, Cluster]
   has.state.set('k', 'x'.repeat(100))
-  while (!members.clusters.every(differs)) await sleep(100)
+  await until(() => members.clusters.every(differs), { everyMs: 100 })
   t.false(lacks.state.has('k'))
   for (const [told, other] of [
     [has, lacks],
@@ -27,6 +27,6 @@ test('a value that one member cannot take is named by health, until the members 
   }
 
   has.state.set('k', 'short')
-  while (members.clusters.some(differs)) await sleep(100)
+  await until(() => !members.clusters.some(differs), { everyMs: 100 })
   t.is(lacks.state.get('k'), 'short')
 })

@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster, HearsayError } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 // @ts-expect-error a script without types
 import { wallClock } from './trials/wall-clock.mjs'
 
@@ -153,7 +154,9 @@ test('a key keeps its expiry time through updates on any member, and gets a new 
   t.is(await a.state.update('lasting', increment, { ttlMs: 1 }), 2)
   await a.state.update('window', increment, { ttlMs: 1_000 })
   // If an update renewed or dropped the TTL, the count would never start over.
-  while ((await b.state.update('window', increment, { ttlMs: 3_600_000 })) !== 1) await sleep(50)
+  await until(async () => (await b.state.update('window', increment, { ttlMs: 3_600_000 })) === 1, {
+    everyMs: 50,
+  })
   await sleep(1_100)
   t.deepEqual([a.state.get('window'), a.state.get('lasting')], [1, 2])
 })
