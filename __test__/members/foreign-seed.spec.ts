@@ -19,6 +19,7 @@ for (const [title, serve, said] of [
   test(`a seed that is ${title} is not taken for a member with other keys`, async (t) => {
     const server = createServer((socket) => serve(socket.on('error', () => {})))
     await once(server.listen(0, '127.0.0.1'), 'listening')
+    t.teardown(() => server.close())
     const seeds = [`127.0.0.1:${(server.address() as AddressInfo).port}`]
     for (const keys of [undefined, [Buffer.alloc(32, 1)]]) {
       await using cluster = await Cluster.start({
@@ -31,6 +32,5 @@ for (const [title, serve, said] of [
       t.is(found.code, 'seed-silent')
       t.regex(found.message, said)
     }
-    server.close()
   })
 }
