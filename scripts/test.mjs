@@ -71,7 +71,7 @@ const TIERS = {
         'every feature with real sockets and the unoptimised addon; one seed of each simulation',
         setupDev,
         // Most tests wait for timers and sockets, so several files share a core.
-        [`--concurrency=${Math.min(3 * availableParallelism(), 12)}`, ...QUICK_FILES],
+        [`--concurrency=${Math.min(2 * availableParallelism() + 1, 12)}`, ...QUICK_FILES],
         { HEARSAY_SIM_SEEDS: process.env.HEARSAY_SIM_SEEDS ?? '1' },
       ),
       cargo: cargoPart("tests of the addon's crates, unoptimised, except slow_*", QUICK_CRATES, [

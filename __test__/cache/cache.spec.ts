@@ -23,6 +23,7 @@ import { attach } from '../../ts/common/attached.js'
 import { type Cluster, HashRing } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 // The tests run one after the other: many clusters in one busy event loop take each other for dead, and load values again.
@@ -77,7 +78,7 @@ test.serial(
 )
 
 test.serial('what a caller changes stays its own; missing and null values are told apart', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   let loads = 0
   const [a, b] = (await open<unknown>(tc.clusters, 'values', (key) => {
     loads++
@@ -95,7 +96,7 @@ test.serial('what a caller changes stays its own; missing and null values are to
 })
 
 test.serial('errors of load reach all who wait, are not kept, and name their cause', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   let isDown = true
   const waiting = (): number => caches.reduce((sum, one) => sum + one.metrics().waits, 0)
   const caches: Cache<string>[] = await open(tc.clusters, 'errors', async (key: string) => {
@@ -163,7 +164,7 @@ test.serial('what a load leaves behind, such as a connection, may ask for its ke
 })
 
 test.serial('a load may set any lifetime, and its signal is aborted only if it takes too long', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const signals = new Map<string, AbortSignal>()
   const lifetimes: Record<string, number> = {
     ended: -5,
@@ -191,7 +192,7 @@ test.serial('a load may set any lifetime, and its signal is aborted only if it t
 })
 
 test.serial('a value longer than a message is loaded once by each process', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   let loads = 0
   const caches = await open(tc.clusters, 'large', () => {
     loads++
@@ -202,7 +203,7 @@ test.serial('a value longer than a message is loaded once by each process', asyn
 })
 
 test.serial('a stale value is given at once while one process loads a new one', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   let version = 0
   const times = { ttlMs: 50, staleMs: 60_000 }
   const caches = await open(tc.clusters, 'stale', async () => ++version, times)
@@ -289,7 +290,7 @@ test.serial('keys and tags that libraries make may have any length', async (t) =
 })
 
 test.serial('a member that leaves hands its values over', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   let loads = 0
   const caches = await open(
     tc.clusters,
@@ -309,7 +310,7 @@ test.serial('a member that leaves hands its values over', async (t) => {
 })
 
 test.serial('a member that leaves hands over what was written or deleted a moment ago', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   let loads = 0
   const load = (): string => `loaded ${++loads}`
   const [a, b, c] = (await open<string>(tc.clusters, 'late', load, { near: 0 })) as [
@@ -423,7 +424,7 @@ test.serial('messages with many small values and tags stay within the limit of a
 })
 
 test.serial('a call that can load does not share the question of one that cannot', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const caches = await settled(tc.clusters.map((cluster) => cache<number>(cluster, 'mixed')))
   for (const one of caches) {
     const key = `of ${caches.indexOf(one)}`
@@ -438,7 +439,7 @@ test.serial('a call that can load does not share the question of one that cannot
 })
 
 test.serial('a closed cache keeps nothing, and takes no writes', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   let version = 1
   const [a, b] = (await open(tc.clusters, 'closed', () => version)) as [Cache<number>, Cache<number>]
   t.is(await a.get('x'), 1)
@@ -476,7 +477,7 @@ test.serial('a delete waits for a member that has to greet the others once more'
 })
 
 test.serial('members without the cache own nothing, and are not asked', async (t) => {
-  await using tc = await createTestCluster(4)
+  await using tc = await createPatientCluster(4)
   let loads = 0
   const [a, b] = (await open(tc.clusters.slice(0, 2), 'some', () => ++loads)) as [
     Cache<number>,
@@ -491,7 +492,7 @@ test.serial('members without the cache own nothing, and are not asked', async (t
 })
 
 test.serial('values with any text and many tags stay within the memory of the cache', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const maxBytes = 200_000
   const load: Load<string> = (key, loading) => {
     for (let i = 0; i < 20; i++) loading.tags.push(`${key} ${i}`)
@@ -545,7 +546,7 @@ test.serial('wrong arguments are refused by name', async (t) => {
 })
 
 test.serial('a name of 32 wide characters is shared like any other', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [name, other] = ['東'.repeat(32), `${'東'.repeat(31)}西`]
   const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, name)))) as [
     Cache<unknown>,
@@ -583,7 +584,7 @@ test.serial('entries lists what all members hold', async (t) => {
 test.serial(
   'a value of up to 1 MB is held and listed whatever its characters are, and a longer one by nobody',
   async (t) => {
-    await using tc = await createTestCluster(2)
+    await using tc = await createPatientCluster(2)
     const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'long')))) as [
       Cache<string>,
       Cache<string>,
@@ -614,7 +615,7 @@ test.serial(
 )
 
 test.serial('a process reads its own writes before the others have confirmed them', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'own')))) as [
     Cache<unknown>,
     Cache<unknown>,

@@ -9,6 +9,7 @@ import { readValue } from '../../ts/cli/state.js'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { hearsay, type Running, start, type Told } from '../support/cli.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { afterSignal, hasSignals } from '../support/signals.js'
 import { until } from '../support/until.js'
 
@@ -178,7 +179,7 @@ test('a text that would print differently as a number stays text', async (t) => 
 })
 
 test('kv set --ephemeral: the value goes with the member that was asked', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
   const set = ['kv', 'set', 'online/1', '{"room":7}', '--ephemeral']

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { Cluster, simulate } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 interface Tools {
   /** Alone; answers nothing. */
@@ -152,7 +153,7 @@ test('a signal that outlives its waits gathers nothing', async (t) => {
 })
 
 test('many calls share a signal without a warning of a leak', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const warned: Error[] = []
   const warn = (warning: Error): unknown => warned.push(warning)

@@ -4,9 +4,10 @@ import test from 'ava'
 import { decode, encode } from '../../ts/common/codec.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 test('bytes have memory of their own, however short they are', async (t) => {
-  await using tc = await createTestCluster(2, { codec: 'bytes' })
+  await using tc = await createPatientCluster(2, { codec: 'bytes' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const alone = (what: string, given: unknown): void => {
     const bytes = given as Uint8Array

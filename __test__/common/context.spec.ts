@@ -3,12 +3,12 @@ import { EventEmitter, once } from 'node:events'
 import test from 'ava'
 import { bindListeners } from '../../ts/common/context.js'
 import type { Cluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 const store = new AsyncLocalStorage<string>()
 
 test('each callback runs in the context in which it was registered', async (t) => {
-  await using tc = await store.run('start', () => createTestCluster(2))
+  await using tc = await store.run('start', () => createPatientCluster(2))
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const heard: Record<string, unknown> = {}
   const hear = (name: string) => (): void => {

@@ -62,7 +62,7 @@ test('namespaces and leaders have keys of their own', async (t) => {
   }
 })
 
-test('who asks for a lock again that it has is told so', async (t) => {
+test.serial('who asks for a lock again that it has is told so', async (t) => {
   await using members = await createTestCluster(2)
   const [a, b] = members.clusters as [Cluster, Cluster]
   await a.lock('key', async () => {

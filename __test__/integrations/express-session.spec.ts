@@ -10,6 +10,7 @@ import session from 'express-session'
 import type { Cluster } from '../../ts/index.js'
 import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 /** Busy machines answer late. */
@@ -187,7 +188,7 @@ const inDays = (days: number) => ({
 })
 
 test('logouts without a session leave nothing in the state', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = stores(tc.clusters) as [HearsaySessions, HearsaySessions]
   for (const sid of IDS) await ask(a, 'destroy', sid)
   // A slow first request of the same visitor.

@@ -7,6 +7,7 @@ import { applyUpdate, Doc, encodeStateAsUpdate } from 'yjs'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 /** What a database would hold. */
@@ -49,7 +50,7 @@ const textOf = (connection: DirectConnection): string => {
 const sorted = (text: string): string => [...text].sort().join('')
 
 test('people on several servers edit one document', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const database = new Stored()
   const servers = serve(t, tc.clusters, database)
   const all = await Promise.all(servers.map((server) => server.openDirectConnection('notes')))
@@ -76,7 +77,7 @@ test('people on several servers edit one document', async (t) => {
 })
 
 test('a document that is opened has what others have not stored yet', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = serve(t, tc.clusters, new Stored(), 60_000) as [Hocuspocus, Hocuspocus]
   const first = await a.openDirectConnection('notes')
   await write(first, 'x'.repeat(1_200_000))
@@ -85,7 +86,7 @@ test('a document that is opened has what others have not stored yet', async (t) 
 })
 
 test('a server lets go of a document that only people on other servers go on writing', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = serve(t, tc.clusters) as [Hocuspocus, Hocuspocus]
   const [writer, reader] = await Promise.all([
     a.openDirectConnection('notes'),
@@ -229,7 +230,7 @@ test('a closed document whose store failed is stored and unloaded after a change
 })
 
 test('servers store a document with a long name one after the other', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const database = new Stored()
   let [running, most] = [0, 0]
   database.onStoreDocument = async () => {
@@ -246,7 +247,7 @@ test('servers store a document with a long name one after the other', async (t) 
 })
 
 test('a server that stores the change of another server gets the context of its author', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const database = new Stored()
   const contexts: unknown[] = []
   database.onStoreDocument = async (payload) =>
@@ -263,7 +264,7 @@ test('a server that stores the change of another server gets the context of its 
 })
 
 test('a change whose predecessor never comes does not make later changes expensive', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = (await Promise.all(
     serve(t, tc.clusters).map((server) => server.openDirectConnection('notes')),
   )) as unknown as [DirectConnection, DirectConnection]
@@ -316,7 +317,7 @@ test('changes of a server that crashes before it stores are stored by another on
 })
 
 test('an update of another server keeps its origin where Hocuspocus drops it, as version 3 does', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   class MessageReceiver extends hocuspocus.MessageReceiver {
     override defaultTransactionOrigin = undefined as never
   }

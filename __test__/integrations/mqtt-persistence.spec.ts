@@ -9,6 +9,7 @@ import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { HearsayPersistence } from '../../ts/integrations/mqtt/persistence.js'
 import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 /** Starts a broker; returns its port and its persistence. */
@@ -79,7 +80,7 @@ test('what a publisher takes for safe is held by another process already', async
 })
 
 test('no message is lost whatever is under way beside it', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[first], [second, there]] = await Promise.all([broker(t, a), broker(t, b)])
   const displays = [await login(first, 'near'), await login(second, 'far')]
@@ -109,7 +110,7 @@ test('no message is lost whatever is under way beside it', async (t) => {
 })
 
 test('a connected client also gets what came to its broker after it, or only by way of the state', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[, near], [port, far]] = await Promise.all([broker(t, a), broker(t, b)])
   const display = await login(port, 'display')
@@ -134,7 +135,7 @@ test('a connected client also gets what came to its broker after it, or only by 
 })
 
 test('what a client does at one broker holds at the next', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[, near], [, far]] = await Promise.all([broker(t, a), broker(t, b)])
   for (let n = 0; n < 100; n++) {

@@ -25,6 +25,7 @@ import {
   type ServerOptions,
 } from '../../ts/integrations/nestjs-microservices.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 /** Starts a service as NestJS does. */
@@ -141,7 +142,7 @@ test('a message is handled by one service that has its pattern, an event by all'
 })
 
 test('observables arrive value by value, end with their reader, and errors as they are', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let ended = 0
   let silent = 0

@@ -144,7 +144,11 @@ test('each call and handler has a span with the parent, kind, name and attribute
   })
   t.deepEqual(attributesOf('broadcast news/{id}'), messaging('broadcast', 'send', 'm0'))
   t.deepEqual(attributesOf('send news/{id}'), messaging('send', 'send', 'm0'))
-  t.deepEqual(attributesOf('process news/{id}'), messaging('process', 'process', 'm1'))
+  const processed = exporter.getFinishedSpans().filter(({ name }) => name === 'process news/{id}')
+  t.deepEqual(
+    processed.map(({ attributes }) => attributes).find((one) => one['messaging.client.id'] === 'm1'),
+    messaging('process', 'process', 'm1'),
+  )
   const known = new Set<unknown>(
     Object.entries(conventions).map(([name, value]) => name.startsWith('ATTR_') && value),
   )

@@ -7,6 +7,7 @@ import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { eventTarget } from '../../ts/integrations/pubsub.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 interface Posts {
@@ -106,7 +107,7 @@ test('an event target knows once, signal and objects, as others do', async (t) =
   t.deepEqual(heard, ['object 1', 'once', 'object 2'])
 })
 
-test('a client goes on after its last event, on any server, once and in order', async (t) => {
+test.serial('a client goes on after its last event, on any server, once and in order', async (t) => {
   await using tc = await createTestCluster(4)
   const servers = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster))
   // A second one on a server is the same.
@@ -191,39 +192,42 @@ test('what a client says as its last id does no harm', async (t) => {
   await t.throwsAsync(reader.next(), { name: 'AbortError' })
 })
 
-test('a slow reader goes on where it was, however much it missed, and ends with the cluster', async (t) => {
-  await using tc = await createTestCluster(2)
-  const [a, b] = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster)) as [
-    HearsayEvents<Posts>,
-    HearsayEvents<Posts>,
-  ]
-  const slow = a.subscribe('posts')
-  const heard = a.subscribe('posts')
-  await a.publish('posts', 0)
-  const [[lastEventId] = []] = await take(slow, 1)
-  const count = 20_000
-  const all = take(heard, count + 1)
-  for (let n = 1; n <= count; n++) {
-    await a.publish('posts', n)
-    // Subscribers get events in a later turn of the event loop.
-    if (n % 1_000 === 0) await sleep(1)
-  }
-  await all
-  const tooSlow = await t.throwsAsync(slow.next(), { name: 'AbortError' })
-  t.like(tooSlow?.cause, { code: 'ERR_HEARSAY_BUSY' })
-  t.true((await slow.next()).done)
+test.serial(
+  'a slow reader goes on where it was, however much it missed, and ends with the cluster',
+  async (t) => {
+    await using tc = await createPatientCluster(2)
+    const [a, b] = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster)) as [
+      HearsayEvents<Posts>,
+      HearsayEvents<Posts>,
+    ]
+    const slow = a.subscribe('posts')
+    const heard = a.subscribe('posts')
+    await a.publish('posts', 0)
+    const [[lastEventId] = []] = await take(slow, 1)
+    const count = 20_000
+    const all = take(heard, count + 1)
+    for (let n = 1; n <= count; n++) {
+      await a.publish('posts', n)
+      // Subscribers get events in a later turn of the event loop.
+      if (n % 1_000 === 0) await sleep(1)
+    }
+    await all
+    const tooSlow = await t.throwsAsync(slow.next(), { name: 'AbortError' })
+    t.like(tooSlow?.cause, { code: 'ERR_HEARSAY_BUSY' })
+    t.true((await slow.next()).done)
 
-  const again = b.subscribe('posts', { lastEventId })
-  await sleep(100)
-  t.deepEqual(
-    numbers(await take(again, count)),
-    [...Array(count).keys()].map((n) => n + 1),
-  )
-  const next = again.next()
-  await tc.clusters[1]?.leave()
-  await t.throwsAsync(next, { name: 'AbortError' })
-  t.throws(() => b.subscribe('posts'), { code: 'ERR_HEARSAY_STOPPED' })
-})
+    const again = b.subscribe('posts', { lastEventId })
+    await sleep(100)
+    t.deepEqual(
+      numbers(await take(again, count)),
+      [...Array(count).keys()].map((n) => n + 1),
+    )
+    const next = again.next()
+    await tc.clusters[1]?.leave()
+    await t.throwsAsync(next, { name: 'AbortError' })
+    t.throws(() => b.subscribe('posts'), { code: 'ERR_HEARSAY_STOPPED' })
+  },
+)
 
 test('resumable-stream resumes a stream on another server', async (t) => {
   await using tc = await createTestCluster(3)
@@ -304,7 +308,7 @@ test.serial(
 )
 
 test.serial('a server whose events nobody takes leaves at once', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const events = eventsOf(a)
   await events.publish('room', 1)

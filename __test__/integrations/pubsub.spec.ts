@@ -6,6 +6,7 @@ import type { Cluster } from '../../ts/index.js'
 import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 type Listener = (message: Message, done: () => void) => void
 
@@ -21,7 +22,7 @@ const next = (emitter: HearsayEmitter, topic: string): Promise<Message> =>
   })
 
 test('a GraphQL subscription hears all servers ', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayPubSub(cluster)) as [HearsayPubSub, HearsayPubSub]
   const schema = buildSchema(`type Query { ok: Boolean } type Subscription { said(to: ID!): String }`)
   const rootValue = { said: ({ to }: { to: string }) => a.asyncIterableIterator([`said ${to}`, 'said']) }
@@ -60,7 +61,7 @@ test('payloads keep dates and bytes; names are apart; a wrong trigger rejects', 
 })
 
 test('a trigger may be long, is no pattern, and has a type if the events have', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayPubSub<Record<string, number>>(cluster)) as [
     HearsayPubSub<Record<string, number>>,
     HearsayPubSub<Record<string, number>>,
@@ -109,7 +110,7 @@ test('an MQEmitter brings each message once to the listeners of all members, in 
 })
 
 test('an MQEmitter brings messages that are too large for one broadcast, in order', async (t) => {
-  await using tc = await createTestCluster(2, { limits: { valueBytesMax: 1_000 } })
+  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [a, b] = tc.clusters.map((cluster) => new HearsayEmitter(cluster)) as [HearsayEmitter, HearsayEmitter]
   const heard: unknown[] = []
   b.on('t', ({ payload }, done) => {
@@ -125,7 +126,7 @@ test('an MQEmitter brings messages that are too large for one broadcast, in orde
 })
 
 test('a closed MQEmitter is silent; errors reach the callback of emit', async (t) => {
-  await using tc = await createTestCluster(2, { limits: { valueBytesMax: 1_000 } })
+  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [a, b] = tc.clusters.map((cluster) => new HearsayEmitter(cluster)) as [HearsayEmitter, HearsayEmitter]
   const third = new HearsayEmitter(tc.clusters[1] as Cluster)
   b.on('#', () => t.fail())

@@ -77,7 +77,7 @@ test('a server dies: all go on from what those remember that have asked it', asy
   t.is(await blocked(), KEYS.length)
 })
 
-test('hits that servers count alone are added up when the owner answers again', async (t) => {
+test.serial('hits that servers count alone are added up when the owner answers again', async (t) => {
   await using tc = await createTestCluster(3)
   const [a, b, c] = tc.clusters.map((cluster) => {
     const store = new HearsayStore(cluster, { timeoutMs: 1_000 })

@@ -6,6 +6,7 @@ import type { Cluster } from '../../ts/index.js'
 import type { RateLimitOptions } from '../../ts/integrations/rate-limit/counters.js'
 import { fastifyStore, HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 40 }, (_, n) => `client ${n}`)
@@ -53,7 +54,7 @@ test('all servers count together, on from there when an owner dies or is cut off
 })
 
 test('members without a limiter are passed over until they have one', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const [a, b] = stores(tc.clusters.slice(0, 2), { prefix: 'login ' }) as [Store, Store]
   for (const key of KEYS) t.deepEqual([await hits(a, key), await hits(b, key)], [1, 2])
   const [c] = stores(tc.clusters.slice(2), { prefix: 'login ' }) as [Store]
@@ -68,7 +69,7 @@ test('members without a limiter are passed over until they have one', async (t) 
 })
 
 test('servers count together however many members without a limiter come first for a key', async (t) => {
-  await using tc = await createTestCluster(18)
+  await using tc = await createPatientCluster(18)
   const [a, b] = stores(tc.clusters.slice(0, 2)) as [Store, Store]
   const ring = (tc.clusters[0] as Cluster).ring()
   let key = ''
@@ -98,7 +99,7 @@ test('a full table forgets the oldest window, a window ends, and long keys are t
 })
 
 test('all hits of a limiter are forgotten on all servers, and no answer names more time than the window has', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const [a, b] = stores(tc.clusters, { prefix: 'a ' }) as [Store, Store]
   const [other] = stores(tc.clusters, { prefix: 'b ' }) as [Store]
   const keys = [...KEYS, 'x'.repeat(100)]
@@ -131,8 +132,8 @@ async function app(t: ExecutionContext, cluster: Cluster): Promise<FastifyInstan
   return server
 }
 
-test('Fastify servers count together, each route for itself', async (t) => {
-  await using tc = await createTestCluster(2)
+test.serial('Fastify servers count together, each route for itself', async (t) => {
+  await using tc = await createPatientCluster(2)
   const servers = await Promise.all(tc.clusters.map((cluster) => app(t, cluster)))
   const ask = async (url: string): Promise<unknown[][]> => {
     const found: unknown[][] = []

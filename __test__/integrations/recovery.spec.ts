@@ -79,7 +79,7 @@ test('a server that has not heard all of it restores nothing', (t) => {
   t.is(restored(gap, first), undefined)
 })
 
-test('a client of a new server is not sent what was emitted before that server started', async (t) => {
+test.serial('a client of a new server is not sent what was emitted before that server started', async (t) => {
   const [old, expired] = [new Recovery('b', 60_000), new Recovery('c', 60_000, 1_000)]
   for (const n of [1, 2, 3, 4]) for (const one of [old, expired]) one.keep('x', n, [`x${n}`], ALL)
   await sleep(1_000)

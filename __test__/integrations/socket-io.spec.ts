@@ -12,6 +12,7 @@ import {
   createAdapter,
 } from '../../ts/integrations/socket-io.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { Process } from '../support/process.js'
 import { until } from '../support/until.js'
 
@@ -241,7 +242,7 @@ for (const [where, places] of PLACES) {
 }
 
 test('the clients of a server are told in as many messages as they need', async (t) => {
-  await using tc = await createTestCluster(2, { limits: { valueBytesMax: 5_000 } })
+  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 5_000 } })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[near], [far, port]] = await Promise.all([server(t, a), server(t, b)])
   far.on('connection', (socket) => {
@@ -255,7 +256,7 @@ test('the clients of a server are told in as many messages as they need', async 
 })
 
 test('a client is recovered whose last message came from a server without recovery', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [io, port] = await server(t, a, { connectionStateRecovery: {} })
   const emitter = new Server({ adapter: createAdapter(b, SLOW) })
@@ -277,7 +278,7 @@ test('a client is recovered whose last message came from a server without recove
 })
 
 test('what cannot be sent to others is a warning, once, and reaches the own clients', async (t) => {
-  await using tc = await createTestCluster(2, { limits: { valueBytesMax: 1_000 } })
+  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [io, port] = await server(t, tc.clusters[0] as Cluster)
   const socket = await client(t, port)
   const warnings: Error[] = []
@@ -299,7 +300,7 @@ test('what cannot be sent to others is a warning, once, and reaches the own clie
 })
 
 test('a client is recovered that is back before its server has noticed the end of its connection', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const options = { connectionStateRecovery: {} }
   const [[a, from], [b, to]] = (await Promise.all(
     tc.clusters.map((cluster) => server(t, cluster, options)),
@@ -333,7 +334,7 @@ test('a client is recovered that is back before its server has noticed the end o
 })
 
 test('what is said to a room goes to the servers that have clients there, and to no others', async (t) => {
-  await using tc = await createTestCluster(6)
+  await using tc = await createPatientCluster(6)
   const started = await Promise.all(tc.clusters.map((cluster) => server(t, cluster)))
   const [[near], [far, port], ...rest] = started as [
     [Server, number],

@@ -5,6 +5,7 @@ import { type Cache, cache } from '../../ts/cache/index.js'
 import { Cluster } from '../../ts/index.js'
 import { type DriverOptions, hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 /** For each place where items can be held, the options of a server. */
@@ -43,7 +44,7 @@ for (const [place, options] of Object.entries(PLACES)) {
 }
 
 test('a server hears what others store, until it ends that', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters.map((cluster) => createStorage({ driver: hearsayDriver({ cluster }) })) as [
     Storage,
     Storage,

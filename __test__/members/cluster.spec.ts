@@ -105,7 +105,7 @@ test('a seed that does not resolve is an event', async (t) => {
   t.is(failure.seed, 'no-such-host.invalid:7946')
 })
 
-test('seeds from a function; one that throws is an event', async (t) => {
+test.serial('seeds from a function; one that throws is an event', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   await using b = await Cluster.start({ name: 'b', profile: 'local', seeds: async () => [a.self.address] })
   t.is(b.size, 2)

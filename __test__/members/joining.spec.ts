@@ -72,14 +72,17 @@ test('who has a name for a seed that does not resolve is not ready because it is
   await t.throwsAsync(cluster.claim('job', { timeoutMs: 100 }), { code: 'ERR_HEARSAY_TIMEOUT' })
 })
 
-test('ready() resolves when a state that takes longer than a join is here, with a seed by name', async (t) => {
-  await using a = await Cluster.start({ name: 'a' })
-  for (let i = 0; i < 5_000; i++) a.state.set(`key/${i}`, 'x'.repeat(200))
-  const seeds = [a.self.address.replace('127.0.0.1', 'localhost')]
-  await using b = await Cluster.start({ name: 'b', seeds, joinTimeoutMs: 100 })
-  await b.ready({ timeoutMs: 60_000 })
-  t.is(b.state.size, 5_000)
-})
+test.serial(
+  'ready() resolves when a state that takes longer than a join is here, with a seed by name',
+  async (t) => {
+    await using a = await Cluster.start({ name: 'a' })
+    for (let i = 0; i < 5_000; i++) a.state.set(`key/${i}`, 'x'.repeat(200))
+    const seeds = [a.self.address.replace('127.0.0.1', 'localhost')]
+    await using b = await Cluster.start({ name: 'b', seeds, joinTimeoutMs: 100 })
+    await b.ready({ timeoutMs: 60_000 })
+    t.is(b.state.size, 5_000)
+  },
+)
 
 test('a process of another service that gets the address of a dead member joins nothing', async (t) => {
   let refused = (_fields: object): void => {}

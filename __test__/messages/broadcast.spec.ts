@@ -3,37 +3,41 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Lagged } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-test('every member gets each broadcast once, in the order of its sender, the sender too', async (t) => {
-  await using tc = await createTestCluster(3)
-  const heard = tc.clusters.map(() => [] as string[])
-  for (const [i, cluster] of tc.clusters.entries()) {
-    cluster.subscribe('t', (payload, { from }) => heard[i]?.push(`${from}:${payload}`))
-    cluster.subscribe('other', () => t.fail())
-  }
-  for (let n = 0; n < 50; n++) {
-    t.is(tc.clusters[0]?.broadcast('t', n).backlogged, false)
-    tc.clusters[1]?.broadcast('t', n)
-  }
-  await until(() => heard.every((list) => list.length >= 100))
-  await sleep(300)
-  for (const list of heard) {
-    t.is(list.length, 100)
-    for (const from of ['m0:', 'm1:']) {
-      const mine = list.filter((text) => text.startsWith(from))
-      t.deepEqual(
-        mine,
-        Array.from({ length: 50 }, (_, n) => `${from}${n}`),
-      )
+test.serial(
+  'every member gets each broadcast once, in the order of its sender, the sender too',
+  async (t) => {
+    await using tc = await createPatientCluster(3)
+    const heard = tc.clusters.map(() => [] as string[])
+    for (const [i, cluster] of tc.clusters.entries()) {
+      cluster.subscribe('t', (payload, { from }) => heard[i]?.push(`${from}:${payload}`))
+      cluster.subscribe('other', () => t.fail())
     }
-  }
-  t.is(tc.clusters[2]?.state.size, 0)
-  t.is(tc.clusters[2]?.metrics().talk.broadcastsDelivered, 100)
-})
+    for (let n = 0; n < 50; n++) {
+      t.is(tc.clusters[0]?.broadcast('t', n).backlogged, false)
+      tc.clusters[1]?.broadcast('t', n)
+    }
+    await until(() => heard.every((list) => list.length >= 100))
+    await sleep(300)
+    for (const list of heard) {
+      t.is(list.length, 100)
+      for (const from of ['m0:', 'm1:']) {
+        const mine = list.filter((text) => text.startsWith(from))
+        t.deepEqual(
+          mine,
+          Array.from({ length: 50 }, (_, n) => `${from}${n}`),
+        )
+      }
+    }
+    t.is(tc.clusters[2]?.state.size, 0)
+    t.is(tc.clusters[2]?.metrics().talk.broadcastsDelivered, 100)
+  },
+)
 
 test('several handlers, each until it is ended; none from before', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   await a.broadcast('t', 'before').reached()
   const heard: string[] = []
@@ -81,7 +85,7 @@ test('who was cut off gets them after the heal', async (t) => {
 })
 
 test('a payload of 300 kB, and the small one behind it', async (t) => {
-  await using tc = await createTestCluster(3, { codec: 'bytes' })
+  await using tc = await createPatientCluster(3, { codec: 'bytes' })
   const heard: number[] = []
   tc.clusters[2]?.subscribe('t', (payload) => heard.push((payload as Uint8Array).length))
   tc.clusters[0]?.broadcast('t', new Uint8Array(300_000).fill(7))
@@ -150,7 +154,7 @@ test('a payload that cannot be decoded is an error event', async (t) => {
   t.regex(error.message, /^the payload of 't' from m0 cannot be decoded/)
 })
 
-test('a subscriber that blocks the loop for long is told what it missed', async (t) => {
+test.serial('a subscriber that blocks the loop for long is told what it missed', async (t) => {
   await using tc = await createTestCluster(2, { bandwidth: { bytesPerSecondMax: 100_000_000 } })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let heard = 0

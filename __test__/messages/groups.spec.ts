@@ -6,6 +6,7 @@ import { Semaphore } from '../../ts/common/semaphore.js'
 import type { Cluster, Member } from '../../ts/index.js'
 import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { seeded } from '../support/seeded.js'
 import { until } from '../support/until.js'
 
@@ -259,7 +260,7 @@ async function workers(tc: TestCluster, places: { concurrency: number; queueMax:
 }
 
 test.serial('a member that was full gets requests again when it has dealt with them', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const { a, release, first } = await workers(tc, { concurrency: 4, queueMax: 4 })
   // Eight are taken, and the refusals report them. Nobody hears later that the responder has finished.
   const given = Array.from({ length: 10 }, () => a.request('m1', 'work', 'long', { timeoutMs: 200 }))
@@ -272,7 +273,7 @@ test.serial('a member that was full gets requests again when it has dealt with t
 test.serial(
   'so does one that has refused a request, while others of the group are always under way',
   async (t) => {
-    await using tc = await createTestCluster(3)
+    await using tc = await createPatientCluster(3)
     const { a, ask, release, first } = await workers(tc, { concurrency: 1, queueMax: 0 })
     const long = a.request('m1', 'work', 'long')
     const endless = ask('endless', 60_000)

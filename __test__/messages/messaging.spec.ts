@@ -6,6 +6,7 @@ import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 const numbers = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, n) => from + n)
@@ -20,7 +21,7 @@ function listen(clusters: readonly Cluster[], topic = 't'): unknown[][] {
 }
 
 test('a burst in one turn reaches everybody whole, the sender too', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const heard = listen(tc.clusters)
   for (const n of numbers(0, 10_000)) tc.clusters[0]?.broadcast('t', n)
   await until(() => heard.every((list) => list.length >= 10_000))
@@ -62,7 +63,7 @@ test('what was said outlives its sender', async (t) => {
 })
 
 test('who subscribes anew misses nothing from then on and hears nothing twice', async (t) => {
-  await using tc = await createTestCluster(4)
+  await using tc = await createPatientCluster(4)
   const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   let said = 0
   for (let round = 0; round < 30; round++) {
@@ -136,7 +137,7 @@ test('callers see that a member is far behind, and when it is not any more', asy
 })
 
 test('a limit for all that a member sends holds for its messages too', async (t) => {
-  await using tc = await createTestCluster(2, {
+  await using tc = await createPatientCluster(2, {
     codec: 'bytes',
     bandwidth: { bytesPerSecondMax: 400_000 },
   })

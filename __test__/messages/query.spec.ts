@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Answer, Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
   const list: Answer[] = []
@@ -12,7 +13,7 @@ async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
 const byName = (a: Answer, b: Answer): number => (a.from < b.from ? -1 : 1)
 
 test('every member answers once, self included, and the loop ends at once', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   for (const cluster of tc.clusters) {
     cluster.respond('sum', async (payload, { from }) => {
       await sleep(20)
@@ -32,7 +33,7 @@ test('every member answers once, self included, and the loop ends at once', asyn
 })
 
 test('a member whose queue is full says so', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let release = (): void => {}
   const held = new Promise<number>((resolve) => {
@@ -58,7 +59,7 @@ test('a member whose queue is full says so', async (t) => {
 })
 
 test('answers come as they arrive', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   let release = (): void => {}
   const held = new Promise<void>((resolve) => {
     release = resolve
@@ -109,7 +110,7 @@ test('a filter, a throw, no responder, silence', async (t) => {
 })
 
 test('an answer the codec or the limits refuse is an error of the responder', async (t) => {
-  await using tc = await createTestCluster(2, { limits: { valueBytesMax: 1_000 } })
+  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('nothing', () => new Map())
   b.respond('long', () => 'x'.repeat(2_000))
@@ -122,7 +123,7 @@ test('an answer the codec or the limits refuse is an error of the responder', as
 })
 
 test('a question and an answer of 300 kB', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('echo', (payload) => `${payload}!`)
   const text = 'x'.repeat(300_000)
@@ -131,7 +132,7 @@ test('a question and an answer of 300 kB', async (t) => {
   t.is(answer?.value, `${text}!`)
 })
 
-test('a member that is cut off has not answered', async (t) => {
+test.serial('a member that is cut off has not answered', async (t) => {
   await using tc = await createTestCluster(3)
   for (const cluster of tc.clusters) cluster.respond('q', () => 1)
   tc.isolate(2)
@@ -147,7 +148,7 @@ test('a member that is cut off has not answered', async (t) => {
 })
 
 test('one responder per topic, until it is ended', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const off = b.respond('q', () => 1)
   t.throws(() => b.respond('q', () => 2), { code: 'ERR_HEARSAY_ARGUMENT' })
@@ -161,7 +162,7 @@ test('one responder per topic, until it is ended', async (t) => {
 })
 
 test('wrong arguments, abort, break and stop', async (t) => {
-  const tc = await createTestCluster(2)
+  const tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('never', () => new Promise(() => {}))
   b.respond('q', () => 1)

@@ -8,10 +8,11 @@ import { Cluster, type HearsayError } from '../../ts/index.js'
 import { Requests } from '../../ts/messages/requests.js'
 import type { NativeCluster } from '../../ts/native.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-test('one member answers, oneself too; the responder serves queries as well', async (t) => {
-  await using tc = await createTestCluster(3)
+test.serial('one member answers, oneself too; the responder serves queries as well', async (t) => {
+  await using tc = await createPatientCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   b.respond('double', (n, { from }) => [from, (n as number) * 2])
   c.respond('double', () => t.fail())
@@ -64,7 +65,7 @@ test('an answer that is too long counts as a failure of its responder', async (t
     if (text === 'a responder failed') failed.push(topic)
   }
   const logger = { debug: () => {}, info: () => {}, warn, error: () => {} }
-  await using tc = await createTestCluster(2, { logger })
+  await using tc = await createPatientCluster(2, { logger })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('long', () => 'x'.repeat(2 << 20))
   const refused = await t.throwsAsync(a.request('m1', 'long'))
@@ -76,7 +77,7 @@ test('an answer that is too long counts as a failure of its responder', async (t
 })
 
 test('a responder that returns nothing answers with null, or with no bytes', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let charged = 0
   b.respond('charge', async () => {
@@ -96,7 +97,7 @@ test('a responder that returns nothing answers with null, or with no bytes', asy
 })
 
 test('a member that leaves answers what it has accepted, and nothing more', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let finish = (): void => {}
   const begun = new Promise<void>((resolve) => {
@@ -121,7 +122,7 @@ test('a member that leaves answers what it has accepted, and nothing more', asyn
   t.is(a.state.get('done'), 7)
 })
 
-test('while streams break each responder runs once, and every request is answered', async (t) => {
+test.serial('while streams break each responder runs once, and every request is answered', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const runs = new Map<number, number>()
@@ -147,7 +148,7 @@ test('while streams break each responder runs once, and every request is answere
 
 test('an answer that is too long for mail alone goes over the stream, and no late answer ends the process', async (t) => {
   const valueBytesMax = 1_000
-  await using tc = await createTestCluster(3, { limits: { valueBytesMax } })
+  await using tc = await createPatientCluster(3, { limits: { valueBytesMax } })
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   for (const [topic, length] of [
     ['fits', valueBytesMax - 2],

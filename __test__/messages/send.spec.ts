@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 test('to one member only, at most once, though datagrams are lost', async (t) => {
   await using tc = await createTestCluster(3)
@@ -23,7 +24,7 @@ test('to one member only, at most once, though datagrams are lost', async (t) =>
 })
 
 test('300 kB; to oneself; to a member that does not subscribe', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const lengths: number[] = []
   b.subscribe('t', (payload) => lengths.push((payload as string).length))
@@ -74,8 +75,8 @@ test('wrong arguments, abort and stop', async (t) => {
   await t.throwsAsync(a.send('m1', 't', 1), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('thousands of messages that were sent in one turn all arrive', async (t) => {
-  await using tc = await createTestCluster(3)
+test.serial('thousands of messages that were sent in one turn all arrive', async (t) => {
+  await using tc = await createPatientCluster(3)
   const [to, ...senders] = tc.clusters as [Cluster, Cluster, Cluster]
   let received = 0
   to.subscribe('mail', () => {

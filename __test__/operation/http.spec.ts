@@ -9,6 +9,7 @@ import { Log } from '../../ts/common/log.js'
 import { Cluster, type HearsayError, type ListenOptions } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { ask } from '../support/http.js'
 import { until } from '../support/until.js'
 
@@ -161,7 +162,7 @@ test('broadcasts, queries and a force-leave over HTTP', async (t) => {
 })
 
 test('events begin with a snapshot, changes of keys come as they happen', async (t) => {
-  await using tc = await createTestCluster(2, { tags: { note: '</script>\n<b>' } })
+  await using tc = await createPatientCluster(2, { tags: { note: '</script>\n<b>' } })
   const [a] = tc.clusters as [Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
   const seen = await follow(`${url}/v1/events?log&samples`, (type) => type === 'memberJoined')

@@ -5,6 +5,7 @@ import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 const [OLD, NEW] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)] as const
@@ -226,7 +227,7 @@ test('a key that arrives before rotateKeys removes the key of its sender is not 
 })
 
 test('the same for the whole cluster, with any codec; who missed a round is named', async (t) => {
-  await using tc = await createTestCluster(3, { keys: [OLD], codec: 'bytes' })
+  await using tc = await createPatientCluster(3, { keys: [OLD], codec: 'bytes' })
   const [a, , c] = tc.clusters as [Cluster, Cluster, Cluster]
   const [old, fresh] = [keyId(OLD), keyId(NEW)]
   t.deepEqual(await listKeys(a), {

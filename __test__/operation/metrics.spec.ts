@@ -13,6 +13,7 @@ import type { Family } from '../../ts/operation/metrics/families.js'
 import { register } from '../../ts/operation/metrics/registry.js'
 import { exposition } from '../../ts/operation/metrics/text.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 /** Whether the machine has a program; a test that needs one it lacks says so by name. */
@@ -47,7 +48,7 @@ const sampleOf = (text: string, sample: string): number => {
 }
 
 test('prometheus() has every family with help and type, and counts what happens', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const [a, b] = tc.clusters as [Cluster, Cluster, Cluster]
   b.state.set('k', 1)
   await b.leave()

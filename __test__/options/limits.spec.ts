@@ -1,13 +1,14 @@
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 const wait = { timeoutMs: 60_000 }
 const keys = (count: number): string[] => Array.from({ length: count }, (_, i) => `k${i}`)
 
 test.serial('a query may be as long as the largest limit allows', async (t) => {
   const valueBytesMax = 16_777_216
-  await using tc = await createTestCluster(2, { limits: { valueBytesMax }, codec: 'bytes' })
+  await using tc = await createPatientCluster(2, { limits: { valueBytesMax }, codec: 'bytes' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const topic = 't'.repeat(256)
   b.respond(topic, (payload) => Buffer.from(String((payload as Uint8Array).length)))

@@ -3,6 +3,7 @@ import { AbortError } from '../../ts/common/errors.js'
 import { Claims } from '../../ts/coordination/claim.js'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 test('lock refuses a function that comes after the options, and keeps no lock', async (t) => {
   await using tc = await createTestCluster(1)
@@ -61,7 +62,7 @@ test('errors name keys of a namespace as they were given', async (t) => {
 })
 
 test('mayHaveRun of an aborted query says whether it was sent', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const ending = new AbortController()
   b.respond('never', () => {

@@ -6,6 +6,7 @@ import { ClusterPresence } from '../../ts/presence/presence.js'
 import { Rooms, Seat } from '../../ts/presence/rooms.js'
 import { read, type UpdateBatch } from '../../ts/presence/wire.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 const GRACE_MS = 300
 
@@ -99,7 +100,7 @@ test('a person without tabs stays for a while, and is not told of who comes back
 })
 
 test('a new member learns of everybody, also from members that have no presence', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const first = presence(tc.clusters[0] as never)
   await first.ready
   for (let i = 0; i < 2_000; i++) first.add(`room ${i % 10}`, `person ${i}`, { name: `Person ${i}` })
@@ -111,7 +112,7 @@ test('a new member learns of everybody, also from members that have no presence'
 })
 
 test('a tab without meta keeps what the person shows, when the tab that gave it has closed', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const all = await online(tc)
   const [first, second] = all as [Presence<string>, Presence<string>]
   const giver = first.add('lobby', 'ada', 'Ada')

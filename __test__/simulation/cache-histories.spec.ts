@@ -7,6 +7,8 @@ import { check, type Trouble } from './cache-checker.js'
 import { Host, World } from './cache-model.js'
 
 const { first: FROM, count: SEEDS } = seeds(1)
+/** A run that selects its seeds, such as the quick tier, runs only those. */
+const RUNS_REGRESSIONS = !process.env.HEARSAY_SIM_SEEDS
 
 /** For each kind of trouble also the seeds that have shown a fault. */
 const TROUBLES: Readonly<Record<string, { troubles: readonly Trouble[]; wrongOnce?: readonly number[] }>> = {
@@ -34,7 +36,8 @@ const TROUBLES: Readonly<Record<string, { troubles: readonly Trouble[]; wrongOnc
 for (const [name, { troubles, wrongOnce = [] }] of Object.entries(TROUBLES)) {
   test.serial(`no get after a delete gives the old value: ${name}`, async (t) => {
     t.timeout(SEEDS * 60_000)
-    for (const seed of wrongOnce) t.deepEqual((await check(seed, troubles, {}, 8_000)).wrong, [])
+    for (const seed of RUNS_REGRESSIONS ? wrongOnce : [])
+      t.deepEqual((await check(seed, troubles, {}, 8_000)).wrong, [])
     let deletes = 0
     for (let seed = FROM; seed < FROM + SEEDS; seed++) {
       const verdict = await check(seed, troubles, {}, 8_000)

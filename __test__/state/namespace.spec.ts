@@ -3,6 +3,7 @@ import test from 'ava'
 import { beyondQuota } from '../../ts/addon/natives.js'
 import { Cluster, type Codec, type StateChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 test('its keys are its own, in lists, counts and watchers', async (t) => {
   await using tc = await createTestCluster(2)
@@ -44,7 +45,7 @@ test('its keys are its own, in lists, counts and watchers', async (t) => {
 })
 
 test('no key or topic of the application reaches into a namespace', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a] = tc.clusters as [Cluster]
   const space = a.namespace('x')
   space.state.set('k', 1)
@@ -67,7 +68,7 @@ test('no key or topic of the application reaches into a namespace', async (t) =>
 })
 
 test('keys of the application may begin with the last characters of Unicode, and namespaces stay hidden among them', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   a.namespace('x').state.set('k', 1)
   const keys = ['\u{10ffff}', '\u{10ffff}\u{10ffff}', '\u{10ffff}\u{10ffff}z']
@@ -84,7 +85,7 @@ test('keys of the application may begin with the last characters of Unicode, and
 })
 
 test('the same name is the same namespace; wrong names, options and codecs', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a] = tc.clusters as [Cluster]
   const space = a.namespace('x', { codec: 'bytes' })
   t.is(space, a.namespace('x'))
@@ -111,7 +112,7 @@ test('who opens a namespace for each tenant learns how many there can be, and wh
 })
 
 test('messages of each kind carry bytes, beside those of the application', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [ours, theirs] = [a.namespace('io', { codec: 'bytes' }), b.namespace('io', { codec: 'bytes' })]
   b.subscribe('t', () => t.fail())

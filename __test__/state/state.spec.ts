@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { Cluster, type StateChange } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 interface Schema {
@@ -43,7 +44,7 @@ test('set, get, has, delete, size', async (t) => {
 })
 
 test('writes beyond what the budget carries are told backlogged and counted', async (t) => {
-  await using tc = await createTestCluster(2, { bandwidth: { bytesPerSecondMax: 10_000 } })
+  await using tc = await createPatientCluster(2, { bandwidth: { bytesPerSecondMax: 10_000 } })
   const [writer, other] = tc.clusters
   if (writer === undefined || other === undefined) return t.fail()
   t.false(writer.state.set('first', 1).backlogged)
@@ -295,7 +296,7 @@ test('watch ends with the signal and with the cluster', async (t) => {
 })
 
 test('a write is read and watched on every other member', async (t) => {
-  await using tc = await createTestCluster<Schema>(3)
+  await using tc = await createPatientCluster<Schema>(3)
   const [a, b, c] = tc.clusters as [Cluster<Schema>, Cluster<Schema>, Cluster<Schema>]
   const watches = [b, c].map((cluster) => take<StateChange>(cluster.state.watch('flags/'), 1))
   const { version } = a.state.set('flags/beta', { on: true })

@@ -9,23 +9,26 @@ const codeOf = (result: PromiseSettledResult<unknown>) =>
     ? result.value
     : ((result.reason as HearsayError).code ?? result.reason.message)
 
-test('concurrent updates on all members each get a number of their own, and every member can read the last', async (t) => {
-  await using cluster = await createTestCluster(3)
-  const count = async ({ state }: Cluster) => {
-    const numbers: number[] = []
-    for (let i = 0; i < 10; i++) {
-      const number = await state.update('orders', increment)
-      for (const member of cluster.clusters) t.true((member.state.get('orders') as number) >= number)
-      numbers.push(number)
+test.serial(
+  'concurrent updates on all members each get a number of their own, and every member can read the last',
+  async (t) => {
+    await using cluster = await createTestCluster(3)
+    const count = async ({ state }: Cluster) => {
+      const numbers: number[] = []
+      for (let i = 0; i < 10; i++) {
+        const number = await state.update('orders', increment)
+        for (const member of cluster.clusters) t.true((member.state.get('orders') as number) >= number)
+        numbers.push(number)
+      }
+      return numbers
     }
-    return numbers
-  }
-  const numbers = await Promise.all(cluster.clusters.flatMap((member) => [count(member), count(member)]))
-  t.deepEqual(
-    numbers.flat().sort((a, b) => a - b),
-    Array.from({ length: 60 }, (_, i) => i + 1),
-  )
-})
+    const numbers = await Promise.all(cluster.clusters.flatMap((member) => [count(member), count(member)]))
+    t.deepEqual(
+      numbers.flat().sort((a, b) => a - b),
+      Array.from({ length: 60 }, (_, i) => i + 1),
+    )
+  },
+)
 
 test('exactly one of the callers that take a value concurrently gets it', async (t) => {
   await using cluster = await createTestCluster(3)
@@ -103,7 +106,7 @@ test('each function runs in the async context of its caller', async (t) => {
   t.deepEqual(await Promise.all([context.run('a', read), context.run('b', read)]), ['a', 'b'])
 })
 
-test('more keys than are served concurrently are all updated', async (t) => {
+test.serial('more keys than are served concurrently are all updated', async (t) => {
   await using cluster = await createTestCluster(2)
   const keys = Array.from({ length: 600 }, (_, i) => `k${i}`)
   await Promise.all(cluster.clusters.flatMap(({ state }) => keys.map((key) => state.update(key, increment))))

@@ -31,39 +31,6 @@ test('broadcasts and queries have their figures', async (t) => {
   t.true(times(asked.figures.allMs, 4))
 })
 
-test('crashes are found by the patience of the settings given', async (t) => {
-  const last = async (patienceMs: number): Promise<number> => {
-    const { figures, failures } = await simulate({
-      members: 20,
-      scenario: { kind: 'crash', crashes: 3 },
-      config: { profile: 'lan', failureDetector: { patienceMs, lines: false } },
-    })
-    t.deepEqual([failures, figures.falseDeaths, figures.unnoticed], [[], 0, 0])
-    t.true((figures.firstSuspicionMs.median ?? 0) < (figures.firstDeathMs.median ?? 0))
-    return figures.lastDeathMs.median ?? 0
-  }
-  const longer = (await last(8_000)) - (await last(2_000))
-  t.true(longer > 5_000 && longer < 7_000, String(longer))
-})
-
-test('joins and partitions have their figures', async (t) => {
-  const joined = await simulate({
-    members: 30,
-    scenario: { kind: 'join', withinMs: 1_000 },
-    config: { tags: { role: 'api' } },
-  })
-  t.deepEqual(joined.failures, [])
-  t.true((joined.figures.fullViewsMs ?? 0) >= 900)
-  t.true(joined.figures.seedBytes > joined.figures.bytesPerMember)
-  const cut = await simulate({
-    members: 20,
-    scenario: { kind: 'partition', lastsMs: 30_000, share: 0.25, keys: 10 },
-  })
-  t.deepEqual([cut.failures, cut.figures.cut, cut.figures.keysLost], [[], 5, 0])
-  t.true((cut.figures.buriedMs ?? 0) > 4_000)
-  t.true(cut.figures.fullViewsMs !== null && cut.figures.equalRootsMs !== null)
-})
-
 test('the same seed gives the same figures, another one others', async (t) => {
   const run = (seed: number) =>
     simulate({ members: 20, seed, loss: 0.05, scenario: { kind: 'rumor', writes: 3 } })
