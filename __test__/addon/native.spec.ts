@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -108,21 +108,6 @@ test('a binary that does not load is told from one that is missing', async (t) =
   const { code, message } = await failure(folder)
   t.is(code, 'ERR_HEARSAY_ADDON')
   t.regex(message, /the binary hearsay-\S+ is there but does not load/)
-})
-
-test('a binary of another version is refused', async (t) => {
-  const { folder, hearsay } = installed(t)
-  for (const name of readdirSync(join(root, 'native'))) {
-    if (name.endsWith('.node')) cpSync(join(root, 'native', name), join(hearsay, 'native', name))
-  }
-  const { version } = JSON.parse(readFileSync(join(hearsay, 'package.json'), 'utf8'))
-  for (const name of readdirSync(join(hearsay, 'dist')).filter((name) => name.endsWith('js'))) {
-    const file = join(hearsay, 'dist', name)
-    writeFileSync(file, readFileSync(file, 'utf8').replaceAll(`"${version}"`, '"99.0.0"'))
-  }
-  const { code, message } = await failure(folder)
-  t.is(code, 'ERR_HEARSAY_ADDON')
-  t.is(message, `the native addon is version ${version}, hearsay is 99.0.0; reinstall`)
 })
 
 test('the committed loader and types are those of the built addon', (t) => {

@@ -1,5 +1,5 @@
 // Builds the unoptimised addon for `npm test` and `npm run demo`. It is kept outside `native/`, where packing and benchmarks look, and only
-// a process with NAPI_RS_NATIVE_LIBRARY_PATH loads it.
+// a process that preloads load-dev-addon.cjs loads it.
 import { copyFileSync, mkdirSync, renameSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { QUICK_CRATES } from './tiers.mjs'
@@ -7,7 +7,7 @@ import { ROOT, run, tools } from './tools.mjs'
 
 const ADDON = join(ROOT, '.cache', 'hearsay.dev.node')
 
-/** Builds the addon if its sources have changed, and returns its path. */
+/** Builds the addon if its sources have changed, and returns the environment variables that make a process load it. */
 export async function buildDevAddon() {
   // `--examples` turns on the features that dev-dependencies need, as `cargo test` does, without building the tests.
   const targets = ['--lib', '--examples']
@@ -33,5 +33,6 @@ export async function buildDevAddon() {
     copyFileSync(library, temporary)
     renameSync(temporary, ADDON)
   }
-  return ADDON
+  const preload = JSON.stringify(join(import.meta.dirname, 'load-dev-addon.cjs'))
+  return { NODE_OPTIONS: `${process.env.NODE_OPTIONS ?? ''} --require=${preload}`.trim() }
 }

@@ -80,7 +80,7 @@ export async function setupDev() {
   // Both must finish before a failure is reported, or a build would outlive this process.
   const results = await Promise.allSettled([buildDevAddon(), install().then(compile)])
   for (const { status, reason } of results) if (status === 'rejected') throw reason
-  return { NAPI_RS_NATIVE_LIBRARY_PATH: results[0].value }
+  return results[0].value
 }
 
 /** Adds to `found` what a crate and those crates of this repository that it needs are built from. */
