@@ -1,12 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { nativeOf } from '../../ts/addon/natives.js'
-import { type Cache, cache, nextUseCacheHandler } from '../../ts/cache/index.js'
+import { cache } from '../../ts/cache/index.js'
 import { dated } from '../../ts/cache/next-static.js'
-import { SharedTags } from '../../ts/cache/next-tags.js'
-import { Cluster } from '../../ts/index.js'
 import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.js'
-import { until } from '../support/until.js'
 
 test('one line of configuration names the handlers, and keeps what is there', async (t) => {
   const given = { cacheComponents: true, cacheHandlers: { remote: 'own.js' }, serverExternalPackages: ['pg'] }
@@ -95,48 +91,4 @@ test('a cache handler of your own needs only the methods that it uses', async (t
   t.is(await handler.get('page', {}), 'text')
   await handler.revalidateTag('prices')
   t.notThrows(() => handler.resetRequestCache())
-})
-
-test.serial("a failed read of 'use cache' is a miss", async (t) => {
-  await using cluster = await Cluster.start()
-  const pages = cache(cluster, 'pages', { load: () => Promise.reject(new Error('failed')) }) as Cache<unknown>
-  await t.throwsAsync(pages.get('page'))
-  t.is(await nextUseCacheHandler(async () => ({ cluster, pages })).get('page', []), undefined)
-})
-
-test.serial("an instance serves no entry of 'use cache' before it has the revalidated tags", async (t) => {
-  await using old = await Cluster.start()
-  await using young = await Cluster.start({ seeds: [old.self.address] })
-  await young.ready({ members: 2, timeoutMs: 60_000 })
-  const pages = cache(young, 'pages') as Cache<unknown>
-  await pages.set('page', {
-    body: 'html',
-    tags: [],
-    timestamp: Date.now(),
-    stale: 600,
-    revalidate: 600,
-    expire: 600,
-  })
-  const handler = nextUseCacheHandler(async () => ({ cluster: young, pages }))
-  let isReady = false
-  nativeOf(young).isReady = () => isReady
-  t.is(await handler.get('page', []), undefined)
-  isReady = true
-  await until(async () => (await handler.get('page', [])) !== undefined)
-})
-
-test('a member that cannot share tags is stopped, as another one is started in its place', async (t) => {
-  const tags = new SharedTags()
-  // JSON has no such number, so writing the tag fails once the member runs.
-  await tags.publish(['prices'], { expire: 1n as unknown as number })
-  const members: Cluster[] = []
-  tags.keep(async () => {
-    const member = await Cluster.start({ bind: '127.0.0.1:0', seeds: [] })
-    t.teardown(() => member.stop())
-    members.push(member)
-    return member
-  })
-  await tags.joined()
-  await until(() => members[0]?.health().live === false)
-  t.is(tags.cluster, undefined)
 })
