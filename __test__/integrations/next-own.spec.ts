@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { cache } from '../../ts/cache/index.js'
 import { dated } from '../../ts/cache/next-static.js'
 import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.js'
 
