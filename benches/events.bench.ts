@@ -18,4 +18,6 @@ await cluster.stop()
 rates.sort((x, y) => x - y)
 const at = (share: number): string =>
   ((rates[Math.floor((rates.length - 1) * share)] ?? 0) * 1_000).toFixed(0)
-console.log(`set to watch, ${WRITES} at once: median ${at(0.5)}/s, slowest ${at(0)}/s, fastest ${at(1)}/s`)
+console.log(
+  `set to watcher, bursts of ${WRITES}: median ${at(0.5)}/s, slowest ${at(0)}/s, fastest ${at(1)}/s`,
+)

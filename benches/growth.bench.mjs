@@ -23,7 +23,7 @@ async function read(codec) {
   }
   const mb = (size) => `${Math.round(size / MEGABYTE).toLocaleString('en')} MB`
   console.log(
-    `${mb(bytes)} read in one loop, codec ${codec}: the process of ${mb(before)} grows by ${mb(most - before)}`,
+    `${mb(bytes)} read in one loop, codec ${codec}: resident memory of ${mb(before)} grows by ${mb(most - before)}`,
   )
   await cluster.stop()
 }
@@ -58,7 +58,7 @@ async function expire() {
   }
   const all = Math.round(performance.now() - first)
   console.log(
-    `${KEYS.toLocaleString('en')} keys expire in one second: the longest turn takes ${longest.toFixed(1)} ms, a watcher has all after ${all} ms`,
+    `${KEYS.toLocaleString('en')} keys expire in one second: the event loop is blocked for at most ${longest.toFixed(1)} ms, and a watcher has all events after ${all} ms`,
   )
   await watching
   await cluster.stop()

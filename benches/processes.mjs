@@ -1,6 +1,6 @@
 // What benchmarks share: processes that they start, and figures that they make of their measurements.
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
@@ -14,8 +14,18 @@ export async function freePort() {
   return port
 }
 
+/** CPU time of the running threads of a process, in ms. 0 if the kernel does not report it. */
+function threadsCpuMs(pid) {
+  const nsOf = (task) => Number.parseInt(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8'), 10)
+  try {
+    return sum(readdirSync(`/proc/${pid}/task`).map(nsOf)) / 1e6
+  } catch {
+    return 0
+  }
+}
+
 /**
- * The processor time that a process has used in ms, its resident memory in bytes, and how much of that memory is its own: the rest, such as
+ * The CPU time that a process has used in ms, its resident memory in bytes, and how much of that memory is its own: the rest, such as
  * the pages of programs and libraries, is shared with other processes. NaN where the system does not tell.
  */
 export function usage(pid) {
@@ -23,7 +33,8 @@ export function usage(pid) {
     const fields = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1].split(' ')
     const own = /^RssAnon:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))
     return {
-      cpuMs: (Number(fields[11]) + Number(fields[12])) * 10,
+      // The first count has steps of 10 ms, and the second omits threads that have exited. Neither is ever too high.
+      cpuMs: Math.max((Number(fields[11]) + Number(fields[12])) * 10, threadsCpuMs(pid)),
       rssBytes: Number(fields[21]) * 4_096,
       ownBytes: Number(own?.[1] ?? Number.NaN) * 1_024,
     }

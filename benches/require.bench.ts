@@ -29,7 +29,7 @@ for (let round = 0; round <= ROUNDS; round++) {
 const least = (ms: number[]): number => Math.min(...ms)
 const [empty = 0] = times.map(({ ms }) => least(ms))
 const [emptyCpu = 0] = times.map(({ cpu }) => least(cpu))
-console.log(`process start, least of ${ROUNDS}`)
+console.log(`process start, fastest of ${ROUNDS}`)
 for (const { name, ms, cpu } of times) {
   const addedMs = least(ms) - empty
   console.log(

@@ -15,13 +15,13 @@ await b.suite(
   b.add('get', () => {
     state.get(`flags/${n++ % 1_000}`)
   }),
-  b.add('get of a key that is not there', () => {
+  b.add('get of a missing key', () => {
     state.get('nothing')
   }),
   b.add('has', () => {
     state.has(`flags/${n++ % 1_000}`)
   }),
-  b.add('entries of 10', () => {
+  b.add('entries, 10 keys', () => {
     state.entries({ prefix: 'flags/11' })
   }),
   b.add('members', () => {

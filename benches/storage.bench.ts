@@ -42,14 +42,14 @@ for (let i = 0; i < 100; i++) {
   slowest = Math.max(slowest, performance.now() - at)
 }
 const mean = (performance.now() - from) / 100
-console.log(`set and flush, one after another: mean ${mean.toFixed(2)} ms, slowest ${slowest.toFixed(1)} ms`)
+console.log(`sequential set and flush: mean ${mean.toFixed(2)} ms, slowest ${slowest.toFixed(1)} ms`)
 await disk.stop()
 const sizes = await Promise.all(
   (await readdir(path)).map(async (name) => (await stat(join(path, name))).size),
 )
 const fileBytes = sizes.reduce((sum, size) => sum + size, 0)
 console.log(
-  `on disk: ${(fileBytes / WRITES).toFixed(0)} B a key of ${JSON.stringify(value).length + 12} B at most`,
+  `on disk: ${(fileBytes / WRITES).toFixed(0)} B per entry, for at most ${JSON.stringify(value).length + 12} B of key and value`,
 )
 const [begun, cpuBegun] = [performance.now(), cpuMs()]
 const again = await Cluster.start({ name: 'bench', storage: { path } })

@@ -25,34 +25,34 @@ const ANSWERS_MS = 11_000
 
 /** What is measured: for each row its title, and the function that measures a fleet. */
 const QUESTIONS = {
-  'new keys, asked for by all at once': async ({ run }) => {
+  'all processes miss one key': async ({ run }) => {
     const asked = []
     for (let i = 0; i < 50; i++)
       asked.push(await run('together', () => ({ key: `new ${i}`, at: Date.now() + 20 })))
     const middle = asked.map(({ p50Ms }) => p50Ms).sort((a, b) => a - b)[25]
     return { loads: asked.reduce((total, one) => total + one.loads, 0) / asked.length, p50Ms: middle }
   },
-  'the same key again, one at a time': ({ run }) => run('again', () => ({ count: 20_000 }), 1),
-  'reads from the owner or server, 32 at a time': async ({ run }, count) => {
+  'repeated read': ({ run }) => run('again', () => ({ count: 20_000 }), 1),
+  'read without a local copy, 32 concurrent': async ({ run }, count, kind) => {
     const share = Math.ceil(KEYS / count)
     const read = (calls, given) => run('get', (i) => ({ count: calls, width: 32, keys: KEYS, ...given(i) }))
     const empty = await run('bytes')
     await read(share, (i) => ({ from: i * share, step: 1 }))
-    await sleep(ANSWERS_MS)
+    if (kind === 'hearsay') await sleep(ANSWERS_MS)
     const full = await run('bytes')
     const anywhere = (i) => ({ from: i * 131, step: 7_919 })
     await read(WARM_UP, anywhere)
     const found = await read(CALLS / count, anywhere)
     return { ...found, bytes: (full.bytes - empty.bytes) / KEYS }
   },
-  'few keys read often, 0.1 % deletes': async ({ run }, count) => {
+  'hot keys, 0.1% deletes': async ({ run }, count) => {
     const read = (deletes) =>
       run('mixed', () => ({ count: CALLS / count, width: 16, keys: KEYS / 10, deletes }))
     await read(0)
     return read(0.001)
   },
-  'writes, 32 at a time': ({ run }) => run('set', () => ({ count: CALLS / 20, width: 32 }), 1),
-  'deletes, one at a time': ({ run }) => run('delete', () => ({ count: 200, width: 1 }), 1),
+  'set, 32 concurrent': ({ run }) => run('set', () => ({ count: CALLS / 20, width: 32 }), 1),
+  'sequential delete': ({ run }) => run('delete', () => ({ count: 200, width: 1 }), 1),
 }
 
 const print = (row, line) => console.log(values.json ? JSON.stringify(row) : line)
@@ -72,13 +72,13 @@ for (const count of counts) {
     for (const kind of kinds) fleets.push([kind, await start(kind, count)])
     for (const [question, ask] of Object.entries(QUESTIONS)) {
       for (const [kind, fleet] of fleets) {
-        const found = await ask(fleet, count)
+        const found = await ask(fleet, count, kind)
         if (values.json) console.log(JSON.stringify({ row: 'cache', count, question, kind, ...found }))
         else rows[`${question}: ${kind}`] = found
       }
     }
     if (!values.json) {
-      console.log(`\n${count} processes; processor time is that of all for one call`)
+      console.log(`\n${count} processes; CPU time is per call, summed over all processes`)
       printTable(rows)
     }
   } finally {

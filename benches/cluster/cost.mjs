@@ -50,7 +50,7 @@ export async function measure({ members, rate, seconds, repetitions, say }) {
         datagramsPerRecord: (busy.datagrams - idle.datagrams) / applied,
       }
       say(
-        `${run.usPerRecord.toFixed(1)} us, of it ${run.threadUsPerRecord.toFixed(1)} in the thread of the protocol`,
+        `${run.usPerRecord.toFixed(1)} µs per update, including ${run.threadUsPerRecord.toFixed(1)} µs on the protocol thread`,
       )
       runs.push(run)
     }

@@ -29,7 +29,7 @@ export async function measure({ members, crashes, halves, say }) {
       const one = await fleet.crash(killed, TIMEOUT_MS)
       if (one.lastMs === Number.POSITIVE_INFINITY)
         throw new Error(`${victims} are not dead everywhere after ${TIMEOUT_MS} ms`)
-      say(`${victims.length} of ${members} killed: all knew after ${one.lastMs.toFixed(0)} ms`)
+      say(`${victims.length} of ${members} killed: detected by all after ${one.lastMs.toFixed(0)} ms`)
       runs.push(one)
       await fleet.grow(...victims)
       await fleet.full(TIMEOUT_MS)

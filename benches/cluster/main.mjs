@@ -48,7 +48,7 @@ async function simulated(members, delayMs) {
 }
 
 /** What was sent, as a multiple of the bytes that had to move. */
-const withFloor = (figures) => ({ ...figures, besideFloor: figures.bytes / figures.floorBytes })
+const withFloor = (figures) => ({ ...figures, ratioToMinimum: figures.bytes / figures.floorBytes })
 
 const PARTS = {
   async spread() {
@@ -59,7 +59,7 @@ const PARTS = {
     const extraMs = Math.max(0, way.otherMs - simulatedMs)
     const oneWay = { ...way, simulatedMs, extraMs }
     const what =
-      'One way between two members. "With this machine\'s way" is the simulation with `extraMs` more per hop.'
+      'One-way latency between two members. The "calibrated" rows add `extraMs` to each simulated hop.'
     print({ row: 'way', ...oneWay }, what, [oneWay])
     const plan = {
       processes: 4,
@@ -75,14 +75,14 @@ const PARTS = {
       const withWay = await simulated(members, 0.3 + extraMs)
       print(
         { row: 'spread', ...ours, simulated: virtual, simulatedWithWay: withWay },
-        `${members} members in ${ours.processes} processes, joined in ${ours.joinMs.toFixed()} ms: updates and broadcasts of 100 B, idle load of a member, and rates of updates`,
+        `${members} members in ${ours.processes} processes, joined in ${ours.joinMs.toFixed()} ms: latency of 100 B updates and broadcasts, idle load per member, and update throughput`,
         {
           'one update': ours.update,
           'one update, simulated': virtual.update,
-          "one update, with this machine's way": withWay.update,
+          'one update, simulated and calibrated': withWay.update,
           'one broadcast': ours.broadcast,
           'one broadcast, simulated': virtual.broadcast,
-          "one broadcast, with this machine's way": withWay.broadcast,
+          'one broadcast, simulated and calibrated': withWay.broadcast,
         },
         { idle: ours.idle, simulated: virtual.idle },
         ours.ladder,
@@ -95,7 +95,7 @@ const PARTS = {
     const state = await measure('repair', { keys, differing: [1, 10, 1_000], idleMs, say })
     print(
       { row: 'state', ...state },
-      `State, ${state.members} members in a process each: keys of 100 B to four newcomers, then keys that differ after a cut, from the heal on`,
+      `State transfer to four new members, then repair after a partition (${state.members} processes, values of 100 B)`,
       [withFloor(state.fill)],
       state.repairs.map(withFloor),
     )
@@ -103,7 +103,7 @@ const PARTS = {
 
   async scattered() {
     const scattered = await measure('scattered', { keys: keys * 5, say })
-    const title = `Scattered differences among ${scattered.keys} keys of 100 B, written on one of two members while they were apart`
+    const title = `Repair of every tenth of ${scattered.keys} keys after a partition (two members, values of 100 B)`
     print({ row: 'scattered', ...scattered }, title, scattered.repairs)
   },
 
@@ -112,16 +112,16 @@ const PARTS = {
     const { idle, during, ...copy } = bulk
     print(
       { row: 'bulk', ...bulk },
-      'Keys of 100 B to a third member, and the time between heartbeats of the source at the second one',
+      "State transfer to a third member (values of 100 B), and the intervals between the sender's heartbeats",
       [withFloor(copy)],
-      { idle, meanwhile: during },
+      { idle, 'during the transfer': during },
     )
   },
 
   async cost() {
     const plan = { seconds: small ? 2 : 5, repetitions: small ? 2 : 5, say }
     const cost = await measure('cost', { members: 8, rate: 500, ...plan })
-    print({ row: 'cost', ...cost }, 'Processor time, each member in a process of its own', [cost])
+    print({ row: 'cost', ...cost }, 'CPU time, with one member per process', [cost])
   },
 
   async crash() {
@@ -130,12 +130,12 @@ const PARTS = {
       const { one, half } = crash
       print(
         { row: 'crash', ...crash },
-        `Killed processes of ${members}, ms until others are told; ${one.falseDeaths + half.falseDeaths} false deaths`,
+        `Crash detection among ${members} members, in ms after SIGKILL; ${one.falseDeaths + half.falseDeaths} false deaths`,
         {
-          'one: first other member': one.firstMs,
-          'one: last': one.lastMs,
-          'half at once: first other member': half.firstMs,
-          'half at once: last': half.lastMs,
+          'one killed: first member detects it': one.firstMs,
+          'one killed: all members detect it': one.lastMs,
+          'half killed: first member detects it': half.firstMs,
+          'half killed: all members detect it': half.lastMs,
         },
       )
     }
@@ -145,7 +145,7 @@ const PARTS = {
     const root = resolve(values.library ?? ROOT)
     const kills = small ? 3 : 10
     const waits = await measure('waits', { root, kills, say })
-    const title = `What waits for a member goes on for so many ms after its process was killed, ${kills} times`
+    const title = `Recovery of pending operations, in ms after SIGKILL (${kills} kills)`
     print({ row: 'waits', root, kills, waits }, title, waits)
   },
 }
@@ -153,6 +153,6 @@ const PARTS = {
 const about = machine()
 print(
   { row: 'machine', ...about },
-  `${about.text}. Members share these CPUs and this loopback: times are upper bounds. They run from the call in one process to the callback in another, medians of the repetitions over all other members.`,
+  `${about.text}. All members share these cores, so times are upper bounds. Latencies are medians, from the call in one process to the callback in another.`,
 )
 for (const part of choose(values.only, Object.keys(PARTS))) await PARTS[part]()

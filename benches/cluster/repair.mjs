@@ -101,7 +101,7 @@ export async function measure({ keys, differing, idleMs, say }) {
       floorBytes: floorBytes(keys) * (MEMBERS - 1),
       cpuMs: to.cpuMs - from.cpuMs,
     }
-    say('newcomers are complete')
+    say('the new members have all keys')
     await settled(fleet)
     const quiet = await spent(fleet)
     await sleep(idleMs)

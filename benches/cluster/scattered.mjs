@@ -1,11 +1,12 @@
 // Measures how two members repair many differing keys that lie scattered in a large state.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Fleet, latest } from '../peers/fleet.mjs'
+import { Fleet, latest, now } from '../peers/fleet.mjs'
 import { COLD_MS, complete, cut, isEqual, settled, VALUE_BYTES } from './repair.mjs'
 import { spent } from './spent.mjs'
 
 /** One key of so many differs. */
 const EVERY = 10
+const POLL_MS = 10
 
 /** Cuts the two members apart, writes keys again on one of them, heals, and waits until both are equal. */
 async function repair(fleet, writer, keys) {
@@ -14,21 +15,27 @@ async function repair(fleet, writer, keys) {
   await sleep(COLD_MS)
   const from = await spent(fleet)
   const healed = latest(await fleet.all('heal'))
-  let began = null
-  let to = from
+  // The timed span is rounded outwards: from the last poll before the first record to the first poll that finds equal roots.
+  let began = healed
+  let to
   do {
-    await sleep(20)
+    await sleep(POLL_MS)
+    const polled = now()
     to = await spent(fleet)
-    if (to.at > healed + 600_000) throw new Error('not equal ten minutes after the heal')
-    if (began === null && to.records > from.records) began = to.at
+    if (polled > healed + 600_000)
+      throw new Error('the replicas still differ ten minutes after the partition healed')
+    if (to.records === from.records) began = polled
   } while (!(await isEqual(fleet)))
+  const equal = now()
+  to = await spent(fleet)
+  if (to.records === from.records) throw new Error('the keys arrived without anti-entropy')
   const sent = (value) => to[value] - from[value]
   const count = Math.ceil(keys / EVERY)
   return {
     keys: count,
     beganMs: began - healed,
-    equalMs: to.at - healed,
-    keysPerSecond: (count / (to.at - began)) * 1_000,
+    equalMs: equal - healed,
+    keysPerSecond: (count / (equal - began)) * 1_000,
     bytesPerKey: sent('bytes') / count,
     datagrams: sent('datagrams'),
     records: sent('records'),
@@ -54,7 +61,7 @@ export async function measure({ keys, say }) {
     for (const writer of [0, 1]) {
       await settled(fleet)
       repairs.push(await repair(fleet, writer, keys))
-      say(`repaired what member ${writer} had written`)
+      say(`repaired the writes of member ${writer}`)
     }
     return { keys, repairs }
   } finally {

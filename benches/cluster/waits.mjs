@@ -51,17 +51,17 @@ function waiting({ cluster, io }, victim, round) {
   const ring = cluster.ring()
   const waits = {
     memberDied: told(cluster, 'memberDied'),
-    'request to it': cluster.request(victim, 'hello', round, end),
-    'query of all': asked(),
-    'send to it': cluster.send(victim, 'news', round, end),
-    'reached of a broadcast': cluster.broadcast('news', round).reached(end),
-    'claim in whose decision it takes part': cluster.claim(`job ${round}`, end),
-    'its ephemeral values': expired(),
-    'change of a ring': told(ring, 'change').finally(() => ring.close()),
-    'emitWithAck of Socket.IO to all': io.timeout(TIMEOUT_MS).emitWithAck('hello', round),
-    'fetchSockets of Socket.IO': io.timeout(TIMEOUT_MS).fetchSockets(),
+    request: cluster.request(victim, 'hello', round, end),
+    query: asked(),
+    send: cluster.send(victim, 'news', round, end),
+    'broadcast().reached': cluster.broadcast('news', round).reached(end),
+    claim: cluster.claim(`job ${round}`, end),
+    'removal of ephemeral values': expired(),
+    'hash ring update': told(ring, 'change').finally(() => ring.close()),
+    'Socket.IO emitWithAck': io.timeout(TIMEOUT_MS).emitWithAck('hello', round),
+    'Socket.IO fetchSockets': io.timeout(TIMEOUT_MS).fetchSockets(),
   }
-  if (cluster.lock !== undefined) waits['a lock that it holds'] = cluster.lock('its lock', () => {}, end)
+  if (cluster.lock !== undefined) waits['lock failover'] = cluster.lock('its lock', () => {}, end)
   return waits
 }
 
@@ -107,7 +107,10 @@ export async function measure({ root, kills, say }) {
       client.close()
       await sleep(Math.max(0, RUNS * 1_000 - (now() - killed)))
       const since = others.flatMap((other) => other.runs).filter((run) => run.due > killedAt)
-      note('the latest of five runs of node-cron', Math.max(0, ...since.map((run) => run.at - run.due)))
+      note(
+        'longest delay of the next five node-cron runs',
+        Math.max(0, ...since.map((run) => run.at - run.due)),
+      )
       say(`kill ${round + 1} of ${kills}`)
     }
     return Object.fromEntries(Object.entries(times).map(([what, each]) => [what, summary(each)]))

@@ -23,7 +23,7 @@ async function times(count, act) {
     durations.push(took ?? performance.now() - began)
   }
   const at = (share) => quantile(durations, share).toFixed(2)
-  return `${at(0.5)} ms (median), ${at(0.99)} ms (99 %)`
+  return `${at(0.5)} ms (median), ${at(0.99)} ms (p99)`
 }
 
 /** How long a lock takes from its release by one to its release by the other, who waits for it. `lock` takes it for one of the two. */
@@ -53,24 +53,24 @@ async function measure(members, count) {
   const print = (what, found) =>
     console.log(`${String(count).padStart(4)} members  ${what.padEnd(44)} ${found}`)
   print(
-    'a request and its answer',
+    'request round trip',
     await times(LOCKS, () => b.request(c.self.name, 'ping', null).then(() => undefined)),
   )
-  print('a free lock, taken and given back', await times(LOCKS, (n) => b.lock(`free ${n}`, () => undefined)))
-  print('passed on after a release', await passedOn(LOCKS, [b, c], (member) => member.lock('passed')))
+  print('acquire and release a free lock', await times(LOCKS, (n) => b.lock(`free ${n}`, () => undefined)))
+  print('handover after a release', await passedOn(LOCKS, [b, c], (member) => member.lock('passed')))
   // A keeper looks for members that have ended lately, so this comes before any is killed.
   const datagrams = async () => {
     const sent = () => members.clusters.reduce((sum, member) => sum + member.metrics().messagesSent.locks, 0)
     const before = sent()
-    await sleep(20_000)
-    return ((sent() - before) / 20).toFixed(1)
+    await sleep(10_000)
+    return ((sent() - before) / 10).toFixed(1)
   }
   const idle = await b.lock('idle')
   await sleep(1_000)
   const withOneHolder = await datagrams()
   const otherLocks = await Promise.all(members.clusters.map((cluster, n) => cluster.lock(`idle ${n}`)))
   await sleep(1_000)
-  print('messages a second: one holder; all hold', `${withOneHolder}; ${await datagrams()}`)
+  print('messages a second: one holder; all holders', `${withOneHolder}; ${await datagrams()}`)
   await Promise.all([idle, ...otherLocks].map((lock) => lock.release()))
   const killed = await times(KILLS, async (n) => {
     const holder = await MemberProcess.start(`holder-${n}`, [a.self.address], { cluster: undefined })
@@ -83,7 +83,7 @@ async function measure(members, count) {
     await (await next).release()
     return performance.now() - began
   })
-  print('passed on after its holder was killed', killed)
+  print('failover after the holder is killed', killed)
 }
 
 async function redlock() {
@@ -98,15 +98,13 @@ async function redlock() {
     const lock = await locks.lock(`free ${n}`, 10_000)
     await lock.unlock()
   })
-  print('a free lock, taken and given back', free)
+  print('acquire and release a free lock', free)
   const lock = async () => {
     const held = await locks.lock('passed', 10_000)
     return { release: () => held.unlock() }
   }
-  print('passed on after a release', await passedOn(50, [], lock))
-  console.log(
-    'Redlock, one Redis server  passed on after its holder was killed: when its lifetime is over, 10 s here',
-  )
+  print('handover after a release', await passedOn(50, [], lock))
+  console.log('Redlock, one Redis server  failover after the holder is killed: its TTL, 10 s here')
   client.disconnect()
   await server.stop()
 }

@@ -8,30 +8,34 @@ const MIDDLE = 10_000
 const LONG = 1_000_000
 
 /** The figures of a measurement: title, unit, and whether more is better. */
-const p50 = ['p50', 'median', 'ms']
-const rate = ['rate', 'most a second', '', true]
-const cpu = ['cpuUs', 'processor time', 'us']
+const p50 = ['p50', 'median latency', 'ms']
+const rate = ['rate', 'throughput', 'per second', true]
+const cpu = ['cpuUs', 'CPU time', 'µs']
 
 /** What is compared: in how many processes, of which kinds, and by which tasks of `member.mjs`. */
 const PARTS = {
   requests: {
     count: 2,
-    kinds: ['hearsay', 'redis', 'nats', 'floor'],
+    kinds: ['hearsay', 'encrypted', 'bytes', 'redis', 'nats', 'floor'],
     tasks: [
-      ['a request of 100 B', { task: 'ask', window: 1, ms: MS, bytes: SHORT }, [p50, cpu]],
-      ['64 requests under way', { task: 'ask', window: 64, ms: MS, bytes: SHORT }, [rate, cpu]],
+      ['sequential requests of 100 B', { task: 'ask', window: 1, ms: MS, bytes: SHORT }, [p50, cpu]],
+      ['64 concurrent requests', { task: 'ask', window: 64, ms: MS, bytes: SHORT }, [rate, cpu]],
     ],
   },
   broadcasts: {
     count: 4,
-    kinds: ['hearsay', 'keys', 'redis', 'nats', 'floor'],
+    kinds: ['hearsay', 'encrypted', 'bytes', 'redis', 'nats', 'floor'],
     tasks: [
-      ['100 B to 3, 1,000 a second', { task: 'pace', rate: 1_000, ms: MS, bytes: SHORT }, [p50, cpu]],
-      ['100 B to 3, 20,000 a second', { task: 'pace', rate: 20_000, ms: MS, bytes: SHORT }, [p50, cpu]],
-      ['100 B to 3', { task: 'flood', count: 60_000, bytes: SHORT }, [rate, cpu]],
-      ['10 kB to 3', { task: 'flood', count: 6_000, bytes: MIDDLE }, [rate, cpu]],
-      ['1 MB to 3, 10 a second', { task: 'pace', rate: 10, ms: MS, bytes: LONG }, [p50, cpu]],
-      ['1 MB to 3', { task: 'flood', count: 80, bytes: LONG }, [rate, cpu]],
+      ['1,000 broadcasts of 100 B a second', { task: 'pace', rate: 1_000, ms: MS, bytes: SHORT }, [p50, cpu]],
+      [
+        '20,000 broadcasts of 100 B a second',
+        { task: 'pace', rate: 20_000, ms: MS, bytes: SHORT },
+        [p50, cpu],
+      ],
+      ['unthrottled broadcasts of 100 B', { task: 'flood', count: 60_000, bytes: SHORT }, [rate, cpu]],
+      ['unthrottled broadcasts of 10 kB', { task: 'flood', count: 6_000, bytes: MIDDLE }, [rate, cpu]],
+      ['10 broadcasts of 1 MB a second', { task: 'pace', rate: 10, ms: MS, bytes: LONG }, [p50, cpu]],
+      ['unthrottled broadcasts of 1 MB', { task: 'flood', count: 80, bytes: LONG }, [rate, cpu]],
     ],
   },
   watch: {
@@ -39,7 +43,7 @@ const PARTS = {
     kinds: ['hearsay', 'redis', 'nats', 'etcd', 'floor'],
     tasks: [
       [
-        'a value watched in 10, 50 writes a second',
+        '50 writes a second to a watched value',
         { task: 'pace', call: 'set', rate: 50, ms: 2 * MS, bytes: SHORT },
         [p50, cpu],
       ],
@@ -48,10 +52,13 @@ const PARTS = {
 }
 
 export const parts = Object.keys(PARTS)
-/** `keys` is hearsay with a key, by which all is encrypted. */
-export const kinds = ['hearsay', 'keys', 'redis', 'nats', 'etcd', 'floor']
-/** The kinds that are no peers of hearsay. */
-export const ASIDE = ['keys', 'floor']
+/** hearsay with other settings than the defaults, and the environment variables that select them. */
+const VARIANTS = {
+  encrypted: { BENCH_KEY: Buffer.alloc(32, 7).toString('base64') },
+  bytes: { BENCH_CODEC: 'bytes' },
+}
+/** The columns that are not peers of hearsay. */
+export const ASIDE = [...Object.keys(VARIANTS), 'floor']
 
 /** The task, shorter by this factor. */
 const shortened = (order, by) => ({
@@ -73,12 +80,8 @@ export async function compare({ only, kinds: wanted, rounds, builds = {}, share 
     const fleets = new Map()
     try {
       for (const name of [...usual.filter((kind) => wanted.includes(kind)), ...Object.keys(builds)]) {
-        const kind = name === 'keys' || name in builds ? 'hearsay' : name
-        const env = {
-          ...(name === 'keys' ? { HEARSAY_KEY: Buffer.alloc(32, 7).toString('base64') } : {}),
-          ...(name in builds ? { HEARSAY_LIBRARY: builds[name] } : {}),
-        }
-        fleets.set(name, await start(kind, count, part, env))
+        const env = name in builds ? { BENCH_LIBRARY: builds[name] } : VARIANTS[name]
+        fleets.set(name, await start(env === undefined ? name : 'hearsay', count, part, env))
       }
       const found = tasks.map(([title, , figures]) =>
         figures.map(([field, figure, unit, more]) => ({
@@ -102,7 +105,7 @@ export async function compare({ only, kinds: wanted, rounds, builds = {}, share 
             // A watcher that is behind may skip values.
             const what = part === 'watch' ? 'values were skipped' : 'messages were lost'
             if (measured.delivered < 1) faults.add(`${name}: ${what} (${title})`)
-            if (measured.outOfOrder > 0) faults.add(`${name}: some came out of order (${title})`)
+            if (measured.outOfOrder > 0) faults.add(`${name}: messages arrived out of order (${title})`)
           }
         }
       }

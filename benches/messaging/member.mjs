@@ -1,11 +1,13 @@
 // One process of `npm run bench:messaging`. Arguments: kind, name, where to connect, and its part: `requests`, `broadcasts` or `watch`. The
-// first process sends. Each payload begins with its time and number, which reveal latency, losses and order.
+// first process sends. Each payload carries its send time and sequence number, which reveal latency, losses and order.
 import { answer } from '../../__test__/support/calls.mjs'
+import { codec, payloads } from './payloads.mjs'
 
 const [kind, name, where, part] = process.argv.slice(2)
 const { start } = await import(`./kinds/${kind}.mjs`)
 const now = () => Number(process.hrtime.bigint()) / 1e6
 const it = await start({ name, where })
+const { create, read } = payloads[codec]
 
 let latencies = []
 let outOfOrder = 0
@@ -17,19 +19,14 @@ let allCame = () => {}
 
 function take(payload) {
   const at = now()
-  latencies.push(at - payload.readDoubleLE(0))
-  const number = payload.readUInt32LE(8)
+  const { sentAt, number } = read(payload)
+  latencies.push(at - sentAt)
   if (number < next) outOfOrder++
   next = number + 1
   if (latencies.length === wanted) allCame(at)
 }
 
-function stamped(bytes) {
-  const payload = Buffer.allocUnsafe(bytes)
-  payload.writeDoubleLE(now())
-  payload.writeUInt32LE(sent++, 8)
-  return payload
-}
+const stamped = (bytes) => create(bytes, now(), sent++)
 
 /** Sends at a rate. About each millisecond it sends what is due, as a server does that answers requests. */
 async function pace({ call = 'publish', rate, ms, bytes }) {

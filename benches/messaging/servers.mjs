@@ -57,6 +57,13 @@ export function missing(kind) {
   return `${server.program} is neither in PATH nor named by ${server.variable}: ${server.install}`
 }
 
+/** The version of this kind's server; undefined if the kind has none or it is not installed. */
+export function serverVersion(kind) {
+  if (SERVERS[kind] === undefined) return undefined
+  const { stdout } = spawnSync(programOf(SERVERS[kind]), ['--version'], { encoding: 'utf8' })
+  return /\d+\.\d+\.\d+/.exec(stdout ?? '')?.[0]
+}
+
 async function answers(port) {
   const socket = connect(port, '127.0.0.1')
   try {

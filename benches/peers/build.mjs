@@ -79,7 +79,7 @@ export async function prepare(names, say = () => {}) {
     }
     if (made === undefined) continue
     if (!errors.has(made)) {
-      say(`building the peers of ${made}`)
+      say(`building the ${made} peers`)
       errors.set(made, await makers[made]())
     }
     const why = errors.get(made)

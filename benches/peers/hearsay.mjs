@@ -6,6 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 const UPDATE_BYTES = 100
 const TOPIC = 'updates'
+/** A string that starts with `text` and has this many bytes as JSON, the default codec. */
+const padded = (bytes, text = '') => text.padEnd(bytes - 2, ' ')
 const now = () => Number(process.hrtime.bigint()) / 1e6
 
 /** @type {import('../../dist/index.js').Cluster[]} */
@@ -78,9 +80,7 @@ const common = {
 
   async start({ first, count, seeds, options }) {
     const names = Array.from({ length: count }, (_, i) => `m${first + i}`)
-    const started = await Promise.all(
-      names.map((name) => Cluster.start({ codec: 'bytes', ...options, name, seeds })),
-    )
+    const started = await Promise.all(names.map((name) => Cluster.start({ ...options, name, seeds })))
     for (const member of started) {
       members.push(member)
       void watch(member)
@@ -103,7 +103,7 @@ const common = {
 
   update({ member, key }) {
     const at = now()
-    members[member].state.set(key, Buffer.alloc(UPDATE_BYTES - key.length, 'x'))
+    members[member].state.set(key, padded(UPDATE_BYTES - key.length))
     return { at }
   },
 
@@ -121,7 +121,7 @@ const common = {
       const due = Math.min(total, Math.floor(((now() - from) * rate) / 1_000) + 1)
       for (; written < due; written++) {
         const key = `${prefix}${String(written).padStart(6, '0')}`
-        const value = Buffer.alloc(UPDATE_BYTES - key.length, 'x')
+        const value = padded(UPDATE_BYTES - key.length)
         if (write && members[written % members.length].state.set(key, value).backlogged) backlogged++
       }
       await sleep(Math.max(1, from + (written * 1_000) / rate - now()))
@@ -146,14 +146,13 @@ const common = {
 /** The calls that only `npm run bench:cluster` needs. */
 const own = {
   listen() {
-    for (const member of members)
-      member.subscribe(TOPIC, (payload) => note(arrivals, Buffer.from(payload).toString('latin1').trim()))
+    for (const member of members) member.subscribe(TOPIC, (payload) => note(arrivals, payload.trim()))
   },
 
   /** As `update`, by a broadcast to those that listen. */
   broadcast({ member, key }) {
     const at = now()
-    members[member].broadcast(TOPIC, Buffer.from(key.padEnd(UPDATE_BYTES), 'latin1'))
+    members[member].broadcast(TOPIC, padded(UPDATE_BYTES, key))
     return { at }
   },
 
@@ -182,7 +181,7 @@ const own = {
   async fill({ prefix, count, every = 1, bytes }) {
     for (let i = 0, written = 0; i < count; i += every) {
       const key = `${prefix}${String(i).padStart(8, '0')}`
-      members[0].state.set(key, Buffer.alloc(bytes, `${i} of ${every}`))
+      members[0].state.set(key, padded(bytes, `${i} of ${every}`))
       if (++written % 1_000 === 0) await sleep(1)
     }
     return { at: now() }

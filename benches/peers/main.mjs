@@ -4,7 +4,8 @@
 //   --only idle,split   these questions: join, idle, update, rate, crash, loss, split, messages, tools
 //   --peers memberlist  these peers
 //   --members 8,32,100  sizes of the clusters; --processes 4 over how many processes each is spread; --runs 3 how often
-//   --builds old=FOLDER further builds of hearsay for `messages`; each folder has `dist` and `native`
+//   --parts watch       these parts of `messages`: requests, broadcasts, watch
+//   --builds old=DIR    further builds of hearsay for `messages`; each directory has `dist` and `native`
 //   --json FILE         everything measured; --docs writes the tables into docs/peers.md; --built takes the library as it is built
 import { readFileSync, writeFileSync } from 'node:fs'
 import { loadavg, release, totalmem } from 'node:os'
@@ -14,6 +15,7 @@ import { obstacle } from '../../__test__/system/netns/lab.mjs'
 import { setup } from '../../scripts/build/setup.mjs'
 import { choose, machine, ROOT } from '../../scripts/build/tools.mjs'
 import { ASIDE, compare, parts } from '../messaging/compare.mjs'
+import { serverVersion } from '../messaging/servers.mjs'
 import { within } from '../processes.mjs'
 import { clusters, others, prepare } from './build.mjs'
 import { endAll, Fleet } from './fleet.mjs'
@@ -31,6 +33,7 @@ const { values } = parseArgs({
     members: text,
     processes: text,
     runs: text,
+    parts: text,
     builds: text,
     json: text,
     docs: flag,
@@ -91,13 +94,13 @@ const skipped = await prepare(needed, say)
 const noNetwork = obstacle()
 const libraries = ['hearsay', ...peers.filter((name) => name in clusters && skipped[name] === undefined)]
 const { cpus, cpu, load } = machine()
+const versionOf = (name) =>
+  [serverVersion(name), (clusters[name] ?? others[name]).version].filter(Boolean).join(' with ')
 const about = {
   date: new Date().toISOString().slice(0, 10),
   machine: `${cpus} x ${cpu}, ${Math.round(totalmem() / 2 ** 30)} GiB, ${process.platform} ${release()}`,
   node: process.version.slice(1),
-  versions: Object.fromEntries(
-    ['hearsay', ...needed].map((name) => [name, (clusters[name] ?? others[name]).version]),
-  ),
+  versions: Object.fromEntries(['hearsay', ...needed].map((name) => [name, versionOf(name)])),
   load: [load],
   command: ['npm run bench:peers', ...(chosen.length > 0 ? ['--', ...chosen] : [])].join(' '),
   plan: { sizes, processes, runs, ...plan },
@@ -191,7 +194,7 @@ const builds = Object.fromEntries((values.builds?.split(',') ?? []).map((one) =>
 async function messages() {
   const servers = peers.filter((name) => others[name]?.isServer && skipped[name] === undefined)
   const compared = await compare({
-    only: parts,
+    only: choose(values.parts, parts),
     kinds: ['hearsay', ...ASIDE, ...servers],
     rounds: runs,
     builds,
@@ -202,10 +205,9 @@ async function messages() {
   about.failed.push(...compared.faults)
 }
 
-const figureTitle = (name) => questions[name].figures[questions[name].plotted].title
 const titles = {
-  messages: 'Messages and watched values, beside servers and beside plain TCP (the floor)',
-  tools: 'The tools on their own: processor time of one call',
+  messages: 'Requests, broadcasts and watched values with JSON payloads',
+  tools: 'Standalone tools: CPU time per call',
 }
 
 for (const members of sizes) {
@@ -226,7 +228,7 @@ if (wanted.includes('tools')) {
 about.load.push(loadavg()[0])
 
 const state = [
-  `${about.machine}, Node.js ${about.node}; ${about.date}. Other work on the machine: load ${about.load.map((load) => load.toFixed(1)).join(' at the start, ')} at the end.`,
+  `${about.machine}, Node.js ${about.node}; ${about.date}. Load average: ${about.load.map((load) => load.toFixed(1)).join(' at the start, ')} at the end.`,
   `Versions: ${Object.entries(about.versions)
     .map(([name, version]) => `${name} ${version}`)
     .join(', ')}.`,
@@ -259,10 +261,11 @@ for (const name of wanted) {
   if (!values.docs) continue
   const written = [shown, `\`${about.command}\`. ${state.slice(0, 2).join(' ')}`]
   const bars = answered.filter(({ figure }) => figure !== undefined && figure === questions[name]?.plotted)
-  const picture = bars.length === 0 ? undefined : plot(`${title}: ${figureTitle(name)}`, bars)
+  const chart = questions[name]?.chart ?? title
+  const picture = bars.length === 0 ? undefined : plot(chart, bars)
   if (picture !== undefined) {
     writeFileSync(join(ROOT, `docs/images/peers-${name}.svg`), picture)
-    written.unshift(`![${title}](images/peers-${name}.svg)`)
+    written.unshift(`![${chart}](images/peers-${name}.svg)`)
   }
   docs = between(docs, name, `\n${written.join('\n\n')}\n`)
 }

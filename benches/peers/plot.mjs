@@ -48,7 +48,7 @@ export function plot(title, rows) {
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${y}" font-family="system-ui, sans-serif" font-size="13" fill="#1f2933">`,
     `<rect width="${WIDTH}" height="${y}" fill="#fff"/>`,
     text(8, 24, title, ' font-size="16" font-weight="600"'),
-    text(WIDTH - 8, 24, 'logarithmic', ' text-anchor="end" fill="#7b8794"'),
+    text(WIDTH - 8, 24, 'log scale', ' text-anchor="end" fill="#7b8794"'),
     ...parts,
     '</svg>\n',
   ].join('\n')

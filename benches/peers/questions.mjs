@@ -121,75 +121,74 @@ async function split(fleet, { splitMs, healMs }) {
 /**
  * `alone`: only one cluster runs at a time, because the question is about speed. For the other questions, during which members mostly
  * wait, the clusters of all libraries run together. `isolated`: the cluster needs its own network. `plotted`: the figure that the docs
- * show as bars.
+ * show as bars, under the title `chart` if that differs.
  */
 export const questions = {
   join: {
     plotted: 'joinMs',
-    title: 'All members join at once: until all see all',
+    title: 'Time to form a cluster',
     alone: true,
-    figures: { joinMs: { title: 'all see all', unit: 'ms' } },
+    figures: { joinMs: { title: 'time to full membership', unit: 'ms' } },
     ask: ({ joinMs }) => ({ joinMs: joinMs ?? Number.POSITIVE_INFINITY }),
   },
   idle: {
     plotted: 'idleCpu',
-    title: 'What an idle member costs',
-    alone: true,
+    title: 'Cost of an idle member',
+    chart: 'CPU time of an idle member',
     figures: {
-      idleBytes: { title: 'network', unit: 'B/s' },
-      idleCpu: { title: 'processor time', unit: 'ms/s' },
-      memory: { title: 'own memory, divided by the members', unit: 'KiB' },
-      memoryWhole: { title: 'all resident memory, divided by the members', unit: 'KiB' },
+      idleBytes: { title: 'traffic per member', unit: 'B/s' },
+      idleCpu: { title: 'CPU time per member', unit: 'ms/s' },
+      memory: { title: 'private memory per member', unit: 'KiB' },
+      memoryWhole: { title: 'resident memory per member', unit: 'KiB' },
     },
     ask: idle,
   },
   update: {
     plotted: 'update100',
-    title: 'One update of 100 B reaches the others',
+    title: 'Latency until all members have an update',
     alone: true,
     figures: {
-      update50: { title: '50 % of them', unit: 'ms' },
-      update99: { title: '99 %', unit: 'ms' },
-      update100: { title: 'all', unit: 'ms' },
-      updateLost: { title: 'updates that did not reach all within 5 s', unit: '%' },
+      update50: { title: 'latency to 50% of members', unit: 'ms' },
+      update99: { title: 'latency to 99% of members', unit: 'ms' },
+      update100: { title: 'latency to all members', unit: 'ms' },
+      updateLost: { title: 'updates not fully delivered within 5 s', unit: '%' },
     },
     ask: update,
   },
   rate: {
     plotted: 'rateWhole',
-    title: 'Updates of 100 B a second, written by all members in turn',
+    title: 'Highest update rate with full delivery',
     alone: true,
     figures: {
-      rateWhole: { title: 'every member has every one within 3 s', unit: '/s', more: true },
-      rateNearly: { title: '99 % arrive', unit: '/s', more: true },
+      rateWhole: { title: 'highest rate with full delivery', unit: 'updates/s', more: true },
+      rateNearly: { title: 'highest rate with 99% delivery', unit: 'updates/s', more: true },
     },
     ask: rate,
   },
   crash: {
     plotted: 'crashLast',
-    title: 'A process is killed: until the others know',
+    title: 'Time until all members detect a killed process',
     figures: {
-      crashFirst: { title: 'first', unit: 'ms' },
-      crashLast: { title: 'last', unit: 'ms' },
+      crashFirst: { title: 'first member detects the crash', unit: 'ms' },
+      crashLast: { title: 'all members detect the crash', unit: 'ms' },
     },
     ask: crash,
   },
   loss: {
-    title:
-      'Packets are lost, of UDP and TCP: running members that are declared dead, for each member and hour',
+    title: 'False deaths under packet loss',
     isolated: true,
     figures: {
-      loss5: { title: '5 % lost', unit: '/h' },
-      loss20: { title: '20 %', unit: '/h' },
-      loss30: { title: '30 %', unit: '/h' },
+      loss5: { title: 'false deaths at 5% loss', unit: 'per member-hour' },
+      loss20: { title: 'false deaths at 20% loss', unit: 'per member-hour' },
+      loss30: { title: 'false deaths at 30% loss', unit: 'per member-hour' },
     },
     ask: loss,
   },
   split: {
     plotted: 'healed',
-    title: 'The cluster was split in two halves for a minute: until all see all again',
+    title: 'Time to recover from a network partition',
     isolated: true,
-    figures: { healed: { title: 'all see all', unit: 'ms' } },
+    figures: { healed: { title: 'time to full membership', unit: 'ms' } },
     ask: split,
   },
 }

@@ -1,6 +1,8 @@
 // Formats the answers as tables, for the terminal and for the docs.
 import { quantile } from '../processes.mjs'
 
+const HEADINGS = { redis: 'Redis', nats: 'NATS', serf: 'Serf', floor: 'plain TCP' }
+
 /** Formats a value with three digits. Long times in ms become seconds. */
 export function number(value, unit) {
   if (value === null || Number.isNaN(value)) return '-'
@@ -45,7 +47,12 @@ export function table(rows, columns, aside = []) {
   const peers = columns.filter((name) => !aside.includes(name))
   const hasFloor = aside.includes('floor') && columns.includes('floor')
   const lines = [
-    ['', ...columns, 'hearsay is', ...(hasFloor ? ['to the floor'] : [])],
+    [
+      '',
+      ...columns.map((name) => HEADINGS[name] ?? name),
+      'hearsay is',
+      ...(hasFloor ? ['ratio to plain TCP'] : []),
+    ],
     ['---', ...columns.map(() => '---'), '---', ...(hasFloor ? ['---'] : [])],
     ...rows.map(({ title, unit, more, runs }) => {
       const median = (name) => quantile(runs[name] ?? [], 0.5)

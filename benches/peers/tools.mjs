@@ -72,12 +72,12 @@ function phi() {
   let beats = 200
   const beat = (detectors) => () => detectors[beats++ % 1_000].heartbeat(beats * 1_000)
   return {
-    'phi of one detector, exponential model': {
+    'phi, exponential model': {
       hearsay: { act: one(exponential) },
       'plain JavaScript': peer,
     },
-    'phi of one detector, normal model': { hearsay: { act: one(normal) }, 'plain JavaScript': peer },
-    'phi of each of 1,000 detectors in one call, normal model': {
+    'phi, normal model': { hearsay: { act: one(normal) }, 'plain JavaScript': peer },
+    'phi in a batch of 1,000 detectors, normal model': {
       hearsay: { act: () => PhiAccrualDetector.phiAll(normal, 200_000 + (n++ % 2_000), into), calls: 1_000 },
       'plain JavaScript': {
         act: () => {
@@ -87,7 +87,7 @@ function phi() {
       },
     },
     // This case must be the last one, because it advances the time of the detectors.
-    'a heartbeat': { hearsay: { act: beat(normal) }, 'plain JavaScript': { act: beat(plain) } },
+    'record a heartbeat': { hearsay: { act: beat(normal) }, 'plain JavaScript': { act: beat(plain) } },
   }
 }
 
@@ -116,7 +116,7 @@ async function merkle(count) {
   const next = () => (n = (n + 7_919) % count)
   const size = count.toLocaleString('en')
   return {
-    [`a key of a Merkle tree, ${size} built at once with the root`]: {
+    [`build a Merkle tree of ${size} keys, per key`]: {
       hearsay: { act: ours, calls: count },
       merkletreejs: {
         act: () =>
@@ -128,7 +128,7 @@ async function merkle(count) {
       },
       okra: { act: okra, isAsync: true, calls: count },
     },
-    [`one of ${size} keys changed, and the root`]: {
+    [`change one of ${size} keys and compute the root`]: {
       hearsay: {
         act: () => {
           tree.set(keys[next()], String(n))
@@ -161,11 +161,11 @@ function ring() {
   let n = 0
   const next = () => keys[n++ % KEYS]
   return {
-    'owner of a key in a ring of 100 names': {
+    'find the owner of a key in a ring of 100 members': {
       hearsay: { act: () => ours.owner(next()) },
       hashring: { act: () => peer.get(next()) },
     },
-    'three owners': {
+    'find three owners of a key': {
       hearsay: { act: () => ours.owners(next(), 3) },
       hashring: { act: () => peer.range(next(), 3) },
     },

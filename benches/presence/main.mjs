@@ -45,10 +45,10 @@ async function measure() {
   let began = performance.now()
   await all('open', (i) => ({ from: i * EACH, count: EACH, rooms, aSecond: 10_000 }))
   await known(PEOPLE)
-  figures['known to all after, ms'] = performance.now() - began
+  figures['time until all servers list all users, ms'] = performance.now() - began
   const full = await all('heap')
-  figures['heap of a server, MB'] = mean(full) / 1e6
-  figures['heap for a person, B'] = (mean(full) - mean(empty)) / PEOPLE
+  figures['heap per server, MB'] = mean(full) / 1e6
+  figures['heap per user, B'] = (mean(full) - mean(empty)) / PEOPLE
 
   let next = PEOPLE
   /** Opens and closes so many tabs a second at each server; gives the processor's share of each. */
@@ -74,21 +74,21 @@ async function measure() {
   const seconds = 20
   const cpu = await change(seconds, 200)
   const sentAfter = await all('sent')
-  figures['1,000 tabs opened and 1,000 closed a second: processor of a server, %'] = mean(cpu) - mean(idle)
-  figures['the same: sent by a server, B a second'] = mean(sentAfter.map((n, i) => n - sent[i])) / seconds
-  figures['a new tab is seen on another server after, ms'] = median(delays)
-  figures['the same, slowest of 30, ms'] = Math.max(...delays)
+  figures['CPU per server while 1,000 tabs open and 1,000 close each second, % of a core'] =
+    mean(cpu) - mean(idle)
+  figures['traffic per server under that load, B/s'] = mean(sentAfter.map((n, i) => n - sent[i])) / seconds
+  figures['median latency until another server sees a new tab, ms'] = median(delays)
+  figures['maximum latency of 30 new tabs, ms'] = Math.max(...delays)
 
   await servers[4].call('add', { room: 'marks', id: 'there' })
   await servers[0].call('sees', { room: 'marks', id: 'there' })
   const missed = servers[0].call('misses', { room: 'marks', id: 'there' })
   const killed = performance.timeOrigin + performance.now()
   await servers.pop().kill()
-  figures['a server is killed: its tabs are gone after, ms'] = (await missed) - killed
+  figures['time to remove the tabs of a killed server, ms'] = (await missed) - killed
   began = performance.now()
   await start()
-  figures['a new server has the whole list after, start of the process included, ms'] =
-    performance.now() - began
+  figures['time for a new server to start and receive all lists, ms'] = performance.now() - began
 }
 
 /** Servers are replaced in turn, by `leave` and by a kill. Their people come back within 3 s, half of them to another server. */
@@ -117,8 +117,8 @@ async function replace() {
   await sleep(6_000)
   const { joined, left } = await eye.call('told')
   await eye.end()
-  figures['four of five servers replaced: people shown as gone'] = left
-  figures['the same: people shown as new'] = joined
+  figures['users wrongly reported as left while four of five servers are replaced'] = left
+  figures['users wrongly reported as joined during that replacement'] = joined
 }
 
 if (!values.built) await setup()
@@ -129,7 +129,7 @@ await stop()
 if (values.json) console.log(JSON.stringify(figures))
 else {
   console.log(
-    `${PEOPLE.toLocaleString('en')} people in ${rooms.toLocaleString('en')} rooms on ${SERVERS} servers`,
+    `${PEOPLE.toLocaleString('en')} users in ${rooms.toLocaleString('en')} rooms on ${SERVERS} servers`,
   )
   const text = (figure) => figure.toLocaleString('en', { maximumSignificantDigits: 3 })
   for (const [what, figure] of Object.entries(figures)) console.log(`${text(figure).padStart(10)}  ${what}`)

@@ -68,7 +68,7 @@ async function measure(kind, size) {
 
 await setup()
 console.log(
-  '| system | load | mean ms | against a single call | calls/s | CPU µs per call | datagrams per call | rejected | duplicates |',
+  '| system | load | mean ms | ratio to a single call | calls/s | CPU µs per call | datagrams per call | rejected | duplicates |',
 )
 console.log('|---|---|---|---|---|---|---|---|---|')
 for (const size of sizes) await measure('hearsay', size)

@@ -8,10 +8,10 @@ export async function start({ where }) {
   await client.get('key')
   return {
     where,
-    set: (payload) => void client.put('key').value(payload).exec(),
+    set: (payload) => void client.put('key').value(JSON.stringify(payload)).exec(),
     async watch(take) {
       const watcher = await client.watch().key('key').create()
-      watcher.on('put', ({ value }) => take(value))
+      watcher.on('put', ({ value }) => take(JSON.parse(value.toString())))
     },
   }
 }

@@ -8,6 +8,9 @@ const READ_BYTES = 256 << 10
 /** Payloads that are shorter on average are copied into one piece, which is cheaper than many. */
 const PIECE_BYTES = 8_000
 
+const encode = (value) => Buffer.from(JSON.stringify(value))
+const decode = (bytes, from = 0) => JSON.parse(bytes.toString('utf8', from))
+
 /** Returns a function that takes what was read from a stream, and calls `take` with each payload. */
 function reader(take) {
   /** The part that has come of a length or a payload, and how much of its buffer is filled. */
@@ -104,9 +107,11 @@ export async function start({ name, where }) {
     await once(socket, 'connect')
     sockets.add(socket)
   }
-  const subscribe = (taker) => {
+  const receive = (taker) => {
     take = taker
   }
+  const subscribe = (taker) => receive((bytes) => taker(decode(bytes)))
+  const publish = (payload) => send(encode(payload))
   const asked = new Map()
   let next = 0
   return {
@@ -116,25 +121,25 @@ export async function start({ name, where }) {
     },
     subscribe,
     watch: subscribe,
-    publish: send,
-    set: send,
+    publish,
+    set: publish,
     relieve: async () => {
       if (!sent.isFull) return
       sent.isFull = false
       await Promise.all([...sockets].map((socket) => socket.writableNeedDrain && once(socket, 'drain')))
     },
     // A request and its answer begin with the same number.
-    respond: () => subscribe((payload) => send(Buffer.from(payload))),
+    respond: () => receive((bytes) => send(encode(decode(bytes, 4)), bytes.readUInt32LE(0))),
     prepare: () =>
-      subscribe((payload) => {
-        const id = payload.readUInt32LE(0)
-        asked.get(id)(payload.subarray(4))
+      receive((bytes) => {
+        const id = bytes.readUInt32LE(0)
+        asked.get(id)(decode(bytes, 4))
         asked.delete(id)
       }),
     request: (payload) =>
       new Promise((resolve) => {
         asked.set(next, resolve)
-        send(payload, next++)
+        send(encode(payload), next++)
       }),
   }
 }

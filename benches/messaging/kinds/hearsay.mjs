@@ -1,19 +1,19 @@
-// hearsay with its defaults, and payloads as bytes. HEARSAY_LIBRARY is the folder of another build, HEARSAY_KEY a key of the cluster.
+// hearsay with default options. BENCH_LIBRARY is the directory of another build, and BENCH_KEY an encryption key.
 import { pathToFileURL } from 'node:url'
+import { codec } from '../payloads.mjs'
 
-const { HEARSAY_LIBRARY: library, HEARSAY_KEY: key } = process.env
+const { BENCH_LIBRARY: library, BENCH_KEY: key } = process.env
 const entry = library ? pathToFileURL(`${library}/dist/index.js`).href : '../../../dist/index.js'
 const { Cluster } = await import(entry)
-const buffer = (bytes) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 
 export async function start({ name, where }) {
   const seeds = where === '' ? [] : [where]
-  const cluster = await Cluster.start({ name, codec: 'bytes', seeds, ...(key ? { keys: [key] } : {}) })
+  const cluster = await Cluster.start({ name, codec, seeds, ...(key ? { keys: [key] } : {}) })
   let sent
   return {
     where: cluster.self.address,
     full: (members) => cluster.waitFor({ members, timeoutMs: 60_000 }),
-    subscribe: (take) => void cluster.subscribe('bench', (payload) => take(buffer(payload))),
+    subscribe: (take) => void cluster.subscribe('bench', (payload) => take(payload)),
     publish(payload) {
       sent = cluster.broadcast('bench', payload)
     },
@@ -26,7 +26,7 @@ export async function start({ name, where }) {
     watch(take) {
       const changes = cluster.state.watch('key')
       void (async () => {
-        for await (const { value } of changes) take(buffer(value))
+        for await (const { value } of changes) take(value)
       })()
     },
   }

@@ -10,7 +10,7 @@ export async function start({ where }) {
   const [sender, receiver] = [new Redis(options), new Redis({ ...options, enableAutoPipelining: false })]
   await sender.ping()
   const takers = new Map()
-  receiver.on('messageBuffer', (channel, payload) => takers.get(channel.toString())(payload))
+  receiver.on('message', (channel, text) => takers.get(channel)(JSON.parse(text)))
   const on = async (channel, take) => {
     takers.set(channel, take)
     await receiver.subscribe(channel)
@@ -23,33 +23,35 @@ export async function start({ where }) {
     where,
     subscribe: (take) => on('bench', take),
     publish(payload) {
-      waiting += payload.length
+      const text = JSON.stringify(payload)
+      waiting += text.length
       const end = () => {
-        waiting -= payload.length
+        waiting -= text.length
         if (waiting < WAITING_MAX) relieved()
       }
-      sender.publish('bench', payload).then(end, end)
+      sender.publish('bench', text).then(end, end)
     },
     relieve: async () => {
       if (waiting >= WAITING_MAX) await new Promise((resolve) => (relieved = resolve))
     },
     // Requests have a channel for the answers, as in the Redis transport of NestJS.
-    respond: () => on('echo', (payload) => void sender.publish('reply', payload)),
+    respond: () => on('echo', (request) => void sender.publish('reply', JSON.stringify(request))),
     prepare: () =>
-      on('reply', (payload) => {
-        const id = payload.readUInt32LE(0)
-        asked.get(id)(payload.subarray(4))
+      on('reply', ({ id, payload }) => {
+        asked.get(id)(payload)
         asked.delete(id)
       }),
     request: (payload) =>
       new Promise((resolve) => {
-        const head = Buffer.allocUnsafe(4)
-        head.writeUInt32LE(next)
-        asked.set(next++, resolve)
-        void sender.publish('echo', Buffer.concat([head, payload]))
+        const id = next++
+        asked.set(id, resolve)
+        void sender.publish('echo', JSON.stringify({ id, payload }))
       }),
     // The value is stored and published in one round trip.
-    set: (payload) => void sender.pipeline().set('key', payload).publish('key', payload).exec(),
+    set(payload) {
+      const text = JSON.stringify(payload)
+      void sender.pipeline().set('key', text).publish('key', text).exec()
+    },
     watch: (take) => on('key', take),
   }
 }

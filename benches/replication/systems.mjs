@@ -1,0 +1,114 @@
+// Runs the workload of main.mjs on hearsay and on Redis. Both return the same figures.
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { ask, MemberProcess } from '../../__test__/support/member-process.mjs'
+import { need } from '../messaging/kinds/need.mjs'
+import { startServer } from '../messaging/servers.mjs'
+import { sum, usage } from '../processes.mjs'
+import { BATCH, keyOf, VALUE } from './data.mjs'
+
+/** A member keeps a log of its last 14 s of changes, so memory is read again when that has expired. */
+const SETTLE_MS = 17_000
+const scratch = mkdtempSync(join(tmpdir(), 'hearsay-replication-'))
+process.on('exit', () => rmSync(scratch, { recursive: true, force: true }))
+
+async function elapsedMs(work) {
+  const began = performance.now()
+  await work()
+  return performance.now() - began
+}
+
+/** Times `write`, and measures the CPU time of the processes `pids` per key. `bytesNow` returns the replica's memory growth per key. */
+async function measureWrite(keys, pids, replicaPid, write) {
+  const cpuMs = () => sum(pids.map((pid) => usage(pid).cpuMs))
+  const [cpuBefore, bytesBefore] = [cpuMs(), usage(replicaPid).ownBytes]
+  const writeMs = await elapsedMs(write)
+  const bytesNow = () => (usage(replicaPid).ownBytes - bytesBefore) / keys
+  return [{ writeMs, cpuUs: ((cpuMs() - cpuBefore) * 1_000) / keys, bytesAtFirst: bytesNow() }, bytesNow]
+}
+
+async function members(count) {
+  const line = [process.execPath, fileURLToPath(new URL('./member.mjs', import.meta.url))]
+  const all = Array.from({ length: count }, (_, i) => new MemberProcess(`m${i}`, line))
+  await ask(all, 'loaded')
+  return all
+}
+
+export async function hearsay(keys, options) {
+  const all = await members(6)
+  const [a, b, c, late, writer, reader] = all
+  const seeds = [await a.call('start', options)]
+  await ask([b, c], 'start', { ...options, seeds })
+  const pids = [a, b, c].map(({ child }) => child.pid)
+  const [written, bytesNow] = await measureWrite(keys, pids, b.child.pid, () =>
+    Promise.all([a.call('write', keys), ask([b, c], 'has', keys)]),
+  )
+  // Nothing is timed while the replicas settle, so a separate member prepares the storage directory meanwhile.
+  const stored = { name: 'stored', storage: { path: mkdtempSync(join(scratch, 'hearsay-')) } }
+  const store = async () => {
+    await writer.call('start', { ...options, ...stored })
+    await writer.call('write', keys)
+    await writer.call('flushAndStop')
+    await writer.kill()
+  }
+  const [bytes] = await Promise.all([sleep(SETTLE_MS).then(bytesNow), store()])
+  const fill = (member, more) =>
+    elapsedMs(() => member.call('start', { ...options, ...more }).then(() => member.call('has', keys)))
+  const copyMs = await fill(late, { seeds })
+  await Promise.all([a, b, c, late].map((member) => member.kill()))
+  const loadMs = await fill(reader, stored)
+  await reader.kill()
+  return { ...written, copyMs, loadMs, bytes }
+}
+
+export async function redis(keys) {
+  const Redis = need('ioredis')
+  const start = async (directory) => {
+    const server = await startServer('redis', directory)
+    const client = new Redis({ port: server.port, host: '127.0.0.1', maxLoadingRetryTime: 5 })
+    await client.config('SET', 'repl-diskless-sync-delay', 0)
+    return { ...server, client, stop: () => client.quit().then(server.stop) }
+  }
+  const has = async ({ client }, count) => {
+    while ((await client.dbsize().catch(() => 0)) < count) await sleep(5)
+  }
+  const directory = mkdtempSync(join(scratch, 'redis-'))
+  const all = [await start(directory), await start(), await start(), await start()]
+  const [a, b, c, late] = all
+  for (const { client } of [b, c]) await client.replicaof('127.0.0.1', a.port)
+  await a.client.set(keyOf(1), '')
+  // A replica receives new writes only after it has acknowledged its first copy.
+  await a.client.wait(2, 0)
+  // This process is the Redis client, so its CPU time counts, as that of hearsay's writer does.
+  const [written] = await measureWrite(keys, [process.pid, a.pid, b.pid, c.pid], b.pid, async () => {
+    for (let first = 1; first <= keys; first += BATCH) {
+      const batch = a.client.pipeline()
+      for (let i = first; i < first + BATCH && i <= keys; i++) batch.set(keyOf(i), JSON.stringify(VALUE))
+      await batch.exec()
+    }
+    await Promise.all([has(b, keys), has(c, keys)])
+  })
+  const copyMs = await elapsedMs(() => late.client.replicaof('127.0.0.1', a.port).then(() => has(late, keys)))
+  while (/rdb_bgsave_in_progress:1/.test(await a.client.info('persistence'))) await sleep(5)
+  await a.client.save()
+  await Promise.all(all.map((server) => server.stop()))
+  let again
+  const loadMs = await elapsedMs(async () => {
+    again = await start(directory)
+    await has(again, keys)
+  })
+  await again.stop()
+  return { ...written, copyMs, loadMs, bytes: written.bytesAtFirst }
+}
+
+/** CPU time of `set` and `get` in nanoseconds, on a member without peers and on a `Map` with JSON. */
+export async function calls(keys) {
+  const [alone] = await members(1)
+  await alone.call('start', {})
+  const figures = await alone.call('calls', keys)
+  await alone.kill()
+  return figures
+}
