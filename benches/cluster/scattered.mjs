@@ -15,7 +15,7 @@ async function repair(fleet, writer, keys) {
   await sleep(COLD_MS)
   const from = await spent(fleet)
   const healed = latest(await fleet.all('heal'))
-  // The timed span is rounded outwards: from the last poll before the first record to the first poll that finds equal roots.
+  // The timed span is rounded outwards: from the last poll before anti-entropy sends a record to the first with equal roots.
   let began = healed
   let to
   do {
@@ -24,11 +24,11 @@ async function repair(fleet, writer, keys) {
     to = await spent(fleet)
     if (polled > healed + 600_000)
       throw new Error('the replicas still differ ten minutes after the partition healed')
-    if (to.records === from.records) began = polled
+    if (to.syncRecords === from.syncRecords) began = polled
   } while (!(await isEqual(fleet)))
   const equal = now()
   to = await spent(fleet)
-  if (to.records === from.records) throw new Error('the keys arrived without anti-entropy')
+  if (to.syncRecords === from.syncRecords) throw new Error('the keys arrived without anti-entropy')
   const sent = (value) => to[value] - from[value]
   const count = Math.ceil(keys / EVERY)
   return {

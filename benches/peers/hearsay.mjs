@@ -171,6 +171,7 @@ const own = {
       syncBytes: sum(({ antiEntropy }) => antiEntropy.bytesSent),
       sessions: sum(({ antiEntropy }) => antiEntropy.sessions),
       records: sum(({ antiEntropy, rumors }) => antiEntropy.recordsSent + rumors.recordsSent),
+      syncRecords: sum(({ antiEntropy }) => antiEntropy.recordsSent),
       ids: sum(({ rumors }) => rumors.idsSent),
       hot: sum(({ rumors }) => rumors.hot),
       kernelDrops: sum(({ dropped }) => dropped.kernel ?? 0),

@@ -21,10 +21,10 @@ const SYSTEMS = {
   encrypted: () => hearsay(keys, { keys: [Buffer.alloc(32, 7).toString('base64')] }),
 }
 const ROWS = [
-  ['writeMs', 'write until three processes have all keys', 'ms'],
+  ['writeSeconds', 'write until three processes have all keys', 's'],
   ['cpuUs', 'CPU time per key, all processes', 'µs'],
-  ['copyMs', 'copy the state to a new member', 'ms'],
-  ['loadMs', 'start from disk', 'ms'],
+  ['copySeconds', 'copy the state to a new member', 's'],
+  ['loadSeconds', 'start from disk', 's'],
   ['bytesAtFirst', 'memory per key after the last write', 'B'],
   ['bytes', 'memory per key at rest', 'B'],
 ]

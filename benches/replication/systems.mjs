@@ -15,19 +15,19 @@ const SETTLE_MS = 17_000
 const scratch = mkdtempSync(join(tmpdir(), 'hearsay-replication-'))
 process.on('exit', () => rmSync(scratch, { recursive: true, force: true }))
 
-async function elapsedMs(work) {
+async function elapsedSeconds(work) {
   const began = performance.now()
   await work()
-  return performance.now() - began
+  return (performance.now() - began) / 1_000
 }
 
 /** Times `write`, and measures the CPU time of the processes `pids` per key. `bytesNow` returns the replica's memory growth per key. */
 async function measureWrite(keys, pids, replicaPid, write) {
   const cpuMs = () => sum(pids.map((pid) => usage(pid).cpuMs))
   const [cpuBefore, bytesBefore] = [cpuMs(), usage(replicaPid).ownBytes]
-  const writeMs = await elapsedMs(write)
+  const writeSeconds = await elapsedSeconds(write)
   const bytesNow = () => (usage(replicaPid).ownBytes - bytesBefore) / keys
-  return [{ writeMs, cpuUs: ((cpuMs() - cpuBefore) * 1_000) / keys, bytesAtFirst: bytesNow() }, bytesNow]
+  return [{ writeSeconds, cpuUs: ((cpuMs() - cpuBefore) * 1_000) / keys, bytesAtFirst: bytesNow() }, bytesNow]
 }
 
 async function members(count) {
@@ -56,12 +56,12 @@ export async function hearsay(keys, options) {
   }
   const [bytes] = await Promise.all([sleep(SETTLE_MS).then(bytesNow), store()])
   const fill = (member, more) =>
-    elapsedMs(() => member.call('start', { ...options, ...more }).then(() => member.call('has', keys)))
-  const copyMs = await fill(late, { seeds })
+    elapsedSeconds(() => member.call('start', { ...options, ...more }).then(() => member.call('has', keys)))
+  const copySeconds = await fill(late, { seeds })
   await Promise.all([a, b, c, late].map((member) => member.kill()))
-  const loadMs = await fill(reader, stored)
+  const loadSeconds = await fill(reader, stored)
   await reader.kill()
-  return { ...written, copyMs, loadMs, bytes }
+  return { ...written, copySeconds, loadSeconds, bytes }
 }
 
 export async function redis(keys) {
@@ -91,17 +91,19 @@ export async function redis(keys) {
     }
     await Promise.all([has(b, keys), has(c, keys)])
   })
-  const copyMs = await elapsedMs(() => late.client.replicaof('127.0.0.1', a.port).then(() => has(late, keys)))
+  const copySeconds = await elapsedSeconds(() =>
+    late.client.replicaof('127.0.0.1', a.port).then(() => has(late, keys)),
+  )
   while (/rdb_bgsave_in_progress:1/.test(await a.client.info('persistence'))) await sleep(5)
   await a.client.save()
   await Promise.all(all.map((server) => server.stop()))
   let again
-  const loadMs = await elapsedMs(async () => {
+  const loadSeconds = await elapsedSeconds(async () => {
     again = await start(directory)
     await has(again, keys)
   })
   await again.stop()
-  return { ...written, copyMs, loadMs, bytes: written.bytesAtFirst }
+  return { ...written, copySeconds, loadSeconds, bytes: written.bytesAtFirst }
 }
 
 /** CPU time of `set` and `get` in nanoseconds, on a member without peers and on a `Map` with JSON. */
