@@ -1,5 +1,7 @@
 //! Sessions of 30 minutes with default options, while a member is away for hours or runs an older release (`S10`).
 
+#![allow(clippy::unwrap_used)]
+
 use std::time::Duration;
 
 use hearsay_proto::Config;
