@@ -45,22 +45,23 @@ async function contained(t: ExecutionContext) {
   return { member: await Process.start(t, SCRIPT, {}, mounting(directory)), setUsed }
 }
 
-for (const [count, bytes] of [
-  [4_000, 20_000],
-  [50_000, 900],
-] as const) {
-  onLinux(`deleting keys of ${bytes} bytes returns their memory to the system`, async (t) => {
-    t.timeout(180_000)
+onLinux('deleting keys returns their memory to the system', async (t) => {
+  t.timeout(240_000)
+  // Large values are allocated one by one, and small ones lie in pages.
+  for (const [count, bytes] of [
+    [4_000, 20_000],
+    [50_000, 900],
+  ] as const) {
     const member = await Process.start(t, SCRIPT)
     await member.call('start', {})
     await member.call('write', count, bytes)
     const full = await member.call<number>('usedBytes')
     await member.call('deleteNineOfTen', count)
     const freed = async () => full - (await member.call<number>('usedBytes'))
-    await until(t, 'the process keeps its memory', async () => (await freed()) > (count * bytes) / 2)
+    await until(t, `memory of ${bytes} B values is kept`, async () => (await freed()) > (count * bytes) / 2)
     t.is(await member.call('size'), count / 10)
-  })
-}
+  }
+})
 
 inContainer(
   'a nearly full container refuses keys of others, warns their writer, and catches up',
