@@ -378,13 +378,16 @@ test('the face ends with the cluster and does not hold the process', async (t) =
 })
 
 test('import loads none of this before it is used', async (t) => {
-  const ended = await child(`
+  const ended = await child(
+    `
     const cluster = await Cluster.start()
     const loaded = () => process.moduleLoadList.includes('NativeModule http')
     const before = loaded()
     await cluster.listen({ port: 0 })
     console.log(before, loaded())
-    await cluster.stop()`)
+    await cluster.stop()`,
+    { fromSources: true },
+  )
   t.is(ended.stdout, 'false true\n')
 })
 

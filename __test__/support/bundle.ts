@@ -55,7 +55,8 @@ async function build(entry: string): Promise<string> {
   if (age(file) < MAX_AGE_MS / 2) return file
   mkdirSync(CACHE, { recursive: true })
   for (const name of readdirSync(CACHE)) {
-    if (name.startsWith(PREFIX) && age(join(CACHE, name)) > MAX_AGE_MS) rmSync(join(CACHE, name), { force: true })
+    if (name.startsWith(PREFIX) && age(join(CACHE, name)) > MAX_AGE_MS)
+      rmSync(join(CACHE, name), { force: true })
   }
   await publish(join(CACHE, 'page.html'), (to) => copyFileSync(join(root, 'ts/operation/http/page.html'), to))
   const esbuild = await import('esbuild')

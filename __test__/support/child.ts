@@ -19,6 +19,8 @@ export interface ChildOptions {
   /** Killed so long after it first printed something. */
   aliveMs?: number
   nodeArguments?: string[]
+  /** Loads the library from its sources. The bundle that is used otherwise imports Node's modules eagerly. */
+  fromSources?: boolean
   /** Arguments of the script. */
   arguments?: string[]
   /** Nobody reads what it writes to stderr, as after the end of a program behind a pipe. */
@@ -35,7 +37,7 @@ export async function child(script: string, options: ChildOptions = {}): Promise
   const limits = [fileBlocksMax && `ulimit -f ${fileBlocksMax};`, filesMax && `ulimit -n ${filesMax};`]
   const limit = limits.filter(Boolean).join(' ')
   // A script that imports TypeScript files needs the loader, and must share their copy of the library.
-  const needsLoader = /\.ts['"]/.test(script)
+  const needsLoader = options.fromSources ?? /\.ts['"]/.test(script)
   const library = needsLoader ? entry : pathToFileURL(await bundle(entry))
   const source = `import { Cluster } from ${JSON.stringify(library.href)}\n${script}`
   // The loader of TypeScript calls what Node.js 26 deprecates, and stderr is the script's.
