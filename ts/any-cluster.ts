@@ -66,7 +66,7 @@ export function untilWhole(cluster: AnyCluster): Promise<void> | undefined {
     .catch((error) => {
       if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') return
       process.emitWarning(
-        `integrations now use a state that may be incomplete: ${messageOf(error)}`,
+        `integrations continue with a state that may be incomplete: ${messageOf(error)}`,
         'HearsayWarning',
       )
     })

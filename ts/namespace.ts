@@ -123,7 +123,7 @@ export class Namespaces {
   open(name: string, options?: NamespaceOptions): Namespace {
     checkName(name)
     if (name.startsWith(RESERVED)) {
-      const message = `namespaces that begin with '${RESERVED}' are hearsay's own`
+      const message = `namespaces that begin with '${RESERVED}' are reserved for hearsay`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
     }
     const { codec, quota } = namespaceOptions(options ?? {}, 'namespace')
@@ -144,11 +144,11 @@ export class Namespaces {
     const opened = this.#opened.get(name)
     if (opened !== undefined) {
       if (codec === undefined || codec === opened.codec) return opened.namespace
-      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' has another codec already`)
+      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has a different codec`)
     }
     if (this.#opened.size >= NAMESPACES_MAX) {
-      const message = `a cluster has at most ${NAMESPACES_MAX} namespaces, those of caches and integrations included`
-      const remedy = 'for tenants or users, begin the keys with their names instead'
+      const message = `a cluster can have at most ${NAMESPACES_MAX} namespaces, including those of caches and integrations`
+      const remedy = 'for tenants or users, use key prefixes instead'
       throw new HearsayError('ERR_HEARSAY_BUSY', `${message}: ${remedy}`)
     }
     const undecodable = (): boolean => countMalformed(namespace)
@@ -176,7 +176,7 @@ export class Namespaces {
 function checkName(name: unknown): asserts name is string {
   const bytes = typeof name === 'string' && name.isWellFormed() ? Buffer.byteLength(name) : 0
   if (bytes > 0 && bytes <= NAME_BYTES_MAX && !String(name).includes('\0')) return
-  const must = `a namespace is named by 1..${NAME_BYTES_MAX} bytes of UTF-8 without U+0000`
+  const must = `a namespace name must be 1..${NAME_BYTES_MAX} bytes of UTF-8 without U+0000`
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${must}, got ${show(name)}`)
 }
 

@@ -62,10 +62,10 @@ test('a failure names the platform, the package and the chain of causes', (t) =>
     /linux-x64 \(glibc 2\.36\): the package hearsay-linux-x64-gnu is not installed/,
   )
   const old = new Error("libc.so.6: version `GLIBC_2.28' not found")
-  t.regex(explain(glibc, old), /hearsay-linux-x64-gnu is there but does not load \(tried: .*GLIBC_2\.28/)
+  t.regex(explain(glibc, old), /hearsay-linux-x64-gnu is installed but does not load \(tried: .*GLIBC_2\.28/)
   const disabled = new Error('Cannot load native addon because loading addons is disabled.')
   t.regex(explain(glibc, disabled), /with --permission add --allow-addons/)
-  t.regex(explain({ ...glibc, arch: 's390x' }, absent), /no binary for it, only for linux-x64-gnu/)
+  t.regex(explain({ ...glibc, arch: 's390x' }, absent), /no binary for this platform, only for linux-x64-gnu/)
 })
 
 /** The package without a binary, in a folder of its own. */
@@ -107,7 +107,7 @@ test('a binary that does not load is told from one that is missing', async (t) =
     writeFileSync(join(hearsay, `native/hearsay.${suffix}.node`), 'not a library')
   const { code, message } = await failure(folder)
   t.is(code, 'ERR_HEARSAY_ADDON')
-  t.regex(message, /the binary hearsay-\S+ is there but does not load/)
+  t.regex(message, /the binary hearsay-\S+ is installed but does not load/)
 })
 
 test('the committed loader and types are those of the built addon', (t) => {

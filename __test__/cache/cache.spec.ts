@@ -128,10 +128,10 @@ test.serial(
     const odd = cache(only, 'odd', { load: () => ({ team: new Map() }) })
     const lost = (what: string) => ({
       code: 'ERR_HEARSAY_CODEC',
-      message: `the value of 'x' cannot be encoded: JSON has no ${what}`,
+      message: `the value of 'x' cannot be encoded: JSON cannot represent ${what}`,
     })
-    await t.throwsAsync(odd.get('x'), lost('Map: it is at team'))
-    await t.throwsAsync(odd.set('x', { team: Number.NaN as never }), lost('NaN: it is at team'))
+    await t.throwsAsync(odd.get('x'), lost('Map at team'))
+    await t.throwsAsync(odd.set('x', { team: Number.NaN as never }), lost('NaN at team'))
     const endless = cache(only, 'endless', { loadMs: 50, load: () => new Promise(() => {}) })
     await t.throwsAsync(endless.get('x'), { code: 'ERR_HEARSAY_TIMEOUT' })
   },
@@ -514,7 +514,7 @@ test.serial('wrong arguments are refused by name', async (t) => {
   t.is(cache(only, 'checks'), one, 'two modules may open the same cache')
   t.throws(() => cache(only, 'checks', { ttlMs: 5 }), {
     code: 'ERR_HEARSAY_ARGUMENT',
-    message: /open already.*another 'ttlMs'/,
+    message: /already open.*a different 'ttlMs'/,
   })
   for (const name of ['x'.repeat(33), 'a\0b', '\ud800', '東'.repeat(33)]) {
     t.throws(() => cache(only, name), { code: 'ERR_HEARSAY_OPTION' })
@@ -525,10 +525,10 @@ test.serial('wrong arguments are refused by name', async (t) => {
   })
   await t.throwsAsync(one.get(''), { code: 'ERR_HEARSAY_KEY' })
   for (const [key, message] of [
-    [42, 'a key of a cache must be a string, got 42: use String(42)'],
-    [undefined, 'a key of a cache must be a string, got undefined'],
-    ['', 'a key of a cache must not be empty'],
-    ['x'.repeat(1_025), 'a key of a cache has at most 1024 characters, got 1025: use a hash of it'],
+    [42, 'a cache key must be a string, got 42: use String(42)'],
+    [undefined, 'a cache key must be a string, got undefined'],
+    ['', 'a cache key must not be empty'],
+    ['x'.repeat(1_025), 'a cache key must have at most 1024 characters, got 1025: use a hash of it'],
   ] as const) {
     await t.throwsAsync(one.get(key as string), { code: 'ERR_HEARSAY_KEY', message })
   }
@@ -596,7 +596,7 @@ test.serial(
     }
     await t.throwsAsync(a.set('long', '\u6f22'.repeat(340_000)), {
       code: 'ERR_HEARSAY_VALUE',
-      message: /'long' cannot be kept: it has 1020002 bytes/,
+      message: /'long' cannot be cached: its JSON has 1020002 bytes/,
     })
     const small = cache<string>(tc.clusters[0] as Cluster, 'small', { maxBytes: 100_000 })
     await small.set('x', 'x'.repeat(18_000))
@@ -689,7 +689,7 @@ test.serial('a store has one namespace, as keyv does not tell it which Keyv call
     const keyv = new Store({ store, namespace: 'users' })
     t.throws(() => new Store({ store, namespace: 'pages' }), {
       code: 'ERR_HEARSAY_ARGUMENT',
-      message: /'users'.*'pages'.*KeyvStore of its own/,
+      message: /'users'.*separate KeyvStore.*'pages'/,
     })
     t.notThrows(() => new Store({ store, namespace: 'users' }))
     await Promise.resolve()

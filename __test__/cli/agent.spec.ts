@@ -44,7 +44,7 @@ test('the log of an agent has the day of each line, and says who made it leave',
   const day = new Date().toISOString().slice(0, 8)
   t.true(ready.startsWith(day) && ready.endsWith('Z info  ready'), ready)
   t.regex(asked, /change requested over HTTP method=POST remoteAddress=127\.0\.0\.1 route=\/v1\/leave/)
-  t.true(left.startsWith(day) && left.endsWith('Z info  left, as asked over HTTP'), left)
+  t.true(left.startsWith(day) && left.endsWith('Z info  left the cluster on an HTTP request'), left)
 })
 
 unix(
@@ -53,9 +53,9 @@ unix(
     const tags = ['--tag', 'role=a', '--tag', 'zone=x', '--tag', 'role=b']
     const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', ...tags])
     const [url = ''] = (await agent.printed(/\n/)).split(' ')
-    await agent.printed(/warn +this tag was given more than once: the last value counts tag=role\n/)
+    await agent.printed(/warn +this tag was given more than once: the last value is used tag=role\n/)
     agent.process.kill('SIGHUP')
-    await agent.printed(/there is no --keys-file to read again signal=SIGHUP/)
+    await agent.printed(/there is no --keys-file to reload signal=SIGHUP/)
     t.is((await hearsay(['leave'], { HEARSAY_HTTP: url })).code, 0)
     t.is((await agent.ended).code, 0)
   },

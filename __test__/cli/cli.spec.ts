@@ -93,7 +93,7 @@ test('what is wrong is named, with exit code 2', async (t) => {
     [['members', 'x'], /members does not take 'x'/],
     [
       ['members', '--stats'],
-      /Unknown option '--stats'; did you mean '--status'\?\n'hearsay members --help' explains it/,
+      /Unknown option '--stats'; did you mean '--status'\?\n'hearsay members --help' shows its usage/,
     ],
     [['kv', 'set', 'k', '-5'], /Unknown option '-5'; write -- before an argument that begins with -\n/],
     [['members', '--status', 'gone'], /--status must be one of alive/],
@@ -157,7 +157,7 @@ test('kv: set, get, list, watch, delete', async (t) => {
     async () => (await at('kv', 'set', 'cfg/w', '1')).code || /cfg\/w/.test(await watching.printed(/^/)),
   )
   t.is((await at('kv', 'delete', 'cfg/n')).code, 0)
-  t.like(await at('kv', 'delete', 'cfg/n'), { code: 1, stderr: 'hearsay: cfg/n was not there\n' })
+  t.like(await at('kv', 'delete', 'cfg/n'), { code: 1, stderr: 'hearsay: cfg/n did not exist\n' })
   t.like(await at('kv', 'get', 'cfg/n'), { code: 1, stderr: 'hearsay: the key has no value\n' })
   t.regex(await watching.printed(/^delete cfg\/n$/m), /^set +cfg\/w 1$/m)
   watching.process.kill('SIGINT')
@@ -243,7 +243,7 @@ test('join, leave, force-leave', async (t) => {
   t.regex((await hearsay(['force-leave', 'a'], to)).stderr, /not dead/)
   const silent = await hearsay(['join', '127.0.0.1:9'], to)
   t.like(silent, { code: 1, stdout: '' })
-  t.regex(silent.stderr, /127\.0\.0\.1:9 did not answer; the member goes on asking/)
+  t.regex(silent.stderr, /127\.0\.0\.1:9 did not answer; the member keeps retrying/)
   t.like(await hearsay(['join', '127.0.0.1:9', a.self.address], to), { code: 0 })
   t.like(await hearsay(['leave'], to), { code: 0, stdout: 'b leaves\n' })
   await until(() => a.member('b')?.liveness === 'left')
@@ -264,8 +264,8 @@ test('keygen, version, doctor', async (t) => {
   const none = { HEARSAY_HTTP: '127.0.0.1:1' }
   const bad = await hearsay(['doctor', '--bind', `127.0.0.1:${port}`, '--join', `127.0.0.1:${port}`], none)
   t.is(bad.code, 1)
-  t.regex(bad.stdout, /^FAIL {2}port: cannot bind .*EADDRINUSE\n +another process has it/m)
-  t.regex(bad.stdout, /^ok {4}seed 127\.0\.0\.1:\d+: .*takes TCP connections$/m)
+  t.regex(bad.stdout, /^FAIL {2}port: cannot bind .*EADDRINUSE\n +the port is in use/m)
+  t.regex(bad.stdout, /^ok {4}seed 127\.0\.0\.1:\d+: .*accepts TCP connections$/m)
   t.regex(bad.stdout, /^ok {4}native binary: /m)
   taken.close()
   const good = await hearsay(['doctor', '--bind', '127.0.0.1:0', '--json'], none)

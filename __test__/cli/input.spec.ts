@@ -20,7 +20,7 @@ test('a value that has lost its quotes in the shell is refused, unless it is to 
     t.is(readValue(text, new Args({})), text)
   const refused = await at('kv', 'set', 'flag', '{on:true}')
   t.is(refused.code, 2)
-  t.regex(refused.stderr, /the value is no JSON: \{on:true\}\n.*'\{"on":true\}'.*--string/)
+  t.regex(refused.stderr, /the value is not valid JSON: \{on:true\}\n.*'\{"on":true\}'.*--string/)
   t.is((await at('event', 'flags', '{on:true}')).code, 2)
   t.false(a.state.has('flag'))
   t.is((await at('kv', 'set', 'flag', '{on:true}', '--string')).code, 0)
@@ -60,7 +60,7 @@ test('join says each time who did not answer', async (t) => {
   await gone.stop()
   const { url } = await a.listen({ port: 0 })
   const join = (...seeds: string[]) => hearsay(['join', ...seeds], { HEARSAY_HTTP: url })
-  const silent = `${address} did not answer; the member goes on asking\n`
+  const silent = `${address} did not answer; the member keeps retrying\n`
   for (let turn = 0; turn < 3; turn++)
     t.like(await join(address), { code: 1, stderr: `hearsay: ${silent}` }, `turn ${turn}`)
   t.like(await join(b.self.address), { code: 0, stdout: '2 members\n' })
@@ -72,7 +72,7 @@ test('bytes on stdin that are no text are refused, not changed', async (t) => {
   const set = start(['kv', 'set', 'a', '-'], { HEARSAY_HTTP: url }, Buffer.from([0xff, 0xfe]))
   const { code, stderr } = await set.ended
   t.is(code, 2)
-  t.regex(stderr, /stdin is no UTF-8 text/)
+  t.regex(stderr, /stdin is neither UTF-8 nor UTF-16/)
   t.false(a.state.has('a'))
 })
 
@@ -101,9 +101,9 @@ test('times have a unit in every command, and one out of range is a mistake in t
   const at = (...args: string[]) => hearsay(args, { HEARSAY_HTTP: url })
   t.like(await at('lock', 'job', '--wait', '30s', '--', 'node', '-p', '5'), { code: 0, stdout: '5\n' })
   for (const [args, range] of [
-    [['kv', 'set', 'k', 'v', '--ttl', '0'], '--ttl must be a time in 1ms..365000d'],
-    [['event', 'news', '--timeout', '1h'], '--timeout must be a time in 1ms..10m'],
-    [['lock', 'job', 'true', '--wait', '5x'], '--wait must be a time as 500ms, 30s'],
+    [['kv', 'set', 'k', 'v', '--ttl', '0'], '--ttl must be a duration in 1ms..365000d'],
+    [['event', 'news', '--timeout', '1h'], '--timeout must be a duration in 1ms..10m'],
+    [['lock', 'job', 'true', '--wait', '5x'], '--wait must be a duration such as 500ms, 30s'],
   ] as const) {
     const { code, stderr } = await at(...args)
     t.is(code, 2, stderr)
@@ -155,6 +155,6 @@ test('a keys file may have comments behind keys, and an error names the line wit
   writeFileSync(file, `# keys\n${key}  # since März\n`, 'latin1')
   t.deepEqual(readKeys(file), [key])
   writeFileSync(file, `${key}\r\n\r\n"${key}"\r\n`)
-  const message = `${file}, line 3: a key must be 32 bytes or their base64, got a text in quotes: take them off`
+  const message = `${file}, line 3: a key must be 32 bytes or their base64, got a string in quotes: remove them`
   t.throws(() => readKeys(file), { code: 'ERR_HEARSAY_OPTION', message })
 })

@@ -90,7 +90,7 @@ test('a round of new keys names an agent that could not write its file, and dead
     /agent would restart with other keys/,
   )
   writeFileSync(file, '')
-  await agent?.printed(/the keys have changed, and the file with them/)
+  await agent?.printed(/saved the changed keys to the keys file/)
   t.is(readFileSync(file, 'utf8'), `${fresh}\n${old}\n`)
   t.is((await run('remove', keyId(Buffer.from(old, 'base64')))).code, 0)
   t.is(readFileSync(file, 'utf8'), `${fresh}\n`)
@@ -118,7 +118,7 @@ test('a key that is installed while an agent starts reaches its file', async (t)
   t.teardown(() => void agent.process.kill('SIGKILL'))
   const install = { change: 'install', key: Buffer.from(fresh, 'base64') } as const
   while (!(await changeKeys(a, install)).complete);
-  await agent.printed(/the keys have changed, and the file with them/)
+  await agent.printed(/saved the changed keys to the keys file/)
   t.is(readFileSync(file, 'utf8'), text)
 })
 
@@ -131,5 +131,5 @@ unix('SIGHUP lets an agent that still starts read its keys again', async (t) => 
   t.teardown(() => void agent.process.kill('SIGKILL'))
   writeFileSync(file, text)
   agent.process.kill('SIGHUP')
-  t.regex(await agent.printed(/the keys have changed.*\n/), /keys=2/)
+  t.regex(await agent.printed(/saved the changed keys.*\n/), /keys=2/)
 })

@@ -19,7 +19,7 @@ test('lock runs nothing through a member that has not found its cluster, and doe
   const { url } = await waits.listen({ port: 0 })
   const lock = await hearsay(['lock', 'backup', '--wait', '2', 'echo', 'runs'], { HEARSAY_HTTP: url })
   t.like(lock, { code: 1, stdout: '' })
-  t.regex(lock.stderr, /no lock 'backup': this member is in no cluster yet/)
+  t.regex(lock.stderr, /no lock 'backup': this member has not joined a cluster yet/)
   t.is(waits.members({ liveness: 'all' }).length, 1)
 })
 
@@ -56,7 +56,7 @@ unix('a command that ends well has failed if its lock was lost while hearsay sto
   lock.process.kill('SIGCONT')
   const { code, stderr } = await lock.ended
   t.is(code, 1)
-  t.regex(stderr, /the lock 'job' was lost before the command had ended/)
+  t.regex(stderr, /the lock 'job' was lost before the command finished/)
 })
 
 test('a lock command without the keys of the cluster gives up in time, and says what it lacks', async (t) => {
@@ -64,7 +64,7 @@ test('a lock command without the keys of the cluster gives up in time, and says 
   const { url } = await a.listen({ port: 0 })
   const lock = await hearsay(['lock', 'backup', '--wait', '1', 'echo', 'runs'], { HEARSAY_HTTP: url })
   t.like(lock, { code: 1, stdout: '' })
-  t.regex(lock.stderr, /let this one in within 5 s; give it the --keys-file and the --cluster/)
+  t.regex(lock.stderr, /accepted this member within 5 s; pass the same --keys-file and --cluster/)
 })
 
 test('a lock command that others reach names no missing keys that were never asked for', async (t) => {

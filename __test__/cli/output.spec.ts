@@ -62,7 +62,7 @@ test('members marks a dead member as replaced once another one has started in it
   const env = { HEARSAY_HTTP: (await a.listen({ port: 0 })).url }
   await c.stop()
   await until(() => a.member('web-c')?.liveness === 'dead')
-  t.regex((await hearsay(['members'], env)).stderr, /web-c has been dead.*\n.*start it again/)
+  t.regex((await hearsay(['members'], env)).stderr, /web-c has been dead.*\n.*restart it/)
   await using _d = await join('web-d')
   await a.waitFor({ members: 3 })
   const { stdout, stderr } = await hearsay(['members'], env)

@@ -28,9 +28,9 @@ test('a member that accepts connections and does nothing else is named, and no c
     hearsay(['kv', 'set', 'a', '1'], http),
   ])
   t.is(members.code, 1)
-  t.regex(members.stderr, /does not answer: its process stands still, or its event loop is blocked\n$/)
+  t.regex(members.stderr, /does not answer: its process is paused, or its event loop is blocked\n$/)
   t.is(set.code, 1)
-  t.regex(set.stderr, /it may still do what it was asked/)
+  t.regex(set.stderr, /it may still execute the request/)
 })
 
 test('an answer may take its time while the process answers other requests', async (t) => {
@@ -56,10 +56,10 @@ test('a connection that breaks off is named, and an answer that is not whole is 
   t.teardown(() => close(server))
   const watch = await hearsay(['kv', 'watch'], http)
   t.is(watch.code, 1)
-  t.regex(watch.stderr, /has broken off: its process has ended, or .* read too slowly\n$/)
+  t.regex(watch.stderr, /was lost: its process exited, or .* read too slowly\n$/)
   const query = await hearsay(['query', 'load'], http)
   t.like(query, { code: 1, stdout: 'a: 1\n' })
-  t.regex(query.stderr, /has broken off/)
+  t.regex(query.stderr, /the connection to the member at \S+ was lost/)
 })
 
 test('a path that the member does not know: the message says that its release is older', async (t) => {
@@ -71,6 +71,6 @@ test('a path that the member does not know: the message says that its release is
   t.is(code, 1)
   t.is(
     stderr,
-    'hearsay: no such path: /v1/default/a; the member is of an older release, or --http names a wrong path\n',
+    'hearsay: no such path: /v1/default/a; the member runs an older release, or the path in --http is wrong\n',
   )
 })

@@ -55,34 +55,34 @@ test('what JSON would drop or replace is refused with its path, everything else 
   }
   const refused: [unknown, string][] = [
     [new Map([['a', 1]]), 'Map'],
-    [{ users: [{ tags: new Set([1]) }] }, 'Set: it is at users[0].tags'],
+    [{ users: [{ tags: new Set([1]) }] }, 'Set at users[0].tags'],
     [new Registry(), 'Registry'],
-    [{ why: new TypeError('no') }, 'TypeError: it is at why'],
-    [{ a: 1, b: undefined }, 'undefined: it is at b'],
-    [[1, undefined], 'undefined: it is at [1]'],
-    [{ list: [1, ...new Array(1), 3] }, 'undefined: it is at list[1]'],
-    [new Array(2), 'undefined: it is at [0]'],
-    [{ f: () => 1 }, 'function: it is at f'],
-    [{ s: Symbol('s') }, 'symbol: it is at s'],
-    [{ ids: [1n] }, 'bigint: it is at ids[0]'],
-    [[1, Number.NaN], 'NaN: it is at [1]'],
-    [{ x: { y: Number.NEGATIVE_INFINITY } }, '-Infinity: it is at x.y'],
-    [{ at: new Date(Number.NaN) }, 'invalid Date: it is at at'],
-    [{ bytes: new ArrayBuffer(1) }, 'ArrayBuffer: it is at bytes'],
-    [{ bytes: Uint8Array.of(7) }, 'Uint8Array: it is at bytes'],
+    [{ why: new TypeError('no') }, 'TypeError at why'],
+    [{ a: 1, b: undefined }, 'undefined at b'],
+    [[1, undefined], 'undefined at [1]'],
+    [{ list: [1, ...new Array(1), 3] }, 'undefined at list[1]'],
+    [new Array(2), 'undefined at [0]'],
+    [{ f: () => 1 }, 'function at f'],
+    [{ s: Symbol('s') }, 'symbol at s'],
+    [{ ids: [1n] }, 'bigint at ids[0]'],
+    [[1, Number.NaN], 'NaN at [1]'],
+    [{ x: { y: Number.NEGATIVE_INFINITY } }, '-Infinity at x.y'],
+    [{ at: new Date(Number.NaN) }, 'invalid Date at at'],
+    [{ bytes: new ArrayBuffer(1) }, 'ArrayBuffer at bytes'],
+    [{ bytes: Uint8Array.of(7) }, 'Uint8Array at bytes'],
     [new Float64Array(0), 'Float64Array'],
     [new DataView(new ArrayBuffer(1)), 'DataView'],
-    [{ headers: new Headers({ accept: 'text/html' }) }, 'Headers: it is at headers'],
+    [{ headers: new Headers({ accept: 'text/html' }) }, 'Headers at headers'],
     [new Blob(['text']), 'Blob'],
     [new URLSearchParams('a=1'), 'URLSearchParams'],
     [new FormData(), 'FormData'],
     [/x/, 'RegExp'],
     [[1].values(), 'Array Iterator'],
     [Promise.resolve(1), 'Promise'],
-    [{ account: new Account() }, 'Account: it is at account'],
+    [{ account: new Account() }, 'Account at account'],
   ]
   for (const [value, what] of refused) {
-    const message = `the value cannot be encoded: JSON has no ${what}`
+    const message = `the value cannot be encoded: JSON cannot represent ${what}`
     t.throws(() => encode('json', 'the value', value), { code: 'ERR_HEARSAY_CODEC', message })
   }
   const cycle: unknown[] = []

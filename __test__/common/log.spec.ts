@@ -34,7 +34,7 @@ test('who was declared dead, by whom, and on what evidence', async (t) => {
   for (const { member, phi } of accusers)
     t.true(/^m[0-2]$/.test(member) && phi >= 0, JSON.stringify(accusers))
 
-  t.like(of('accused a member: direct and relayed pings got no reply')[0]?.fields, { member: 'm3' })
+  t.like(of('suspecting a member: direct and relayed pings got no reply')[0]?.fields, { member: 'm3' })
 
   // Each member decides for itself; one that hears of another's decision first says so.
   t.is(of('memberDied').length, 3)
@@ -67,7 +67,7 @@ test('why an entry was refused, once for all that come within a minute', async (
   )
   const [, b] = tc.clusters
   for (let n = 0; n < 30; n++) b?.state.set(`k/${n}`, n)
-  const refused = () => lines.filter((line) => line.message === 'refused an entry')
+  const refused = () => lines.filter((line) => line.message === 'rejected a replicated entry')
   await until(() => refused().length > 0)
   t.like(refused()[0], {
     level: 'warn',
@@ -87,7 +87,7 @@ test('without a logger, stderr tells that a member has stopped by itself', async
     await b.stop()`)
   t.regex(
     stderr,
-    /^hearsay: twin: the member has stopped: another member lives under the name twin, at \S+\. Its calls/m,
+    /^hearsay: twin: the member has stopped: another live member already has the name twin, at \S+\. Its calls/m,
   )
 })
 

@@ -69,7 +69,7 @@ test.serial('who asks for a lock again that it has is told so', async (t) => {
     const again = await t.throwsAsync(a.lock('key', { timeoutMs: 300 }))
     t.is(
       again?.message,
-      "the lock 'key' is not free: m0 holds it, which is this member, and must give it back first",
+      "the lock 'key' is not free: m0 holds it, which is this member; release it first, because locks are not reentrant",
     )
     t.regex(
       String(await t.throwsAsync(b.lock('key', { timeoutMs: 300 }))),

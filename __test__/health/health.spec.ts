@@ -180,7 +180,7 @@ test('a full store and a closed seed are named, and the sentence says what to do
   cluster.state.set('a', 1)
   t.throws(() => cluster.state.set('b', 1), { code: 'ERR_HEARSAY_STORE_FULL' })
   const { reasons, problems } = cluster.health()
-  t.true(reasons.includes('the store is full: new keys are refused'))
+  t.true(reasons.includes('the store is full: new keys are rejected'))
   for (const { message, remedy, code } of problems) {
     t.notRegex(message, /undefined|NaN/, code)
     t.regex(remedy, /^[A-Z].*\.$/, code)
@@ -204,7 +204,7 @@ test('a seed whose process stands still is not taken for one with other keys', a
       .health()
       .problems.map(({ message }) => message)
       .join()
-  await until(() => messages().includes('nothing answers'), { everyMs: 50 })
+  await until(() => messages().includes('does not reply'), { everyMs: 50 })
   t.false(cluster.health().problems.some(({ code }) => code.startsWith('key-')))
 })
 

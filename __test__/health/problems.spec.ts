@@ -96,7 +96,7 @@ test('keys that are undefined where others reach the member are named on stderr 
   t.deepEqual(JSON.parse(open.stdout), { healthy: true, codes: ['no-keys'] }, open.stderr)
   t.regex(
     open.stderr,
-    /^hearsay: a: `keys` is undefined, and others reach 0\.0\.0\.0:\d+: .*\. Set the variable/m,
+    /^hearsay: a: `keys` is undefined, and other machines can reach 0\.0\.0\.0:\d+: .*\. Set the variable/m,
   )
   for (const meant of [
     "{ bind: '0.0.0.0:0' }",
@@ -120,7 +120,7 @@ test('leaders and responders that fail again and again are counted by name, and 
   for (let i = 0; i < 30; i++) await a.request('a', 'ask').catch(() => {})
   const found = await problem(a, 'work-failing')
   t.like(found, { severity: 'warning', evidence: { kind: 'responder', name: 'ask', lastError: 'no ink' } })
-  t.regex(found.message, /^the responder of 'ask' fails again and again: no ink/)
+  t.regex(found.message, /^the responder of 'ask' fails repeatedly: no ink/)
   const leading = a.lead('task "1"', () => {
     throw new Error('no paper')
   })
@@ -144,10 +144,10 @@ test('a member whose store is full says if it lacks keys that others have', asyn
   })
   const full = await problem(b, 'store-full')
   t.true(Number(full.evidence.refused) > 0)
-  t.regex(full.message, /this member lacks keys that others have/)
+  t.regex(full.message, /this member is missing keys from other members/)
   await using c = await Cluster.start({ name: 'c', limits: { entriesMax: 1 }, logger: {} })
   c.state.set('a', 1)
-  t.regex((await problem(c, 'store-full')).message, /^the store is full: new keys are refused$/)
+  t.regex((await problem(c, 'store-full')).message, /^the store is full: new keys are rejected$/)
 })
 
 test('a listener for a misspelt event is refused, one for an event of the program is not', async (t) => {
@@ -171,7 +171,7 @@ test('ready() says why a member cannot join, once it is known', async (t) => {
   await t.throwsAsync(b.ready({ timeoutMs: 10 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
     message:
-      /^waited 10 ms to be ready: no seed has let this member in yet; the seed \S+ does not accept this member/,
+      /^waited 10 ms to be ready: no seed has accepted this member yet; the seed \S+ does not accept this member/,
   })
 })
 
@@ -243,6 +243,6 @@ test('a member that advertises an address where nobody reaches it is told to cor
   let found: Problem
   do [found] = (await once(b, 'problem')) as [Problem]
   while (found.code !== 'udp-closed')
-  t.regex(found.remedy, /correct it if others cannot reach this address/)
+  t.regex(found.remedy, /check that other members can reach it/)
   t.is(a.size, 1)
 })

@@ -27,7 +27,7 @@ async function lonely(): Promise<[what: string, options: ClusterOptions, why: Re
       'a name that does not resolve',
       { seeds: ['nobody.invalid:7946'] },
       /nobody\.invalid:7946 cannot be used/,
-      /^Look at the name service/,
+      /^Check DNS/,
     ],
     // Nothing is sent: a socket of the loopback address cannot reach others.
     ['bind on loopback', { seeds: ['192.0.2.1:7946'] }, /192\.0\.2\.1:7946 cannot be used: .*bind/, /`bind`/],
@@ -36,13 +36,13 @@ async function lonely(): Promise<[what: string, options: ClusterOptions, why: Re
       'a port that refuses',
       { seeds: [`127.0.0.1:${closed}`] },
       new RegExp(`127\\.0\\.0\\.1:${closed} does not answer`),
-      /^Start the member there/,
+      /^Start the seed/,
     ],
     [
       'a port that is silent',
       { seeds: [`127.0.0.1:${port}`], keys: [key(1)] },
       new RegExp(`127\\.0\\.0\\.1:${port} does not`),
-      /keys|Start the member/,
+      /keys|Start the seed/,
     ],
   ]
 }
@@ -56,7 +56,7 @@ test('a member that is alone says why and what to do, by health() and on the com
     t.regex(problem?.message ?? '', why, what)
     t.regex(
       problem?.message ?? '',
-      /until a seed answers, `ready\(\)` and `claim` wait, and this member gets no locks/,
+      /until a seed answers, `ready\(\)` and `claim` wait, and this member cannot acquire locks/,
       what,
     )
     t.regex(problem?.remedy ?? '', remedy, what)
@@ -83,6 +83,6 @@ test('it prints the same to stderr while it lasts, and once', async (t) => {
     await member.stop()`)
   t.regex(
     stderr,
-    /^hearsay: lone: the seed nobody\.invalid:7946 cannot be used: .*gets no locks\. Look at the name service.*\n$/,
+    /^hearsay: lone: the seed nobody\.invalid:7946 cannot be used: .*cannot acquire locks\. Check DNS.*\n$/,
   )
 })

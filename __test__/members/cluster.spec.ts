@@ -188,7 +188,7 @@ test('a name that turns out to be taken later ends the older member, whose calls
   await b.ready()
   const waiting = t.throwsAsync(a.waitFor({ members: 2 }), { code: 'ERR_HEARSAY_STOPPED' })
   b.join([a.self.address]).catch(() => {})
-  const why = /^the cluster is stopped: another member lives under the name twin, at 127\.0\.0\.1:\d+$/
+  const why = /^the cluster is stopped: another live member already has the name twin, at 127\.0\.0\.1:\d+$/
   const error = await waiting
   t.regex(error?.message ?? '', why)
   t.like(error?.cause, { code: 'ERR_HEARSAY_NAME_CONFLICT' })
@@ -317,10 +317,10 @@ test('binding to the world without keys logs one warning; a logger hears of it',
   const logger = { warn: (_: object, message: string) => warnings.push(message) }
   const open = await Cluster.start({ bind: '0.0.0.0:0', logger })
   await open.stop()
-  t.is(warnings.filter((message) => /without keys/.test(message)).length, 1)
+  t.is(warnings.filter((message) => /without encryption keys/.test(message)).length, 1)
   const sealed = await Cluster.start({ bind: '0.0.0.0:0', keys: [new Uint8Array(32).fill(3)], logger })
   await sealed.stop()
-  t.is(warnings.filter((message) => /without keys/.test(message)).length, 1)
+  t.is(warnings.filter((message) => /without encryption keys/.test(message)).length, 1)
 })
 
 test('a blocked event loop keeps its heartbeats', async (t) => {

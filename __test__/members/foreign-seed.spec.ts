@@ -4,16 +4,16 @@ import test from 'ava'
 import { Cluster, type Problem } from '../../ts/index.js'
 
 for (const [title, serve, said] of [
-  ['a proxy with nobody behind it', (socket: Socket) => socket.destroy(), /connections are closed at once/],
+  ['a proxy with nobody behind it', (socket: Socket) => socket.destroy(), /connections close immediately/],
   [
     'a server of HTTP',
     (socket: Socket) => socket.once('data', () => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n'.padEnd(64))),
-    /another program answers there/,
+    /another program or an incompatible version answers there/,
   ],
   [
     'a program that speaks first',
     (socket: Socket) => socket.write('220 mail'),
-    /another program answers there/,
+    /another program or an incompatible version answers there/,
   ],
 ] as const) {
   test(`a seed that is ${title} is not taken for a member with other keys`, async (t) => {

@@ -80,7 +80,7 @@ test('a wait ends when the member it waits for dies', async (t) => {
   const answers = all(a.query('work', null, long))
   const sent = t.throwsAsync(a.send('m2', 't', 1, long), {
     code: 'ERR_HEARSAY_UNKNOWN_MEMBER',
-    message: 'm2 left or died before it confirmed',
+    message: 'm2 left or died before it acknowledged the message',
   })
   t.deepEqual(await a.broadcast('t', 1).reached(long), { members: 2, of: 3 })
   t.like(await answers, [{ from: 'm2', error: { code: 'ERR_HEARSAY_NO_ANSWER' } }])
@@ -152,7 +152,7 @@ test('who leaves before its writes are confirmed says how many they are', async 
   await a.waitFor({ members: 2, timeoutMs: 60_000 })
   for (const key of ['one', 'two']) b.state.set(key, 'x'.repeat(900_000))
   await b.leave({ timeoutMs: 100 })
-  const message = 'left before a member that stays had confirmed all writes'
+  const message = 'left before a remaining member acknowledged all writes'
   t.like(warnings.at(-1), { message, writes: 2 })
 })
 

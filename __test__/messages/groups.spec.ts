@@ -221,7 +221,7 @@ test('a member with the tags answers; while all are full the request waits, and 
   t.deepEqual(begun, [1, 3])
   t.like(await t.throwsAsync(a.request({ tags: { role: 'none' } }, 'render', 5, { timeoutMs: 20 })), {
     code: 'ERR_HEARSAY_BUSY',
-    message: 'no member took the request within 20 ms: no member has the tags role=none',
+    message: 'no member accepted the request within 20 ms: no member has the tags role=none',
   })
   c.respond('fails', () => Promise.reject(new Error('no paper')))
   t.like(await t.throwsAsync(a.request(pdf, 'fails', 5)), { code: 'ERR_HEARSAY_RESPONDER', mayHaveRun: true })

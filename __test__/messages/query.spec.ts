@@ -51,7 +51,7 @@ test('a member whose queue is full says so', async (t) => {
   const [answer] = await all(a.query('q'))
   t.like(answer?.error, {
     code: 'ERR_HEARSAY_BUSY',
-    message: 'too many requests run at m1',
+    message: 'too many concurrent requests at m1',
     mayHaveRun: false,
   })
   release()
@@ -116,7 +116,7 @@ test('an answer the codec or the limits refuse is an error of the responder', as
   b.respond('long', () => 'x'.repeat(2_000))
   const [nothing] = await all(a.query('nothing', null))
   t.is(nothing?.error?.code, 'ERR_HEARSAY_RESPONDER')
-  t.regex(nothing?.error?.message ?? '', /JSON has no Map/)
+  t.regex(nothing?.error?.message ?? '', /JSON cannot represent Map/)
   const [long] = await all(a.query('long', null))
   t.is(long?.error?.code, 'ERR_HEARSAY_RESPONDER')
   t.regex(long?.error?.message ?? '', /at most 1000 bytes, got 2002/)

@@ -45,7 +45,7 @@ test('an unknown member, one that left, and one that does not answer', async (t)
   const began = performance.now()
   await t.throwsAsync(a.send('m1', 't', 1, { timeoutMs: 400 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
-    message: 'm1 has not confirmed within 400 ms',
+    message: 'm1 did not acknowledge the message within 400 ms',
   })
   t.true(performance.now() - began >= 390)
   tc.heal()

@@ -318,7 +318,7 @@ test('promtool takes the alert rules, the queries of the dashboard, and rings fo
               {
                 exp_labels: { severity: 'warning', kind: 'leader', name: 'bill', instance: 'a' },
                 exp_annotations: {
-                  summary: 'The leader of bill on a fails again and again',
+                  summary: 'The leader of bill on a fails repeatedly',
                   description: 'Its work is not done. The last error: hearsay health --http a',
                 },
               },

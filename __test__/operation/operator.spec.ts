@@ -43,7 +43,7 @@ test('malformed operator messages are dropped and counted, and change no key', a
     { ask: 'keys', change: 'remove' },
   ]
   for (const payload of payloads) {
-    await t.throwsAsync(b.request('a', OPERATOR_TOPIC, payload), { message: /does not know the request/ })
+    await t.throwsAsync(b.request('a', OPERATOR_TOPIC, payload), { message: /does not support the request/ })
     await b.send('a', OPERATOR_TOPIC, payload)
   }
   await until(() => Number(malformedIn(a)) >= payloads.length * 2)

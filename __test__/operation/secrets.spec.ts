@@ -33,7 +33,7 @@ test('keys of namespaces appear neither over HTTP nor in the log of a refused en
     for (const query of [`after=${prefix}`, `prefix=${encodeURIComponent(SPACES.slice(0, -1))}`])
       t.like((await ask(port, `/v1/state?${query}`)).json, { size: 0, more: false })
   }
-  const refused = () => lines.find(({ message }) => message === 'refused an entry')
+  const refused = () => lines.find(({ message }) => message === 'rejected a replicated entry')
   await until(() => refused() !== undefined)
   t.like(refused()?.fields, { namespace: 'sessions', key: undefined })
   t.false(JSON.stringify(lines).includes('SECRET'))

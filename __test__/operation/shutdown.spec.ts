@@ -38,7 +38,7 @@ test('shutdown: the probe fails, requests are served, HTTP closes, the member le
     message: /unknown option delay; did you mean delayMs/,
   })
   await t.throwsAsync(cluster.shutdown({ server: 8080 as never }), {
-    message: /server must be a server with a method close/,
+    message: /server must be a server with a close method/,
   })
   t.true(cluster.health().ready)
 

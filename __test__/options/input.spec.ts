@@ -17,7 +17,7 @@ test('an object whose only content is in private fields is refused', (t) => {
   for (const value of [money, price]) {
     t.throws(() => encode('json', 'it', { value }), {
       code: 'ERR_HEARSAY_CODEC',
-      message: `it cannot be encoded: JSON has no ${value.constructor.name}: it is at value`,
+      message: `it cannot be encoded: JSON cannot represent ${value.constructor.name} at value`,
     })
   }
   t.is(encode('json', 'it', [tick, empty]), '[{},{}]')
@@ -38,7 +38,7 @@ test('calls without options warn once that they leave some out', async (t) => {
     cluster.subscribe?.('t', () => {}, { signal: undefined })
   }
   await new Promise(setImmediate)
-  const told = warnings.filter((text) => text.includes('takes no options, and leaves out {'))
+  const told = warnings.filter((text) => text.includes('takes no options, and ignores {'))
   t.deepEqual(
     told.map((text) => text.split(' ')[0]),
     ['setDefault', 'broadcast', 'subscribe'],

@@ -62,11 +62,11 @@ test('an address that is nearly right is refused with what to change', (t) => {
   const hints: [string, string][] = [
     ['::1:7950', "an IPv6 address needs brackets, as in '[::1]:7950'"],
     ['fe80::1:7950', "an IPv6 address needs brackets, as in '[fe80::1]:7950'"],
-    ['::1', "write an IPv6 address in brackets, with the port behind them, as in '[::1]:7946'"],
-    ['[::1]', "write an IPv6 address in brackets, with the port behind them, as in '[::1]:7946'"],
+    ['::1', "write an IPv6 address in brackets, followed by the port, as in '[::1]:7946'"],
+    ['[::1]', "write an IPv6 address in brackets, followed by the port, as in '[::1]:7946'"],
     ['10.0.0.1', "the port is missing, as in '10.0.0.1:7946'"],
-    ['http://db.internal:7946/', "leave out what is before and after 'db.internal:7946'"],
-    ['a:1,b:1', 'write each address as a text of its own'],
+    ['http://db.internal:7946/', "use only 'db.internal:7946'"],
+    ['a:1,b:1', 'pass each address as a separate string'],
   ]
   for (const [given, hint] of hints) {
     const error = t.throws(() => checkClusterOptions({ bind: given }))
@@ -159,8 +159,14 @@ test('modes and loss of interest reach the addon', (t) => {
 })
 
 test('storage', refused, { storage: '/tmp/x' }, O, /^storage must be an object/)
-test('storage path', refused, { storage: {} }, O, /^storage\.path must be the path of a folder/)
-test('storage path type', refused, { storage: { path: 7 } }, O, /^storage\.path must be the path of a folder/)
+test('storage path', refused, { storage: {} }, O, /^storage\.path must be the path of a directory/)
+test(
+  'storage path type',
+  refused,
+  { storage: { path: 7 } },
+  O,
+  /^storage\.path must be the path of a directory/,
+)
 test('storage field', refused, { storage: { pth: '/tmp/x' } }, O, /did you mean storage\.path/)
 test(
   'key length',
@@ -172,11 +178,11 @@ test(
 for (const [title, text, got] of [
   ['key text', 'secret', 'the base64 of 4 bytes'],
   ['key of another length', Buffer.alloc(16).toString('base64'), 'the base64 of 16 bytes'],
-  ['key in hex', 'ab'.repeat(32), "64 hexadecimal digits: give Buffer.from(text, 'hex')"],
-  ['key in quotes', `"${Buffer.alloc(32, 1).toString('base64')}"`, 'a text in quotes: take them off'],
-  ['key that is no base64', 'not this!', 'a text that is not base64'],
-  ['key unset', undefined, 'undefined: is the variable or file set that should hold it?'],
-  ['key empty', ' \n', 'an empty text: is the variable or file set that should hold it?'],
+  ['key in hex', 'ab'.repeat(32), "64 hexadecimal digits: pass Buffer.from(text, 'hex')"],
+  ['key in quotes', `"${Buffer.alloc(32, 1).toString('base64')}"`, 'a string in quotes: remove them'],
+  ['key that is no base64', 'not this!', 'a string that is not base64'],
+  ['key unset', undefined, 'undefined: is its environment variable or file set?'],
+  ['key empty', ' \n', 'an empty string: is its environment variable or file set?'],
 ] as const) {
   test(title, refused, { keys: [text] }, O, `keys[0] must be 32 bytes or their base64, got ${got}`)
 }

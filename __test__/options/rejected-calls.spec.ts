@@ -21,7 +21,7 @@ test('request refuses a record of members(), as send does', async (t) => {
   await using tc = await createTestCluster(1)
   const [a] = tc.clusters as [Cluster]
   a.respond('echo', (value) => value)
-  const wrong = { code: 'ERR_HEARSAY_ARGUMENT', message: /^a member is named by a string/ }
+  const wrong = { code: 'ERR_HEARSAY_ARGUMENT', message: /^a member name must be a string/ }
   await t.throwsAsync(a.request(a.self, 'echo'), wrong)
   await t.throwsAsync(a.send(a.self as never, 'echo'), wrong)
   t.is(await a.request({ tags: {} }, 'echo', 1), 1)
@@ -33,7 +33,7 @@ test('errors name keys of a namespace as they were given', async (t) => {
   const { state } = a.namespace('library')
   state.set('k', 1)
   await t.throwsAsync(state.spread('k', { others: 1, timeoutMs: 10 }), {
-    message: /^0 of 1 others confirmed 'k' /,
+    message: /^replication of 'k' timed out after \d+ ms with 0 of 1 acknowledgements/,
   })
   let now = 0
   const undecided = {
@@ -83,5 +83,7 @@ test('tags that are given without a filter are told where they belong', async (t
   t.throws(() => cluster.query('t', 1, options), { code: 'ERR_HEARSAY_OPTION', message })
   t.throws(() => cluster.lead('t', () => {}, options), { code: 'ERR_HEARSAY_OPTION', message })
   t.throws(() => cluster.ring(options), { code: 'ERR_HEARSAY_OPTION', message })
-  t.throws(() => cluster.lead('t'.repeat(257), () => {}), { message: /^a task's name has 1\.\.256 bytes/ })
+  t.throws(() => cluster.lead('t'.repeat(257), () => {}), {
+    message: /^a task's name must have 1\.\.256 bytes/,
+  })
 })

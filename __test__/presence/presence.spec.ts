@@ -202,7 +202,7 @@ test('wrong input is refused with the reason', async (t) => {
   t.throws(() => presence({} as never), { code: 'ERR_HEARSAY_ARGUMENT' })
   t.throws(() => one.add('', 'ada'), {
     code: 'ERR_HEARSAY_ARGUMENT',
-    message: /^a room is a text of 1\.\.256 bytes/,
+    message: /^a room must be a string of 1\.\.256 bytes/,
   })
   t.throws(() => one.add('lobby', 7 as never), { code: 'ERR_HEARSAY_ARGUMENT', message: /^an id .*got 7/ })
   t.throws(() => one.add('lobby', 'é'.repeat(129)), { code: 'ERR_HEARSAY_ARGUMENT' })

@@ -107,7 +107,7 @@ test('who opens a namespace for each tenant learns how many there can be, and wh
   }
   t.throws(open, {
     code: 'ERR_HEARSAY_BUSY',
-    message: /at most 1024 namespaces.*begin the keys with their names/,
+    message: /at most 1024 namespaces.*use key prefixes/,
   })
 })
 

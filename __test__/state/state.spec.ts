@@ -115,7 +115,7 @@ test('a full store refuses new keys at the call, and the member is unhealthy', a
   const first = state.set('a', 1).version
   state.set('b', 1)
   t.throws(() => state.set('c', 1), { code: 'ERR_HEARSAY_STORE_FULL' })
-  t.like(cluster.health(), { healthy: false, reasons: ['the store is full: new keys are refused'] })
+  t.like(cluster.health(), { healthy: false, reasons: ['the store is full: new keys are rejected'] })
   t.true(state.set('a', 2).version > first)
   t.deepEqual(state.keys(), ['a', 'b'])
 })
@@ -347,7 +347,8 @@ test('spread without a number waits for all that live, who may come and go meanw
   a.state.set('k', 2)
   await t.throwsAsync(a.state.spread('k', { timeoutMs: 300 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
-    message: /^2 of 3 others confirmed 'k' within 300 ms: no acknowledgement from m3\./,
+    message:
+      /^replication of 'k' timed out after 300 ms with 2 of 3 acknowledgements: no acknowledgement from m3\./,
   })
   const spread = a.state.spread('k', { timeoutMs: 60_000 }).then(() => a.members().map(({ name }) => name))
   await tc.add({ name: 'new' })

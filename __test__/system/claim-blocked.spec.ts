@@ -40,7 +40,7 @@ test('a member that answers nothing is left out until it answers', async (t) => 
   const probe = (): Promise<boolean> => new Promise((resolve) => answers.push(resolve))
   const silent = new SilentMembers(probe, (ms, act) => void setTimeout(act, ms))
   t.is(await silent.until('busy', Promise.resolve(1)), 1)
-  await t.throwsAsync(silent.until('blocked', new Promise(() => {})), { message: /answers nothing/ })
+  await t.throwsAsync(silent.until('blocked', new Promise(() => {})), { message: /is unresponsive/ })
   t.deepEqual([silent.has('blocked'), silent.has('busy'), silent.size], [true, false, 1])
   // It is asked again, and left out until it answers.
   answers[0]?.(false)

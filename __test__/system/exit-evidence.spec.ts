@@ -65,7 +65,7 @@ withSignals('a process that was paused names its pause, and blames no other memb
     await a.waitFor({ members: 3, ...wait })
   }
   t.deepEqual(
-    messages.filter((message) => /silent|start them|missing/.test(message)),
+    messages.filter((message) => /do not answer|start them|missing/.test(message)),
     [],
   )
   t.regex(messages.join('\n'), /this process was paused for \d+ s/)

@@ -130,7 +130,7 @@ test('faults of one member', async (t) => {
   await tc.converged({ timeoutMs: 30_000 })
   t.throws(() => faults(a).cut(['localhost:1']), {
     code: 'ERR_HEARSAY_ARGUMENT',
-    message: /'localhost:1' is not 'ip:port'/,
+    message: /'localhost:1' is not the 'ip:port'/,
   })
   t.throws(() => faults(a).loss(2), {
     code: 'ERR_HEARSAY_ARGUMENT',

@@ -16,7 +16,7 @@ groups:
           severity: critical
         annotations:
           summary: Members of {{ $labels.cluster }} disagree on who is alive
-          description: The smallest view lacks {{ $value }} members. A network that is cut looks so from outside.
+          description: The smallest view is missing {{ $value }} members, which indicates a network partition.
       - alert: HearsayUnhealthy
         expr: hearsay_healthy == 0
         for: 2m
@@ -24,7 +24,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is not healthy"
-          description: "Ask it why: hearsay health --http {{ $labels.instance }}"
+          description: "To see why, run: hearsay health --http {{ $labels.instance }}"
       - alert: HearsayMembersDied
         expr: increase(hearsay_deaths_total[10m]) > 0
         labels:
@@ -37,14 +37,14 @@ groups:
           severity: warning
         annotations:
           summary: Members of {{ $labels.instance }} die and come back
-          description: Overloaded machines, a lossy network, or one way of a connection that is closed.
+          description: Likely causes are overloaded machines, packet loss, or a connection that is blocked in one direction.
       - alert: HearsayLeaderFails
         expr: increase(hearsay_failures_total{kind="leader"}[10m]) > 3
         labels:
           severity: warning
         annotations:
-          summary: The leader of {{ $labels.name }} on {{ $labels.instance }} fails again and again
-          description: "Its work is not done. The last error: hearsay health --http {{ $labels.instance }}"
+          summary: The leader of {{ $labels.name }} on {{ $labels.instance }} fails repeatedly
+          description: "Its work is not being done. To see the last error, run: hearsay health --http {{ $labels.instance }}"
       - alert: HearsayNoLeader
         # Work that returns is elected again after a second, so one scrape without a leader is normal.
         expr: sum by (cluster, task) (max_over_time(hearsay_leader{task!=""}[2m])) == 0
@@ -83,16 +83,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The responder of {{ $labels.name }} on {{ $labels.instance }} fails again and again
-          description: "Whoever asks gets an error. The last one: hearsay health --http {{ $labels.instance }}"
+          summary: The responder of {{ $labels.name }} on {{ $labels.instance }} fails repeatedly
+          description: "Callers get an error. To see the last one, run: hearsay health --http {{ $labels.instance }}"
       - alert: HearsayWrongKey
         expr: rate(hearsay_dropped_total{cause="unauthentic"}[5m]) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} gets packets that none of its keys opens"
-          description: "A member that missed a key rotation, or a stranger: hearsay keys list --http {{ $labels.instance }}"
+          summary: "{{ $labels.instance }} receives packets that none of its keys can decrypt"
+          description: "The sender missed a key rotation, or is not a member. Run: hearsay keys list --http {{ $labels.instance }}"
       - alert: HearsayClockOff
         expr: abs(hearsay_clock_offset_seconds) > 1
         for: 5m
@@ -100,25 +100,25 @@ groups:
           severity: warning
         annotations:
           summary: The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off
-          description: The later write wins by the clock of its writer.
+          description: Conflicting writes are resolved by timestamp, so clock skew can let an older write win.
       - alert: HearsayBacklog
         expr: hearsay_backlog_age_seconds > 5
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} writes more than it may send"
+          summary: "{{ $labels.instance }} writes faster than its bandwidth limit allows"
           description: Raise bandwidth.bytesPerSecondMax, or write less.
       - alert: HearsayStoreFull
         expr: hearsay_store_full == 1
         labels:
           severity: critical
         annotations:
-          summary: The shared state of {{ $labels.instance }} is full and refuses new keys
+          summary: The shared state of {{ $labels.instance }} is full and rejects new keys
       - alert: HearsayEventLoopBlocked
         expr: rate(hearsay_js_blocked_seconds_total[5m]) > 0.2
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: JavaScript of {{ $labels.instance }} is blocked a fifth of the time
+          summary: The event loop of {{ $labels.instance }} is blocked a fifth of the time

@@ -31,7 +31,7 @@ async function join(demo) {
   await untilViews(demo.members, 'five members in every view', 15_000, allSee(5))
   await untilViews(demo.members, 'equal roots', 15_000, sameRoots)
   demo.screen.line(
-    `five processes, five views of five: ${demo.members.map((m) => `${m.name}=${m.pid}`).join(' ')}`,
+    `five processes, each sees all five members: ${demo.members.map((m) => `${m.name}=${m.pid}`).join(' ')}`,
   )
   return { members: 5, fullViewsMs: Date.now() - start }
 }
@@ -49,7 +49,7 @@ async function spread(demo) {
   const rootsMs = await untilViews(demo.members, 'equal roots', 5_000, sameRoots)
   const seen = await ask(demo.members, 'seen')
   const times = seen.flatMap((s) => s.changes.filter((c) => keys.includes(c.key)).map((c) => c.at - start))
-  check(times.length === 15, `${times.length} changes were watched, expected 15`)
+  check(times.length === 15, `${times.length} changes were observed, expected 15`)
   const slowestMs = Math.max(...times)
   const rounds = Math.max(1, Math.ceil(slowestMs / INTERVAL_MS))
   const [{ root }] = await views(demo.members.slice(0, 1))
@@ -85,13 +85,15 @@ async function crash(demo) {
   const [suspected, died] = ['memberSuspected', 'memberDied'].map((type) =>
     about(type).map(({ at }) => at - start),
   )
-  check(suspected.length > 0, 'nobody suspected')
+  check(suspected.length > 0, 'no member suspected the killed process')
   const phiMax = Math.max(0, ...samples.filter(Number.isFinite))
   check(allHold(victim, 'dead')(await views(survivors)), 'not dead in every view')
   const plot = plotPhi(samples, THRESHOLD)
   // Members that notice the end of the process by its closed connections need no phi.
   if (phiMax >= THRESHOLD) demo.screen.line(`highest phi: ${plot}  (full height: ${THRESHOLD})`)
-  demo.screen.line(`suspected after ${Math.min(...suspected)} ms, dead for all after ${Math.max(...died)} ms`)
+  demo.screen.line(
+    `suspected after ${Math.min(...suspected)} ms, declared dead by all after ${Math.max(...died)} ms`,
+  )
   return {
     victim: victim.name,
     firstSuspicionMs: Math.min(...suspected),
@@ -107,7 +109,7 @@ async function partition(demo) {
   const seed = demo.members[0]
   demo.members.push(await MemberProcess.start(demo.names[4], [seed.address]))
   await untilViews(demo.members, 'five members again', 15_000, allSee(5))
-  demo.screen.line(`${demo.names[4]} was started again under its name and is back`)
+  demo.screen.line(`${demo.names[4]} restarted with the same name and rejoined`)
   const common = Array.from({ length: COMMON_KEYS }, (_, i) => [`common/${i}`, { i, value: VALUE }])
   await seed.call('set', common)
   const hasKeys = (all) => sameRoots(all) && all.every((view) => view.keys >= COMMON_KEYS)
@@ -125,7 +127,7 @@ async function partition(demo) {
     const keys = Array.from({ length: SIDE_KEYS }, (_, k) => [`side${i}/${k}`, { side: i, value: VALUE }])
     await writer.call('set', keys)
   }
-  await until('each side has buried the other', 40_000, async () => {
+  await until('each side has declared the other dead', 40_000, async () => {
     const [left, right] = await Promise.all(sides.map(views))
     demo.screen.live(`views: ${left.map((v) => v.size).join(' ')} | ${right.map((v) => v.size).join(' ')}`)
     return allSee(2)(left) && allSee(3)(right)
@@ -134,7 +136,7 @@ async function partition(demo) {
   const [left, right] = await Promise.all(sides.map(views))
   check(sameRoots(left) && sameRoots(right) && left[0].root !== right[0].root, 'the sides did not diverge')
   demo.screen.line(
-    `each side holds the other dead after ${buriedMs} ms and has ${SIDE_KEYS} keys the other lacks`,
+    `each side declared the other dead after ${buriedMs} ms and has ${SIDE_KEYS} keys the other lacks`,
   )
   await sleep(4_000)
 
@@ -151,15 +153,17 @@ async function partition(demo) {
   const travelled = seen.map((s) => [...new Set(s.changes.map((c) => c.key))])
   const expected = (index) => `side${index < 2 ? 1 : 0}/`
   const foreign = travelled.flatMap((keys, i) => keys.filter((key) => !key.startsWith(expected(i))))
-  check(foreign.length === 0, `keys travelled that did not differ: ${foreign.slice(0, 3)}`)
+  check(foreign.length === 0, `identical keys were transferred: ${foreign.slice(0, 3)}`)
   const keysTravelled = sum(travelled.map((keys) => keys.length))
   check(keysTravelled === SIDE_KEYS * 5, `${keysTravelled} keys arrived, expected ${SIDE_KEYS * 5}`)
   const sent = (m) => m.traffic.bytesSent + m.traffic.frameBytesSent
   const bytes = sum(after.map((m, i) => sent(m) - sent(before[i])))
   const fullCopyBytes = after[0].store.bytes * 5
-  demo.screen.line(`healed: views after ${viewsMs} ms, equal roots after ${rootsMs} ms, nobody was asked to`)
   demo.screen.line(
-    `${keysTravelled} keys arrived (${SIDE_KEYS} at each member), ${bytes} bytes in all; full copies: ${fullCopyBytes} bytes`,
+    `healed automatically: member lists agree after ${viewsMs} ms, Merkle roots after ${rootsMs} ms`,
+  )
+  demo.screen.line(
+    `${keysTravelled} keys arrived (${SIDE_KEYS} at each member), ${bytes} bytes in total; full copies would take ${fullCopyBytes} bytes`,
   )
   return {
     buriedMs,
@@ -184,7 +188,7 @@ async function leave(demo) {
   const knownMs = Date.now() - start
   const seen = await ask(demo.members, 'seen')
   const died = seen.flatMap((s) => s.members.filter((e) => e.type === 'memberDied'))
-  check(died.length === 0, 'a leave was taken for a death')
+  check(died.length === 0, 'a graceful leave was reported as a death')
   demo.screen.line(`${leaver.name} left in ${leaveMs} ms; the others show it as left, not dead`)
   return { member: leaver.name, leaveMs, knownMs, liveness: 'left' }
 }
@@ -193,8 +197,8 @@ const STEPS = [
   ['join', '1. join: five members find each other from one seed', join],
   ['spread', '2. spread: keys written on three members are read on all five', spread],
   ['crash', '3. crash: one process is killed', crash],
-  ['partition', '4. partition: the cluster is cut in two, both sides write, the cut heals', partition],
-  ['leave', '5. leave: one member goes by its own will', leave],
+  ['partition', '4. partition: the network splits, both sides write, the partition heals', partition],
+  ['leave', '5. leave: one member shuts down gracefully', leave],
 ]
 
 export async function runDemo(screen) {

@@ -78,15 +78,15 @@ export function explain(platform: Platform, error: unknown): string {
   const begin = `the native addon cannot be loaded on ${platformName(platform)}: `
   const tried = why.length === 0 ? '' : ` (tried: ${why.join('; ')})`
   if (!BINARIES.includes(suffix)) {
-    return `${begin}there is no binary for it, only for ${BINARIES.join(', ')}${tried}`
+    return `${begin}there is no binary for this platform, only for ${BINARIES.join(', ')}${tried}`
   }
   if (why.some((line) => /loading addons is disabled/.test(line))) {
     return `${begin}Node.js forbids addons; with --permission add --allow-addons, which also lets hearsay use sockets and files without --allow-net or --allow-fs-write${tried}`
   }
   const missing = why.every((line) => line.startsWith('Cannot find module'))
   return missing
-    ? `${begin}the package hearsay-${suffix} is not installed; reinstall without --omit=optional and, if the lock file was written on another platform, without it; in a clone run "npm run setup"${tried}`
-    : `${begin}the binary hearsay-${suffix} is there but does not load${tried}`
+    ? `${begin}the package hearsay-${suffix} is not installed; reinstall without --omit=optional, and delete the lock file first if it was written on another platform; in a clone, run "npm run setup"${tried}`
+    : `${begin}the binary hearsay-${suffix} is installed but does not load${tried}`
 }
 
 /** Why code that a bundler copied into `bundle` has no addon, and what helps. */

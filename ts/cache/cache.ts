@@ -47,7 +47,7 @@ const SYNC_TIMEOUT_MS = 1_000
 const LIST_TRIES = 3
 
 const tooLarge = (key: string, why: string): HearsayError =>
-  new HearsayError('ERR_HEARSAY_VALUE', `the value of ${show(key)} cannot be kept: ${why}`)
+  new HearsayError('ERR_HEARSAY_VALUE', `the value of ${show(key)} cannot be cached: ${why}`)
 
 /** The part of a cache that one member has. */
 export class ClusterCache implements Cache<unknown>, Attached {
@@ -179,11 +179,11 @@ export class ClusterCache implements Cache<unknown>, Attached {
     }
     const put: Put = { key, text, leftMs: ttlMs, staleMs: this.#limits.staleMs, tags }
     const refusal = isTooLong(text)
-      ? `it has ${Buffer.byteLength(text)} bytes as JSON, and members can give each other ${TEXT_BYTES_MAX}`
+      ? `its JSON has ${Buffer.byteLength(text)} bytes, and the maximum is ${TEXT_BYTES_MAX}`
       : this.#memory.own.refusal(key, put)
     if (refusal !== undefined) throw tooLarge(key, refusal)
     const { lost } = await this.#drop(wait, (batch) => batch.set(put))
-    if (lost.has(key)) throw tooLarge(key, 'it is over limits.valueBytesMax of the cluster')
+    if (lost.has(key)) throw tooLarge(key, 'it exceeds limits.valueBytesMax of the cluster')
   }
 
   async delete(keys: string | readonly string[], options?: CacheWait): Promise<void> {

@@ -19,7 +19,7 @@ function reason(value: unknown, max: number): string {
   if (typeof value === 'string') {
     if (value === '') return 'must not be empty'
     if (value.length <= max) return `must be well-formed UTF-16, got ${show(value)}`
-    return `has at most ${max} characters, got ${value.length}: use a hash of it`
+    return `must have at most ${max} characters, got ${value.length}: use a hash of it`
   }
   const isPlain = ['number', 'bigint', 'boolean'].includes(typeof value)
   return `must be a string, got ${show(value)}${isPlain ? `: use String(${show(value)})` : ''}`
@@ -28,7 +28,7 @@ function reason(value: unknown, max: number): string {
 /** Throws `ERR_HEARSAY_KEY` unless this is a key of a cache. */
 export function checkKey(key: unknown): asserts key is string {
   if (isText(key, KEY_MAX)) return
-  throw new HearsayError('ERR_HEARSAY_KEY', `a key of a cache ${reason(key, KEY_MAX)}`)
+  throw new HearsayError('ERR_HEARSAY_KEY', `a cache key ${reason(key, KEY_MAX)}`)
 }
 
 /** Checks one or several keys; throws `ERR_HEARSAY_KEY`. */
@@ -45,8 +45,8 @@ export function tagList(tags: unknown): readonly string[] {
   const wrongOne = list.find((tag) => !isText(tag, TAG_MAX))
   const text =
     list.length > TAGS_MAX
-      ? `a value has at most ${TAGS_MAX} tags, got ${list.length}`
-      : `a tag of a cache ${reason(wrongOne, TAG_MAX)}`
+      ? `a value can have at most ${TAGS_MAX} tags, got ${list.length}`
+      : `a cache tag ${reason(wrongOne, TAG_MAX)}`
   throw new HearsayError('ERR_HEARSAY_TAGS', text)
 }
 

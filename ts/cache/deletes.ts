@@ -69,8 +69,8 @@ export class Deletes {
     )
     if (done === true) return batch
     const names = [...new Set([...batch.silent, ...this.#peers.unmet])].sort().join(', ')
-    const missing = names === '' ? 'members that this one does not know yet' : names
-    const text = `${missing} may still give the old value after ${timeoutMs} ms, and will be told until they answer`
+    const missing = names === '' ? 'members that are not yet known' : names
+    const text = `${missing} may still serve the old value after ${timeoutMs} ms; the invalidation is retried until it is acknowledged`
     throw new HearsayError('ERR_HEARSAY_TIMEOUT', text)
   }
 

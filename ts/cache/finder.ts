@@ -71,7 +71,7 @@ export class Finder {
   #selfWait(key: string): HearsayError | undefined {
     for (let run = this.#within.getStore(); run !== undefined; run = run.outer) {
       if (run.hasEnded || run.key !== key) continue
-      const text = `the load of '${key}' asks for the same key, and would wait for itself`
+      const text = `the load of '${key}' requests the same key, which would deadlock`
       return new HearsayError('ERR_HEARSAY_LOAD', text)
     }
     return undefined
@@ -95,7 +95,7 @@ export class Finder {
         const owner = this.#peers.ownerOf(key)
         if (owner === undefined) break
         if (this.#clock.now() > end) {
-          const text = `nobody has loaded '${key}' within ${this.#times.loadMs} ms`
+          const text = `no member loaded '${key}' within ${this.#times.loadMs} ms`
           throw new HearsayError('ERR_HEARSAY_TIMEOUT', text)
         }
         if (owner !== before) token = undefined

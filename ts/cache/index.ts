@@ -74,12 +74,12 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
   const space = checkedCluster(cluster).namespace(`cache/${nameOf(checkName(name), 58)}`, { codec: VIEWS })
   const opened = attachedTo(cluster).find((part) => part.name === name)
   if (opened === undefined) return new ClusterCache(name, cluster, space, new Clock(), options)
-  const text = `the cache '${name}' is open already in this process`
+  const text = `the cache '${name}' is already open in this process`
   if (!(opened instanceof ClusterCache)) throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
   const other = differing(options ?? {}, opened.options)
   if (other === undefined) return opened
   const remedy = 'open it once with its options, and then by its name alone'
-  throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${text}, with another '${other}': ${remedy}`)
+  throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${text}, with a different '${other}': ${remedy}`)
 }
 
 type Options = CacheOptions & { load?: Load<unknown> }

@@ -63,7 +63,7 @@ export class KeyvStore extends EventEmitter {
    */
   set namespace(namespace: string | undefined) {
     if (this.#isNamed && this.#isNewUser && namespace !== this.#namespace) {
-      const text = `this store has the namespace ${show(this.#namespace)} already: give the Keyv with the namespace ${show(namespace)} a KeyvStore of its own, over the same cache`
+      const text = `this store already has the namespace ${show(this.#namespace)}: create a separate KeyvStore on the same cache for the namespace ${show(namespace)}`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
     }
     this.#isNamed = true

@@ -122,7 +122,7 @@ export class SharedTags {
         cluster = (await start()).unref()
         await this.follow(cluster)
       } catch (error) {
-        const text = `revalidated tags are not shared at present: ${messageOf(error)}`
+        const text = `revalidated tags are temporarily not shared: ${messageOf(error)}`
         process.emitWarning(text, 'HearsayWarning')
         this.settle()
         // This member may still run, and another one is started later.

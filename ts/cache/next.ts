@@ -199,7 +199,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
           // What could not be kept is rendered again.
           if (isWarned || codeOf(error) !== 'ERR_HEARSAY_VALUE') return
           isWarned = true
-          const text = `an entry of 'use cache' is rendered with each request: ${error.message}`
+          const text = `a 'use cache' entry cannot be cached and is rendered on every request: ${error.message}`
           process.emitWarning(text, 'HearsayWarning')
         })
         .then(() => {

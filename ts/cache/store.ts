@@ -59,7 +59,7 @@ export class Store {
   refusal(key: string, value: Value): string | undefined {
     const [bytes, most] = [bytesOf(key, value), Math.floor(this.#bytesMax / 4)]
     if (bytes <= most || this.#bytesMax === 0) return undefined
-    return `it takes ${bytes} bytes, and a value may take a quarter of the memory for own values, ${most} bytes (maxBytes, near)`
+    return `it takes ${bytes} bytes, and the maximum is ${most} bytes, a quarter of the memory for owned values; see maxBytes and near`
   }
 
   get size(): number {

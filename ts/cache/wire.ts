@@ -259,7 +259,7 @@ function read(data: unknown, kind: 'ask' | 'is', kinds: Readonly<Record<string, 
       }
     }
   }
-  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this is no message of a cache')
+  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed cache message')
 }
 
 /** A put as a message has it: its text has so many bytes, and stands behind the JSON part. */

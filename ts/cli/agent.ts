@@ -59,7 +59,7 @@ function areSame(lines: readonly string[], keys: readonly Uint8Array[]): boolean
  * would restart with the old ones. `first` are the keys with which it began to start.
  */
 function followKeys(cluster: Cluster, path: string, first: readonly string[], log: Logger): void {
-  if (isOpen(path)) log.warn?.({ file: path }, 'other users can read the keys: chmod 600')
+  if (isOpen(path)) log.warn?.({ file: path }, 'other users can read the keys file: run chmod 600')
   const keyring = keyringOf(cluster)
   let again: NodeJS.Timeout | undefined
   const save = (): void => {
@@ -69,7 +69,7 @@ function followKeys(cluster: Cluster, path: string, first: readonly string[], lo
       // Somebody may have written them there by hand, as where the file is mounted for reading only.
       if (!areSame(attempt(() => readKeys(path)) ?? [], keys)) writeKeys(path, keys)
       keyring.unsaved = undefined
-      log.info?.({ file: path, keys: keys.length }, 'the keys have changed, and the file with them')
+      log.info?.({ file: path, keys: keys.length }, 'saved the changed keys to the keys file')
     } catch (error) {
       keyring.unsaved = `${path} cannot be written: ${messageOf(error)}`
       if (unsaved === undefined)
@@ -85,7 +85,7 @@ function followKeys(cluster: Cluster, path: string, first: readonly string[], lo
 /** Takes the keys that are in the file now. */
 function readAgain(cluster: Cluster, path: string, log: Logger): void {
   const failed = (error: unknown): void =>
-    log.error?.({ file: path, error }, 'the keys of the file were not taken')
+    log.error?.({ file: path, error }, 'could not reload the keys file')
   try {
     cluster.rotateKeys(readKeys(path)).catch(failed)
   } catch (error) {
@@ -111,14 +111,14 @@ class Leaving {
     process.on('SIGHUP', () => {
       if (keysFile === undefined) {
         if (process.stdout.isTTY) this.#end('SIGHUP')
-        else log.info?.({ signal: 'SIGHUP' }, 'there is no --keys-file to read again')
+        else log.info?.({ signal: 'SIGHUP' }, 'there is no --keys-file to reload')
       } else if (this.#cluster !== undefined) readAgain(this.#cluster, keysFile, log)
       else this.#postponed = (cluster) => readAgain(cluster, keysFile, log)
     })
   }
 
   #end(signal: NodeJS.Signals): void {
-    this.#log.info?.({ signal }, this.#signals === 0 ? 'leaving' : 'stopping at once')
+    this.#log.info?.({ signal }, this.#signals === 0 ? 'leaving' : 'stopping immediately')
     this.#signals++
     this.#act()
   }
@@ -146,50 +146,53 @@ async function untilEnded(cluster: Cluster, leaving: Leaving, log: Logger): Prom
   let failure: Error | undefined
   for await (const event of cluster.events()) {
     if (event.type === 'nameConflict')
-      throw new Error(`another member lives under the name ${event.member.name}`)
+      throw new Error(`another live member already has the name ${event.member.name}`)
     // Only this error ends the member. After others, such as those of the storage, it goes on.
     if (event.type !== 'error' || !(event.error instanceof HearsayError)) continue
     if (event.error.code === 'ERR_HEARSAY_INTERNAL') failure = event.error
   }
   if (failure !== undefined) throw failure
-  if (!leaving.began) log.info?.({}, 'left, as asked over HTTP')
+  if (!leaving.began) log.info?.({}, 'left the cluster on an HTTP request')
 }
 
 /** Throws the error of `listen` again. If the port is taken, its message says how to choose another one. */
 function explain(error: unknown): never {
   const taken = error instanceof HearsayError && /EADDRINUSE/.test(error.message)
   if (!taken) throw error
-  const message = `${error.message}; choose another port with --http HOST:PORT, where 0 takes a free one`
+  const message = `${error.message}; choose another port with --http HOST:PORT, or use port 0 for a free one`
   throw new HearsayError(error.code, message, { cause: error })
 }
 
 const agent: Command = {
   name: 'agent',
   usage: '[--name NAME] [--bind HOST:PORT] [--join HOST:PORT]...',
-  summary: 'runs a member without an application, until Ctrl-C, SIGTERM or hearsay leave',
+  summary: 'runs a standalone member until Ctrl-C, SIGTERM or hearsay leave',
   details: [
-    'With HEARSAY_TOKEN set, its HTTP server asks for this token. Addresses that other machines reach need one.',
-    'HEARSAY_READ_TOKEN is a second token that can only read, for Prometheus and the live page.',
-    'Ctrl-C and SIGTERM make the member leave, a second one stops it at once. SIGHUP reads the keys file again.',
+    'If HEARSAY_TOKEN is set, the HTTP API requires it. A token is mandatory unless --http is a loopback address.',
+    'HEARSAY_READ_TOKEN is a second, read-only token for Prometheus and the live page.',
+    'Ctrl-C or SIGTERM starts a graceful leave, and a second signal stops the member immediately. SIGHUP reloads the keys file.',
   ].join('\n'),
   options: {
-    name: { value: 'NAME', help: 'unique in the cluster; default <hostname>-<random>' },
+    name: { value: 'NAME', help: 'member name, unique in the cluster; default <hostname>-<random>' },
     bind: {
       value: 'HOST:PORT',
-      help: 'UDP and TCP; default 127.0.0.1:7946, which other machines do not reach',
+      help: 'address for gossip, UDP and TCP; default 127.0.0.1:7946, which other machines cannot reach',
     },
-    advertise: { value: 'HOST:PORT', help: 'where others reach it, if that is another address' },
-    join: { multiple: true, value: 'HOST:PORT', help: 'a member to join by; may be repeated' },
+    advertise: {
+      value: 'HOST:PORT',
+      help: 'address that other members connect to, if it differs from --bind',
+    },
+    join: { multiple: true, value: 'HOST:PORT', help: 'seed address; may be repeated' },
     tag: { multiple: true, value: 'KEY=VALUE', help: 'a tag; may be repeated' },
-    cluster: { value: 'NAME', help: 'label of the cluster; members with another one are ignored' },
+    cluster: { value: 'NAME', help: 'cluster label; members with a different label are ignored' },
     'keys-file': {
       value: 'FILE',
-      help: 'encryption keys, one a line; the first one encrypts; changes of the keys are written to it',
+      help: 'encryption keys, one per line; the first encrypts; key rotation updates the file',
     },
-    storage: { value: 'FOLDER', help: 'keeps the state on disk, for restarts' },
+    storage: { value: 'FOLDER', help: 'directory that persists the state across restarts' },
     profile: { value: 'NAME', help: 'local, lan (default) or wan' },
-    http: { value: 'HOST:PORT', help: 'where it serves HTTP; default HEARSAY_HTTP or 127.0.0.1:7947' },
-    'log-level': { value: 'LEVEL', help: 'least important lines: debug, info (default), warn, error' },
+    http: { value: 'HOST:PORT', help: 'address of the HTTP API; default HEARSAY_HTTP or 127.0.0.1:7947' },
+    'log-level': { value: 'LEVEL', help: 'minimum level: debug, info (default), warn, error' },
   },
   async run({ args, colour, output }) {
     const url = httpAddress(args)
@@ -200,7 +203,7 @@ const agent: Command = {
     if (token !== undefined && token === readToken)
       throw new UsageError('HEARSAY_READ_TOKEN must differ from HEARSAY_TOKEN')
     if (tokens === undefined && !isLoopbackHost(http.host))
-      throw new UsageError(`other machines reach ${http.host}: set HEARSAY_TOKEN, which they then need`)
+      throw new UsageError(`other machines can reach ${http.host}: set HEARSAY_TOKEN to protect the HTTP API`)
     // The first line of the output is to be the address of the page, so the log of the start is held back until then.
     const held: Parameters<typeof output>[] = []
     let isStarting = true
@@ -212,7 +215,7 @@ const agent: Command = {
     const leaving = new Leaving(log, keysFile)
     const tags = args.pairs('tag').map(([name]) => name)
     for (const tag of new Set(tags.filter((name, at) => tags.indexOf(name) !== at)))
-      log.warn?.({ tag }, 'this tag was given more than once: the last value counts')
+      log.warn?.({ tag }, 'this tag was given more than once: the last value is used')
     for (const ignored of ignoredVariables(args))
       log.warn?.(ignored, 'the agent does not read this variable: use the flag')
     const keys = keysFile === undefined ? undefined : readKeys(keysFile)

@@ -89,10 +89,10 @@ function timeText(ms: number): string {
 export function durationOf(text: string, option: string, min: number, max: number): number {
   const [, number, unit = 's'] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)?$/.exec(text) ?? []
   if (number === undefined)
-    throw new UsageError(`--${option} must be a time as 500ms, 30s, 5m, 12h or 7d, got '${text}'`)
+    throw new UsageError(`--${option} must be a duration such as 500ms, 30s, 5m, 12h or 7d, got '${text}'`)
   const ms = Math.round(Number(number) * (UNITS[unit] ?? 1))
   if (ms >= min && ms <= max) return ms
-  throw new UsageError(`--${option} must be a time in ${timeText(min)}..${timeText(max)}, got '${text}'`)
+  throw new UsageError(`--${option} must be a duration in ${timeText(min)}..${timeText(max)}, got '${text}'`)
 }
 
 /** An address in the form HOST:PORT. */

@@ -51,9 +51,9 @@ async function checkPort({ host, port }: Address, client: Client): Promise<Findi
   const address = hostPort({ host, port })
   const advice = (code: string): string =>
     code === 'EADDRINUSE'
-      ? `another process has it: choose another port, or look with: ss -lnptu 'sport = :${port}'`
+      ? `the port is in use: choose another, or find the process with: ss -lnptu 'sport = :${port}'`
       : code === 'EADDRNOTAVAIL'
-        ? 'this machine has no such address: bind 0.0.0.0, and name the outward address with --advertise'
+        ? 'this machine has no such address: bind 0.0.0.0, and set the external address with --advertise'
         : 'choose a port above 1023 that no policy reserves'
   try {
     await once(udp.bind(port, host), 'listening')
@@ -62,7 +62,8 @@ async function checkPort({ host, port }: Address, client: Client): Promise<Findi
   } catch (error) {
     const code = codeOf(error)
     const running = code === 'EADDRINUSE' ? await memberAt(client) : undefined
-    if (running?.address.endsWith(`:${port}`)) return ok(`the running member ${running.name} has ${address}`)
+    if (running?.address.endsWith(`:${port}`))
+      return ok(`the running member ${running.name} is bound to ${address}`)
     return fail(`cannot bind ${address}: ${code}`, advice(code))
   } finally {
     await new Promise<void>((resolve) => tcp.close(() => resolve()))
@@ -89,16 +90,16 @@ async function checkAddress(bind: Address): Promise<Finding> {
       .filter(({ internal, address }) => !internal && !address.startsWith('fe80:'))
       .map(({ address }) => `${address} (${name})`),
   )
-  const listed = reachable.length === 0 ? 'none but loopback' : reachable.join(', ')
+  const listed = reachable.length === 0 ? 'only loopback' : reachable.join(', ')
   if (isLoopbackHost(bind.host)) {
-    const found = `${bind.host} is for this machine alone; others it has: ${listed}`
+    const found = `${bind.host} is reachable only from this machine; other addresses: ${listed}`
     if (reachable.length === 0) return ok(found)
-    return { ...ok(found), advice: 'for members on other machines bind 0.0.0.0, with --keys-file' }
+    return { ...ok(found), advice: 'to accept members on other machines, bind 0.0.0.0 and set --keys-file' }
   }
   if (reachable.length === 0)
-    return fail('this machine has no address that others reach', 'check its network')
+    return fail('this machine has no address that other machines can reach', 'check its network')
   if (reachable.length > 1 && ['0.0.0.0', '::'].includes(bind.host)) {
-    const advice = 'if members choose the wrong one, name the right one with --advertise'
+    const advice = 'if a member advertises the wrong address, set --advertise'
     return warn(`several: ${listed}`, advice)
   }
   return ok(listed)
@@ -112,9 +113,9 @@ async function checkHostName(): Promise<Finding> {
     const { address } = await lookup(hostname())
     const found = `${hostname()} is ${address} here`
     if (!isLoopbackHost(address)) return ok(found)
-    return warn(found, 'in seeds use names that mean the same on every machine')
+    return warn(found, 'do not use this name as a seed: it resolves differently on other machines')
   } catch {
-    return ok(`${hostname()} does not resolve; no member needs it to`)
+    return ok(`${hostname()} does not resolve, which hearsay does not require`)
   }
 }
 
@@ -132,10 +133,10 @@ async function checkSeed(seed: Address): Promise<Finding> {
   const limit = AbortSignal.timeout(CONNECT_TIMEOUT_MS)
   try {
     await once(socket, 'connect', { signal: limit })
-    return ok(`${route}, takes TCP connections`)
+    return ok(`${route}, accepts TCP connections`)
   } catch (error) {
     const why = limit.aborted ? `no connection within ${CONNECT_TIMEOUT_MS} ms` : codeOf(error)
-    const advice = 'start the member there, or open the port for TCP and UDP in both directions'
+    const advice = 'start the seed, or open the port for TCP and UDP in both directions'
     return fail(`${route}: ${why}`, advice)
   } finally {
     socket.destroy()
@@ -144,17 +145,18 @@ async function checkSeed(seed: Address): Promise<Finding> {
 
 /** Checks that the network interfaces carry datagrams of full length in one packet. */
 function checkMtu(bind: Address): Finding {
-  if (isLoopbackHost(bind.host)) return ok('loopback takes any')
+  if (isLoopbackHost(bind.host)) return ok('loopback has no relevant MTU limit')
   const sizes = Object.entries(networkInterfaces())
     .filter(([, addresses]) => addresses?.some(({ internal }) => !internal))
     .map(
       ([name]) => [name, Number(attempt(() => readFileSync(`/sys/class/net/${name}/mtu`, 'utf8')))] as const,
     )
     .filter(([, mtu]) => Number.isFinite(mtu))
-  if (sizes.length === 0) return ok('this system does not tell; tunnels may take less than 1,500 bytes')
+  if (sizes.length === 0)
+    return ok('the MTU is unknown on this system; tunnels may allow less than 1,500 bytes')
   const found = `MTU ${sizes.map(([name, mtu]) => `${name} ${mtu}`).join(', ')}`
   if (sizes.every(([, mtu]) => mtu >= DATAGRAM_BYTES)) return ok(found)
-  const advice = `full datagrams do not fit and are sent in fragments, which some networks drop: raise the MTU to ${DATAGRAM_BYTES}`
+  const advice = `large datagrams are fragmented, which some networks drop: raise the MTU to ${DATAGRAM_BYTES}`
   return warn(found, advice)
 }
 
@@ -175,7 +177,7 @@ async function checkBuffers(): Promise<Finding> {
     const advice =
       process.platform === 'linux'
         ? `for hundreds of members or long pauses: sysctl -w net.core.rmem_max=${BUFFER_BYTES}`
-        : 'for hundreds of members or long pauses raise the largest UDP buffer of the system'
+        : 'for hundreds of members or long pauses, raise the maximum UDP buffer size of the system'
     return { state: granted >= BUFFER_BYTES / 32 ? 'ok' : 'warn', found, advice }
   } finally {
     udp.close()
@@ -193,18 +195,18 @@ const CLOCK_SIGNS = [
 
 /** Checks the wall clock against those of other members if one runs here; otherwise looks for a time service. */
 async function checkClock(client: Client): Promise<Finding> {
-  const advice = 'run chrony, systemd-timesyncd or ntpd: the later write wins by the clock of its writer'
+  const advice = 'run chrony, systemd-timesyncd or ntpd: last-writer-wins depends on synchronized clocks'
   const running = await memberAt(client)
   if (running !== undefined && running.metrics.members.alive > 1) {
     const off = running.metrics.clock.offMs
-    const found = `the member at ${client.url} is ${off} ms off the others`
+    const found = `the clock of the member at ${client.url} differs from the others by ${off} ms`
     return Math.abs(off) < 1_000 ? ok(found) : fail(found, advice)
   }
   const sign = CLOCK_SIGNS.find((path) => existsSync(path))
-  if (sign !== undefined) return ok(`a time service runs (${sign})`)
+  if (sign !== undefined) return ok(`a time service is running (${sign})`)
   const now = new Date().toISOString()
   if (process.platform !== 'linux') return ok(now)
-  return warn(`${now}, and no sign of a time service`, `${advice}; in a container the host does it`)
+  return warn(`${now}, and no time service was found`, `${advice}; for a container, run it on the host`)
 }
 
 /** A check with its name. */

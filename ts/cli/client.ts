@@ -79,8 +79,8 @@ export class Client {
 
   /** The error for a member that accepts connections but does not respond. */
   #unresponsiveError(method = 'GET'): Error {
-    const what = 'its process stands still, or its event loop is blocked'
-    const later = method === 'GET' ? '' : '; it may still do what it was asked, once it goes on'
+    const what = 'its process is paused, or its event loop is blocked'
+    const later = method === 'GET' ? '' : '; it may still execute the request when it resumes'
     return new Error(`the member at ${this.#base.href} does not answer: ${what}${later}`)
   }
 
@@ -115,7 +115,7 @@ export class Client {
       if (silent.signal.aborted) throw this.#unresponsiveError(options.method)
       const cause = error instanceof Error ? (error.cause as { code?: string } | undefined) : undefined
       throw new Error(
-        `no member answers at ${this.#base.href} (${cause?.code ?? messageOf(error)}); start one with 'hearsay agent' or cluster.listen(), or name another with --http`,
+        `no member answers at ${this.#base.href} (${cause?.code ?? messageOf(error)}); start one with 'hearsay agent' or cluster.listen(), or set its address with --http`,
       )
     } finally {
       watch.end()
@@ -130,12 +130,12 @@ export class Client {
       // The answer is not that of a member: a proxy or another server listens there.
     }
     const message =
-      error?.message ?? `${this.#base.href} answered ${response.status}; is it a member of hearsay?`
+      error?.message ?? `${this.#base.href} answered ${response.status}; is it a hearsay member?`
     const hint =
       response.status === 401
         ? ' (set HEARSAY_TOKEN)'
         : message === 'no such path'
-          ? `: /${path.split('?')[0]}; the member is of an older release, or --http names a wrong path`
+          ? `: /${path.split('?')[0]}; the member runs an older release, or the path in --http is wrong`
           : ''
     throw new ErrorAnswer(response.status, error?.code ?? `HTTP_${response.status}`, message + hint)
   }
@@ -158,8 +158,8 @@ export class Client {
       if (silent.signal.aborted) throw this.#unresponsiveError()
       if (!(error instanceof TypeError)) throw error
       // A member also closes the stream of a client that is far behind.
-      const why = 'its process has ended, or the output of this command was read too slowly'
-      throw new Error(`the connection to the member at ${this.#base.href} has broken off: ${why}`)
+      const why = 'its process exited, or the output of this command was read too slowly'
+      throw new Error(`the connection to the member at ${this.#base.href} was lost: ${why}`)
     } finally {
       watch.end()
     }

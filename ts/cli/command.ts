@@ -53,7 +53,7 @@ export interface Command {
 
 /** Options of every command. */
 export const COMMON: Readonly<Record<string, OptionSpec>> = {
-  http: { value: 'URL', help: 'the running member to talk to; default HEARSAY_HTTP or 127.0.0.1:7947' },
+  http: { value: 'URL', help: 'HTTP address of a running member; default HEARSAY_HTTP or 127.0.0.1:7947' },
   json: { help: 'print JSON' },
   help: { short: 'h', help: 'show this help' },
 }

@@ -12,26 +12,26 @@ interface Joined {
 const join: Command = {
   name: 'join',
   usage: 'HOST:PORT...',
-  summary: 'makes the member join a cluster by these members of it; exit code 1 if none of them answers',
+  summary: 'makes the member join a cluster through these seeds; exit code 1 if none answers',
   arguments: [1, 1_024],
   async run({ client, words: seeds, json, print, printJson }) {
     const wrong = seeds.find((seed) => !/^.+:\d{1,5}$/.test(seed))
-    if (wrong !== undefined) throw new UsageError(`a member to join by is HOST:PORT, got '${wrong}'`)
+    if (wrong !== undefined) throw new UsageError(`a seed must be HOST:PORT, got '${wrong}'`)
     const joined = await client.request<Joined>('v1/join', { method: 'POST', body: { seeds } })
     const { members, failed } = joined
     if (json) printJson(joined)
     const silent = failed.map(({ seed }) => plain(seed)).join(', ')
     if (members === 1 || failed.length === seeds.length)
-      throw new Failed(`${silent || 'nobody there'} did not answer; the member goes on asking`)
+      throw new Failed(`${silent || 'the seeds'} did not answer; the member keeps retrying`)
     if (json) return
-    if (silent !== '') print(`${silent} did not answer; the member goes on asking\n`)
+    if (silent !== '') print(`${silent} did not answer; the member keeps retrying\n`)
     print(`${members} members\n`)
   },
 }
 
 const leave: Command = {
   name: 'leave',
-  summary: 'makes the member leave the cluster and end',
+  summary: 'makes the member leave the cluster and stop',
   async run({ client, output }) {
     const answer = await client.request<{ name: string }>('v1/leave', { method: 'POST' })
     output(answer, `${plain(answer.name)} leaves\n`)
@@ -41,13 +41,13 @@ const leave: Command = {
 const forceLeave: Command = {
   name: 'force-leave',
   usage: 'NAME',
-  summary: 'tells all members that a dead one will not come back',
+  summary: 'marks a dead member as permanently gone',
   details:
-    'It no longer counts as dead, and nobody tries to reach it. If it lives after all, it comes back by itself.',
+    'Its status becomes left, and members stop trying to reach it. If it is in fact running, it rejoins automatically.',
   arguments: [1, 1],
   async run({ client, words: [name = ''], output }) {
     const answer = await client.request(pathTo('v1/force-leave/', name), { method: 'POST' })
-    output(answer, `${plain(name)} counts as left\n`)
+    output(answer, `${plain(name)} is marked as left\n`)
   },
 }
 

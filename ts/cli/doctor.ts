@@ -13,7 +13,7 @@ function checkBinary(): Finding {
   try {
     return ok(`${binding().nativeVersion()} loads on ${PLATFORM}, Node.js ${process.version}`)
   } catch (error) {
-    return fail(messageOf(error), 'install hearsay anew on this machine, with optional dependencies')
+    return fail(messageOf(error), 'reinstall hearsay on this machine, with optional dependencies')
   }
 }
 
@@ -22,11 +22,11 @@ const MARKS = { ok: ['ok  ', 'good'], warn: ['warn', 'warn'], fail: ['FAIL', 'ba
 const doctor: Command = {
   name: 'doctor',
   usage: '[--bind HOST:PORT] [--join HOST:PORT]...',
-  summary: 'checks whether a member can run on this machine, and says what to change',
+  summary: 'checks whether a member can run on this machine, and suggests fixes',
   details:
-    'It looks at the binary, port, address, packet size, buffers and clock. It sends nothing but connections to the seeds that --join names. Exit code 1 if a check fails.',
+    'Checks the binary, port, address, packet size, buffers and clock. It connects only to the seeds in --join, and to the member at --http. Exit code 1 if a check fails.',
   options: {
-    bind: { value: 'HOST:PORT', help: 'where a member is to be bound; default 127.0.0.1:7946' },
+    bind: { value: 'HOST:PORT', help: 'address that the member will bind; default 127.0.0.1:7946' },
     join: { multiple: true, value: 'HOST:PORT', help: 'a seed that must be reachable; may be repeated' },
   },
   async run({ args, client, json, colour, print, printJson }) {

@@ -3,7 +3,7 @@ import type { Command } from './command.js'
 /** The commands in the groups and in the order of the help. `load` imports the code of a group. */
 export const GROUPS: readonly (readonly [title: string, load: () => Promise<readonly Command[]>])[] = [
   ['Run a member', async () => (await import('./agent.js')).agentCommands],
-  ['See the cluster', async () => (await import('./members.js')).memberCommands],
+  ['Inspect the cluster', async () => (await import('./members.js')).memberCommands],
   ['Shared state', async () => (await import('./state.js')).stateCommands],
   ['Messages and ownership', async () => (await import('./messages.js')).messageCommands],
   ['Locks', async () => (await import('./lock.js')).lockCommands],

@@ -26,7 +26,9 @@ function wrapsJson(text: string): boolean {
 export function readInput(): string {
   const text = readExactText(0)
   if (text === undefined)
-    throw new UsageError('stdin is no UTF-8 text, nor UTF-16 with a byte order mark: write bytes as base64')
+    throw new UsageError(
+      'stdin is neither UTF-8 nor UTF-16 with a byte order mark: encode binary data as base64',
+    )
   return text.replace(/\r?\n$/, '')
 }
 

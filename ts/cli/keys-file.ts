@@ -38,7 +38,7 @@ export function readKeys(path: string): string[] {
     }
     keys.push(key)
   }
-  if (keys.length === 0) throw new Error(`${path} holds no key; make one: hearsay keygen > ${path}`)
+  if (keys.length === 0) throw new Error(`${path} contains no key; generate one: hearsay keygen > ${path}`)
   return keys
 }
 

@@ -47,12 +47,12 @@ function printRound({ json, colour, print, printJson }: Context, round: KeyRound
     if (round.complete && done !== '') print(`${done}\n`)
   }
   if (!round.complete)
-    throw new Failed(json ? '' : `${round.missing.length} of ${round.of} members missed it`)
+    throw new Failed(json ? '' : `${round.missing.length} of ${round.of} members did not complete this round`)
 }
 
 const list: Command = {
   name: 'keys list',
-  summary: 'lists the keys of the whole cluster by id, and how many members have each',
+  summary: 'lists the encryption keys of the cluster by id, and how many members have each',
   async run(context) {
     printRound(context, await context.client.request<KeyRound>('v1/keys'), '')
   },
@@ -61,7 +61,7 @@ const list: Command = {
 const install: Command = {
   name: 'keys install',
   usage: 'KEY',
-  summary: 'gives every member a new key to decrypt with: round 1 of a change; - reads the key from stdin',
+  summary: 'adds a decryption key to every member (rotation round 1); - reads the key from stdin',
   arguments: [1, 1],
   async run(context) {
     const key = keyOf(context.words[0] ?? '')
@@ -75,7 +75,7 @@ const round = (change: 'use' | 'remove', summary: string, done: string): Command
   name: `keys ${change}`,
   usage: 'ID',
   summary,
-  options: { force: { help: 'also if that cuts off members that missed the round before' } },
+  options: { force: { help: 'proceed even if this locks out members that missed the previous round' } },
   arguments: [1, 1],
   async run(context) {
     const body = { change, id: idOf(context.words[0] ?? ''), force: context.args.flag('force') }
@@ -85,14 +85,14 @@ const round = (change: 'use' | 'remove', summary: string, done: string): Command
 
 const use = round(
   'use',
-  'makes every member encrypt with this key: round 2',
+  'makes every member encrypt with this key (rotation round 2)',
   'every member encrypts with it; next: hearsay keys remove with the id of the old one',
 )
 
 const remove = round(
   'remove',
-  'makes every member forget this key: round 3',
-  'no member has it any more; take it out of the configuration of each, too',
+  'removes this key from every member (rotation round 3)',
+  'no member has it any more; also remove it from the configuration of each member',
 )
 
 const keygen: Command = {

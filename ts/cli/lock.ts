@@ -73,7 +73,9 @@ async function follow(child: ChildProcess, held: Held): Promise<number> {
     if (signal !== 'SIGINT' || !process.stdin.isTTY) child.kill(signal)
   }
   const endCommand = (): void => {
-    process.stderr.write(`hearsay: the lock '${plain(held.key)}' was lost, so the command is ended\n`)
+    process.stderr.write(
+      `hearsay: the lock '${plain(held.key)}' was lost, so the command is being terminated\n`,
+    )
     child.kill('SIGTERM')
     setTimeout(() => child.kill('SIGKILL'), KILL_DELAY_MS).unref()
   }
@@ -101,20 +103,26 @@ function waitOf(args: Args): number {
 const lock: Command = {
   name: 'lock',
   usage: 'NAME COMMAND [ARGUMENT]...',
-  summary: 'runs a command while it holds a lock, which no other member has at the same time',
+  summary: 'runs a command while holding a distributed lock',
   details: [
     'Write -- before the command: hearsay lock backup -- pg_dump --file all.sql app',
-    'The command gets HEARSAY_LOCK_TOKEN, a number that grows with each holder. It is ended when the lock is lost. Its exit code is passed on.',
-    'If hearsay itself is killed by SIGKILL, the command goes on without the lock: let what it writes to refuse a smaller token.',
-    'The lock is held by a member of its own, which joins by --join, or by the members that the agent at --http knows.',
-    'If this agent has not found its cluster yet, or sees too few of it, the command waits for that, too.',
+    'The command receives a fencing token in HEARSAY_LOCK_TOKEN, and is terminated if the lock is lost. hearsay exits with the exit code of the command.',
+    'If hearsay itself is killed by SIGKILL, the command continues without the lock. Have your database reject lower tokens.',
+    'A temporary member holds the lock. Its seeds are --join, or else the members that the agent at --http knows.',
+    'If that agent has not joined its cluster yet, or sees too few members, the command waits until it does.',
   ].join('\n'),
   options: {
-    join: { multiple: true, value: 'HOST:PORT', help: 'a member to join by; may be repeated' },
-    cluster: { value: 'NAME', help: 'name of the cluster' },
-    'keys-file': { value: 'FILE', help: 'keys of the cluster, one a line' },
-    bind: { value: 'HOST:PORT', help: 'UDP and TCP; default: any from which the others are reached' },
-    wait: { value: 'TIME', help: 'gives up after this, as 30s; 0: only if it is free now; default: never' },
+    join: { multiple: true, value: 'HOST:PORT', help: 'seed address; may be repeated' },
+    cluster: { value: 'NAME', help: 'cluster label' },
+    'keys-file': { value: 'FILE', help: 'encryption keys, one per line' },
+    bind: {
+      value: 'HOST:PORT',
+      help: 'address for gossip, UDP and TCP; default: a free port that can reach the seeds',
+    },
+    wait: {
+      value: 'TIME',
+      help: 'maximum wait, such as 30s; 0 fails unless the lock is free; default: no limit',
+    },
   },
   arguments: [2, 4_096],
   async run(context) {
@@ -147,8 +155,8 @@ const lock: Command = {
           ({ flag }) => flag === '--keys-file' || flag === '--cluster',
         )
         const unread = ignored.map(({ variable }) => `; ${variable} is not read`).join('')
-        const needs = `give it the --keys-file and the --cluster of the others${unread}`
-        throw new Failed(`no member at ${seeds.join(', ')} let this one in within ${joinS} s; ${needs}`)
+        const needs = `pass the same --keys-file and --cluster as the other members${unread}`
+        throw new Failed(`no member at ${seeds.join(', ')} accepted this member within ${joinS} s; ${needs}`)
       })
       const held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })
       isWaiting = false
@@ -160,7 +168,7 @@ const lock: Command = {
       const code = await Promise.race([follow(child, held), failed])
       // The machine may have slept, and the command ended before anything told of the loss.
       if (held.signal.aborted && code === 0) {
-        throw new Failed(`the lock '${plain(key)}' was lost before the command had ended`)
+        throw new Failed(`the lock '${plain(key)}' was lost before the command finished`)
       }
       process.exitCode = code
       await held.release()
@@ -175,8 +183,8 @@ const lock: Command = {
 
 const locks: Command = {
   name: 'locks',
-  summary: 'lists the locks that are held, and who leads which task',
-  details: 'Each member is asked for its own. One that does not answer is named at the end.',
+  summary: 'lists lock holders and leaders',
+  details: 'Queries each member for its locks. Members that do not answer are listed at the end.',
   async run({ client, json, colour, print, printJson }) {
     const { locks, more, silent } = await client.request<Awaited<ReturnType<typeof queryLocks>>>('v1/locks')
     if (json) return printJson({ locks, more, silent })

@@ -193,7 +193,7 @@ function fail(error: unknown): void {
     const hint =
       commandName === undefined
         ? "'hearsay --help' lists the commands"
-        : `'hearsay ${commandName} --help' explains it`
+        : `'hearsay ${commandName} --help' shows its usage`
     process.stderr.write(`${hint}\n`)
   }
   // Otherwise an agent that has started in part, or an open stream, would keep the process running.

@@ -17,9 +17,9 @@ const TONES: Readonly<Record<Member['liveness'], Tone>> = {
 const STATUSES = ['alive', 'suspect', 'dead', 'left', 'all']
 
 const COLUMNS_HELP = [
-  'STATUS is alive, suspect (it does not answer, and others are asked), dead or left. A dead member is marked as replaced if another one has started in its place.',
-  'SINCE is when the member that is asked learned that another one is dead or has left.',
-  'PHI tells how unusual the silence of a member is: below 8 is normal, from 8 on it is checked. - means that this member does not measure it: each one watches a few others.',
+  'STATUS is alive, suspect (not answering, but not yet declared dead), dead or left. A dead member is marked as replaced if another member has started in its place.',
+  'SINCE is when the queried member learned of the death or leave.',
+  'PHI measures how overdue a heartbeat is: below 8 is normal, and 8 or more triggers a probe. Each member monitors only a few peers, and shows - for the rest.',
 ].join('\n')
 
 const FILTERS = {
@@ -28,7 +28,11 @@ const FILTERS = {
     value: 'STATE',
     help: `${STATUSES.join(', ')}; may be repeated; default: all but left`,
   },
-  tag: { multiple: true, value: 'KEY=REGEX', help: 'members whose tag matches whole; may be repeated' },
+  tag: {
+    multiple: true,
+    value: 'KEY=REGEX',
+    help: 'only members whose entire tag value matches; may be repeated',
+  },
   detailed: { help: 'show id, generation and incarnation' },
 } as const
 
@@ -96,15 +100,15 @@ function adviceFor(members: readonly Shown[]): string {
   const since = first.goneAt === undefined ? '' : ` since ${utc(first.goneAt)}`
   const others = dead.length === 1 ? '' : `, and ${dead.length - 1} more`
   return [
-    `${plain(first.name)} has been dead${since}${others}: its process has ended, or nobody can reach it.`,
-    `Look at its log and its machine, and start it again. If it will not come back: hearsay force-leave ${shellWord(first.name)}\n`,
+    `${plain(first.name)} has been dead${since}${others}: its process exited or is unreachable.`,
+    `Check its log and its machine, then restart it. If it will not come back: hearsay force-leave ${shellWord(first.name)}\n`,
   ].join('\n')
 }
 
 const members: Command = {
   name: 'members',
   usage: '[--status STATE] [--tag KEY=REGEX] [--detailed]',
-  summary: 'lists the members, as the member that is asked sees them',
+  summary: 'lists the members, as seen by the queried member',
   options: FILTERS,
   details: COLUMNS_HELP,
   async run(context) {
@@ -135,7 +139,7 @@ const watch: Command = {
   usage: '[--status STATE] [--tag KEY=REGEX] [--detailed]',
   summary: 'lists the members and each change, until Ctrl-C',
   details:
-    'On a terminal the table is drawn anew with each change, with dead members first if it is longer than the terminal. Elsewhere, and with --json, each change is a line.',
+    'On a terminal, the table is redrawn on each change, with dead members first if it does not fit. Otherwise, and with --json, each change prints one line.',
   options: FILTERS,
   async run(context) {
     const redraws = process.stdout.isTTY === true && !context.json
@@ -151,17 +155,17 @@ const watch: Command = {
         context.output(data, `${new Date().toISOString()} ${type} ${plain((data.member as Shown).name)}\n`)
       }
     }
-    throw new Failed('the member has ended')
+    throw new Failed('the member has stopped')
   },
 }
 
 const health: Command = {
   name: 'health',
-  summary: 'says whether the member works without a problem, and what to do if not; exit code 1 then',
+  summary: 'lists the problems of the member and how to fix them; exit code 1 if it is not healthy',
   async run({ client, colour, output }) {
     const found = await client.request<Health>('v1/health')
     let text = found.healthy ? paint('healthy', 'good', colour) : paint('not healthy', 'bad', colour)
-    text += found.ready ? '\n' : ', and not ready: it has not joined, or lacks the state\n'
+    text += found.ready ? '\n' : ', and not ready: it has not joined, or has not received the state\n'
     for (const { code, severity, message, remedy } of found.problems) {
       text += `${paint(code, severity === 'error' ? 'bad' : 'warn', colour)}: ${plain(message)}\n`
       text += `  ${paint(plain(remedy), 'soft', colour)}\n`
@@ -184,7 +188,7 @@ interface Info extends Member {
 
 const info: Command = {
   name: 'info',
-  summary: 'shows figures of the member',
+  summary: 'shows statistics of the member',
   async run(context) {
     const found = await context.client.request<Info>('v1/info')
     if (context.json) return context.printJson(found)
@@ -208,16 +212,16 @@ const info: Command = {
       ['members', `${seen.alive} alive, ${seen.suspect} suspect, ${seen.dead} dead, ${seen.left} left`],
       [
         'state',
-        `${store.keys} ${store.keys === 1 ? 'key' : 'keys'}, ${bytes(store.bytes ?? 0)}, ${store.tombstones} deletes remembered, hash ${found.root.slice(0, 16)}`,
+        `${store.keys} ${store.keys === 1 ? 'key' : 'keys'}, ${bytes(store.bytes ?? 0)}, ${store.tombstones} tombstones, hash ${found.root.slice(0, 16)}`,
       ],
       ['sent', passed('Sent')],
       ['received', passed('Received')],
       ['dropped', dropped.map(([cause, count]) => `${count} ${cause}`).join(', ') || 'nothing'],
       [
         'detector',
-        `${detector.suspicions} suspected, of which ${detector.refutations} answered after all; ${detector.deaths} declared dead, of which ${detector.revived} came back`,
+        `${detector.suspicions} suspected, of which ${detector.refutations} refuted it; ${detector.deaths} declared dead, of which ${detector.revived} came back`,
       ],
-      ['clock', `${clock.offMs} ms off the others`],
+      ['clock', `${clock.offMs} ms offset from the other members`],
     ]
     for (const [name, text] of rows)
       context.print(`${paint(name.padEnd(10), 'soft', context.colour)}${plain(text)}\n`)
@@ -247,11 +251,11 @@ export function logLine(
 const monitor: Command = {
   name: 'monitor',
   usage: '[--log-level LEVEL]',
-  summary: 'prints the log of the member as it is written, until Ctrl-C',
+  summary: 'follows the log of the member until Ctrl-C',
   options: {
     'log-level': {
       value: 'LEVEL',
-      help: 'least important lines to show: debug (default), info, warn, error',
+      help: 'minimum level: debug (default), info, warn, error',
     },
   },
   async run(context) {
@@ -263,7 +267,7 @@ const monitor: Command = {
       if (type !== 'log' || LEVELS.indexOf(String(data.level)) < least) continue
       context.output(data, logLine(data as unknown as Parameters<typeof logLine>[0], context.colour))
     }
-    throw new Failed('the member has ended')
+    throw new Failed('the member has stopped')
   },
 }
 

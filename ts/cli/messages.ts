@@ -21,7 +21,7 @@ const tagQuery = (args: Context['args']): [string, string][] =>
 const event: Command = {
   name: 'event',
   usage: 'TOPIC [PAYLOAD]',
-  summary: 'sends a broadcast to all members; exit code 1 if some do not have it in time',
+  summary: 'sends a broadcast to all members; exit code 1 if some do not acknowledge it in time',
   details: 'The payload is JSON, or else text; - reads stdin; default null.',
   options: { ...TIMEOUT, ...VALUE },
   arguments: [1, 2],
@@ -31,7 +31,7 @@ const event: Command = {
     const options = { method: 'POST', body, query: [['timeoutMs', String(timeoutMs)]] } as const
     const sent = await client.request<{ reached: Reached }>(pathTo('v1/broadcast/', topic), options)
     const { members, of } = sent.reached
-    output(sent, `${members} of ${of} members have it\n`)
+    output(sent, `${members} of ${of} members received it\n`)
     if (members < of) throw new Failed('')
   },
 }
@@ -39,11 +39,11 @@ const event: Command = {
 const query: Command = {
   name: 'query',
   usage: 'TOPIC [PAYLOAD]',
-  summary: 'asks all members and prints answers as they arrive; exit code 1 if some do not answer',
+  summary: 'queries all members and prints answers as they arrive; exit code 1 if some do not answer',
   details: 'The payload is JSON, or else text; - reads stdin; default null.',
   options: {
-    tag: { multiple: true, value: 'KEY=VALUE', help: 'ask only members with this tag; may be repeated' },
-    member: { value: 'NAME', help: 'ask only this member' },
+    tag: { multiple: true, value: 'KEY=VALUE', help: 'query only members with this tag; may be repeated' },
+    member: { value: 'NAME', help: 'query only this member' },
     ...TIMEOUT,
     ...VALUE,
   },
@@ -68,23 +68,27 @@ const query: Command = {
         : show(data.value ?? data.base64 ?? null)
       output(data, `${paint(`${show(data.from)}:`, 'strong', colour)} ${text}\n`)
     }
-    if (!isWhole) throw new Failed('the member that was asked has ended, so answers may be missing')
+    if (!isWhole) throw new Failed('the queried member has stopped, so answers may be missing')
     if (answered + failed === 0) throw new Failed(`no member responds to '${plain(topic)}'`)
-    if (failed > 0) throw new Failed(`${failed} of ${answered + failed} members gave no answer`)
+    if (failed > 0) throw new Failed(`${failed} of ${answered + failed} members did not answer`)
   },
 }
 
 const ring: Command = {
   name: 'ring',
   usage: 'KEY [--owners N]',
-  summary: 'shows which members own a key on the hash ring, the first owner first',
-  details: 'The answer holds for cluster.ring() with the same options.',
+  summary: 'shows which members own a key on the hash ring, primary owner first',
+  details: 'The result matches cluster.ring() with the same options.',
   options: {
-    owners: { value: 'N', help: 'how many; default 3' },
-    'virtual-nodes': { value: 'N', help: 'as the option virtualNodes of the ring; default 100' },
-    'weight-tag': { value: 'KEY', help: 'as the option weightTag of the ring' },
-    'zone-aware': { help: 'as the option zoneAware of the ring' },
-    tag: { multiple: true, value: 'KEY=VALUE', help: 'as the filter of the ring; may be repeated' },
+    owners: { value: 'N', help: 'number of owners; default 3' },
+    'virtual-nodes': { value: 'N', help: 'the ring option virtualNodes; default 100' },
+    'weight-tag': { value: 'KEY', help: 'the ring option weightTag' },
+    'zone-aware': { help: 'the ring option zoneAware' },
+    tag: {
+      multiple: true,
+      value: 'KEY=VALUE',
+      help: 'only members with this tag, like the ring option filter; may be repeated',
+    },
   },
   arguments: [1, 1],
   async run({ client, words: [key = ''], args, json, colour, print, printJson }) {

@@ -37,7 +37,7 @@ function figureRows(figures: object, prefix = ''): [string, string][] {
       return [[`${title}, median / p99 / longest`, text]]
     }
     if (typeof value === 'object' && value !== null) return figureRows(value, `${title}: `)
-    if (value === null) return [[title, 'not within the time']]
+    if (value === null) return [[title, 'not within the time limit']]
     return [[title, `${round(value as number)}${name.endsWith('Ms') ? ' ms' : ''}`]]
   })
 }
@@ -86,14 +86,14 @@ function printFigures({ print, colour }: Context, kind: SimulationKind, runs: re
 const command: Command = {
   name: 'simulate',
   usage: '[SCENARIO] [--members N,N...]',
-  summary: 'runs a cluster in virtual time with your settings, and shows how long things take',
+  summary: 'simulates a cluster with your options, and shows detection and replication times',
   local: true,
-  details: `Scenarios: ${KINDS.join(', ')}; default crash. Nothing is sent. 1,000 members take some seconds.`,
+  details: `Scenarios: ${KINDS.join(', ')}; default crash. No network is used. Simulating 1,000 members takes several seconds.`,
   options: {
-    members: { value: 'N,N', help: 'sizes to run, 2..2000; default 10,100' },
-    loss: { value: 'SHARE', help: 'datagrams lost, 0..0.95; default 0' },
+    members: { value: 'N,N', help: 'cluster sizes, 2..2000; default 10,100' },
+    loss: { value: 'SHARE', help: 'packet loss rate, 0..0.95; default 0' },
     delay: { value: 'MS', help: 'mean one-way delay of the network; default 0.3, with profile wan 40' },
-    seed: { value: 'N', help: 'of every choice; the same options give the same figures; default 1' },
+    seed: { value: 'N', help: 'random seed; the same options give the same results; default 1' },
     config: { value: 'FILE', help: 'options of Cluster.start as JSON' },
   },
   arguments: [0, 1],
@@ -104,7 +104,7 @@ const command: Command = {
       throw new UsageError(`the scenario must be one of ${KINDS.join(', ')}, got '${kind}'`)
     const sizes = (args.text('members') ?? '10,100').split(',').map(Number)
     if (sizes.some((size) => !Number.isInteger(size) || size < 2 || size > 2_000)) {
-      throw new UsageError('--members must be whole numbers in 2..2000, with commas between them')
+      throw new UsageError('--members must be whole numbers in 2..2000, separated by commas')
     }
     const delay = args.text('delay')
     const options = {

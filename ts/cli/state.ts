@@ -22,7 +22,7 @@ export function readValue(text: string, args: Context['args']): unknown {
       return read
     }
     throw new UsageError(
-      `the value is no JSON: ${plain(read.slice(0, 100))}\nWrite it in single quotes, as '{"on":true}', or give --string to store this text`,
+      `the value is not valid JSON: ${plain(read.slice(0, 100))}\nWrite it in single quotes, as '{"on":true}', or pass --string to store this text`,
     )
   }
   if (typeof value === 'number') return String(value) === read.trim() ? value : read
@@ -56,7 +56,7 @@ const get: Command = {
   name: 'kv get',
   usage: 'KEY',
   summary: 'prints the value of a key as JSON; exit code 1 if it has none',
-  options: { raw: { help: 'print a text without quotes, as a script needs it' } },
+  options: { raw: { help: 'print a string without quotes, for scripts' } },
   arguments: [1, 1],
   async run({ client, words: [key = ''], args, output }) {
     const entry = await client.request<Entry>(pathTo('v1/state/', key))
@@ -76,8 +76,8 @@ const put: Command = {
     'Write -- before a value that begins with -, as in: hearsay kv set temp -- -5',
   ].join('\n'),
   options: {
-    ttl: { value: 'TIME', help: 'its lifetime, as 30s or 12h; default: none' },
-    ephemeral: { help: 'the value is deleted when the member that is asked leaves, dies or restarts' },
+    ttl: { value: 'TIME', help: 'time to live, such as 30s or 12h; default: none' },
+    ephemeral: { help: 'delete the value when the member at --http leaves, dies or restarts' },
     ...VALUE,
   },
   arguments: [2, 2],
@@ -97,8 +97,8 @@ const put: Command = {
 const setDefault: Command = {
   name: 'kv default',
   usage: 'KEY VALUE',
-  summary: 'writes a key that has no value; loses to every other write, also to earlier ones',
-  details: 'The value is read as that of hearsay kv set.',
+  summary: 'writes a default value, which any other write overrides, even an earlier one',
+  details: 'The value is parsed as in hearsay kv set.',
   options: VALUE,
   arguments: [2, 2],
   async run({ client, words: [key = '', text = ''], args, output }) {
@@ -112,13 +112,13 @@ const setDefault: Command = {
 const remove: Command = {
   name: 'kv delete',
   usage: 'KEY',
-  summary: 'deletes a key; exit code 1 if it was not there',
+  summary: 'deletes a key; exit code 1 if it did not exist',
   arguments: [1, 1],
   async run({ client, words: [key = ''], json, print, printJson }) {
     const done = await client.request<{ deleted: boolean }>(pathTo('v1/state/', key), { method: 'DELETE' })
     if (json) printJson(done)
     else if (done.deleted) print(`deleted ${plain(key)}\n`)
-    if (!done.deleted) throw new Failed(json ? '' : `${plain(key)} was not there`)
+    if (!done.deleted) throw new Failed(json ? '' : `${plain(key)} did not exist`)
   },
 }
 
@@ -161,7 +161,7 @@ const watch: Command = {
         type === 'set' ? (['good', ` ${valueText(data)}`] as const) : (['warn', ''] as const)
       output(data, `${paint(type.padEnd(6), tone, colour)} ${show(data.key)}${value}\n`)
     }
-    throw new Failed('the member has ended')
+    throw new Failed('the member has stopped')
   },
 }
 

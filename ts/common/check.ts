@@ -48,7 +48,7 @@ export function checkKey(key: unknown): asserts key is string {
 /** Throws unless this can be the name of a member. */
 export function checkName(name: unknown): asserts name is string {
   if (typeof name === 'string') return
-  throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a member is named by a string, got ${show(name)}`)
+  throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a member name must be a string, got ${show(name)}`)
 }
 
 const warnedOf = new Set<string>()
@@ -63,7 +63,7 @@ export function warnOnce(subject: string, text: () => string): void {
 /** Warns once if a call that takes no options has been given some. The call leaves them out: an error would end programs that run with them. */
 export function noOptions(call: string, options: unknown): void {
   if (typeof options !== 'object' || options === null) return
-  warnOnce(call, () => `${call} takes no options, and leaves out ${show(options)}`)
+  warnOnce(call, () => `${call} takes no options, and ignores ${show(options)}`)
 }
 
 /** Takes only the values that `accepts` returns true for. The error for another one says what it `must` be. */

@@ -126,7 +126,7 @@ function encodeJson(what: string, value: unknown): string {
     loss = findBigint(value, error)
   }
   if (loss !== undefined) {
-    cause = new Error(`JSON has no ${loss.what}${loss.path === '' ? '' : `: it is at ${loss.path}`}`)
+    cause = new Error(`JSON cannot represent ${loss.what}${loss.path === '' ? '' : ` at ${loss.path}`}`)
   }
   throw refused(what, 'encoded', cause ?? new Error('its toJSON returns nothing'))
 }

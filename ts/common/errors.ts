@@ -148,7 +148,7 @@ export function messageOf(thrown: unknown): string {
     return String(isError(thrown) ? thrown.message : thrown)
   } catch {
     // For example an object without a prototype.
-    return 'something that has no text was thrown'
+    return 'a value that cannot be converted to a string was thrown'
   }
 }
 

@@ -57,7 +57,7 @@ export type Verdict = 'yes' | 'no' | 'later' | { code: string; message: string }
 /** No later attempt would fit either. The text is short, as it has to fit an answer under the same limit. */
 const TOO_LONG = {
   code: 'ERR_HEARSAY_VALUE',
-  message: 'a message about this claim is over limits.valueBytesMax',
+  message: 'a message about this claim exceeds limits.valueBytesMax',
 } as const
 
 /** The checked options of a call of `claim`. */
@@ -410,7 +410,7 @@ export class Claims {
       if (before.ttlMs === undefined && fate === undefined && isOpen) return 'later'
     }
     if (before === undefined && this.#votes.size >= VOTES_MAX) {
-      return { code: 'ERR_HEARSAY_BUSY', message: `too many claims at once: at most ${VOTES_MAX}` }
+      return { code: 'ERR_HEARSAY_BUSY', message: `too many concurrent claims: at most ${VOTES_MAX}` }
     }
     const vote: Vote = { id, votedAt: host.now(), ttlMs: undefined, isLost: false }
     this.#votes.set(key, vote)

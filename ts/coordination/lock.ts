@@ -291,7 +291,7 @@ export class Locks {
       this.release(request)
     }
     for (const [request, held] of [...this.#held]) {
-      const text = `the lock '${held.key}' ends: this member leaves`
+      const text = `the lock '${held.key}' is being released because this member is leaving`
       const reason = new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
       if (held.hasWork) held.warn(reason)
       else {
@@ -324,7 +324,7 @@ export class Locks {
     // With the length in front, no characters of a key make it that of another space.
     const full = `${space.length}\0${space}${key}`
     if (this.#queue.size + this.#pending.size + this.#held.size >= REQUESTS_MAX) {
-      const message = `at most ${REQUESTS_MAX} locks and requests for them at once`
+      const message = `too many held locks and lock requests: at most ${REQUESTS_MAX}`
       throw new HearsayError('ERR_HEARSAY_BUSY', message)
     }
     const deadline = performance.now() + (timeoutMs === 0 ? TRY_LOCK_TIMEOUT_MS : timeoutMs)
@@ -424,7 +424,7 @@ export class Locks {
       const pending = this.#pending.get(event.request)
       const isOwn = event.message === `${this.#host.name()} holds it`
       const why = isOwn
-        ? `${event.message}, which is this member, and must give it back first`
+        ? `${event.message}, which is this member; release it first, because locks are not reentrant`
         : event.message
       pending?.reject(refused(pending.key, event.code, why))
     } else if (event.type === 'lockGranted') {
@@ -475,7 +475,10 @@ export function checkKey(key: unknown, of: 'lock' | 'claim' | 'task' = 'lock'): 
   const bytes = Buffer.byteLength(key)
   if (bytes >= 1 && bytes <= KEY_BYTES_MAX) return
   const what = of === 'task' ? 'name' : 'key'
-  throw new HearsayError('ERR_HEARSAY_KEY', `a ${of}'s ${what} has 1..${KEY_BYTES_MAX} bytes, got ${bytes}`)
+  throw new HearsayError(
+    'ERR_HEARSAY_KEY',
+    `a ${of}'s ${what} must have 1..${KEY_BYTES_MAX} bytes, got ${bytes}`,
+  )
 }
 
 function lost(key: string, cause?: unknown): HearsayError {

@@ -45,7 +45,7 @@ export class SilentMembers {
     const { waiting } = this.#watch(member)
     let abandon = (): void => {}
     const silence = new Promise<never>((_, reject) => {
-      abandon = () => reject(new Error(`${member} answers nothing`))
+      abandon = () => reject(new Error(`${member} is unresponsive`))
     })
     waiting.add(abandon)
     try {

@@ -26,7 +26,7 @@ const DELETE_TIMEOUT_MS = 30_000
 
 const isKeyText = (text: unknown): text is string => fitsUtf8(text, KEY_BYTES_MAX) && !text.includes('\0')
 const amountCheck = only<number>('a safe integer', Number.isSafeInteger)
-const entriesOptions = object({ prefix: only<string>('the start of a key', isKeyText) })
+const entriesOptions = object({ prefix: only<string>('a key prefix', isKeyText) })
 const deleteOptions = object({ timeoutMs: integer(1, 2_147_483_647), signal })
 
 function checkKey(key: unknown): void {
@@ -132,7 +132,10 @@ export class ClusterCounters implements Counters {
   #hasAllParts(): boolean {
     const { ready, problems } = this.#cluster.health()
     if (!problems.some(({ code, evidence }) => code === 'store-full' && evidence.refused !== 0)) return ready
-    throw new HearsayError('ERR_HEARSAY_STORE_FULL', 'the store is full, so this member may lack additions')
+    throw new HearsayError(
+      'ERR_HEARSAY_STORE_FULL',
+      'the store is full, so this member may be missing additions',
+    )
   }
 
   #scheduleFold(): void {

@@ -44,6 +44,6 @@ export function counters(cluster: CountersCluster, name: string, options: Counte
   if (ttlMs === undefined || ttlMs === open.ttlMs) return open.set
   throw new HearsayError(
     'ERR_HEARSAY_ARGUMENT',
-    `these counters are open with a ttlMs of ${open.ttlMs}, got ${ttlMs}`,
+    `these counters are already open with a ttlMs of ${open.ttlMs}, got ${ttlMs}`,
   )
 }

@@ -118,61 +118,61 @@ function ahead(ms: number | undefined): string {
 const waiting = (waits: number | undefined): string =>
   waits === undefined
     ? ''
-    : '; until a seed answers, `ready()` and `claim` wait, and this member gets no locks'
+    : '; until a seed answers, `ready()` and `claim` wait, and this member cannot acquire locks'
 
 const clockOff = (own: boolean, member: string, aheadMs: number | undefined): Text => [
   own
     ? `the wall clock is ${ahead(aheadMs)} that of most members`
     : `the wall clock of ${member} is ${ahead(aheadMs)} that of most members`,
-  'Set the clock of that machine by NTP: the newest write of a key is found by time.',
+  'Synchronize the clock of that machine with NTP. Conflicting writes are resolved by timestamp.',
 ]
 
 /** Message and remedy of each problem. `own` means that the problem hinders this member, for example because it concerns its only seed. */
 const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
-  'not-running': ({ detail }) => [`the member is ${detail}`, 'Start a new one.'],
+  'not-running': ({ detail }) => [`the member is ${detail}`, 'Start a new member.'],
   stuck: ({ facts }) => [
-    `the native thread has done nothing for ${seconds(facts.lateMs)}`,
-    'Restart the process. If the machine is not overloaded, please report it.',
+    `the native thread has made no progress for ${seconds(facts.lateMs)}`,
+    'Restart the process. If the machine is not overloaded, please report a bug.',
   ],
   isolated: ({ facts }) => [
-    `nobody has been heard for ${seconds(facts.silentMs)}; ${facts.living} others count as living, ${facts.dead} as dead`,
+    `no other member has been heard from for ${seconds(facts.silentMs)}; ${facts.living} count as live, ${facts.dead} as dead`,
     facts.living === 0
-      ? 'Start the others again. If they run, look at the network of this machine and at firewalls for UDP.'
-      : 'Look at the network of this machine and at firewalls for UDP. If the others are down, start them.',
+      ? 'Restart the other members. If they are running, check the network of this machine and the firewall rules for UDP.'
+      : 'Check the network of this machine and the firewall rules for UDP. If the other members are down, restart them.',
   ],
   'seed-silent': ({ address, detail, facts }) => [
     facts.answersTcpMs === undefined
       ? `the seed ${address} does not answer${detail === '' ? '' : ` (${detail})`}${waiting(facts.waits)}`
-      : `the seed ${address} has answered over TCP, and no datagram of it has come yet${waiting(facts.waits)}`,
-    `Start the member there, correct \`seeds\`, or open its port for UDP and TCP.${
-      facts.waits === undefined ? '' : ' A member that may be the first one must be among its own `seeds`.'
+      : `the seed ${address} has answered over TCP, but not yet over UDP${waiting(facts.waits)}`,
+    `Start the seed, correct \`seeds\`, or open its port for UDP and TCP.${
+      facts.waits === undefined ? '' : ' To bootstrap a cluster, a member must be among its own `seeds`.'
     }`,
   ],
   'seed-unresolved': ({ address, detail, facts }) => [
     `the seed ${address} cannot be used: ${detail}${waiting(facts.waits)}`,
-    'Look at the name service, or correct `seeds` or `bind`. In Kubernetes, give the headless service `publishNotReadyAddresses: true`. Names are looked up again by themselves.',
+    'Check DNS, or correct `seeds` or `bind`. In Kubernetes, set `publishNotReadyAddresses: true` on the headless service. hearsay retries the lookup.',
   ],
   'seeds-failing': ({ detail }) => [
     `the seed function failed: ${detail}`,
-    'Look at what the function asks, and at what it gives. It is called again by itself.',
+    'Check the service that the function queries, and its return value. hearsay retries the call.',
   ],
   'seeds-empty': () => [
-    'the seed function gives no address, and nobody else is known',
-    'If others run, correct the function. The first member of a cluster needs no other address.',
+    'the seed function returned no address, and no other member is known',
+    'If other members are running, correct the function. The first member of a cluster needs no other address.',
   ],
   'udp-closed': ({ own, address, member }) => [
     own
-      ? `the seed ${address} answers over TCP, but no datagram of it arrives`
-      : `${member} at ${address} reaches this member over TCP, but gets no datagram from it`,
-    'Open the port of both for UDP in firewalls, security groups and published ports (`-p 7946:7946/udp`). Who gives `advertise` gets answers only there: correct it if others cannot reach this address.',
+      ? `the seed ${address} answers over TCP, but not over UDP`
+      : `${member} at ${address} reaches this member over TCP, but receives no UDP packets from it`,
+    'Open the UDP port of both members in firewalls, security groups and published ports (`-p 7946:7946/udp`). If `advertise` is set, replies go only to that address, so check that other members can reach it.',
   ],
   'tcp-closed': ({ detail }) => [
-    `no TCP connection to this member can be opened by ${detail}`,
-    'Open the port of this member for TCP: what is larger than a datagram needs it.',
+    `${detail} cannot open a TCP connection to this member`,
+    'Open the TCP port of this member. Data that does not fit in a UDP packet needs TCP.',
   ],
   'tcp-unreachable': ({ member, address }) => [
-    `no TCP connection to ${member} at ${address} can be opened, though its datagrams arrive`,
-    'Open the port of that member for TCP: what is larger than a datagram needs it.',
+    `cannot open a TCP connection to ${member} at ${address}, although its UDP packets arrive`,
+    'Open the TCP port of that member. Data that does not fit in a UDP packet needs TCP.',
   ],
   'idle-connections': ({ address, facts }) => [
     `${facts.connections} TCP connections were held open without authenticating, for example from ${address}`,
@@ -180,66 +180,66 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
   'key-differs': ({ own, address, facts }) => [
     own
-      ? `the seed ${address} does not accept this member: it has none of its \`keys\`, or another \`cluster\` label`
-      : `${facts.packets} packets from ${address} are sealed by a key that is not in \`keys\``,
-    'Give all members the same `keys` and the same `cluster`. While keys are exchanged, each needs the old and the new one.',
+      ? `the seed ${address} does not accept this member: they have no encryption key in common, or different \`cluster\` labels`
+      : `${facts.packets} packets from ${address} are encrypted with a key that is not in \`keys\``,
+    'Give all members the same `keys` and the same `cluster`. During a key rotation, each member needs both the old and the new key.',
   ],
   'key-missing-here': ({ own, address, facts }) => [
     own
       ? `the seed ${address} does not accept this member, which has no \`keys\``
-      : `${facts.packets} packets from ${address} are sealed, but this member has no \`keys\``,
-    'Give this member the `keys` of the others.',
+      : `${facts.packets} packets from ${address} are encrypted, but this member has no \`keys\``,
+    'Give this member the same `keys` as the other members.',
   ],
   'key-missing-there': ({ own, address, facts }) => [
     own
-      ? `the seed ${address} has no \`keys\`, but this member has`
-      : `${facts.packets} packets from ${address} are not sealed, but this member has \`keys\``,
-    'Give the process there the `keys` of this member.',
+      ? `the seed ${address} has no \`keys\`, but this member does`
+      : `${facts.packets} packets from ${address} are not encrypted, but this member has \`keys\``,
+    'Give the process at that address the same `keys` as this member.',
   ],
   'label-differs': ({ own, address, facts }) => [
     own
-      ? `the seed ${address} belongs to another cluster: its label \`cluster\` differs`
-      : `${facts.packets} packets from ${address} belong to another cluster: their label \`cluster\` differs`,
-    'Give members of one cluster the same `cluster`. If they are meant to be apart, correct their `seeds`.',
+      ? `the seed ${address} belongs to another cluster: its \`cluster\` label differs`
+      : `${facts.packets} packets from ${address} belong to another cluster: their \`cluster\` label differs`,
+    'Give members of one cluster the same `cluster`. If the clusters should be separate, correct their `seeds`.',
   ],
   'clock-off': ({ own, member, facts }) => {
     if (facts.refusedForMs === undefined) return clockOff(own, member, facts.aheadMs)
     return [
-      `others refuse what this member writes until ${utc(epochMs() + facts.refusedForMs)}, because its clock was ahead`,
-      'Wait until then, and they get it all; or start this member again without its `storage`, and what it wrote since is lost.',
+      `other members reject the writes of this member until ${utc(epochMs() + facts.refusedForMs)}, because its clock was ahead`,
+      'Wait until then, and all its writes will replicate. Or restart this member without its `storage`, which loses the rejected writes.',
     ]
   },
   'clocks-differ': ({ member, facts }) => [
-    `the wall clock is ${ahead(facts.aheadMs)} that of ${member}; so few members cannot tell which is right`,
-    'Compare both with a right clock, and set the wrong one by NTP.',
+    `the wall clock is ${ahead(facts.aheadMs)} that of ${member}; there are too few members to tell which is right`,
+    'Compare both with a reference clock, and synchronize the wrong one with NTP.',
   ],
   'member-dead': ({ member, address, facts }) => [
-    `${member} at ${address} has been dead since ${utc(epochMs() - (facts.deadMs ?? 0))}: its process has ended, or nobody can reach it`,
-    `Look at the log of ${member} and at its machine, and start it again. If it will not come back: hearsay force-leave ${shellWord(member)}`,
+    `${member} at ${address} has been dead since ${utc(epochMs() - (facts.deadMs ?? 0))}: its process exited or is unreachable`,
+    `Check the log and the machine of ${member}, then restart it. If it will not come back: hearsay force-leave ${shellWord(member)}`,
   ],
   'work-failing': ({ detail, facts }) => [
     `${detail} (${facts.failures} times within five minutes)`,
-    'Correct what the error names. The function is called again, but its work is not done meanwhile.',
+    'Fix the cause of the error. The function keeps being called, but its work is not done while it fails.',
   ],
   'no-keys': ({ address }) => [
-    `\`keys\` is undefined, and others reach ${address}: whoever does can join, read and change everything`,
-    'Set the variable or file that holds the keys, on all members. If you want no encryption, leave the option `keys` out, or set `HEARSAY_KEYS=none`.',
+    `\`keys\` is undefined, and other machines can reach ${address}: any of them can join the cluster, and read and change its data`,
+    'Set the variable or file that holds the keys, on all members. To run without encryption, omit the option `keys`, or set `HEARSAY_KEYS=none`.',
   ],
   'http-unprotected': ({ detail }) => [
     `${detail}: any local process can read and change the cluster, and so can remote callers behind a local proxy`,
     'Set `token` or `authorize`. A proxy cannot always be recognised.',
   ],
   'memory-low': ({ own, facts }) => [
-    `this container has ${megabytes(facts.leftBytes)} of its ${megabytes(facts.limitBytes)} of memory left${own ? ', so new keys are refused' : ''}; the state has ${megabytes(facts.storeBytes)}`,
-    'Give the containers of all members more memory, or delete keys. A process that needs more than its container has is killed.',
+    `this container has ${megabytes(facts.leftBytes)} of its ${megabytes(facts.limitBytes)} of memory left${own ? ', so new keys are rejected' : ''}; the state uses ${megabytes(facts.storeBytes)}`,
+    'Give the containers of all members more memory, or delete keys. A process that exceeds the memory limit of its container is OOM-killed.',
   ],
   overload: ({ facts }) => [
-    `more is sent than fits: ${facts.dropped} messages were dropped, the oldest write has waited ${seconds(facts.backlogAgeMs)}`,
-    'Send less, or raise `bandwidth.bytesPerSecondMax` on all members. State arrives later; broadcasts can be lost.',
+    `outgoing traffic exceeds the available bandwidth: ${facts.dropped} messages were dropped, and the oldest write has waited ${seconds(facts.backlogAgeMs)}`,
+    'Send less, or raise `bandwidth.bytesPerSecondMax` on all members. Until then, replication lags and broadcasts can be lost.',
   ],
   'no-lock-quorum': ({ detail }) => [
-    `no lock can be granted: ${detail}`,
-    'Start the missing members again. If they certainly no longer run, do what the detail names.',
+    `no lock can be granted without a quorum: ${detail}`,
+    'Restart the missing members. If you are sure that they have exited, follow the instruction in the message.',
   ],
   'exit-refuted': ({ member, address }) => [
     `${member} at ${address} counted as exited but is running, so a lock may have had two holders`,
@@ -247,16 +247,16 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
   'state-differs': ({ own, member, detail, facts }) => [
     own
-      ? `this member has had another state than ${detail} for ${seconds(facts.lastingMs)}, and repairs do not end it: it may lack keys for good`
-      : `${member} has had another state than this member for ${seconds(facts.lastingMs)}, and repairs do not end it: it may lack keys for good`,
-    'Find out which member lacks keys, for example by `hearsay kv list`, and whether its `limits` are smaller. Start that one again, so that it gets the whole state; if it has `storage`, move that folder away before. Please report it.',
+      ? `the state of this member has differed from that of ${detail} for ${seconds(facts.lastingMs)}, and anti-entropy has not repaired it: keys may be permanently missing`
+      : `the state of ${member} has differed from that of this member for ${seconds(facts.lastingMs)}, and anti-entropy has not repaired it: keys may be permanently missing`,
+    'Use `hearsay kv list` to find the member that is missing keys, and check whether its `limits` are lower. Move its `storage` directory away, if it has one, and restart it to fetch the whole state. Please report a bug.',
   ],
   'limiter-full': ({ detail, facts }) => [
     `the rate limiters of ${show(detail)} have more keys than \`keysMax\` (${facts.keysMax}): ${facts.evicted} open windows were evicted, ${facts.blocks} of them over their limit`,
     'Raise `keysMax` on all members, or limit by a key that clients cannot choose. The count of an evicted key starts again at 0.',
   ],
   'counters-stalled': ({ detail, facts }) => [
-    `${facts.unwritten === 0 ? 'old entries cannot be folded' : `additions to ${facts.unwritten} keys are only in memory`} in the counters ${detail}`,
+    `${facts.unwritten === 0 ? 'old entries cannot be compacted' : `additions to ${facts.unwritten} keys are only in memory`} in the counters ${detail}`,
     'Remove the cause that the message names. hearsay retries by itself; a crash before then loses the additions that are only in memory.',
   ],
   'quota-reached': (found) => [
@@ -265,10 +265,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
   'store-full': (found) => [
     (found.facts.refused === 0
-      ? 'the store is full: new keys are refused'
-      : 'the store is full: this member lacks keys that others have, or that are on its disk, and new ones are refused') +
+      ? 'the store is full: new keys are rejected'
+      : 'the store is full: this member is missing keys from other members or from its disk, and new keys are rejected') +
       (found.detail === '' ? '' : `; ${usage(found)}`),
-    'Raise `limits.entriesMax` or `limits.storeBytesMax` on all members, to the same value. Deleted keys make room for bytes at once, but still count as entries for a day. With `memory-low`, raise the memory limit instead.',
+    'Raise `limits.entriesMax` or `limits.storeBytesMax` on all members, to the same value. Deleting keys frees bytes immediately, but their tombstones count as entries for a day. With `memory-low`, raise the memory limit instead.',
   ],
   'writes-refused': ({ member }) => [
     `${member} has no room for keys that this member writes, so it lacks them and \`spread\` times out`,
@@ -276,13 +276,13 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
   'members-full': ({ own, address, member }) => [
     own
-      ? `the cluster of the seed ${address} is full: as many members live there as its \`limits.membersMax\` allows`
-      : `${member} at ${address} could not join, because as many members live as \`limits.membersMax\` allows`,
-    'Raise `limits.membersMax` on all members, to the same value, or stop some of them.',
+      ? `the cluster of the seed ${address} is full: it has reached \`limits.membersMax\``
+      : `${member} at ${address} could not join, because the cluster has reached \`limits.membersMax\``,
+    'Raise `limits.membersMax` on all members, to the same value, or stop some members.',
   ],
   'storage-failing': ({ detail }) => [
     detail,
-    'Look at the disk, and delete keys if it is full. The member goes on in memory and saves everything once it works again. If its folder was removed, start the member again.',
+    'Check the disk, and delete keys if it is full. The member continues in memory, and saves everything when the disk recovers. If its directory was removed, restart the member.',
   ],
 }
 
@@ -394,7 +394,7 @@ export class HealthWatch {
     if (unprotected !== undefined)
       problems.push(problem({ ...NOTHING, code: 'http-unprotected', detail: unprotected }))
     for (const { kind, name, lately, lastAt, lastError } of this.#failures.recent().slice(0, FAILING_MAX)) {
-      const detail = `the ${kind} of '${name}' fails again and again: ${lastError}`
+      const detail = `the ${kind} of '${name}' fails repeatedly: ${lastError}`
       const found = { ...NOTHING, code: 'work-failing', detail, facts: { failures: lately } }
       const evidence = { kind, name, failures: lately, lastAt, lastError }
       problems.push({ ...problem(found), evidence })

@@ -31,7 +31,7 @@ interface Engine {
 
 function refusePattern(triggers: string | readonly string[], options: object | undefined): void {
   if (!options || !('pattern' in options) || options.pattern !== true) return
-  const text = `triggers have no patterns: subscribe to each by its whole name, got ${show(triggers)}`
+  const text = `trigger patterns are not supported: subscribe to each trigger by its full name, got ${show(triggers)}`
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
 }
 

@@ -39,7 +39,7 @@ const FIRST_POLL_MS = 250
 /** An observable is ended this long after the last answer to its client. */
 const IDLE_TIMEOUT_MS = 30_000
 /** What a client hears that waits for values of such an observable. */
-const GONE = 'the service has ended this observable'
+const GONE = 'the service has closed this observable'
 /** Values that wait for a client at most. */
 const VALUES_MAX = 10_000
 
@@ -113,7 +113,7 @@ class Outbox {
 
   push(packet: WritePacket): void {
     if (this.#packets.length === VALUES_MAX) {
-      this.#packets.push(failure(`over ${VALUES_MAX} values wait for their client`))
+      this.#packets.push(failure(`over ${VALUES_MAX} values are buffered for a slow client`))
       this.end()
     } else if (this.#packets.length < VALUES_MAX) this.#packets.push(packet)
     this.#waiting?.abort()

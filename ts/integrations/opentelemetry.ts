@@ -55,7 +55,7 @@ export function instrument<S extends SchemaShape>(
   }
   const { tracing } = telemetry
   if (tracing.tracer !== undefined) {
-    const text = 'this cluster is instrumented already; first call the function that instrument returned'
+    const text = 'this cluster is already instrumented; first call the function that instrument returned'
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
   }
   const meter = metrics.getMeter('hearsay', version())

@@ -174,12 +174,13 @@ export class Announcer {
   }
 
   #logProblem(type: 'problem' | 'problemEnded', problem: Problem): void {
-    const { message, ...fields } = problem
+    const { message: description, ...fields } = problem
     if (type === 'problem') {
-      this.#log.write('warn', fields, message)
+      this.#log.write('warn', { description, ...fields }, 'problem detected')
       if (fields.severity === 'error' || PRINTED.has(fields.code)) this.#alarm(problem)
     } else {
-      this.#log.write('info', { code: fields.code }, `no longer: ${message}`)
+      const { severity, remedy, evidence, ...subject } = fields
+      this.#log.write('info', { ...subject, description }, 'problem resolved')
       this.#seedAlarms.get(problem.code)?.cancel()
     }
   }

@@ -10,14 +10,14 @@ export function logEvent(log: Log, event: NativeEvent, isApart: (address: string
   switch (event.type) {
     case 'otherCluster': {
       const { address, member } = event
-      const text = 'a member of another cluster is at this address: kept apart'
+      const text = 'ignoring a member of another cluster'
       after(MERGE_GRACE_MS, () => isApart(address) && log.write('warn', { address, member }, text)).unref()
       break
     }
     case 'writesUnconfirmed': {
       const { writes } = event
-      const text = 'left before a member that stays had confirmed all writes'
-      const remedy = 'If others could be reached, give leave() a longer timeoutMs.'
+      const text = 'left before a remaining member acknowledged all writes'
+      const remedy = 'If other members were reachable, pass a longer timeoutMs to leave().'
       log.alarm(`${text}: ${writes} may be lost`, remedy)
       log.write('warn', { writes }, text)
       break
@@ -27,7 +27,7 @@ export function logEvent(log: Log, event: NativeEvent, isApart: (address: string
       break
     case 'addressChosen': {
       const { address, why } = event
-      log.write('info', { address, why }, 'others are told this address')
+      log.write('info', { address, why }, 'advertising this address')
       break
     }
   }

@@ -88,7 +88,7 @@ export class Waiters {
     const size = this.#host.size()
     if (size < members) return `waited ${timeoutMs} ms for ${members} members, there are ${size}`
     const why =
-      size === 1 ? 'no seed has let this member in yet' : 'the state of the others has not come whole yet'
+      size === 1 ? 'no seed has accepted this member yet' : 'the initial state transfer has not finished'
     return [`waited ${timeoutMs} ms to be ready: ${why}`, ...this.#host.hindrances()].join('; ')
   }
 }

@@ -324,7 +324,7 @@ export class LoadBalancer {
     }
     if (performance.now() >= deadline) return undefined
     if (this.#waiting >= WAITING_MAX) {
-      const message = `too many requests wait for a member: at most ${WAITING_MAX}`
+      const message = `too many requests are queued for a member: at most ${WAITING_MAX}`
       throw new HearsayError('ERR_HEARSAY_BUSY', message, { mayHaveRun })
     }
     return new Promise((resolve, reject) => {
@@ -422,9 +422,11 @@ function noMemberError(
   rejection: HearsayError | undefined,
   mayHaveRun: boolean,
 ): HearsayError {
-  const which = wanted.length === 0 ? 'lives' : `has the tags ${wanted.map((tag) => tag.join('=')).join(' ')}`
+  const which =
+    wanted.length === 0 ? 'is alive' : `has the tags ${wanted.map((tag) => tag.join('=')).join(' ')}`
   const why =
-    rejection?.message ?? (candidates.length === 0 ? `no member ${which}` : 'others wait for them too')
-  const message = `no member took the request within ${timeoutMs} ms: ${why}`
+    rejection?.message ??
+    (candidates.length === 0 ? `no member ${which}` : 'other requests are queued for the same members')
+  const message = `no member accepted the request within ${timeoutMs} ms: ${why}`
   return new HearsayError('ERR_HEARSAY_BUSY', message, { cause: rejection, mayHaveRun })
 }

@@ -36,7 +36,7 @@ export class StartupBuffer {
       buffered.push(message)
     } else if (this.#bytes <= BYTES_MAX) {
       this.#bytes = bytes
-      const text = 'more messages came while this member started than it can keep: the later ones are lost'
+      const text = 'too many messages arrived while this member was starting: the later ones were dropped'
       this.#failed(new HearsayError('ERR_HEARSAY_BUSY', text))
     }
     return true

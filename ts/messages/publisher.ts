@@ -87,7 +87,7 @@ export class Publisher {
     if (!this.#backlogged) return
     const key = `drain ${this.#nextDrainId++}` as const
     const drained = this.#host.pending.wait(key, signal)
-    const text = `the broadcasts that wait were not sent within ${timeoutMs} ms`
+    const text = `the queued broadcasts were not sent within ${timeoutMs} ms`
     const timeOut = (): void => this.#host.pending.reject(key, new HearsayError('ERR_HEARSAY_TIMEOUT', text))
     const timer = timeoutMs === undefined ? undefined : after(timeoutMs, timeOut)
     try {
@@ -112,8 +112,8 @@ export class Publisher {
     const outcome = await this.#host.pending.wait(`send ${id}`, signal, (n) => n.cancelSend(id))
     if (outcome.type === 'mailEnded' && !outcome.delivered) {
       const [code, reason] = outcome.gone
-        ? (['ERR_HEARSAY_UNKNOWN_MEMBER', 'left or died before it confirmed'] as const)
-        : (['ERR_HEARSAY_TIMEOUT', `has not confirmed within ${timeoutMs} ms`] as const)
+        ? (['ERR_HEARSAY_UNKNOWN_MEMBER', 'left or died before it acknowledged the message'] as const)
+        : (['ERR_HEARSAY_TIMEOUT', `did not acknowledge the message within ${timeoutMs} ms`] as const)
       throw new HearsayError(code, `${member} ${reason}`, { mayHaveRun: true })
     }
   }

@@ -41,9 +41,9 @@ export function readReply(member: string, topic: Topic, { status, bytes }: Reply
     case Status.failed:
       throw responderError(Buffer.from(bytes))
     case Status.left:
-      throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', `${member} leaves`)
+      throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', `${member} is leaving`)
     case Status.busy:
-      throw new HearsayError('ERR_HEARSAY_BUSY', `too many requests run at ${member}`)
+      throw new HearsayError('ERR_HEARSAY_BUSY', `too many concurrent requests at ${member}`)
     default: {
       const message = `the answer of ${member} to '${topic.short}' was lost`
       throw new HearsayError('ERR_HEARSAY_TIMEOUT', message, { mayHaveRun })
@@ -64,6 +64,6 @@ export function readAnswer(topic: Topic, timeoutMs: number, { from, status, byte
   const message =
     status === QUERY_GONE
       ? `${from} left or died before it answered`
-      : `no answer of ${from} within ${timeoutMs} ms`
+      : `no answer from ${from} within ${timeoutMs} ms`
   return { from, error: new HearsayError('ERR_HEARSAY_NO_ANSWER', message, { mayHaveRun: true }) }
 }

@@ -179,7 +179,7 @@ export class Requests {
           ? (['ERR_HEARSAY_TIMEOUT', `has not answered within ${timeoutMs} ms`] as const)
           : ([
               'ERR_HEARSAY_UNKNOWN_MEMBER',
-              `left or died before it ${mayHaveRun ? 'answered' : 'was asked'}`,
+              `left or died before it ${mayHaveRun ? 'answered' : 'received the request'}`,
             ] as const)
       const error = new HearsayError(code, `${peer.name} ${reason}`, { mayHaveRun })
       // An answer that has already arrived takes precedence over the error.

@@ -70,7 +70,7 @@ export class Responders {
   add(topic: Topic, responder: Handler, semaphore: Semaphore): () => void {
     const { full, short } = topic
     if (this.#responders.has(full)) {
-      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `queries of '${short}' have a responder here already`)
+      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `this member already has a responder for '${short}'`)
     }
     callAddon(this.#host.native(), (n) => n.respond(full))
     // Tracing waits only for native promises.

@@ -37,13 +37,13 @@ export interface Topic extends Encoding {
 export function resolveTopic(name: unknown, space: Space | undefined, root: Encoding): Topic {
   if (typeof name !== 'string' || !name.isWellFormed())
     throw wrongArgument('topic', 'a well-formed string', name)
-  if (name === '') throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic has 1..256 bytes, got none')
+  if (name === '') throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic must have 1..256 bytes, got none')
   if (space !== undefined) {
     const { codec, undecodable } = space
     return { full: space.prefix + name, short: name, namespace: space.name, codec, undecodable }
   }
   if (name.startsWith(SPACE_TOPICS) && name.includes('\0', 1)) {
-    throw new HearsayError('ERR_HEARSAY_TOPIC', 'a topic of this form belongs to a namespace')
+    throw new HearsayError('ERR_HEARSAY_TOPIC', 'topics of this form are reserved for namespaces')
   }
   if (name === OPERATOR_TOPIC) {
     return {

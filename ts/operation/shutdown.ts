@@ -34,7 +34,7 @@ const servers: Check<ClosableServer[]> = (value, path) => {
   const list = Array.isArray(value) ? value : [value]
   const isServer = (item: unknown): boolean =>
     typeof item === 'object' && item !== null && 'close' in item && typeof item.close === 'function'
-  if (!list.every(isServer)) throw wrong(path, 'a server with a method close, or a list of them', value)
+  if (!list.every(isServer)) throw wrong(path, 'a server with a close method, or an array of them', value)
   return list
 }
 

@@ -51,7 +51,7 @@ const ADDRESS = /^(?:\[[0-9a-fA-F:.%]+\]|[^\s:/[\]]+):(\d{1,5})$/
 /** What to change in a text that is no address; empty if that is not known. */
 function addressHint(text: string): string {
   const [, url] = /^[a-z][a-z0-9+.-]*:\/\/([^/]*)/i.exec(text) ?? []
-  if (url !== undefined) return `: leave out what is before and after '${url}'`
+  if (url !== undefined) return `: use only '${url}'`
   if (/^:?\d{1,5}$/.test(text)) return `: the host is missing, as in '127.0.0.1:${text.replace(':', '')}'`
   if (isIP(text) === 4 || /^(?:[\w-]+\.)*[\w-]+$/.test(text))
     return `: the port is missing, as in '${text}:7946'`
@@ -62,8 +62,8 @@ function addressHint(text: string): string {
   if (isIP(host) === 6 && /^\d{4,5}$/.test(port) && text === bare)
     return `: an IPv6 address needs brackets, as in '[${host}]:${port}'`
   if (isIP(bare) === 6)
-    return `: write an IPv6 address in brackets, with the port behind them, as in '[${bare}]:7946'`
-  return text.includes(',') ? ': write each address as a text of its own' : ''
+    return `: write an IPv6 address in brackets, followed by the port, as in '[${bare}]:7946'`
+  return text.includes(',') ? ': pass each address as a separate string' : ''
 }
 
 function address(portMin: number): Check<string> {
@@ -119,17 +119,18 @@ const HEX = /^[0-9a-fA-F]{64}$/
 
 /** The bytes of a key; or, for a wrong one, the end of an error message that does not reveal it. */
 function keyBytes(key: unknown): Uint8Array | string {
-  if (key === undefined || key === null) return `${key}: is the variable or file set that should hold it?`
+  if (key === undefined || key === null) return `${key}: is its environment variable or file set?`
   if (types.isUint8Array(key) && key.length === 32) return Uint8Array.from(key)
   if (typeof key === 'object' && !types.isUint8Array(key)) return 'an object'
   if (typeof key !== 'string' && !types.isUint8Array(key)) return `a ${typeof key}`
   // Files and secrets often end with a newline, and editors put a byte order mark before the text; `trim` removes both. A file that was
   // read without an encoding gives bytes.
   const text = (typeof key === 'string' ? key : Buffer.from(key).toString('utf8')).trim()
-  if (text === '') return 'an empty text: is the variable or file set that should hold it?'
-  if (HEX.test(text)) return "64 hexadecimal digits: give Buffer.from(text, 'hex')"
-  if (/^["'].*["']$/s.test(text)) return 'a text in quotes: take them off'
-  if (!BASE64.test(text)) return typeof key === 'string' ? 'a text that is not base64' : `${key.length} bytes`
+  if (text === '') return 'an empty string: is its environment variable or file set?'
+  if (HEX.test(text)) return "64 hexadecimal digits: pass Buffer.from(text, 'hex')"
+  if (/^["'].*["']$/s.test(text)) return 'a string in quotes: remove them'
+  if (!BASE64.test(text))
+    return typeof key === 'string' ? 'a string that is not base64' : `${key.length} bytes`
   const bytes = Buffer.from(text, 'base64')
   return bytes.length === 32 ? Uint8Array.from(bytes) : `the base64 of ${bytes.length} bytes`
 }
@@ -175,14 +176,14 @@ const logger: Check<Logger> = (value, path) => {
 
 const directory: Check<string> = (value, path) => {
   if (typeof value !== 'string' || value === '' || value.includes('\0') || !value.isWellFormed())
-    throw wrong(path, 'the path of a folder', value)
+    throw wrong(path, 'the path of a directory', value)
   return resolve(value)
 }
 
 const storageShape = object({ path: directory })
 const storage: Check<{ path: string }> = (value, path) => {
   const { path: checked } = storageShape(value, path)
-  if (checked === undefined) throw wrong(`${path}.path`, 'the path of a folder', checked)
+  if (checked === undefined) throw wrong(`${path}.path`, 'the path of a directory', checked)
   return { path: checked }
 }
 
@@ -319,7 +320,7 @@ export function isLoopback(bind: string): boolean {
 }
 
 /** What the log says of a member that others reach, and whose program does not name `keys`. */
-export const OPEN = 'bound to an address others can reach, without keys: anybody there can join'
+export const OPEN = 'bound to a network address without encryption keys: any host that can reach it can join'
 
 /**
  * The bound address of a member that others reach and that has no keys, if its program names `keys` (`named`) or does not; otherwise

@@ -10,7 +10,7 @@ const META_MAX = 1_000
 /** Throws `ERR_HEARSAY_ARGUMENT` unless this can name a room or a person. */
 export function checkText(what: string, text: unknown): asserts text is string {
   if (text !== '' && fitsUtf8(text, TEXT_MAX)) return
-  const must = `${what} is a text of 1..${TEXT_MAX} bytes`
+  const must = `${what} must be a string of 1..${TEXT_MAX} bytes`
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${must}, got ${show(text)}`)
 }
 

@@ -43,7 +43,7 @@ export function presence<M = unknown>(cluster: PresenceCluster, options: Presenc
     return { presence: new ClusterPresence(cluster, space, new Clock(), grace), graceMs: grace }
   })
   if (graceMs !== undefined && graceMs !== held.graceMs) {
-    const message = `presence is open with a graceMs of ${held.graceMs} already, got ${graceMs}`
+    const message = `presence is already open with a graceMs of ${held.graceMs}, got ${graceMs}`
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
   }
   return held.presence as Presence<M>

@@ -241,7 +241,7 @@ export class ClusterPresence<M> implements Presence<M> {
     if (this.#isWarned) return
     this.#isWarned = true
     const text =
-      'presence cannot tell the other servers who is here: limits.valueBytesMax has to be 65536 at least'
+      'presence cannot send its entries to the other members: limits.valueBytesMax must be at least 65536'
     process.emitWarning(text, 'HearsayWarning')
   }
 

@@ -47,7 +47,7 @@ export function spreadTimedOut(
 ): HearsayError {
   const why =
     missing.length > 0 ? `no acknowledgement from ${missing.join(', ')}` : 'no more members are alive'
-  const text = `${count} of ${of} others confirmed '${key}' within ${timeoutMs} ms: ${why}`
+  const text = `replication of '${key}' timed out after ${timeoutMs} ms with ${count} of ${of} acknowledgements: ${why}`
   const state = 'The write was applied and will keep replicating; do not repeat it.'
   return new HearsayError('ERR_HEARSAY_TIMEOUT', `${text}. ${state}`, { mayHaveRun: true })
 }

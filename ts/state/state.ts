@@ -399,7 +399,7 @@ export class State<S extends SchemaShape = NoSchema> {
     const { space } = this.#host
     if (space !== '') return key === '' ? '' : space + key
     if (!key.startsWith(SPACES)) return key
-    const text = 'keys that begin with U+10FFFF U+10FFFF hearsay/ are those of namespaces'
+    const text = 'keys that begin with U+10FFFF U+10FFFF hearsay/ are reserved for namespaces'
     throw new HearsayError('ERR_HEARSAY_KEY', text)
   }
 

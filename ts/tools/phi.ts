@@ -159,6 +159,6 @@ export class PhiAccrualDetector {
     if (typeof nowMs !== 'number') throw wrongArgument('nowMs', 'a number of milliseconds', nowMs)
     this.#record()
     callAddon(this.#native, (native) => native.phi(nowMs))
-    throw new HearsayError('ERR_HEARSAY_INTERNAL', `the addon does not refuse the time ${nowMs}`)
+    throw new HearsayError('ERR_HEARSAY_INTERNAL', `the addon did not reject the time ${nowMs}`)
   }
 }

@@ -274,7 +274,7 @@ impl EventQueue {
                     LockRefusal::Held(None) => ("ERR_HEARSAY_TIMEOUT", "another member holds it".to_owned()),
                     LockRefusal::NoQuorum(missing) => ("ERR_HEARSAY_NO_QUORUM", missing),
                     LockRefusal::Full => {
-                        ("ERR_HEARSAY_BUSY", "the member that grants locks has too many requests".to_owned())
+                        ("ERR_HEARSAY_BUSY", "the lock coordinator has too many requests".to_owned())
                     }
                 };
                 w.number(request as f64).text(code).text(&message)

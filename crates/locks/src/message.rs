@@ -23,31 +23,31 @@ pub struct LockMessage {
 }
 
 messages! {
-    /// What a message says. The comments name sender and receiver.
+    /// The content of a message. The first sentence of each comment goes into the manual, which calls the keeper the coordinator.
     #[derive(Clone, PartialEq, Debug)]
     #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Body {
-        /// Any member to any: asks for the current term.
+        /// Any member to any: requests the current term.
         1 Ask {
             /// The sender misses the keeper.
             urgent: bool,
             /// The sender wants to found a group: its time of sending, which comes back in `Nothing`.
             founds: Option<Time> as Maybe<Number>,
         },
-        /// Any member to any, as an answer to ASK: the sender knows no group that can decide.
+        /// Answers ASK: the sender knows no group that has a quorum.
         2 Nothing {
             /// `founds` of the `Ask`, if the receiver may found one.
             agrees: Option<Time> as Maybe<Number>,
         },
-        /// Any member to any: the current term.
+        /// Any member to any: reports the current term.
         3 Term(term: Term),
-        /// Any member to any, beside a heartbeat: the header of the message says which term the sender knows.
+        /// Accompanies a heartbeat: the message header reports which term the sender knows.
         4 Known,
-        /// To the voters and others: the sender leaves, so it must not become keeper.
+        /// To voters and other members: the sender is leaving and must not become coordinator.
         5 Leaves,
-        /// From a keeper that leaves to the next one, with the members that may hold locks.
+        /// Leaving coordinator to its successor: lists the members that may hold locks.
         6 Handover(term: Term, holders: Holders),
-        /// Keeper to voter: asks for the lease.
+        /// Coordinator to voter: requests a renewal of the coordinator lease.
         7 Renew {
             sent: Time as Number,
             /// Time of the voter's last answer, by the voter's clock.
@@ -60,9 +60,9 @@ pub enum Body {
             list: u64 as Number,
             holders: Option<Holders> as Maybe,
         },
-        /// Voter to keeper: grants the lease.
+        /// Voter to coordinator: grants the lease.
         8 Renewed { sent: Time as Number, at: Time as Number, steady: bool, list: u64 as Number },
-        /// Candidate to voter. Ballot 0 only asks whether the voter would promise its vote.
+        /// Candidate to voter: requests a vote. Ballot 0 is a pre-vote: it only checks whether the voter would promise.
         9 Prepare {
             ballot: Ballot,
             /// Voters that have ended for certain, if a group is revived without them; else empty.
@@ -79,23 +79,23 @@ pub enum Body {
         },
         /// Candidate to voter: proposes a term.
         11 Accept { ballot: Ballot, term: Term },
-        /// Voter to candidate: accepts it.
+        /// Voter to candidate: accepts the proposed term.
         12 Accepted { ballot: Ballot },
-        /// Voter to candidate: votes for nobody before this time is over.
+        /// Voter to candidate: will not vote for any candidate until `wait` has passed.
         13 Refuse { ballot: Ballot, wait: Time as Number },
-        /// Member to keeper: the member still runs.
+        /// Member to coordinator: renews the session lease.
         14 Beat {
             at: Time as Number,
             /// Checksum over the requests of the member. If the keeper's differs, it asks for a `Sync`.
             sum: u64,
         },
-        /// Member to keeper: asks for a lock.
+        /// Member to coordinator: requests a lock.
         15 Lock { at: Time as Number, request: u64 as Number, key: LockKey },
-        /// Member to keeper: gives the lock back, or does not want it any more.
+        /// Member to coordinator: releases a lock or cancels its request.
         16 Done { at: Time as Number, request: u64 as Number },
-        /// Member to keeper: confirms the grant of a request that had to wait.
+        /// Member to coordinator: acknowledges the grant of a queued request.
         17 Got { at: Time as Number, request: u64 as Number },
-        /// Keeper to member: answers a message.
+        /// Coordinator to member: acknowledges a message.
         18 Answer {
             /// Timestamp of the answered message.
             at: Time as Number,
@@ -106,7 +106,7 @@ pub enum Body {
                 sync
             ),
         },
-        /// Keeper to member: the lock is its.
+        /// Coordinator to member: grants the lock, with its fencing token.
         19 Grant {
             at: Time as Number,
             request: u64 as Number,
@@ -114,25 +114,24 @@ pub enum Body {
             /// The member must answer with `Got`, because it no longer repeats its request.
             confirm: bool,
         },
-        /// Keeper to member: the request waits, because `holder` has the lock, or with `None` because the keeper cannot grant yet.
+        /// Coordinator to member: the request is queued behind `holder`, or without one, until the coordinator can grant locks.
         20 Queued { request: u64 as Number, holder: Option<MemberId> as OrZero },
-        /// Keeper to member: it has dropped this request.
+        /// Coordinator to member: the request was dropped.
         21 Ended { request: u64 as Number },
-        /// Keeper to member: it has 1,048,576 requests and does not take this one.
+        /// Coordinator to member: rejects the request, because it already has the maximum of 1,048,576.
         22 Full { request: u64 as Number },
-        /// Keeper to member: it is the turn of this request. The member must answer, to show that it still runs.
+        /// Coordinator to member: this request is next in the queue. The member must answer, to show that it is still running.
         23 Call { request: u64 as Number },
-        /// Between the keepers of two groups that have met: from now on the receiver must grant only tokens above this one.
+        /// Between the coordinators of two merging groups: the receiver must now grant only tokens greater than `above`.
         24 Absorb { above: u64 as Token },
-        /// Answers ABSORB with the term of the sender.
+        /// Answers ABSORB with the sender's term.
         25 Absorbed(term: Term),
-        /// Member to keeper: all requests of the member. Those with a number below `next` that are not listed have ended. Those with the number 0
-        /// are none: the member has held their keys in a group that it has left (`L18`).
+        /// Member to coordinator: lists all requests of the member. Unlisted requests with a number below `next` are finished. Number 0
+        /// marks a key that the member held in a group that it has left (`L18`).
         26 Sync { at: Time as Number, next: u64 as Number, live: Vec<Live> as Rest<REQUESTS_MAX> },
-        /// To those that know a term with this voter: the sender has its folder, so that run has ended.
+        /// To members whose term includes this voter: the sender now has the voter's storage directory, so the voter has exited.
         27 Former(vote: LastVote),
-        /// Whoever wanted to found a group to those that may have agreed: it gives way to another founder, so all agreements to what it has asked
-        /// up to this time are void.
+        /// The sender stops bootstrapping a group in favor of another member, which voids all agreements to its requests up to `asked`.
         28 Withdraw { asked: Time as Number },
     }
 }
@@ -156,7 +155,7 @@ layout! {
     struct Ballot(number: u32, proposer: MemberId as OrZero) if *number < u32::MAX / 2 => Number;
 }
 
-/// An id that may be 0.
+/// A member ID that may be 0.
 struct OrZero;
 
 impl Form<'_, MemberId> for OrZero {
@@ -200,8 +199,8 @@ impl Term {
     }
 }
 
-/// `group: u64, number: u64 as Number, keeper: MemberId, base: u64 as Token, voters: Vec<MemberId> as U8<5>`, none of them 0 and the voters
-/// ascending. Then a byte that is 1 if the term of the group that stays follows, in the same way but without this byte.
+/// `group: u64, number: u64 as Number, keeper: MemberId, base: u64 as Token, voters: Vec<MemberId> as U8<5>`, with nonzero IDs and the voters
+/// in ascending order. A final byte is 1 if the surviving group's term follows, in the same encoding without that byte.
 impl Field<'_> for Term {
     fn put(&self, out: &mut impl Sink) {
         self.put_alone(out);

@@ -110,7 +110,7 @@ messages! {
             topic: &'a str as U16<TOPIC_BYTES_MAX>,
             payload: &'a [u8] as Rest,
         },
-        /// The number at which a receiver starts that knows nothing of this sender's log.
+        /// The starting number for a receiver that does not know this sender's log.
         9 Begin { sender: MemberId, next: u64 },
         /// The response to REPEAT is complete: there are no more chunks of this sender from the requested number on.
         10 End { sender: MemberId, next: u64 },

@@ -124,7 +124,7 @@ impl ReplicationAcks {
         roster: &Roster,
     ) -> Result<u64, CallError> {
         if self.waiters.len() >= WAITERS_MAX || self.awaited + wanted > AWAITED_MAX {
-            return Err(CallError::TooMany { what: "waits for confirmation", max: WAITERS_MAX });
+            return Err(CallError::TooMany { what: "calls waiting for acknowledgements", max: WAITERS_MAX });
         }
         let number = self.next_number;
         self.next_number += 1;

@@ -358,7 +358,7 @@ impl std::fmt::Display for CallError {
             CallError::Topic { bytes, bytes_max } => {
                 write!(f, "topic must have 1..{bytes_max} bytes, got {bytes}")
             }
-            CallError::TooMany { what, max } => write!(f, "at most {max} {what} at once"),
+            CallError::TooMany { what, max } => write!(f, "too many {what}: at most {max}"),
             CallError::UnknownKey => f.write_str("no version of the key is known"),
             CallError::Tags { bytes, bytes_max } => {
                 write!(f, "tags must have at most {bytes_max} bytes encoded, got {bytes}")
@@ -372,7 +372,7 @@ impl std::fmt::Display for CallError {
             ),
             CallError::UnknownMember => f.write_str("no such member"),
             CallError::StillLives => {
-                f.write_str("the member is not dead: it still answers, and can leave by itself")
+                f.write_str("the member is not dead: it still answers, so use leave on that member instead")
             }
             CallError::Gone(how) => write!(f, "the member {how}"),
             CallError::TooManyObserved { max } => write!(f, "at most {max} members can be observed"),

@@ -79,7 +79,7 @@ pub(crate) fn choose(
     if found.only && found.interfaces.is_empty() {
         let have: Vec<String> =
             interfaces::all().into_iter().map(|(name, i)| format!("{name} {}", i.ip)).collect();
-        let reason = format!("no interface is meant by it; there are: {}", have.join(", "));
+        let reason = format!("it matches no network interface; available: {}", have.join(", "));
         return Err(Error::Resolve { name: text.to_owned(), reason });
     }
     Ok(Some(found))

@@ -95,7 +95,7 @@ impl fmt::Display for Error {
             Error::Storage { path, cause } => write!(f, "storage: {} {cause}", path.display()),
             Error::StorageFails(text) => f.write_str(text),
             Error::NoStorage => f.write_str("storage: the cluster was started without it"),
-            Error::System(source) => write!(f, "the system refused: {source}"),
+            Error::System(source) => write!(f, "operating system error: {source}"),
             Error::Call(call) => call.fmt(f),
         }
     }

@@ -71,7 +71,7 @@ impl Target {
         let found = tokio::time::timeout(timeout, look_up(self.host.clone(), self.port));
         let found = found
             .await
-            .map_err(|_| format!("no answer from the name service within {} ms", timeout.as_millis()))?
+            .map_err(|_| format!("no answer from DNS within {} ms", timeout.as_millis()))?
             .map_err(|error| error.to_string())?;
         let mut addresses = Vec::new();
         for address in found.into_iter().take(4 * ADDRESSES_MAX) {
@@ -207,7 +207,7 @@ fn reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<So
         });
         if addresses.is_empty() {
             return Err(format!(
-                "on another machine, and the member is bound to {local}, which reaches this one only: set `bind`, for example to 0.0.0.0:7946"
+                "on another machine, and the member is bound to {local}, which is reachable only from this machine: set `bind`, for example to 0.0.0.0:7946"
             ));
         }
     }

@@ -56,7 +56,7 @@ const NO_ROOM = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUO
 /** The causes in `metrics().dropped`, with their warnings. */
 const DROPS = {
   mqttQueueFull: 'the queue of an MQTT client is full and drops new messages: see queueMax and queueBytesMax',
-  mqttNotStored: 'an MQTT message is too large to be kept, or the state has no room for it',
+  mqttNotStored: 'an MQTT message is too large to store, or the state is full',
 }
 
 /** Resolves when another broker's process holds what waits for clients of a packet. The publisher hears of its packet after that. */
@@ -384,7 +384,7 @@ export class HearsayPersistence {
     const subscriptions = change(old)
     if (isDeepStrictEqual(old, subscriptions)) return
     if (subscriptions.length > Math.max(old.length, this.#subscriptionsMax)) {
-      const text = `an MQTT session has at most ${this.#subscriptionsMax} subscriptions, got ${subscriptions.length}`
+      const text = `an MQTT session can have at most ${this.#subscriptionsMax} subscriptions, got ${subscriptions.length}`
       throw new HearsayError(
         'ERR_HEARSAY_VALUE',
         `${text}: none was added; raise subscriptionsMax to allow more`,

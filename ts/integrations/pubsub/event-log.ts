@@ -198,7 +198,7 @@ export class EventLog {
       max: WAITING_MAX,
       map: ({ id, data }) => attempt(() => [id, this.#inbound.decode(() => values.decode(data))]),
       onDropped: () => {
-        const text = `over ${options.max} events wait for their reader`
+        const text = `over ${options.max} events are buffered for a slow reader`
         controller.abort(new HearsayError('ERR_HEARSAY_BUSY', text))
       },
       onClosed: (closed) => {

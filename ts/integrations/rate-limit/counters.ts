@@ -189,8 +189,7 @@ export class Counters {
       if (owner === this.#name && !this.#isLeaving) return this.#own(mine)
       if (owner === this.#name || this.#idle.has(owner)) continue
       if ((this.#doubted.get(owner) ?? 0) > performance.now()) {
-        if (requiresOwner)
-          throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} has not answered a moment ago`)
+        if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} recently failed to answer`)
         break
       }
       const request: CountRequest = { ...mine }
@@ -377,7 +376,7 @@ function check(request: unknown): CountRequest {
     isRanked(limiter, limit) &&
     (known === undefined || (Number.isFinite(known?.hits) && isNumber(known.leftMs)))
   if (right) return request as CountRequest
-  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this is no hit')
+  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed rate limit request')
 }
 
 /** Validates counts that another server hands over. Throws `ERR_HEARSAY_ARGUMENT` if they are malformed. */
@@ -389,7 +388,7 @@ function checkTransferred(batch: unknown): TransferredCount[] {
     isNumber(one[2]) &&
     isRanked(one[3], one[4])
   if (Array.isArray(batch) && batch.every(isRight)) return batch
-  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'these are no counts')
+  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed rate limit counts')
 }
 
 const countersIn = shared((cluster: AnyCluster, space) => new Counters(cluster, space))

@@ -72,7 +72,9 @@ export class Feed {
   /** Throws if there are too many clients already. */
   admit(): void {
     if (this.#clients.size < CLIENTS_MAX) return
-    throw new HttpError(503, `${CLIENTS_MAX} clients follow the events already`, { 'retry-after': '10' })
+    throw new HttpError(503, `the event stream already has the maximum of ${CLIENTS_MAX} clients`, {
+      'retry-after': '10',
+    })
   }
 
   add(stream: EventStream, options: FeedOptions): void {

@@ -129,7 +129,7 @@ export class HttpHandler {
     const route = candidates.find((candidate) => candidate.method === method)
     if (route === undefined) {
       const methods = candidates.map((candidate) => candidate.method).join(', ')
-      throw new HttpError(405, `the path takes ${methods}`, { allow: methods })
+      throw new HttpError(405, `this path allows only ${methods}`, { allow: methods })
     }
     const named = route.at.endsWith('/') ? ['name'] : []
     if (route.query !== 'any') this.#checkQuery(request, query, [...(route.query ?? []), ...named])

@@ -22,7 +22,7 @@ async function* scan(cluster: Operated, prefix: string, after: string | null): A
   if (prefix.startsWith(SPACES)) {
     throw new HearsayError(
       'ERR_HEARSAY_KEY',
-      'keys that begin with U+10FFFF U+10FFFF hearsay/ are those of namespaces',
+      'keys that begin with U+10FFFF U+10FFFF hearsay/ are reserved for namespaces',
     )
   }
   const native = nativeOf(cluster)

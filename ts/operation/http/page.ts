@@ -18,7 +18,7 @@ function load(): Page {
     html = readFileSync(createRequire(import.meta.url).resolve('./page.html'))
   } catch (cause) {
     const message =
-      'the page is not beside the code: a bundler must copy page.html of hearsay, or leave hearsay out'
+      'page.html was not found: copy it from hearsay next to your bundle, or exclude hearsay from the bundle'
     throw new HttpError(500, `${message} (${cause instanceof Error ? cause.message : cause})`)
   }
   const hashes = (tag: string): string => {

@@ -116,7 +116,10 @@ function check({ keys, of, missing }: KeyRound, change: 'use' | 'remove', id: st
   }
   if (change === 'remove' && ((use?.sealing ?? 0) > 0 || silent !== '')) {
     const why = silent === '' ? `${use?.sealing} of ${of} members encrypt with it` : silent
-    throw new HearsayError('ERR_HEARSAY_KEYS', `the key ${id} may still be in use, so it stays: ${why}`)
+    throw new HearsayError(
+      'ERR_HEARSAY_KEYS',
+      `the key ${id} may still be in use, so it was not removed: ${why}`,
+    )
   }
 }
 

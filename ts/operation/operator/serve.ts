@@ -15,7 +15,7 @@ const LOCKS_MAX = 1_000
 export function answer(cluster: Operated, request: unknown): Answers[keyof Answers] {
   if (!isRequest(request)) {
     countMalformed(cluster)
-    throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this version does not know the request')
+    throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this version does not support the request')
   }
   switch (request.ask) {
     case 'report':

@@ -156,7 +156,7 @@ impl Mail {
         let bytes = message_bytes(&message);
         let room = if purpose == Purpose::Query { 2 } else { 1 };
         if self.len() >= IN_FLIGHT_MAX * room || self.bytes + bytes > BYTES_MAX * room {
-            return Err(CallError::TooMany { what: "messages under way", max: IN_FLIGHT_MAX });
+            return Err(CallError::TooMany { what: "unacknowledged messages", max: IN_FLIGHT_MAX });
         }
         let key = key(to, number);
         self.remove(key);

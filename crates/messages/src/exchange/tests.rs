@@ -662,7 +662,7 @@ fn there_is_an_end_to_mail_under_way() {
     let too_long = CallError::Payload { bytes: (1 << 20) + 1, bytes_max: 1 << 20 };
     assert_eq!(send((1 << 20) + 1), Err(too_long));
     assert!((0..4_096).all(|_| send(1).is_ok()));
-    assert_eq!(send(1), Err(CallError::TooMany { what: "messages under way", max: 4_096 }));
+    assert_eq!(send(1), Err(CallError::TooMany { what: "unacknowledged messages", max: 4_096 }));
 }
 
 #[test]

@@ -164,7 +164,7 @@ impl Messenger {
         payload: &[u8],
         timeout: Duration,
     ) -> Result<u64, CallError> {
-        let too_many = CallError::TooMany { what: "requests under way", max: REQUESTS_MAX };
+        let too_many = CallError::TooMany { what: "pending requests", max: REQUESTS_MAX };
         let number = self.exchange.outbound.next_number().ok_or(too_many)?;
         let to = (to != self.me).then_some(to);
         let by_mail = to.filter(|to| self.exchange.leaving.is_local() && self.ring.has(*to));

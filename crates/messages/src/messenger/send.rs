@@ -147,7 +147,7 @@ impl Messenger {
         let max = self.settings.queue_bytes_max;
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
         if !link.has_room(now, max) {
-            return Err(CallError::TooMany { what: "bytes waiting for a member", max });
+            return Err(CallError::TooMany { what: "bytes queued for a member", max });
         }
         let head = Head::Direct { name: &self.name, kind, number, topic, payload }.encode();
         link.queue.direct(head, until, (kind == REQUEST).then_some(number));

@@ -63,18 +63,14 @@ impl Gossip {
             ("relaysAsked", Fact::Number(relays as f64)),
             ("relayAnswered", Fact::Flag(relayed)),
         ];
-        self.log(LogLevel::Info, "accused a member: direct and relayed pings got no reply", facts);
+        self.log(LogLevel::Info, "suspecting a member: direct and relayed pings got no reply", facts);
     }
 
     /// Logs that this member accuses another one because it has seen its process end.
     pub(crate) fn log_process_exit(&mut self, id: MemberId) {
         if self.logging.on {
             let facts = vec![("member", self.name_fact(id))];
-            self.log(
-                LogLevel::Info,
-                "accused a member: its connection has ended and its ports are closed",
-                facts,
-            );
+            self.log(LogLevel::Info, "suspecting a member: its connection and its ports are closed", facts);
         }
     }
 
@@ -107,7 +103,7 @@ impl Gossip {
     /// Logs that two clusters have become one, which nobody may have meant. The member at `from` has told of it.
     pub(crate) fn log_merge(&mut self, from: Option<SocketAddr>) {
         let from = from.map(|at| ("address", Fact::Text(Arc::from(at.to_string()))));
-        let text = "this cluster and another one have become one, with one state";
+        let text = "this cluster merged with another cluster, including its state";
         self.log(LogLevel::Warn, text, from.into_iter().collect());
     }
 
@@ -134,7 +130,7 @@ impl Gossip {
             ("from", self.name_fact(from)),
             ("refusedSinceLastLine", Fact::Number(refusals as f64)),
         ];
-        self.log(LogLevel::Warn, "refused an entry", facts);
+        self.log(LogLevel::Warn, "rejected a replicated entry", facts);
     }
 }
 

@@ -74,7 +74,7 @@ impl fmt::Display for PhiError {
             Self::TimeBackwards { now_ms, last_ms } => {
                 write!(
                     f,
-                    "the time {now_ms} ms lies before the last heartbeat at {last_ms} ms; use a monotonic clock"
+                    "the time {now_ms} ms is before the last heartbeat at {last_ms} ms; use a monotonic clock"
                 )
             }
         }

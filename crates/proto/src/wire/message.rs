@@ -238,9 +238,9 @@ messages! {
     /// A message between members. Sizes in the comments are for datagrams and include kind and length.
     #[derive(Clone, PartialEq, Debug)]
     pub enum Message {
-        /// A heartbeat, answered by ACK at once. 27 B, or 17 B from a joining member.
+        /// A heartbeat; answered immediately by ACK. 27 B, or 17 B from a joining member.
         1 "heartbeat" Beat(beat: Beat),
-        /// Answers BEAT and PING. 8 B, or 16 B if it is to be passed on by a relay.
+        /// Answers BEAT and PING. 8 B, or 16 B if a relay must forward it.
         2 "ack" Ack {
             /// The number in the BEAT or PING.
             seq: u32,
@@ -248,14 +248,14 @@ messages! {
             /// If the PING came through a relay: the member that asked the relay, and to which the relay passes the ACK.
             origin: Option<MemberId> as Last<8>,
         },
-        /// Asks whether the receiver is running; answered by ACK. 7 B, or 15 B if a relay sends it for another member.
+        /// Checks that the receiver is running; answered by ACK. 7 B, or 15 B if a relay sends it for another member.
         3 "ping" Ping {
             /// Names the question for the answer.
             seq: u32,
             /// If a relay sends it: the member that asked the relay.
             origin: Option<MemberId> as Last<8>,
         },
-        /// Asks the receiver to ping another member. Answered by RECEIPT, and by that member's ACK if it comes. 15 B.
+        /// Requests an indirect ping of `target`; answered by RECEIPT, and by the target's ACK if it arrives. 15 B.
         4 "ping_via" PingVia {
             /// Names the question for the answers.
             seq: u32,
@@ -267,7 +267,7 @@ messages! {
             /// The number in the PING_VIA.
             seq: u32,
         },
-        /// Tells the liveness of members. 4 B, and about 11, 21 or 31 B for each claim without, with one or with two accusers.
+        /// Gossips the liveness of members. 4 B, and about 11, 21 or 31 B for each claim without, with one or with two accusers.
         6 "claims" Claims(claims: Vec<Claim> as U8<CLAIMS_MAX>),
         /// Sends a member record or an entry. 5 B and the record.
         7 "record" Record {
@@ -275,7 +275,7 @@ messages! {
             hop: u8,
             record: Record,
         },
-        /// Tells which records the sender has, so that the receiver can ask for missing ones by WANT. 4 B, and 6 B for each id.
+        /// Announces records that the sender has, so that the receiver can request missing ones with WANT. 4 B, and 6 B for each id.
         8 "ihave" IHave {
             (
                 /// Whether an anti-entropy session sends it.
@@ -285,7 +285,7 @@ messages! {
             ),
             ids: Vec<RumorId> as Rest,
         },
-        /// Asks for records; answered by a RECORD for each. 4 B, and 6 B for each id.
+        /// Requests records; answered by a RECORD for each. 4 B, and 6 B for each id.
         9 "want" Want {
             (
                 /// Whether an anti-entropy session sends it.
@@ -295,7 +295,7 @@ messages! {
             ),
             ids: Vec<RumorId> as Rest,
         },
-        /// Asks to be let into the cluster. Answered by CHALLENGE, or by WELCOME if it has the cookie of one. Padded to 96 B.
+        /// Requests to join the cluster. Answered by CHALLENGE, or by WELCOME if it has the cookie of one. Padded to 96 B.
         10 "hello" Hello {
             /// The cookie of a CHALLENGE; 0 in the first HELLO.
             cookie: u64,
@@ -304,22 +304,22 @@ messages! {
             /// The sender's own record.
             member: Member as Padded<{ HELLO_BYTES - 12 }>,
         },
-        /// Answers an unknown sender, which has to prove its address by sending the cookie back in a HELLO. 11 B.
+        /// Sends a cookie to an unknown sender, which must echo it in a HELLO to prove its address. 11 B.
         11 "challenge" Challenge { cookie: u64 },
-        /// Lets a newcomer in. About 150 B.
+        /// Admits a joining member. About 150 B.
         12 "welcome" Welcome {
             /// The sender's own record.
             member: Member,
             /// Other living members, from which the newcomer may pull the lists.
             peers: Vec<(MemberId, SocketAddr)> as Rest<PEERS_MAX>,
         },
-        /// Asks for all members or entries from a key hash on; answered by PAGEs. 12 B.
+        /// Requests all members or entries, starting at a key hash; answered by PAGEs. 12 B.
         13 "pull" Pull {
             tree: Tree,
             /// The key hash at which to begin.
             cursor: u64,
         },
-        /// Answers PULL with a part of the list.
+        /// Answers PULL with one page of the list.
         14 "page" Page(page: Page),
         /// Compares nodes of a Merkle tree; answered by DIFF. 16 B, and 67 B for each node.
         15 "walk" Walk {
@@ -332,7 +332,7 @@ messages! {
             salt: u32,
             items: Vec<WalkItem> as Rest,
         },
-        /// Answers WALK. 12 B, for each node 6 B, and 64 B for each of its children that differ.
+        /// Answers WALK with the child nodes that differ. 12 B, for each node 6 B, and 64 B for each of its children that differ.
         16 "diff" Diff {
             /// The number in the WALK.
             seq: u32,
@@ -352,25 +352,25 @@ messages! {
             settled: Second,
             ranges: Vec<ListRange> as Rest,
         },
-        /// Refuses a request: the receiver is to ask later or to ask another member. Has either a tree (4 B) or an id (9 B).
+        /// Rejects a request: the receiver should retry later or with another member. Has either a tree (4 B) or an id (9 B).
         18 "busy" Busy {
             /// The tree of the session or PULL that is refused.
             tree: Option<Tree> as Last<1>,
             /// The record whose transfer is refused. In a datagram: a version that was asked for and no longer exists.
             id: Option<RumorId> as Last<6>,
         } if tree.is_some() != id.is_some() => Truncated,
-        /// Asks which of these versions, or newer ones, the receiver has; answered by SEEN. 4 B, and 6 B for each id.
+        /// Checks which of these versions, or newer ones, the receiver has; answered by SEEN. 4 B, and 6 B for each id.
         19 "poll" Poll(ids: Vec<RumorId> as Flagged),
-        /// Says that the sender has these versions, as an answer to POLL, or to a rumor if its sender wants feedback. 4 B, and 6 B for each id.
+        /// Confirms that the sender has these versions, in response to POLL or to a rumor that requests feedback. 4 B, and 6 B for each id.
         20 "seen" Seen(ids: Vec<RumorId> as Flagged),
-        /// A user's message to one member over a stream, which leads to one run of it; answered by DONE.
+        /// A direct message over a stream, which identifies the receiving process instance; answered by DONE.
         21 "direct_message" Direct {
             /// Names the message among those of its sender, so that a repeated one is taken once.
             seq: u32,
             topic: Arc<str> as Varint<TOPIC_BYTES_MAX>,
             payload: Arc<[u8]> as Payload,
         },
-        /// Says that a DIRECT, DIRECT_TO or ANSWER has arrived. 7 B.
+        /// Acknowledges a DIRECT, DIRECT_TO or ANSWER. 7 B.
         22 "direct_message_ack" Done {
             /// The number in the DIRECT, or that of the query in the ANSWER.
             seq: u32,
@@ -382,37 +382,37 @@ messages! {
             status: AnswerStatus,
             payload: Arc<[u8]> as Payload,
         },
-        /// Tells when the sender was last synchronised with each member, before old entries are exchanged (`S7`). Answered by a HISTORY. The
-        /// sender's own id comes several times; `staleness::HistorySummary` tells what these lines mean. 5 B, and 12 B for each line.
+        /// Reports when the sender last synchronized with each member, before old entries are exchanged (`S7`). Answered by a HISTORY. The
+        /// sender's own ID appears several times; `staleness::HistorySummary` explains those rows. 5 B, and 12 B for each row.
         24 "heard" History {
             /// How many living members were synchronised with the sender lately.
             living: u16,
             /// For each member the second up to which the sender knows everything that member knew.
             table: Vec<(MemberId, Second)> as Rest,
         },
-        /// A piece of a long message on a stream (`R6`). The pieces up to the last one make a message with kind and length as in a frame. Other
-        /// messages may come between them.
+        /// A fragment of a long message on a stream (`R6`). The pieces up to the last one make a message with kind and length as in a
+        /// frame. Other messages may come between them.
         25 "part" Part {
             /// Whether the message is complete now.
             last: bool,
             bytes: Arc<[u8]> as Rest,
         },
-        /// Says to which members the receiver is to pass on the RECORDs that follow in this datagram (`T2`). Answered by RELAYED. 5 B, and 1 or
-        /// 9 B for each group.
+        /// Names the members to which the receiver must forward the RECORDs that follow in this datagram (`T2`). Answered by RELAYED. 5 B,
+        /// and 1 or 9 B for each group.
         26 "relay" Relay {
             /// Names this datagram for the acknowledgement.
             number: u16,
             /// The groups of RECORDs, in the order in which they follow.
             groups: Vec<RelayGroup> as Rest,
         },
-        /// Acknowledges datagrams with RELAY. 4 B, and 2 B for each.
+        /// Acknowledges datagrams that contained a RELAY. 4 B, and 2 B for each.
         27 "relay_ack" Relayed {
             /// Whether the sender has the records but does not pass them on, because it is joining.
             refused: bool,
             /// The numbers in the RELAYs.
             numbers: Vec<u16> as Rest,
         },
-        /// Tells the receiver at which of its addresses the sender reaches it (`J7`). 19 B, or 31 B with IPv6.
+        /// Reports the address at which the sender reaches the receiver (`J7`). 19 B, or 31 B with IPv6.
         28 "reach" Reach {
             /// Whether the sender asks for the same message back, to learn at which address it is reached itself.
             asks: bool,
@@ -421,30 +421,30 @@ messages! {
             /// The address to which this datagram is sent.
             to: SocketAddr,
         },
-        /// Zeros that lengthen a datagram, to find out whether a path carries it. Ignored. 3 B and more.
+        /// Zeros that lengthen a datagram to probe the path MTU. Ignored. 3 B and more.
         29 "padding" Padding { bytes: usize as Zeros },
-        /// Tells to which cluster the sender belongs (`J9`). 20 B with one identity.
+        /// Identifies the sender's cluster (`J9`). 20 B with one identity.
         30 "cluster" Cluster(cluster: Cluster),
-        /// The sender has left, and answers only these queries of the receiver any more. If there are [`LEAVING_MAX`], there may be others. 3
-        /// B, and 4 B for each query.
+        /// The sender has left, and will answer only these remaining queries of the receiver. If there are [`LEAVING_MAX`], there may be
+        /// others. 3 B, and 4 B for each query.
         40 "leaving" Leaving(queries: Vec<u32> as Rest<LEAVING_MAX>),
-        /// Sent on a stream by a process that gets no datagrams from the receiver: asks whether the receiver is running. Answered by NOTED.
+        /// Checks over a stream that the receiver is running, when none of its datagrams arrive. Answered by NOTED.
         41 "inquiry" Inquiry {
             /// Name of the sender.
             name: Arc<str> as U8,
             /// Address of the sender.
             address: SocketAddr,
         } if name_is_valid(name) => Name,
-        /// Tells the sender's wall clock. It answers INQUIRY, and comes with HELLO and WELCOME and sometimes with an ACK. 11 B.
+        /// Reports the sender's wall clock. It answers INQUIRY, and comes with HELLO and WELCOME and sometimes with an ACK. 11 B.
         42 "inquiry_ack" Noted {
             /// The sender's wall clock in milliseconds.
             wall_ms: u64,
         },
-        /// Tells the receiver that the sender cannot open a stream to it. 3 B.
+        /// Reports that the sender cannot open a stream to the receiver. 3 B.
         43 "no_stream" NoStream,
-        /// A message about locks. 20 B and its fields.
+        /// Carries a message of the lock protocol. 20 B and its fields.
         44 "locks" Locks(message: Box<LockMessage>),
-        /// A user's message to one member, as DIRECT, that only one run of it takes; answered by DONE.
+        /// Like DIRECT, but accepted only by the process instance `to`; answered by DONE.
         45 "direct_message_to_run" DirectTo {
             /// The run for which the message is, so that a later run with the same name and address does not take it.
             to: MemberId,

@@ -150,7 +150,7 @@ impl Driver {
                 self.shared.counters.receive_errors.one();
                 let now = Instant::now();
                 if self.backoff.fails(now, error.kind()) {
-                    self.shared.fail(format!("the UDP socket does not work any more: {error}"));
+                    self.shared.fail(format!("the UDP socket failed: {error}"));
                 }
                 self.backoff.until(now).is_none()
             }

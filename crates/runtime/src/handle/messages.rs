@@ -88,7 +88,7 @@ impl Handle {
         self.messages.refresh_view();
         let wait = self.with_messenger(|messenger, now| messenger.wait_for_delivery(now, number, timeout))?;
         let max = hearsay_messages::WAITS_MAX;
-        Ok(wait.ok_or(CallError::TooMany { what: "waits for confirmation", max })?)
+        Ok(wait.ok_or(CallError::TooMany { what: "calls waiting for acknowledgements", max })?)
     }
 
     /// Queries every live member with these tags. `Event::AnswerReceived` and `Event::QueryEnded` with the returned number follow.

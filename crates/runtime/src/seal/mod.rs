@@ -377,7 +377,7 @@ fn check(keys: &[[u8; 32]]) -> Result<(), Error> {
         return Err(Error::Keys("at most 16 keys"));
     }
     if keys.iter().any(|key| key.iter().all(|byte| *byte == 0)) {
-        return Err(Error::Keys("a key of zeros protects nothing"));
+        return Err(Error::Keys("a key must not be all zeros"));
     }
     Ok(())
 }

@@ -173,7 +173,7 @@ fn damage_before_the_last_batch_is_found_also_after_a_kill() {
     let refused = DiskStore::open(PathBuf::from("disk"), "test", Box::new(disk)).err().unwrap().to_string();
     assert!(
         refused.contains(&format!(
-            "damaged, or no store of hearsay: the batch at byte {}",
+            "damaged, or not a hearsay store: the batch at byte {}",
             FIRST_BATCH_AT + batch
         )),
         "{refused}"

@@ -133,7 +133,7 @@ pub(super) struct Folder {
 impl Folder {
     /// Creates the folder if it does not exist, and locks it.
     pub(super) fn lock(path: &Path) -> Result<Folder, Failure> {
-        create_private_directory(path).map_err(|error| Failure(format!("cannot be made: {error}")))?;
+        create_private_directory(path).map_err(|error| Failure(format!("cannot be created: {error}")))?;
         // The names of folders that were just made must survive too. A folder that may not be read cannot be synced, so errors are
         // ignored.
         if cfg!(unix) {

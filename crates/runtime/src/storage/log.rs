@@ -79,7 +79,8 @@ impl Log {
     /// Begins an empty log. It is on the disk only after [`Log::settle`].
     pub(super) fn create(mut bytes: Box<dyn OpenFile>, label: &str) -> Result<Log, Failure> {
         let nonce = getrandom::u64().map_err(io::Error::other)?;
-        let short = u8::try_from(label.len()).map_err(|_| Failure::new("is of a label over 255 bytes"))?;
+        let short = u8::try_from(label.len())
+            .map_err(|_| Failure::new("cannot store a cluster label over 255 bytes"))?;
         let (version, nonce) = (VERSION.to_le_bytes(), nonce.to_le_bytes());
         let mut head = [&MAGIC[..], &version, &nonce, &[short], label.as_bytes()].concat();
         head.resize(HEAD_BYTES, 0);
@@ -95,7 +96,7 @@ impl Log {
         let mut start = Vec::new();
         ReadFrom { bytes: &mut *bytes, at: 0 }.take(FIRST_BATCH_AT).read_to_end(&mut start)?;
         if start.len() < FIRST_BATCH_AT as usize || start[..8] != *MAGIC {
-            return Err(Failure::damaged("it does not begin like one"));
+            return Err(Failure::damaged("its header is not recognized"));
         }
         let version = u64_at(&start, 8) as u32;
         if version != VERSION {
@@ -113,7 +114,7 @@ impl Log {
             (u64_at(&start, at as usize + 8) == check(head_check, &mark.to_le_bytes())).then_some(mark)
         });
         let Some(mark) = marks.into_iter().flatten().max() else {
-            return Err(Failure::damaged("its head, or both of its marks"));
+            return Err(Failure::damaged("its header, or both of its commit marks"));
         };
         let len = bytes.len()?;
         let (end, last_check) = scan(&mut *bytes, head_check, len, each)?;

@@ -71,7 +71,7 @@ impl Failure {
     }
 
     fn damaged(what: impl std::fmt::Display) -> Failure {
-        Failure(format!("is damaged, or no store of hearsay: {what}"))
+        Failure(format!("is damaged, or not a hearsay store: {what}"))
     }
 
     pub(crate) fn at(self, path: &Path) -> Error {

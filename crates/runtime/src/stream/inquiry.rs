@@ -19,13 +19,13 @@ use crate::socket::connect;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A member says and closes nothing before it is asked. Who does so within this time is something else.
 const UNSOLICITED_TIMEOUT: Duration = Duration::from_millis(100);
-const OTHER_PROGRAM: &str = "another program answers there, or another version";
+const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
 
 impl Streams {
     /// Connects to this address and asks who is there.
     pub(crate) async fn inquire(&self, to: SocketAddr) -> Answerer {
         if self.shared.faults.is_cut(to) {
-            return Answerer::Unreachable("cut off by a fault of the test kit".to_owned());
+            return Answerer::Unreachable("partitioned by an injected test fault".to_owned());
         }
         let socket = match timeout(TIMEOUT, connect(to)).await {
             Ok(Ok(socket)) => socket,
@@ -33,12 +33,12 @@ impl Streams {
                 return Answerer::Unreachable("connection refused: no process listens there".to_owned());
             }
             Ok(Err(error)) => return Answerer::Unreachable(error.to_string()),
-            Err(_) => return Answerer::Unreachable("no answer to a connection either".to_owned()),
+            Err(_) => return Answerer::Unreachable("the TCP connection also timed out".to_owned()),
         };
         match timeout(UNSOLICITED_TIMEOUT, socket.peek(&mut [0])).await {
             Ok(Ok(1..)) => return Answerer::Unreachable(OTHER_PROGRAM.to_owned()),
             Ok(_) => {
-                let why = "connections are closed at once: a proxy listens there, and no member behind it";
+                let why = "connections close immediately: a proxy listens there, with no member behind it";
                 return Answerer::Unreachable(why.to_owned());
             }
             Err(_) => {}

@@ -149,7 +149,7 @@ impl Gossip {
         self.update_locks_joined(at);
         let timeout = Time::try_from(timeout.as_micros()).unwrap_or(Time::MAX / 2);
         let request = self.locking.locks.lock(at, key, timeout);
-        request.ok_or(CallError::TooMany { what: "locks and requests for them", max: REQUESTS_MAX })
+        request.ok_or(CallError::TooMany { what: "held locks and lock requests", max: REQUESTS_MAX })
     }
 
     fn update_locks_joined(&mut self, at: Time) {
@@ -229,19 +229,20 @@ impl Gossip {
     pub fn locks_missing(&self) -> Option<String> {
         let Some(state) = self.locks_state() else {
             if self.join.waits_for_seeds() {
-                return Some("this member is in no cluster yet, because no seed has answered".to_owned());
+                return Some(
+                    "this member has not joined a cluster yet, because no seed has answered".to_owned(),
+                );
             }
             let (here, unseen) = self.seeds_in_sight();
             if !self.locking.saw_most && !unseen.is_empty() {
                 let (all, unseen) = (here + unseen.len(), unseen.join(", "));
                 return Some(format!(
-                    "before the first lock, more than half of the seeds must be members; {here} of {all} are, and nothing is known of {unseen}"
+                    "before the first lock, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
                 ));
             }
             let dead: Vec<Arc<str>> = self.roster.dead_ids().filter_map(|id| self.name_of(id)).collect();
-            let mut missing = "most members must answer before the first lock".to_owned();
-            for (what, names) in
-                [("dead:", dead.join(", ")), ("nothing is known of", self.strangers().join(", "))]
+            let mut missing = "a majority of the members must answer before the first lock".to_owned();
+            for (what, names) in [("dead:", dead.join(", ")), ("not seen yet:", self.strangers().join(", "))]
             {
                 if !names.is_empty() {
                     missing += &format!("; {what} {names}");
@@ -251,7 +252,7 @@ impl Gossip {
         };
         let missing = state.voters.iter().filter(|v| v.presence != Presence::Alive).map(|v| {
             let name = self.name_of(v.id).unwrap_or_else(|| format!("{:?}", v.id).into());
-            let how = if v.presence == Presence::Ended { "ended" } else { "dead" };
+            let how = if v.presence == Presence::Ended { "exited" } else { "dead" };
             format!("{name} ({how} for {} s)", v.since.as_secs())
         });
         let missing: Vec<String> = missing.collect();
@@ -276,10 +277,10 @@ impl Gossip {
         let silent = voters.iter().filter(|v| is_silent(v.id)).filter_map(|v| self.name_of(v.id));
         let silent: Vec<Arc<str>> = silent.collect();
         if silent.is_empty() {
-            return "no keeper has answered yet".to_owned();
+            return "no lock coordinator has answered yet".to_owned();
         }
         let (count, all, names) = (silent.len(), voters.len(), silent.join(", "));
-        format!("{count} of {all} voters are silent: {names}; start them again if they are down")
+        format!("{count} of {all} voters do not answer: {names}; restart them if they are down")
     }
 
     /// Why no lock can be granted, and what frees the locks if that lasts, as text for the user. `None` if locks can be granted, or if
@@ -304,12 +305,12 @@ impl Gossip {
             let (named, more) = state.dead.split_at(state.dead.len().min(NAMED_MAX));
             let dead = list(&mut named.iter().copied())?;
             let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-            return Some(format!("if no dead member runs any more, call forceLeave for each: {dead}{more}"));
+            return Some(format!("if all dead members have exited, call forceLeave for each: {dead}{more}"));
         }
         // Nobody can give up a member whose name another one has taken, or one that has ended already.
         let lasts = missing.iter().all(|v| v.since >= STUCK_TIMEOUT || v.since.is_zero());
         let living = list(&mut living.iter().map(|v| v.id)).filter(|_| lasts)?;
-        Some(format!("if they no longer run, restart the remaining voters: {living}"))
+        Some(format!("if they have exited, restart the remaining voters: {living}"))
     }
 
     pub(crate) fn locks_timeout(&mut self, now: Now) {

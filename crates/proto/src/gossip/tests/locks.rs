@@ -94,7 +94,7 @@ fn who_is_alone_waits_for_somebody_at_a_seed_that_was_never_met() {
     end(&mut world, 1);
     assert!(!gets_a_lock(&mut world, 0));
     let missing = world.hosts[0].gossip.locks_missing().unwrap();
-    assert!(missing.ends_with(&format!("nothing is known of {}", address(2))), "{missing}");
+    assert!(missing.ends_with(&format!("not seen yet: {}", address(2))), "{missing}");
 }
 
 /// Whoever gets a lock reads what earlier holders have spread to all whom they saw. So a member that they did not see must know when it may lack

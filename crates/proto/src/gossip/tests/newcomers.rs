@@ -83,7 +83,7 @@ fn who_joins_two_old_clusters_is_named_in_the_log_of_their_members() {
     assert_eq!(world.hosts[1].gossip.living(), 2, "they know nothing of each other");
     let merged = |world: &World, host: usize| -> Vec<String> {
         let text = |event: &Event| match event {
-            Event::Logged(note) if note.text.starts_with("this cluster and another one") => {
+            Event::Logged(note) if note.text.starts_with("this cluster merged with another") => {
                 Some(note.facts_json())
             }
             _ => None,

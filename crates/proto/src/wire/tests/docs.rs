@@ -128,9 +128,9 @@ fn the_documentation_has_all_messages() {
     parts += &others("src/wire/parts.rs");
     parts += &others("../locks/src/message.rs");
     let tables = format!(
-        "{}\nThe `Body` of LOCKS ([locks](locks.md)):\n\n{}\nWhat they are made of:\n\n| type | sent as |\n|---|---|\n{parts}",
+        "{}\nThe `Body` of LOCKS ([locks](locks.md)):\n\n{}\nField types:\n\n| type | encoding |\n|---|---|\n{parts}",
         messages::<Message>("| kind | fields | purpose |\n|---|---|---|\n"),
-        messages::<Body>("| kind | fields |\n|---|---|\n"),
+        messages::<Body>("| kind | fields | purpose |\n|---|---|---|\n"),
     );
     let page = std::fs::read_to_string(path(PAGE)).unwrap();
     let (before, rest) = page.split_once(MARKS[0]).unwrap();
