@@ -195,7 +195,7 @@ test('kv set --ephemeral: the value goes with the member that was asked', async 
 test('event, query, ring', async (t) => {
   const [a, b, c] = cluster.clusters as [Cluster, Cluster, Cluster]
   const heard = new Promise((resolve) => c.subscribe('deploy', resolve))
-  t.like(await at('event', 'deploy', '{"version": 2}'), { code: 0, stdout: '3 of 3 members have it\n' })
+  t.like(await at('event', 'deploy', '{"version": 2}'), { code: 0, stdout: '3 of 3 members received it\n' })
   t.deepEqual(await heard, { version: 2 })
   for (const one of [a, b]) one.respond('load', () => ({ of: one.self.name }))
   t.regex((await at('query', 'load')).stdout, /^api-1: \{"of":"api-1"\}$/m)

@@ -78,6 +78,21 @@ test('why an entry was refused, once for all that come within a minute', async (
   t.is(refused().length, 1)
 })
 
+test('problems are logged with a fixed message, and their text in a field', async (t) => {
+  const lines: Line[] = []
+  await using cluster = await Cluster.start({ logger: collect(lines) })
+  const server = await cluster.listen({ port: 0, token: undefined })
+  const [problem] = cluster.health().problems
+  await server.close()
+  const logged = () => lines.filter(({ fields }) => fields.code === 'http-unprotected')
+  while (logged().length < 2) await sleep(20)
+  const description = problem?.message
+  t.like(logged(), [
+    { level: 'warn', message: 'problem detected', fields: { description, remedy: problem?.remedy } },
+    { level: 'info', message: 'problem resolved', fields: { description } },
+  ])
+})
+
 test('without a logger, stderr tells that a member has stopped by itself', async (t) => {
   const { stderr } = await child(`
     const a = await Cluster.start({ name: 'twin' })

@@ -279,7 +279,7 @@ test('promtool takes the alert rules, the queries of the dashboard, and rings fo
     exp_labels: { severity: 'critical', cluster },
     exp_annotations: {
       summary: `Members of ${cluster} disagree on who is alive`,
-      description: 'The smallest view lacks 2 members. A network that is cut looks so from outside.',
+      description: 'The smallest view is missing 2 members, which indicates a network partition.',
     },
   })
   const unit = {
@@ -319,7 +319,8 @@ test('promtool takes the alert rules, the queries of the dashboard, and rings fo
                 exp_labels: { severity: 'warning', kind: 'leader', name: 'bill', instance: 'a' },
                 exp_annotations: {
                   summary: 'The leader of bill on a fails repeatedly',
-                  description: 'Its work is not done. The last error: hearsay health --http a',
+                  description:
+                    'Its work is not being done. To see the last error, run: hearsay health --http a',
                 },
               },
             ],

@@ -331,7 +331,7 @@ test('spread resolves when so many others hold this version or a newer one', asy
   await t.throwsAsync(a.state.spread('k', { members: 2, timeoutMs: 700 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
     message:
-      "1 of 2 others confirmed 'k' within 700 ms: no acknowledgement from m2. The write was applied and will keep replicating; do not repeat it.",
+      "replication of 'k' timed out after 700 ms with 1 of 2 acknowledgements: no acknowledgement from m2. The write was applied and will keep replicating; do not repeat it.",
   })
   tc.heal()
   await a.state.spread('k', { members: 2, timeoutMs: 20_000 })
