@@ -85,7 +85,7 @@ test('problems are logged with a fixed message, and their text in a field', asyn
   const [problem] = cluster.health().problems
   await server.close()
   const logged = () => lines.filter(({ fields }) => fields.code === 'http-unprotected')
-  while (logged().length < 2) await sleep(20)
+  await until(() => logged().length >= 2)
   const description = problem?.message
   t.like(logged(), [
     { level: 'warn', message: 'problem detected', fields: { description, remedy: problem?.remedy } },
