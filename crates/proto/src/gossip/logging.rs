@@ -110,7 +110,7 @@ impl Gossip {
     /// Logs that an entry from another member was refused.
     pub(crate) fn log_refusal(&mut self, now: Now, from: MemberId, entry: &Entry, refused: RefusedEntry) {
         if refused == RefusedEntry::Full {
-            self.record_no_room(now, entry.version.writer);
+            self.record_no_room(now, self.writer_of(entry.version));
         }
         if !self.logging.on {
             return;

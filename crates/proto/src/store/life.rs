@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Store;
 use super::pages::Row;
+use super::retention::Retention;
 use super::timeline::{KeyState, Phase};
 use crate::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::record::{EntryHash, RecordHasher};
@@ -15,15 +16,25 @@ pub(super) struct EntryMeta {
     pub tombstone: bool,
     pub version: Version,
     pub ttl_ms: Option<u64>,
+    pub retention: Retention,
 }
 
 impl EntryMeta {
     pub fn of(entry: &Entry) -> EntryMeta {
-        EntryMeta { tombstone: entry.tombstone, version: entry.version, ttl_ms: entry.ttl_ms }
+        EntryMeta::new(&entry.key, entry.tombstone, entry.version, entry.ttl_ms)
     }
 
     pub fn of_row(row: &Row<'_>) -> EntryMeta {
-        EntryMeta { tombstone: row.tombstone, version: row.version, ttl_ms: row.ttl_ms }
+        EntryMeta::new(row.key, row.tombstone, row.version, row.ttl_ms)
+    }
+
+    fn new(key: &[u8], tombstone: bool, version: Version, ttl_ms: Option<u64>) -> EntryMeta {
+        EntryMeta {
+            tombstone,
+            version,
+            ttl_ms,
+            retention: Retention::of_entry(key, tombstone, version, ttl_ms),
+        }
     }
 
     pub fn stamp_ms(self) -> u64 {
@@ -56,7 +67,7 @@ impl Store {
     pub(super) fn end_ms(&self, meta: EntryMeta) -> Option<u64> {
         let (stamp, ttl) = (meta.stamp_ms(), meta.ttl_ms);
         if meta.tombstone {
-            Some(stamp.saturating_add(self.retention_ms(meta.version).max(ttl.unwrap_or(0))))
+            Some(stamp.saturating_add(self.retention_ms(meta).max(ttl.unwrap_or(0))))
         } else {
             ttl.map(|ttl| stamp.saturating_add(ttl))
         }
@@ -177,7 +188,12 @@ impl Store {
             let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
             let end = self.effective_end_ms(meta).unwrap_or(0);
             if end >= limit_ms {
-                self.short.keep_overdue(end, key_hash);
+                // An overdue tombstone can still be within its retention as of a settled second, or after the clock has stepped back.
+                if self.end_ms(meta) == Some(end) {
+                    self.ends.insert((end, key_hash));
+                } else {
+                    self.short.keep_overdue(end, key_hash);
+                }
                 continue;
             }
             let hash = self.hasher.version(key_hash, row.key, meta.version);

@@ -14,7 +14,7 @@ use super::Store;
 use super::life::EntryMeta;
 use super::quotas::namespace_of;
 use crate::config::{Config, RepairRule};
-use crate::entry::{Entry, Version};
+use crate::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::member::MemberId;
 use crate::time::Now;
 
@@ -35,6 +35,15 @@ impl Retention {
     /// The retention that a version states.
     pub fn of(version: Version) -> Retention {
         if Retention::is_marked(version.writer) { Retention(version.writer.0 as u8) } else { Retention::FULL }
+    }
+
+    /// The retention of an entry. The id of an older member can look marked, so an entry that `S10` cannot have produced is ordinary.
+    pub(super) fn of_entry(key: &[u8], tombstone: bool, version: Version, ttl_ms: Option<u64>) -> Retention {
+        let stated = Retention::of(version);
+        let fits_ttl = |ttl| stated.ms() > ttl && !is_ephemeral_ttl(ttl_ms);
+        let is_short =
+            stated < Retention::FULL && namespace_of(key).is_some() && ttl_ms.map_or(tombstone, fits_ttl);
+        if is_short { stated } else { Retention::FULL }
     }
 
     /// Whether this writer field states a retention, and is therefore no id of a member.
@@ -129,15 +138,19 @@ impl Store {
     /// The writer field for a value with this TTL that the member `id` writes.
     pub(super) fn writer_of_value(&self, key: &[u8], ttl_ms: Option<u64>, id: MemberId) -> MemberId {
         let Some(ttl_ms) = ttl_ms.filter(|_| self.is_shortened(key)) else { return id };
-        let held = self.version_of(key).filter(|_| !self.short.lacks_inheritance).map(Retention::of);
+        let held = self.held_retention(key).filter(|_| !self.short.lacks_inheritance);
         let own = Retention::covering(ttl_ms);
         self.writer_with(held.map_or(own, |held| held.max(own)), id)
     }
 
     /// The writer field for a delete by the member `id`. Nothing is known of the values of a key that is not held.
     pub(super) fn writer_of_delete(&self, key: &[u8], id: MemberId) -> MemberId {
-        let held = if self.is_shortened(key) { self.version_of(key) } else { None };
-        held.map_or(id, |held| self.writer_with(Retention::of(held), id))
+        let held = if self.is_shortened(key) { self.held_retention(key) } else { None };
+        held.map_or(id, |held| self.writer_with(held, id))
+    }
+
+    fn held_retention(&self, key: &[u8]) -> Option<Retention> {
+        self.row_of(key).map(|row| EntryMeta::of_row(&row).retention)
     }
 
     fn is_shortened(&self, key: &[u8]) -> bool {
@@ -158,7 +171,7 @@ impl Store {
             return None;
         }
         let wanted = Retention::of(loser);
-        let held = self.row_of(key).filter(|row| Retention::of(row.version) < wanted)?.entry();
+        let held = self.row_of(key).filter(|row| EntryMeta::of_row(row).retention < wanted)?.entry();
         let writer = MemberId(held.version.writer.0 & !0xff | u64::from(wanted.0));
         let entry = Arc::new(Entry { version: Version { writer, ..held.version }, ..Entry::clone(&held) });
         self.advance_to(now);
@@ -166,9 +179,9 @@ impl Store {
         Some(entry)
     }
 
-    /// How long after its stamp the tombstone of this version is needed, in milliseconds.
-    pub(super) fn retention_ms(&self, version: Version) -> u64 {
-        let stated = if self.short.is_older_release { Retention::FULL } else { Retention::of(version) };
+    /// How long after its stamp the tombstone of this entry is needed, in milliseconds.
+    pub(super) fn retention_ms(&self, meta: EntryMeta) -> u64 {
+        let stated = if self.short.is_older_release { Retention::FULL } else { meta.retention };
         stated.ms().min(self.tombstone_lifetime_ms)
     }
 

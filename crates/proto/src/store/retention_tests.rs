@@ -141,3 +141,37 @@ fn a_write_in_the_same_millisecond_as_a_delete_wins_over_the_default_that_follow
         assert!(store.set(at(1), b"k", value(b"new"), None, writer).unwrap().version > default_of_b.version);
     }
 }
+
+#[test]
+fn a_value_survives_that_replaces_an_overdue_tombstone_just_after_the_older_member_has_gone() {
+    let mut s = store();
+    s.keep_all_tombstones(true);
+    let ms = Retention::of(set(&mut s, 0, TTL, A).version).ms() + 1;
+    assert_eq!(rows_at(&mut s, ms), 1);
+    s.keep_all_tombstones(false);
+    let root = s.settled_root(at(ms), at(ms).wall.second().minus(3));
+    let permanent = set(&mut s, ms, None, A);
+    s.handle_timeout(at(ms));
+    assert_eq!(s.get(at(ms), &key()), Some(permanent));
+    assert!(root.is_some());
+    s.audit().unwrap();
+}
+
+#[test]
+fn the_id_of_an_older_member_states_no_retention_for_entries_that_cannot_be_short() {
+    // As a retention, its last byte would mean 1 s.
+    let older = MemberId(0x1234_5678_b5e7_d300);
+    let mut s = store();
+    s.delete_elsewhere(at(0), b"plain", older).unwrap();
+    assert_eq!(rows_at(&mut s, 23 * HOUR), 1);
+
+    for ttl_ms in [None, TTL, Some(crate::entry::ephemeral_ttl_ms(0))] {
+        let version = Version { stamp: Stamp::at(at(0).wall), writer: older };
+        let entry = Entry { key: key().into(), value: Arc::default(), version, tombstone: false, ttl_ms };
+        let mut s = store();
+        s.merge(at(0), &Arc::new(entry));
+        assert_eq!(s.inherit_retention(at(0), &key(), Version { stamp: Stamp(1), writer: A }), None);
+        s.delete(at(1), &key(), A).unwrap().unwrap();
+        assert_eq!(rows_at(&mut s, 23 * HOUR), 1, "{ttl_ms:?}");
+    }
+}

@@ -65,3 +65,14 @@ fn the_writer_is_also_notified_by_a_member_with_lower_limits() {
     assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).full_members, ["b".into()]);
     assert_eq!(world.kinds.get(&58), Some(&1), "one notice for all of them");
 }
+
+#[test]
+fn the_writer_of_a_refused_session_is_notified() {
+    let mut world = World::joined(2);
+    world.command(1, |g, _| g.set_memory_exhausted(true));
+    world.command(0, |g, _| g.shorten_tombstones(b"sessions"));
+    let key = [crate::entry::NAMESPACED, b"sessions\0id"].concat();
+    world.command(0, |g, now| g.set(now, &key, b"1"[..].into(), Some(60_000))).unwrap();
+    world.run(secs(2));
+    assert_eq!(refusers(&world, 0), 1);
+}
