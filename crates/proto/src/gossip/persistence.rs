@@ -129,10 +129,10 @@ impl Gossip {
         (self.persistence.is_on() && noted > taken).then(|| self.persist_own(now))
     }
 
-    /// Adds one page of the deletes that wait for a batch to `writes`, so that a full disk can save them early. They still come in their
-    /// batches. `from` is 0 or the previous result; None after the last page.
-    pub fn unsaved_deletes(&self, from: usize, writes: &mut Vec<Write>) -> Option<usize> {
-        self.store.unsaved_deletes(from, persistence::ROWS_MAX, writes)
+    /// One page of the changes that wait for a batch, after the first `from`, so that a full disk can save them early. They still come in
+    /// their batches. Empty after the last page.
+    pub fn peek_unsaved(&self, from: usize) -> Vec<Write> {
+        self.store.peek_unsaved(from, persistence::ROWS_MAX, persistence::BYTES_MAX)
     }
 
     /// Makes a batch if one is due. Returns whether there was one.

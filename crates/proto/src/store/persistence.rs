@@ -58,19 +58,13 @@ impl Store {
         self.pages.unsaved.as_ref().map_or((0, 0), Unsaved::counts)
     }
 
-    /// Looks at `count` changes from the position `from` on, without taking them, and adds the tombstones and removals to `writes`. Returns
-    /// the next position, if more changes may follow.
-    pub fn unsaved_deletes(&self, from: usize, count: usize, writes: &mut Vec<Write>) -> Option<usize> {
-        let mut next = from;
-        for key_hash in self.pages.unsaved.as_ref()?.from(from).take(count) {
-            next += 1;
-            match self.pages.get(key_hash) {
-                None => writes.push(Write::NoEntry { key_hash }),
-                Some(row) if row.tombstone => writes.push(Write::Entry { key_hash, entry: row.entry() }),
-                Some(_) => {}
-            }
-        }
-        (next == from + count).then_some(next)
+    /// The rows that [`Store::take_unsaved`] would add after the first `from`, without taking them.
+    pub fn peek_unsaved(&self, from: usize, rows_max: usize, bytes_max: usize) -> Vec<Write> {
+        let mut bytes = 0;
+        let key_hashes = self.pages.unsaved.iter().flat_map(|unsaved| unsaved.from(from)).take(rows_max);
+        key_hashes
+            .map_while(|key_hash| (bytes < bytes_max).then(|| self.row_to_save(key_hash, &mut bytes)))
+            .collect()
     }
 
     /// Adds changed entries to `writes`, each key once and with its current value, those that have waited longest first: at most `rows_max`
@@ -82,14 +76,15 @@ impl Store {
                 return;
             }
             let Some(key_hash) = self.pages.unsaved.as_mut().and_then(Unsaved::take) else { return };
-            bytes += ROW_BYTES;
-            writes.push(match self.pages.get(key_hash) {
-                None => Write::NoEntry { key_hash },
-                Some(row) => {
-                    bytes += row.bytes();
-                    Write::Entry { key_hash, entry: row.entry() }
-                }
-            });
+            writes.push(self.row_to_save(key_hash, &mut bytes));
         }
+    }
+
+    /// The row that saves the current state of a key. Adds its size to `bytes`.
+    fn row_to_save(&self, key_hash: u64, bytes: &mut usize) -> Write {
+        *bytes += ROW_BYTES;
+        let Some(row) = self.pages.get(key_hash) else { return Write::NoEntry { key_hash } };
+        *bytes += row.bytes();
+        Write::Entry { key_hash, entry: row.entry() }
     }
 }

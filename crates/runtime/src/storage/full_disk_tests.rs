@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use super::crashes::{Dice, kill};
 use super::disk::Disk;
-use super::room::deleted_key_hash;
 use super::tests::{StorageReports, entry, on, rows};
 use super::*;
 use crate::Handle;
@@ -94,6 +93,37 @@ async fn deletes_reach_a_full_disk_when_the_member_stops() {
 }
 
 #[tokio::test]
+async fn a_full_disk_saves_no_delete_without_the_write_before_it() {
+    let disk = small_disk();
+    let handle = start(&disk).await;
+    let (keys, _) = fill(&handle, 0).await;
+    // A flushed value moves to another key, as when counters are folded. The disk stays too small.
+    (keys..keys + 20).for_each(|key| set(&handle, key, 1));
+    set(&handle, 999, 1);
+    delete(&handle, 0);
+    handle.stop().await;
+    let again = start(&disk).await;
+    assert!(state(&again).iter().any(|(key, _)| [&b"k/0"[..], b"k/999"].contains(&&**key)));
+    again.stop().await;
+}
+
+#[tokio::test]
+async fn a_state_of_a_third_of_the_disk_can_be_overwritten_in_one_batch() {
+    let disk = small_disk();
+    let handle = start(&disk).await;
+    for byte in 0..3 {
+        let set_all = |gossip: &mut hearsay_proto::Gossip, now| {
+            (0..66).try_for_each(|key| {
+                gossip.set(now, &[b'k', key], vec![byte; VALUE_BYTES].into(), None).map(drop)
+            })
+        };
+        handle.write(set_all).unwrap().unwrap();
+        assert!(handle.flush(PATIENCE).await.unwrap());
+    }
+    assert_survives_restart(handle, &disk).await;
+}
+
+#[tokio::test]
 async fn slow_a_constant_state_of_two_fifths_of_the_disk_can_be_overwritten_indefinitely() {
     let disk = small_disk();
     let handle = start(&disk).await;
@@ -120,47 +150,47 @@ async fn slow_a_directory_without_room_for_a_rewrite_takes_writes_and_recovers_w
     assert_survives_restart(handle, &disk).await;
 }
 
-fn purge(store: &mut DiskStore, deletes: &[Write]) -> Result<(), Failure> {
-    store.purge(&deletes.iter().map(|write| (deleted_key_hash(write).unwrap(), write)).collect())
-}
-
 fn values(key_hashes: std::ops::Range<u64>) -> Vec<Write> {
     key_hashes.map(|key_hash| entry(key_hash, &[1; VALUE_BYTES], None)).collect()
 }
 
-#[test]
-fn deletes_are_appended_if_even_the_smaller_state_has_no_room_for_a_rewrite() {
-    let disk = Disk::default();
+/// A store that has no room to append the returned batch.
+fn nearly_full() -> (Disk, DiskStore, Vec<Write>) {
+    let disk = small_disk();
     let mut store = on(&disk);
-    store.write(&values(0..50)).unwrap();
-    disk.resize(disk.len(FILE).unwrap() + 1_000);
-    let deletes = [entry(0, b"", None), Write::NoEntry { key_hash: 1 }, entry(99, b"", None)];
-    purge(&mut store, &deletes).unwrap();
-    let len = disk.len(FILE);
-    purge(&mut store, &deletes).unwrap();
-    assert_eq!(disk.len(FILE), len, "they are not written twice");
-    assert!(rows(&mut store) == [values(2..50), vec![entry(0, b"", None)]].concat());
+    store.write(&values(0..90)).unwrap();
+    (disk, store, values(90..100))
 }
 
 #[test]
-fn a_power_failure_during_a_purge_keeps_all_of_its_deletes_or_none() {
-    let before = values(0..40);
-    let deletes: Vec<Write> = (0..10).map(|key_hash| entry(key_hash, b"", None)).collect();
-    let after = [deletes.clone(), values(10..40)].concat();
+fn a_member_that_fails_during_a_rewrite_leaves_the_file_as_it_was() {
+    let (_disk, mut store, batch) = nearly_full();
+    let waiting: Vec<Write> = (0..20).map(|key_hash| entry(key_hash, b"", None)).collect();
+    let pages_left = std::cell::Cell::new(2);
+    let page = |from: usize| (pages_left.replace(pages_left.get() - 1) > 0).then(|| waiting[from..].to_vec());
+    store.write_within_reserve(&batch, &page).unwrap_err();
+    assert_eq!(pages_left.get(), -1, "it failed after the changes were measured");
+    assert!(rows(&mut store) == values(0..90));
+}
+
+#[test]
+fn slow_a_power_failure_on_a_full_disk_keeps_a_batch_and_all_changes_behind_it_or_none() {
+    let tombstones: Vec<Write> = (0..20).chain([99]).map(|key_hash| entry(key_hash, b"", None)).collect();
+    let waiting = [values(100..102), vec![Write::NoEntry { key_hash: 20 }], tombstones.clone()].concat();
+    let page = |from: usize| Some(waiting.iter().skip(from).take(10).cloned().collect());
+    let after = [values(21..99), values(100..102), tombstones].concat();
     let mut completed = 0;
-    for moment in 0..48 {
-        let (disk, mut dice) = (small_disk(), Dice(moment + 1));
-        let mut store = on(&disk);
-        store.write(&before).unwrap();
-        disk.fail_after(moment / 4, true);
-        let is_done = purge(&mut store, &deletes).is_ok();
+    for moment in 0..40 {
+        let ((disk, mut store, batch), mut dice) = (nearly_full(), Dice(moment + 1));
+        disk.fail_after(moment / 2, true);
+        let is_done = store.write_within_reserve(&batch, &page).is_ok();
         kill(store);
         disk.lose_power(|end| dice.below(end));
         let found = rows(&mut on(&disk));
-        assert!(found == after || (!is_done && found == before), "moment {moment}");
+        assert!(found == after || (!is_done && found == values(0..90)), "moment {moment}");
         completed += usize::from(is_done);
     }
-    assert!((1..48).contains(&completed), "{completed}");
+    assert!((1..40).contains(&completed), "{completed}");
 }
 
 #[test]

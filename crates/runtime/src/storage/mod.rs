@@ -36,6 +36,7 @@ mod rows;
 mod tests;
 mod writer;
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use hearsay_proto::persistence::rows::{Own, Write};
@@ -43,7 +44,7 @@ use hearsay_proto::persistence::rows::{Own, Write};
 use crate::error::Error;
 use files::Files;
 use log::Log;
-use room::{Replacements, Room};
+use room::Room;
 use rows::{Index, Row};
 
 pub(crate) use folders::open;
@@ -60,6 +61,9 @@ const ROWS_PER_READ: usize = 1_024;
 const COPY_BYTES: usize = 256 << 10;
 /// A file is rewritten when it is longer than this plus twice the bytes that its valid rows had when it was last read or rewritten.
 const SLACK_BYTES: u64 = 1 << 20;
+
+/// Adds rows to a rewritten file before it replaces the old one.
+type Append<'a> = &'a dyn Fn(&mut Log) -> Result<(), Failure>;
 
 /// Why the file cannot be used, as the end of a sentence that begins with its path.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -241,7 +245,7 @@ impl DiskStore {
     fn add(&mut self, body: &[u8]) -> Result<(), Failure> {
         self.check_present()?;
         let end = self.log()?.end;
-        if end >= self.rewrite_at && !self.try_rewrite(&Replacements::new())? {
+        if end >= self.rewrite_at && !self.try_rewrite()? {
             // There may be room for a new file later.
             self.rewrite_at = end + end / 4;
         }
@@ -268,9 +272,14 @@ impl DiskStore {
     }
 
     /// Rewrites the file, and returns whether that worked. If not, the old file can still be used.
-    fn try_rewrite(&mut self, replacements: &Replacements<'_>) -> Result<bool, Failure> {
+    fn try_rewrite(&mut self) -> Result<bool, Failure> {
+        self.try_rewrite_with(&HashSet::new(), &|_| Ok(()))
+    }
+
+    /// As [`DiskStore::try_rewrite`], without the entries of the key hashes `replaced`, and with the rows that `append` adds.
+    fn try_rewrite_with(&mut self, replaced: &HashSet<u64>, append: Append<'_>) -> Result<bool, Failure> {
         let index = self.take_index()?;
-        let is_done = self.rewrite(&index, replacements).is_ok();
+        let is_done = self.rewrite(&index, replaced, append).is_ok();
         if !is_done {
             drop(self.files.remove(NEXT));
             self.log()?;
@@ -279,11 +288,13 @@ impl DiskStore {
     }
 
     /// Copies the valid rows to a new file, which then replaces the old one.
-    fn rewrite(&mut self, index: &Index, replacements: &Replacements<'_>) -> Result<(), Failure> {
+    fn rewrite(&mut self, index: &Index, replaced: &HashSet<u64>, append: Append<'_>) -> Result<(), Failure> {
         let mut next = Log::create(self.files.create(NEXT)?, &self.label)?;
         let mut body = Vec::new();
         self.read_valid(index, &mut |row| {
-            room::copy_row(row, replacements, &mut body);
+            if !row.is_entry_of(replaced) {
+                body.extend_from_slice(row.bytes);
+            }
             if body.len() >= COPY_BYTES {
                 next.append_lazily(&body).ok()?;
                 body.clear();
@@ -291,6 +302,7 @@ impl DiskStore {
             Some(())
         })?;
         next.append_lazily(&body)?;
+        append(&mut next)?;
         next.settle()?;
         // Some systems do not replace a file that is open.
         self.log = None;

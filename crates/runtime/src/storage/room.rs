@@ -1,14 +1,15 @@
 //! Keeps enough of the disk free for a rewrite, which is the only way in which the file shrinks.
 //!
-//! A batch is rejected if it would use up that reserve. Deletes that wait behind the batch then go straight into a rewrite, so they need
-//! no room of their own.
+//! A batch is not appended if it would use up that reserve. It goes straight into a rewrite instead, together with all changes that wait
+//! behind it, so deletes and overwrites need no room of their own. Deletes alone must not go ahead: a program that moves a value writes
+//! the new key and then deletes the old one, and would lose both.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 
 use hearsay_proto::persistence::rows::Write;
 
-use super::log::FIRST_BATCH_AT;
-use super::rows::{self, Row};
+use super::log::{FIRST_BATCH_AT, Log};
+use super::rows;
 use super::{DiskStore, Failure};
 
 /// Bytes that a rewrite needs besides the rows: the frames of its batches, and the rest of its last block.
@@ -17,13 +18,15 @@ const REWRITE_EXTRA_BYTES: u64 = 16 << 10;
 const MARGIN_BYTES: u64 = 128 << 10;
 /// A rewrite for lack of room must gain at least an eighth of the state. Otherwise a nearly full disk would be rewritten for each batch.
 const GAIN_SHARE: u64 = 8;
+/// A rewrite that saves waiting changes must leave room to append a thirty-second of the state, for the same reason.
+const APPEND_SHARE: u64 = 32;
 /// If the disk is already too full for a rewrite, an eighth of the state is reserved, so that deleting most keys still recovers it.
 const LAST_RESERVE_SHARE: u64 = 8;
 /// On such a disk the file is measured again each time it has grown by a sixteenth.
 const MEASURE_SHARE: u64 = 16;
 
-/// Rows that replace those of the same entries in a rewrite, by the key hashes of the entries.
-pub(super) type Replacements<'a> = HashMap<u64, &'a Write>;
+/// Returns a page of the changes that wait behind a batch, after this many of them: empty at their end, `None` if the member has failed.
+pub(super) type Waiting<'a> = &'a dyn Fn(usize) -> Option<Vec<Write>>;
 
 /// What is known of the room that a rewrite needs.
 #[derive(Clone, Copy, Default)]
@@ -59,15 +62,17 @@ impl Room {
 
 impl DiskStore {
     /// As [`DiskStore::write`], but fails if the rows would use up the room for a rewrite. Blocks.
-    pub(super) fn write_within_reserve(&mut self, writes: &[Write]) -> Result<(), Failure> {
+    pub(super) fn write_within_reserve(
+        &mut self,
+        writes: &[Write],
+        waiting: Waiting<'_>,
+    ) -> Result<(), Failure> {
         let body = rows::body(writes);
-        self.make_room(body.len() as u64)?;
-        self.add(&body)
-    }
-
-    /// Whether the last [`DiskStore::write_within_reserve`] was short of room, so that [`DiskStore::purge`] may help.
-    pub(super) fn is_short_of_room(&self) -> bool {
-        self.room.is_short
+        let written = self.make_room(body.len() as u64).and_then(|()| self.add(&body));
+        if written.is_err() && self.room.is_short && self.rewrite_with_changes(writes, waiting)? {
+            return self.sync_name();
+        }
+        written
     }
 
     fn make_room(&mut self, batch: u64) -> Result<(), Failure> {
@@ -81,7 +86,7 @@ impl DiskStore {
         let grown = end.saturating_sub(self.room.measured_at);
         let is_recent = grown < end / MEASURE_SHARE && self.room.keeps_last_reserve(free, batch);
         if grown > 0 && !is_recent {
-            self.room.needed = self.measure(&Replacements::new(), &mut Vec::new())?;
+            self.room.needed = self.measure(&HashSet::new())?;
             self.room.measured_at = end;
         }
         let gain = end.saturating_sub(self.room.needed);
@@ -89,7 +94,7 @@ impl DiskStore {
             && self.room.allows_rewrite(free)
             && gain >= self.room.needed / GAIN_SHARE
         {
-            let is_rewritten = self.try_rewrite(&Replacements::new())?;
+            let is_rewritten = self.try_rewrite()?;
             (end, free) = (self.log()?.end, self.files.free_bytes().unwrap_or(free));
             if is_rewritten {
                 (self.room.needed, self.room.measured_at) = (end, end);
@@ -106,29 +111,49 @@ impl DiskStore {
         )))
     }
 
-    /// Saves these tombstones and removals ahead of their batches, as far as they replace a row of the file. If there is room, the file is
-    /// rewritten without the deleted values. Blocks.
-    pub(super) fn purge(&mut self, deletes: &Replacements<'_>) -> Result<(), Failure> {
-        self.check_present()?;
-        let mut body = Vec::new();
-        let needed = self.measure(deletes, &mut body)?;
-        if body.is_empty() {
-            return Ok(());
+    /// Saves a batch and all waiting changes in one rewrite, if the resulting state leaves the reserve. Returns whether it did. The
+    /// changes are read twice, to measure and to write them, so that only a page of them is in memory.
+    fn rewrite_with_changes(&mut self, batch: &[Write], waiting: Waiting<'_>) -> Result<bool, Failure> {
+        let Some(free) = self.files.free_bytes() else { return Ok(false) };
+        let (mut replaced, mut count, mut added) = (HashSet::new(), 0, 0);
+        loop {
+            let Some(page) = waiting(count).filter(|_| added <= free) else { return Ok(false) };
+            if page.is_empty() {
+                break;
+            }
+            count += page.len();
+            replaced.extend(page.iter().filter_map(key_hash_of));
+            added += body_without_removals(page.iter()).len() as u64;
         }
-        let fits = self.files.free_bytes().is_some_and(|free| free >= needed + REWRITE_EXTRA_BYTES);
-        if fits && self.try_rewrite(deletes)? { self.sync_name() } else { self.add(&body) }
+        let is_current = |write: &&Write| key_hash_of(write).is_none_or(|hash| !replaced.contains(&hash));
+        let body = body_without_removals(batch.iter().filter(is_current));
+        replaced.extend(batch.iter().filter_map(key_hash_of));
+        let needed = self.measure(&replaced)? + body.len() as u64 + added;
+        let room = free + self.log()?.end;
+        if free < needed + REWRITE_EXTRA_BYTES || room < 2 * needed + needed / APPEND_SHARE + MARGIN_BYTES {
+            return Ok(false);
+        }
+        self.try_rewrite_with(&replaced, &|next: &mut Log| {
+            next.append_lazily(&body)?;
+            // The queue only grows at its end while a batch is unsaved, so it still begins with the keys that were measured.
+            let mut from = 0;
+            while from < count {
+                let page = waiting(from).filter(|page| !page.is_empty());
+                let page = page.ok_or_else(|| Failure::new("lacks changes that were to be saved"))?;
+                next.append_lazily(&body_without_removals(page.iter().take(count - from)))?;
+                from += page.len();
+            }
+            Ok(())
+        })
     }
 
-    /// The bytes of a rewritten file. Replacements that differ from the row in the file are added to `changed`.
-    fn measure(&mut self, replacements: &Replacements<'_>, changed: &mut Vec<u8>) -> Result<u64, Failure> {
+    /// The bytes of a rewritten file without the entries of the key hashes `replaced`.
+    fn measure(&mut self, replaced: &HashSet<u64>) -> Result<u64, Failure> {
         let index = self.take_index()?;
-        let (mut needed, mut copy) = (FIRST_BATCH_AT, Vec::new());
+        let mut needed = FIRST_BATCH_AT;
         self.read_valid(&index, &mut |row| {
-            copy.clear();
-            copy_row(row, replacements, &mut copy);
-            needed += copy.len() as u64;
-            if let Some(write) = replacement(row, replacements).filter(|_| copy != row.bytes) {
-                rows::put(write, changed);
+            if !row.is_entry_of(replaced) {
+                needed += row.bytes.len() as u64;
             }
             Some(())
         })?;
@@ -137,24 +162,19 @@ impl DiskStore {
     }
 }
 
-fn replacement<'a>(row: &Row<'_>, replacements: &Replacements<'a>) -> Option<&'a Write> {
-    replacements.get(&row.entry_key_hash()?).copied()
-}
-
-/// Adds to `body` what a rewritten file has for this valid row.
-pub(super) fn copy_row(row: &Row<'_>, replacements: &Replacements<'_>, body: &mut Vec<u8>) {
-    match replacement(row, replacements) {
-        None => body.extend_from_slice(row.bytes),
-        Some(Write::NoEntry { .. }) => {}
-        Some(write) => rows::put(write, body),
-    }
-}
-
-/// The key hash of the entry that this row deletes, if it does.
-pub(super) fn deleted_key_hash(write: &Write) -> Option<u64> {
+/// The key hash of the entry that this row writes or removes.
+fn key_hash_of(write: &Write) -> Option<u64> {
     match write {
-        Write::Entry { key_hash, entry } if entry.tombstone => Some(*key_hash),
-        Write::NoEntry { key_hash } => Some(*key_hash),
+        Write::Entry { key_hash, .. } | Write::NoEntry { key_hash } => Some(*key_hash),
         _ => None,
     }
+}
+
+/// Encodes rows for a rewritten file, which has no entry for a removal to remove.
+fn body_without_removals<'a>(writes: impl Iterator<Item = &'a Write>) -> Vec<u8> {
+    let mut body = Vec::new();
+    writes
+        .filter(|write| !matches!(write, Write::NoEntry { .. }))
+        .for_each(|write| rows::put(write, &mut body));
+    body
 }

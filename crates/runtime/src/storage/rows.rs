@@ -9,7 +9,7 @@
 //! 5 no member  name ->       6 no entry  key hash u64 ->
 //! ```
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
@@ -45,9 +45,9 @@ impl<'a> Row<'a> {
         Some(Row { tag, key, value, bytes })
     }
 
-    /// The key hash of the entry, if this is the row of one.
-    pub(super) fn entry_key_hash(&self) -> Option<u64> {
-        key_hash(self.key).filter(|_| self.tag == ENTRY)
+    /// Whether this is the row of an entry with one of these key hashes.
+    pub(super) fn is_entry_of(&self, key_hashes: &HashSet<u64>) -> bool {
+        self.tag == ENTRY && key_hash(self.key).is_some_and(|key_hash| key_hashes.contains(&key_hash))
     }
 
     /// Decodes the row; `None` if it is malformed.

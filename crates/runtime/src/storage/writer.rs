@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-use hearsay_proto::persistence::rows::{Batch, Write};
+use hearsay_proto::persistence::rows::Batch;
 use tokio::sync::oneshot;
 
-use super::room::{Replacements, deleted_key_hash};
 use super::{DiskStore, Failure};
 use crate::error::Error;
 use crate::listener::Listener;
@@ -81,10 +80,10 @@ impl WriterThread {
     fn run(mut self) {
         let closing = loop {
             match self.orders.recv() {
-                Ok(Order::Write(mut batch)) => {
-                    if let Err(closing) = self.save(&mut batch) {
+                Ok(Order::Write(batch)) => {
+                    if let Err(closing) = self.save(&batch) {
                         // The disk may work again since the last try.
-                        if closing.is_some() && self.write(&mut batch).is_ok() {
+                        if closing.is_some() && self.write(&batch).is_ok() {
                             self.saved(&batch);
                             self.save_rest();
                         }
@@ -105,7 +104,7 @@ impl WriterThread {
     }
 
     /// Writes a batch, again and again until it is on the disk or the member ends.
-    fn save(&mut self, batch: &mut Batch) -> Result<(), Option<oneshot::Sender<()>>> {
+    fn save(&mut self, batch: &Batch) -> Result<(), Option<oneshot::Sender<()>>> {
         let mut tried_at = Instant::now();
         let mut written = self.write(batch);
         let failed = written.is_err();
@@ -129,37 +128,10 @@ impl WriterThread {
         Ok(())
     }
 
-    /// Writes a batch once. If the disk is full, the deletes that wait behind the batch are saved first.
-    fn write(&mut self, batch: &mut Batch) -> Result<(), Failure> {
-        let written = self.store.write_within_reserve(&batch.writes);
-        if written.is_ok() || !self.store.is_short_of_room() {
-            return written;
-        }
-        let waiting = self.unsaved_deletes();
-        let mut deletes: Replacements<'_> = by_key_hash(&waiting).collect();
-        // The batch must not write a value over its newer tombstone.
-        for write in &mut batch.writes {
-            if let Write::Entry { key_hash, .. } = write
-                && let Some(delete) = deletes.get(key_hash)
-            {
-                *write = Write::clone(delete);
-            }
-        }
-        deletes.extend(by_key_hash(&batch.writes));
-        if deletes.is_empty() {
-            return written;
-        }
-        self.store.purge(&deletes)?;
-        self.store.write_within_reserve(&batch.writes)
-    }
-
-    /// The tombstones and removals that are in no batch yet. The state machine is locked for one page of them at a time.
-    fn unsaved_deletes(&self) -> Vec<Write> {
-        let (mut deletes, mut next) = (Vec::new(), Some(0));
-        while let Some(from) = next {
-            next = self.shared.at_end(|gossip, _| gossip.unsaved_deletes(from, &mut deletes)).flatten();
-        }
-        deletes
+    /// Writes a batch once. If the disk is full, the changes that wait behind the batch may make room.
+    fn write(&mut self, batch: &Batch) -> Result<(), Failure> {
+        let waiting = |from| self.shared.at_end(|gossip, _| gossip.peek_unsaved(from));
+        self.store.write_within_reserve(&batch.writes, &waiting)
     }
 
     /// Tells the state machine and those who wait for it that a batch is on the disk.
@@ -187,18 +159,13 @@ impl WriterThread {
     fn save_rest(&mut self) {
         let end = Instant::now() + SAVE_REST_MAX;
         while self.shared.failure().is_none() && Instant::now() < end {
-            let Some(mut batch) = self.shared.at_end(|gossip, now| gossip.persist_rest(now)).flatten() else {
+            let Some(batch) = self.shared.at_end(|gossip, now| gossip.persist_rest(now)).flatten() else {
                 return;
             };
-            if let Err(failure) = self.write(&mut batch) {
+            if let Err(failure) = self.write(&batch) {
                 return self.fails(failure);
             }
             self.saved(&batch);
         }
     }
-}
-
-/// The deletes among these rows, each with the key hash of its entry.
-fn by_key_hash(writes: &[Write]) -> impl Iterator<Item = (u64, &Write)> {
-    writes.iter().filter_map(|write| Some((deleted_key_hash(write)?, write)))
 }
