@@ -30,7 +30,8 @@ export interface Written {
   /** The version of this write: an opaque string. Compare two versions of one key with `<` or `>` to find the newer one. */
   version: string
   /**
-   * Backpressure signal: writes have exceeded `bandwidth.bytesPerSecondMax` for over a second. The write is valid, but replicates later.
+   * Backpressure signal: writes have exceeded `bandwidth.bytesPerSecondMax` for over a second, or the send queue is filling up.
+   * The write is valid, but replicates later.
    */
   backlogged: boolean
 }

@@ -6,6 +6,7 @@ use super::Gossip;
 use super::records::{Source, find_for_repair};
 use crate::bulk::{BulkStreams, StreamState};
 use crate::config::Config;
+use crate::entry::Entry;
 use crate::member::{MemberId, REPAIRS_BY_STREAM, TAKES_BATCHES};
 use crate::output::StreamId;
 use crate::record::{Record, Tree};
@@ -13,7 +14,7 @@ use crate::roster::Roster;
 use crate::sync::RepairSource;
 use crate::time::{Mono, Now};
 use crate::transfer::Transfer;
-use crate::wire::{Message, Span, decode_batch};
+use crate::wire::{Message, Span, append_to_batch, decode_batch};
 
 struct Streams<'a> {
     now: Mono,
@@ -88,12 +89,31 @@ impl Gossip {
         };
         let refused = self.join.is_joining();
         if let Some(span) = span.filter(|_| !refused) {
-            self.relay.forward_batch(now.mono, encoded, entries.len(), span);
+            let (encoded, count) = self.part_to_forward(now, from, encoded, &entries);
+            self.relay.forward_batch(now.mono, encoded, count, span);
         }
         for entry in entries {
             self.handle_record(now, from, &Record::Entry(entry), Source::Quiet);
         }
         self.transfer.reply(now, stream, Message::BatchAck { refused }, &self.roster);
+    }
+
+    /// A batch without the entries that `S7` rejects, and how many are left. The next members trust this one, and would accept them.
+    fn part_to_forward(
+        &self,
+        now: Now,
+        from: MemberId,
+        encoded: Arc<[u8]>,
+        entries: &[Arc<Entry>],
+    ) -> (Arc<[u8]>, usize) {
+        let trusted = || entries.iter().filter(|entry| !self.may_be_deleted(now, from, entry, Source::Quiet));
+        let count = trusted().count();
+        if count == entries.len() {
+            return (encoded, count);
+        }
+        let mut part = Vec::new();
+        trusted().for_each(|entry| append_to_batch(entry, &mut part));
+        (part.into(), count)
     }
 }
 

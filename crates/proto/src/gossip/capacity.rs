@@ -8,7 +8,7 @@ use crate::budget::Class;
 use crate::member::MemberId;
 use crate::store::{HeapUse, Intake};
 use crate::tables::Recent;
-use crate::time::Now;
+use crate::time::{Mono, Now};
 use crate::wire::Message;
 
 /// Most members in each table. When full, the oldest makes room.
@@ -19,6 +19,9 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 const NOTICE_TTL: Duration = Duration::from_secs(15);
 /// A writer is notified for this long after its last entry was refused, unless the store has room again.
 const WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
+/// Time between two anti-entropy sessions of a member that lacks memory. Each fetches the refused entries again. After this time their
+/// difference is forgotten, so the next session is not a full one (`S8`), which would cover only a few buckets.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Capacity {
     /// Members whose entries this member has refused.
@@ -27,6 +30,8 @@ pub(super) struct Capacity {
     notified: Recent<MemberId>,
     /// Members that refuse entries of this member.
     full_members: Recent<MemberId>,
+    /// When this member may start a session although it lacks memory.
+    repair_at: Mono,
 }
 
 impl Default for Capacity {
@@ -35,6 +40,7 @@ impl Default for Capacity {
             refused_writers: Recent::new(MEMBERS_MAX, WRITER_TTL),
             notified: Recent::new(MEMBERS_MAX, NOTICE_INTERVAL),
             full_members: Recent::new(MEMBERS_MAX, NOTICE_TTL),
+            repair_at: Mono(0),
         }
     }
 }
@@ -53,6 +59,20 @@ impl Gossip {
     /// How much memory the store takes, and has taken since the previous call.
     pub fn take_heap_use(&mut self) -> HeapUse {
         self.store.take_heap_use()
+    }
+
+    /// Whether this member starts no session for entries that differ, because it could not store them. One that lacks memory still starts
+    /// some: the deletes that it has missed may be all that can free memory.
+    pub(super) fn skips_repair(&self, now: Now) -> bool {
+        self.store.is_at_limits() || self.store.lacks_memory() && now.mono < self.capacity.repair_at
+    }
+
+    /// Records the end of a session for entries. Returns whether this member had the memory to store what it fetched.
+    pub(super) fn end_repair(&mut self, now: Now) -> bool {
+        if self.store.lacks_memory() {
+            self.capacity.repair_at = now.mono + REPAIR_INTERVAL;
+        }
+        !self.store.lacks_memory()
     }
 
     /// Counts an entry that was refused for lack of room, and notifies its writer.

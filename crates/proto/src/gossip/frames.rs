@@ -73,7 +73,9 @@ impl Gossip {
 
     /// Handles the messages that follow REPAIR in a frame as those of a session's datagram (`S9`).
     fn handle_repair(&mut self, now: Now, stream: StreamId, from: Sender<'_>, mut messages: Vec<Message>) {
-        if !messages.iter().all(is_of_session) || !self.sync.handle_frame(now, from.id, stream) {
+        // Without a rate for bulk transfers, nothing would limit the answers.
+        let is_allowed = self.config.bulk_rate().is_some() && messages.iter().all(is_of_session);
+        if !is_allowed || !self.sync.handle_frame(now, from.id, stream) {
             return self.transfer.refuse(now, stream, &self.roster);
         }
         messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));

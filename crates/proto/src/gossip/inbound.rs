@@ -388,8 +388,9 @@ impl Gossip {
                 self.record_match(now, from, settled, Matched::Ack);
                 Compared::Equal
             }
-            // A full store could not take the missing entries.
-            Compared::Differ | Compared::Far if self.store.is_full() || !self.may_exchange_old(now, from) => {
+            Compared::Differ | Compared::Far
+                if self.skips_repair(now) || !self.may_exchange_old(now, from) =>
+            {
                 Compared::Not
             }
             other => other,

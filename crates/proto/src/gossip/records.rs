@@ -231,15 +231,18 @@ impl Gossip {
             })
     }
 
+    /// Whether an entry is so old that its tombstone may be gone, and its sender may have missed the delete (`S7`).
+    pub(super) fn may_be_deleted(&self, now: Now, from: MemberId, entry: &Entry, source: Source) -> bool {
+        self.staleness.is_old(now, entry.version.stamp)
+            && !self.staleness.accepts_old(now, from, source == Source::Page, &self.roster)
+            && !self.prolongs_held(now, entry)
+    }
+
     /// Merges an entry. The larger version wins. Returns whether the entry was stored.
     fn merge_entry(&mut self, now: Now, from: MemberId, entry: &Arc<Entry>, source: Source) -> bool {
         let hash = self.roster.hasher().entry(entry);
         let rumor = hash.rumor();
-        let page = source == Source::Page;
-        if self.staleness.is_old(now, entry.version.stamp)
-            && !self.staleness.accepts_old(now, from, page, &self.roster)
-            && !self.prolongs_held(now, entry)
-        {
+        if self.may_be_deleted(now, from, entry, source) {
             self.record_arrived(now, rumor, false);
             self.traffic.dropped_records_refused += 1;
             return false;
@@ -351,7 +354,7 @@ impl Gossip {
         }
     }
 
-    /// Spreads an entry that this member has written. Returns true if too many wait already and it is left to anti-entropy.
+    /// Spreads an entry that this member has written. Returns true if so many wait already that it may be left to anti-entropy.
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
         let id = self.store.rumor_of(&entry);
         self.prolong_leave(now);
@@ -359,13 +362,14 @@ impl Gossip {
         let record = Record::Entry(entry.clone());
         if self.relay.carries(&record) || self.relay.batches_large(now.mono, &record, &self.roster) {
             self.rumors.drop_entry(&entry.key);
-            if self.roster.living() <= 1 && self.own_records_from() <= now.mono {
+            // A member that is leaving does not count itself as live.
+            if self.roster.living() <= 1 && !self.leave.has_begun() && self.own_records_from() <= now.mono {
                 self.relay.put_unsent(now.mono, id);
                 return false;
             }
             let is_queued = self.relay.put_entry(now.mono, record, id);
             self.relay.make_full_batches(now.mono, &self.roster);
-            return !is_queued;
+            return !is_queued || self.relay.is_nearly_full();
         }
         !self.rumors.put_entry(now, entry, id, 0, true, &mut self.rng)
             || self.transfer.is_backlogged(now.mono)

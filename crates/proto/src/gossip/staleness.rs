@@ -71,11 +71,12 @@ impl Gossip {
 
     /// Called if this member was away for too long. It drops old entries, takes a new generation, and pulls all entries from the member
     /// `winner`.
-    fn rejoin(&mut self, now: Now, winner: MemberId) {
+    pub(super) fn rejoin(&mut self, now: Now, winner: MemberId) {
         let until = self.staleness.old_until(now);
         self.keep_ephemerals();
         let gone = self.store.drop_until(now, until);
         self.rumors.drop_entries_until(until);
+        self.relay.drop_entries_until(until);
         let dropped = gone.len() as u64;
         self.dropped.extend(gone);
         self.staleness.handle_pull(now, winner, false, &self.roster);

@@ -1,6 +1,7 @@
 //! Batches (`T15`-`T18`): a member that writes a lot sends its entries in batches over streams, along a binary tree.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::member::{MemberId, TAKES_BATCHES};
 use crate::output::StreamId;
 use crate::record::Record;
 use crate::roster::{Roster, place_of};
-use crate::time::Mono;
+use crate::time::{Mono, Stamp};
 use crate::wire::{BATCH_BYTES_MAX, Span, append_to_batch, decode_batch, record_message_bytes};
 
 /// Bytes of own entries a second from which a member makes batches. A burst of one full batch reaches it too.
@@ -23,6 +24,8 @@ const BUSY_BYTES_PER_SECOND: f64 = 240_000.0;
 const INTERVAL: Duration = Duration::from_millis(10);
 /// Most bytes of batches that are kept for all members together. When full, the oldest batch is left to anti-entropy.
 pub(super) const KEPT_BYTES_MAX: usize = 64 << 20;
+/// Writes are backlogged while this many bytes have been kept since the oldest own batch of which no copy has left.
+const BACKLOG_BYTES: u64 = KEPT_BYTES_MAX as u64 / 2;
 /// Bytes that a batch counts beside its entries, so that the number of small batches is limited too.
 const BATCH_OVERHEAD: usize = 512;
 /// A batch that has waited this long is left to anti-entropy, which is repairing its entries by then.
@@ -47,8 +50,10 @@ pub(super) struct Batches {
     /// All batches, oldest first. One that nothing else refers to is done.
     kept: VecDeque<Arc<Batch>>,
     pub kept_bytes: usize,
-    /// Own batches of which no copy has left, by number, and since when.
-    unsent: BTreeMap<u64, Mono>,
+    /// Bytes of all batches that were ever kept.
+    total_bytes: u64,
+    /// Own batches of which no copy has left, by number: since when, and `total_bytes` at that time.
+    unsent: BTreeMap<u64, (Mono, u64)>,
     to_route: VecDeque<Delivery>,
     /// Deliveries for members that no stream reaches.
     by_datagram: VecDeque<Delivery>,
@@ -62,12 +67,13 @@ impl Batches {
 
     /// When the oldest own entry of which no copy has left was written.
     pub fn oldest_unsent(&self) -> Option<Mono> {
-        self.unsent.values().next().copied()
+        self.unsent.values().next().map(|(since, _)| *since)
     }
 
     fn keep(&mut self, entries: Arc<[u8]>, count: usize, since: Mono, span: Span) {
         self.last_number += 1;
         self.kept_bytes += entries.len() + BATCH_OVERHEAD;
+        self.total_bytes += (entries.len() + BATCH_OVERHEAD) as u64;
         let batch = Arc::new(Batch { number: self.last_number, entries, count, since });
         self.kept.push_back(batch.clone());
         self.to_route.push_back(Delivery { batch, span, may_bypass: true });
@@ -144,7 +150,9 @@ impl Batches {
                 self.by_datagram.push_back(Delivery { span, ..half.clone() });
                 continue;
             }
-            let span = (index == head && place != last).then(|| Span { first: place.wrapping_add(1), last });
+            // A member that shares its place with the first one of the next half lies beyond `last`. Its span would wrap around the ring.
+            let has_rest = place.wrapping_sub(half.span.first) < last.wrapping_sub(half.span.first);
+            let span = (index == head && has_rest).then(|| Span { first: place.wrapping_add(1), last });
             let copy = BatchCopy { batch: half.batch.clone(), span, may_bypass: half.may_bypass };
             self.links.entry(id).or_default().push(copy);
         }
@@ -232,8 +240,26 @@ impl Relay {
         batches.written.count(now, entries.len());
         batches.next_at = now + INTERVAL;
         batches.keep(entries.into(), count, now, all_others(roster));
-        batches.unsent.insert(batches.last_number, since);
+        batches.unsent.insert(batches.last_number, (since, batches.total_bytes));
         self.trim_batches(now);
+    }
+
+    /// Whether own batches are close to being dropped unsent. A fast writer gets there long before one of them has waited for a second.
+    pub fn is_nearly_full(&self) -> bool {
+        let oldest = self.batches.unsent.values().next();
+        oldest.is_some_and(|(_, total_bytes)| self.batches.total_bytes - total_bytes >= BACKLOG_BYTES)
+    }
+
+    /// Drops the queued own entries up to this stamp, which may have been deleted since (`S7`), and all batches. Anti-entropy delivers
+    /// the newer entries of those batches.
+    pub fn drop_entries_until(&mut self, until: Stamp) {
+        let queued: Vec<RelayRecord> = from_fn(|| self.own_entries.take_fitting(usize::MAX)).collect();
+        for RelayRecord { record, id, since, .. } in queued {
+            if matches!(&record, Record::Entry(entry) if entry.version.stamp > until) {
+                self.put_entry(since, record, id);
+            }
+        }
+        self.batches = Batches::default();
     }
 
     fn trim_batches(&mut self, now: Mono) {
@@ -354,5 +380,40 @@ impl Relay {
             batches.kept.front().map(|batch| batch.since + KEPT_FOR),
         ];
         due.into_iter().flatten().chain(batches.links.values().map(Link::deadline)).min().unwrap_or(Mono::FAR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::relay::tests::roster;
+
+    #[test]
+    fn a_batch_does_not_circle_between_members_that_share_places() {
+        let places = [100, 200, 300, 300, 400, 500, 500];
+        let members: Vec<MemberId> = (1..).zip(places).map(|(n, place)| MemberId(n << 32 | place)).collect();
+        let roster_of = |id| {
+            let mut members = members.clone();
+            members.sort_by_key(|other| *other != id);
+            roster(&members)
+        };
+        for &writer in &members {
+            let (mut forwarders, mut copies) = (vec![(writer, all_others(&roster_of(writer)))], 0);
+            while let Some((id, span)) = forwarders.pop() {
+                let (mut batches, batch) = (Batches::default(), Batch { count: 1, ..Batch::default() });
+                batches.route(
+                    Mono(0),
+                    &roster_of(id),
+                    &Delivery { batch: batch.into(), span, may_bypass: true },
+                );
+                for (to, link) in &mut batches.links {
+                    for copy in link.block() {
+                        copies += 1;
+                        forwarders.extend(copy.span.map(|span| (*to, span)));
+                    }
+                }
+                assert!(copies < members.len(), "written by {writer:?}");
+            }
+        }
     }
 }

@@ -19,7 +19,7 @@ fn member(id: MemberId) -> Member {
         name: format!("member-{}", id.0).into(),
         generation: Generation(1),
         id,
-        revision: 1,
+        revision: crate::member::TAKES_BATCHES,
         address: SocketAddr::from(([127, 0, 0, 1], 1)),
         tags: Default::default(),
     };

@@ -50,6 +50,11 @@ impl Store {
         std::mem::take(&mut self.memory.intake)
     }
 
+    /// Whether an entry was refused because memory is exhausted, and it still is.
+    pub fn lacks_memory(&self) -> bool {
+        self.memory.has_refused
+    }
+
     /// While memory is exhausted, merges that would grow the store are refused as at its limits. The host checks local writes itself.
     pub fn set_memory_exhausted(&mut self, is_exhausted: bool) {
         self.memory.is_exhausted = is_exhausted;

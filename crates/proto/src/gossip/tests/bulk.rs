@@ -51,3 +51,20 @@ fn a_batch_is_merged_whole_or_not_at_all() {
         assert_eq!(world.hosts[0].gossip.len(), keys);
     }
 }
+
+#[test]
+fn a_member_with_a_low_bandwidth_limit_serves_no_repair_over_a_stream() {
+    let mut world = World::new();
+    world.add_with(Config { bytes_per_second_max: 256_000, ..network::config() }, "a", Tags::new(), 0);
+    world.add("b", 0);
+    world.join(1, 0);
+    world.run(secs(5));
+    // The sender may still know an earlier process at this address, which had a higher limit.
+    let plain = encoded(world.id(1), &[Message::Repair], Framing::Frame);
+    let refused = world.command(0, |g, now| {
+        g.handle_stream_accepted(now, StreamId(1_001), address(1));
+        g.handle_frame(now, StreamId(1_001), &plain);
+        g.metrics(now).transfer.streams_refused
+    });
+    assert_eq!(refused, 1);
+}

@@ -52,6 +52,27 @@ fn a_member_without_memory_refuses_growth_notifies_the_writer_and_catches_up_lat
 }
 
 #[test]
+fn a_member_without_memory_repairs_a_delete_that_it_missed() {
+    let mut world = World::joined(2);
+    (0..200).for_each(|n| write(&mut world, &format!("deleted{n}"), "1"));
+    world.run(secs(5));
+    world.command(1, |g, _| g.set_memory_exhausted(true));
+    (0..200).for_each(|n| write(&mut world, &format!("refused{n}"), "1"));
+    world.run(secs(600));
+    world.isolate(1);
+    world.run(secs(15));
+    for n in 0..200 {
+        world.command(0, |g, now| g.delete(now, format!("deleted{n}").as_bytes())).unwrap();
+    }
+    world.run(secs(15));
+    world.cut.clear();
+    world.run(secs(150));
+    assert_eq!(world.hosts[1].gossip.len(), 0);
+    let sessions = world.hosts[1].gossip.metrics(world.now_of(1)).sync.sessions;
+    assert!(sessions <= 20, "{sessions} sessions: each fetches the refused entries again");
+}
+
+#[test]
 fn the_writer_is_also_notified_by_a_member_with_lower_limits() {
     let mut small = config();
     small.limits.entries_max = 1;

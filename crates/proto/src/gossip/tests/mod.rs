@@ -2,6 +2,7 @@
 
 mod acks;
 mod alone;
+mod batches;
 mod bulk;
 mod capacity;
 mod clocks;
