@@ -88,24 +88,25 @@ test('a lock is refused while somebody else has it, and passes on when it is giv
   t.is(code(await t.throwsAsync(b.lock('key', { timeoutMs: 1_000 }))), 'ERR_HEARSAY_TIMEOUT')
   const aborted = await t.throwsAsync(b.lock('key', { signal: AbortSignal.timeout(20) }))
   t.is(aborted?.name, 'AbortError')
-  const next = b.lock('key', { timeoutMs })
-  const last = c.lock('key', { timeoutMs })
+  // Either request can reach the coordinator first.
+  const waiting = [b, c].map(async (member) => ({ member, lock: await member.lock('key', { timeoutMs }) }))
   await held.release()
   await held.release()
   t.false(held.valid)
-  const second = await next
+  const { member: holder, lock: second } = await Promise.race(waiting)
   t.true(second.token > held.token)
-  await b.leave()
+  await holder.leave()
   t.true(second.signal.aborted)
   t.is(code(second.signal.reason), 'ERR_HEARSAY_LOCK_LOST')
-  await using third = await last
+  const { member: survivor, lock } = await waiting[holder === b ? 1 : 0]!
+  await using third = lock
   t.true(third.token > second.token)
   for (const key of ['', 'x'.repeat(257)]) {
-    t.is(code(await t.throwsAsync(c.lock(key))), 'ERR_HEARSAY_KEY')
-    t.is(code(t.throws(() => c.lead(key, () => {}))), 'ERR_HEARSAY_KEY')
+    t.is(code(await t.throwsAsync(survivor.lock(key))), 'ERR_HEARSAY_KEY')
+    t.is(code(t.throws(() => survivor.lead(key, () => {}))), 'ERR_HEARSAY_KEY')
   }
   const control = new AbortController()
-  const waits = Array.from({ length: 12 }, () => c.lock('key', { signal: control.signal }))
+  const waits = Array.from({ length: 12 }, () => survivor.lock('key', { signal: control.signal }))
   t.is(getEventListeners(control.signal, 'abort').length, 1, 'Node.js warns of more than ten')
   control.abort()
   for (const wait of waits) await t.throwsAsync(wait, { name: 'AbortError' })

@@ -23,7 +23,7 @@ const SPARE_BYTES: usize = 512;
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Declares the kinds of packed events: number, name, and the fields in the order in which they are packed, each with the method of `Reader`
-/// in `ts/addon/reader.ts` that reads it. `scripts/generate.mjs` writes their types and the code that reads them to `ts/addon/events.ts`.
+/// in `ts/addon/reader.ts` that reads it. `scripts/build/generate.mjs` writes their types and the code that reads them to `ts/addon/events.ts`.
 /// When the queue is full, events are dropped, but not those of `control`, which are few and for which somebody waits.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $number:literal $name:ident ($($field:ident: $read:ident),*) $($group:ident)?;)*) => {

@@ -1,5 +1,5 @@
 //! Counters and gauges. Each one is declared once, here or in `hearsay-runtime`, and is then also in `cluster.metrics()`, in its TypeScript
-//! type (`ts/addon/counters.ts`, written by `scripts/generate.mjs`) and in the text for Prometheus.
+//! type (`ts/addon/counters.ts`, written by `scripts/build/generate.mjs`) and in the text for Prometheus.
 
 /// Declares a struct of counters, which only grow, and of `gauges`, which may fall. `in` names the part of `cluster.metrics()`.
 macro_rules! counters {

@@ -61,7 +61,8 @@ export class HearsayThrottlerStorage {
       },
       this.#timeoutMs,
     )
-    const [left, isBlocked] = [Math.ceil(leftMs / 1_000), hits > limit]
+    // The clock has fractions, so a whole window can be a rounding error too long.
+    const [left, isBlocked] = [Math.ceil(Math.round(leftMs) / 1_000), hits > limit]
     return { totalHits: hits, timeToExpire: left, isBlocked, timeToBlockExpire: isBlocked ? left : 0 }
   }
 }

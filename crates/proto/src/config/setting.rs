@@ -5,7 +5,7 @@ use std::ops::{RangeFrom, RangeInclusive};
 use std::time::Duration;
 
 /// Declares a struct of the configuration: each field with its default. `=> "name" in range` makes a field an option of `Cluster.start`;
-/// `scripts/generate.mjs` then writes its type and its check in TypeScript and its row in `docs/options.md`, with the comment for users.
+/// `scripts/build/generate.mjs` then writes its type and its check in TypeScript and its row in `docs/options.md`, with the comment for users.
 /// A field with a range only is checked.
 macro_rules! options {
     ($(#[$meta:meta])* pub struct $name:ident {

@@ -11,8 +11,8 @@
 //! messages between members, `acks.rs` who holds a version, `locks.rs` locks, `seed_check.rs` who must be met before the first of them, `lines.rs`
 //! lines, `updates.rs` atomic updates, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
 //! `handshakes.rs` the handshakes of streams, `heal.rs` how a partition heals, `address.rs` and `mtu.rs` the way to others, `beats.rs` and `notice_limiter.rs` what
-//! was sent to them, `clock.rs` and `health.rs` what health reports and events tell, `logging.rs` what the user's logger receives. Where a
-//! subject has state of its own, only the file itself can touch it; what connects it with the rest stands in `engine.rs` in its folder.
+//! was sent to them, `clock.rs` and `health.rs` what health reports and events tell, `logging.rs` what the user's logger receives.
+//! The state of a subject is private to its file.
 
 mod acks;
 mod actions;
