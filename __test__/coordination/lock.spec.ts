@@ -89,16 +89,17 @@ test('a lock is refused while somebody else has it, and passes on when it is giv
   const aborted = await t.throwsAsync(b.lock('key', { signal: AbortSignal.timeout(20) }))
   t.is(aborted?.name, 'AbortError')
   // Either request can reach the coordinator first.
-  const waiting = [b, c].map(async (member) => ({ member, lock: await member.lock('key', { timeoutMs }) }))
+  const acquire = async (member: Cluster) => ({ member, lock: await member.lock('key', { timeoutMs }) })
+  const [ofB, ofC] = [acquire(b), acquire(c)]
   await held.release()
   await held.release()
   t.false(held.valid)
-  const { member: holder, lock: second } = await Promise.race(waiting)
+  const { member: holder, lock: second } = await Promise.race([ofB, ofC])
   t.true(second.token > held.token)
   await holder.leave()
   t.true(second.signal.aborted)
   t.is(code(second.signal.reason), 'ERR_HEARSAY_LOCK_LOST')
-  const { member: survivor, lock } = await waiting[holder === b ? 1 : 0]!
+  const { member: survivor, lock } = await (holder === b ? ofC : ofB)
   await using third = lock
   t.true(third.token > second.token)
   for (const key of ['', 'x'.repeat(257)]) {
