@@ -132,7 +132,7 @@ impl FetchQueue {
     }
 
     /// Takes records from the queue, but only once half of the requests are answered, so that each WANT carries many ids.
-    pub fn pump(&mut self, now: Mono, wait: Duration) -> WantsByMember {
+    pub fn pump(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
         let mut asks = WantsByMember::new();
         if self.pending.len() > self.pending_max / 2 {
             return asks;
@@ -146,7 +146,7 @@ impl FetchQueue {
         while self.pending.len() < self.pending_max {
             let Some((id, trips)) = self.queue.pop_front() else { break };
             let Some(peer) = take_out(&mut self.queued, &id) else { continue };
-            self.pending.insert(id, now + wait, Pending { peer, requested_at: now, tries: 0, trips });
+            self.pending.insert(id, now + wait(peer), Pending { peer, requested_at: now, tries: 0, trips });
             asks.entry(peer).or_default().push(id);
         }
         asks
@@ -179,10 +179,10 @@ impl FetchQueue {
     }
 
     /// Returns the records to ask for again.
-    pub fn handle_timeout(&mut self, now: Mono, wait: Duration) -> WantsByMember {
+    pub fn handle_timeout(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
         let mut asks = WantsByMember::new();
         while let Some((id, _, mut pending)) = self.pending.take_due(now) {
-            let answers = self.answers.get(&pending.peer).copied();
+            let (answers, wait) = (self.answers.get(&pending.peer).copied(), wait(pending.peer));
             if let Some(answers) = answers.filter(|a| a.up_to <= pending.requested_at && now < a.last + wait)
             {
                 // The peer is still sending what was asked for before.

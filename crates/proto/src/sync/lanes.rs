@@ -1,5 +1,6 @@
 //! Lanes (`S9`): a session that finds many differences continues over a stream, with the same messages in larger frames.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::outgoing::Outgoing;
@@ -15,10 +16,12 @@ use crate::wire::Message;
 pub(super) const FRAME_ROOM: usize = 24_000;
 /// Most lanes. The stream of a further peer is closed, and that peer continues by datagram.
 const LANES_MAX: usize = 16;
-/// A lane ends when nothing has arrived on it for this long, unless this member's session uses it.
+/// A lane ends when nothing has arrived on it for this long, unless this member's session uses it or records are outstanding.
 const IDLE: Duration = Duration::from_secs(1);
 /// Least time to wait for an answer while a lane is open. A stream loses nothing, and its frames queue behind each other.
 const WAIT_MIN: Duration = Duration::from_millis(250);
+/// Least time to wait for a record that was requested on a lane. It is late rather than lost, and a second request would bring it twice.
+const RECORD_WAIT_MIN: Duration = Duration::from_secs(4);
 /// A session asks for a lane when this many records are being fetched.
 const FETCHED_MIN: usize = 1_024;
 /// Most peers whose failed lane is remembered.
@@ -31,7 +34,8 @@ pub(super) struct Lane {
     stream: StreamId,
     pub outgoing: Outgoing,
     active_at: Mono,
-    has_received: bool,
+    /// Whether a frame has arrived, which shows that the peer uses the lane too.
+    pub has_received: bool,
 }
 
 /// How far a session is with its lane.
@@ -43,6 +47,14 @@ pub(super) enum Route {
     Lane,
     /// No lane is to be had.
     DatagramsOnly,
+}
+
+/// How long to wait for a record that is requested from a peer.
+pub(super) fn record_wait(
+    lanes: &BTreeMap<MemberId, Lane>,
+    datagram_wait: Duration,
+) -> impl Fn(MemberId) -> Duration {
+    move |peer| if lanes.contains_key(&peer) { datagram_wait.max(RECORD_WAIT_MIN) } else { datagram_wait }
 }
 
 impl Sync {
@@ -90,7 +102,8 @@ impl Sync {
                 self.session.as_ref().is_some_and(|s| s.plan.peer == peer && s.route == Route::Lane);
             let Some(lane) = self.lanes.get_mut(&peer) else { continue };
             let (stream, state) = (lane.stream, streams.state(lane.stream));
-            if state == StreamState::Closed || !is_used && lane.active_at + IDLE <= now.mono {
+            let is_needed = is_used || !lane.outgoing.is_empty() || self.fetches.open(peer) > 0;
+            if state == StreamState::Closed || !is_needed && lane.active_at + IDLE <= now.mono {
                 if take_out(&mut self.lanes, &peer).is_some_and(|lane| !lane.has_received) {
                     self.failed_lanes.insert(now.mono, peer, ());
                 }

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use self::fetch::{FetchQueue, WantsByMember};
-use self::lanes::Lane;
+use self::lanes::{Lane, record_wait};
 use self::outgoing::Outgoing;
 use self::reannounce::Reannouncements;
 pub use self::schedule::Comparison;
@@ -250,7 +250,7 @@ impl Sync {
             return;
         }
         let head = respond::Head { seq, tree, settled, synced, options: self.schedule.options };
-        let (wait, room) = (self.wait(), self.room_to(from));
+        let (wait, room) = (record_wait(&self.lanes, self.datagram_wait)(from), self.room_to(from));
         // On a lane the requester asks for the rest as soon as it has the answer.
         let answers_max = if self.lanes.contains_key(&from) { 1 } else { respond::ANSWERS_MAX };
         let needs = &mut self.fetches;
@@ -385,7 +385,7 @@ impl Sync {
     }
 
     fn pump_needs(&mut self, now: Now) {
-        let asks = self.fetches.pump(now.mono, self.wait());
+        let asks = self.fetches.pump(now.mono, record_wait(&self.lanes, self.datagram_wait));
         self.request(asks);
     }
 
@@ -471,7 +471,7 @@ impl Sync {
             self.actions.push_back(SyncAction::ConfirmBeat { to });
         }
         self.reannounced.handle_timeout(now.mono, self.wait());
-        let asks = self.fetches.handle_timeout(now.mono, self.wait());
+        let asks = self.fetches.handle_timeout(now.mono, record_wait(&self.lanes, self.datagram_wait));
         self.request(asks);
         self.pump_needs(now);
         self.repeat(now, replicas);

@@ -133,8 +133,11 @@ impl Sync {
     pub fn handle_want(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         self.handle_reply(now, from);
         self.reannounced.record_requested(from, ids);
+        // A peer that does not use the lane yet would repeat its request before a frame has reached it.
+        let lane = self.lanes.get_mut(&from).filter(|lane| lane.has_received);
+        let outgoing = lane.map_or(&mut self.outgoing, |lane| &mut lane.outgoing);
         for &id in ids {
-            self.metrics.requests_dropped += u64::from(!self.outgoing_to(from).request(from, id));
+            self.metrics.requests_dropped += u64::from(!outgoing.request(from, id));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Datagrams that have waited in the socket (`D17`), and malformed batches.
+//! Datagrams that have waited in the socket (`D17`), malformed batches, and slow streams.
 
 use super::*;
 
@@ -67,4 +67,26 @@ fn a_member_with_a_low_bandwidth_limit_serves_no_repair_over_a_stream() {
         g.metrics(now).transfer.streams_refused
     });
     assert_eq!(refused, 1);
+}
+
+#[test]
+fn slow_a_large_repair_sends_no_record_again_when_its_stream_lags() {
+    const KEYS: u64 = 3_000;
+    for (writer, delay_ms) in [(0, 400), (1, 400), (0, 900), (1, 900)] {
+        let mut world = World::joined(2);
+        world.isolate(0);
+        world.run(secs(15));
+        world.command(writer, |g, now| {
+            (0..KEYS).for_each(|key| drop(g.set(now, &(key << 8 | 1).to_le_bytes(), [7; 100].into(), None)));
+        });
+        world.run(secs(15));
+        world.frame_delay = Duration::from_millis(delay_ms);
+        world.cut.clear();
+        world.run_until(secs(60), |w| w.hosts[1 - writer].gossip.len() as u64 == KEYS);
+        world.run(secs(10));
+        let metrics = world.hosts[writer].gossip.metrics(world.now_of(writer));
+        assert!(metrics.messages.sent[55] > 0, "the repair used a stream");
+        let sent = metrics.sync.records_sent;
+        assert_eq!(sent, KEYS, "from member {writer} with {delay_ms} ms");
+    }
 }

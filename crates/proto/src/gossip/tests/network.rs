@@ -50,6 +50,8 @@ pub struct World {
     pub cut: BTreeSet<(usize, usize)>,
     /// Share of the datagrams that are lost.
     pub loss: f64,
+    /// How long a frame takes, which includes the time that a slow receiver needs to read it.
+    pub frame_delay: Duration,
     pub rng: Rng,
     /// What was sent to addresses of no host.
     pub stray: Vec<(SocketAddr, Vec<u8>)>,
@@ -70,6 +72,7 @@ impl World {
             order: 0,
             cut: BTreeSet::new(),
             loss: 0.0,
+            frame_delay: DELAY,
             rng: Rng::from_number(1),
             stray: Vec::new(),
             kinds: BTreeMap::new(),
@@ -183,7 +186,7 @@ impl World {
                 }
                 Output::Send { stream } => {
                     if let Some(&(to, theirs)) = self.hosts[host].streams.get(&stream) {
-                        self.put(DELAY, to, Parcel::Frame(theirs, buf.clone()));
+                        self.put(self.frame_delay, to, Parcel::Frame(theirs, buf.clone()));
                         self.put(DELAY, host, Parcel::Writable(stream));
                     }
                 }

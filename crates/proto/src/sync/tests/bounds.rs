@@ -14,19 +14,19 @@ fn few_records_are_asked_for_at_once_and_the_queue_has_an_end() {
     let mut needs = FetchQueue::new(512, 1_000);
     needs.add(peer, &ids(2_000));
     assert_eq!((needs.open(peer), needs.dropped), (1_000, 1_000), "the newest are dropped");
-    let requested = needs.pump(now, wait).remove(&peer).unwrap();
+    let requested = needs.pump(now, |_| wait).remove(&peer).unwrap();
     assert_eq!(requested, ids(512));
-    assert!(needs.pump(now, wait).is_empty());
+    assert!(needs.pump(now, |_| wait).is_empty());
     for id in &requested[..256] {
         assert_eq!(needs.arrived(now, *id), Some(peer));
     }
-    let more = needs.pump(now + QUICK, wait).remove(&peer).unwrap();
+    let more = needs.pump(now + QUICK, |_| wait).remove(&peer).unwrap();
     assert_eq!(more, ids(768)[512..], "half of them came: as many more");
     // If another peer announces a record later, that peer is asked instead. So each record is asked for once.
     needs.add(MemberId(6), &requested[256..]);
     assert_eq!((needs.open(peer), needs.open(MemberId(6))), (1_000 - 512, 256));
     let late = now + QUICK + wait;
-    let again = needs.handle_timeout(late, wait);
+    let again = needs.handle_timeout(late, |_| wait);
     assert_eq!((again.get(&peer).unwrap().len(), again.get(&MemberId(6)).unwrap().len()), (256, 256));
 }
 
