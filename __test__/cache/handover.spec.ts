@@ -100,7 +100,7 @@ test.serial('values that are deleted while their messages wait are not sent', as
     runs: new Map(),
     meetAll: () => {},
     nextOwner: () => 'next',
-    ask: async (_name: string, { puts }: { puts: Put[] }) => {
+    request: async (_name: string, { puts }: { puts: Put[] }) => {
       sent.push(...puts.map(({ key }) => key))
       memory.drop({ keys: deleted, tags: [], all: false }, [], clock.now())
       return { is: 'done' }
