@@ -1,5 +1,6 @@
 //! The real store on a disk in memory, with batches of arbitrary bytes behind valid checksums.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use hearsay_proto::persistence::rows::Write;
@@ -48,7 +49,7 @@ impl MemoryStore {
     pub fn rewrite(&self) -> Result<(), Error> {
         let mut store = self.open()?;
         let index = store.take_index().map_err(failed)?;
-        store.rewrite(&index).map_err(failed)
+        store.rewrite(&index, &HashSet::new(), &|_| Ok(())).map_err(failed)
     }
 
     /// Merges another store of the same path into this one.
