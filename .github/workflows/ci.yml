@@ -136,13 +136,13 @@ jobs:
         with:
           name: addon-${{ matrix.suffix }}
           path: native
-      # The image has no Rust: the licences of crates are checked in the other jobs.
+      # The image has no Rust: the other jobs run the two files that call cargo.
       - name: Tests in Alpine, the packed package among them
         env:
           IMAGE: node:${{ matrix.node }}-alpine
         run: >
           docker run --rm -v "$PWD:/work" -w /work "$IMAGE" sh -c
-          "apk add --no-cache git && npm ci && node scripts/build/compile.mjs && npx ava '__test__/**' '!__test__/package/licences.spec.ts' && node __test__/package/packed.mjs"
+          "apk add --no-cache git && npm ci && node scripts/build/compile.mjs && npx ava '__test__/**' '!__test__/package/licences.spec.ts' '!__test__/package/release.spec.ts' && node __test__/package/packed.mjs"
 
   deployed:
     name: integrations as deployed

@@ -9,7 +9,7 @@ import { until } from '../support/until.js'
 test.serial(
   'every member gets each broadcast once, in the order of its sender, the sender too',
   async (t) => {
-    await using tc = await createPatientCluster(3)
+    await using tc = await createTestCluster(3)
     const heard = tc.clusters.map(() => [] as string[])
     for (const [i, cluster] of tc.clusters.entries()) {
       cluster.subscribe('t', (payload, { from }) => heard[i]?.push(`${from}:${payload}`))

@@ -13,7 +13,7 @@ async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
 const byName = (a: Answer, b: Answer): number => (a.from < b.from ? -1 : 1)
 
 test('every member answers once, self included, and the loop ends at once', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createTestCluster(3)
   for (const cluster of tc.clusters) {
     cluster.respond('sum', async (payload, { from }) => {
       await sleep(20)

@@ -19,7 +19,7 @@ const JOBS = [
   ['ci', 'minimum-rust'],
   ['ci', 'cargo'],
   ['ci', 'ava'],
-  ['ci', 'demo'],
+  ['ci', 'quick'],
 ]
 
 async function findAct(folder) {

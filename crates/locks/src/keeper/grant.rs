@@ -20,7 +20,7 @@ const CALL_TIMEOUT: Time = 400 * MS;
 /// thousands of requests arrives as thousands of inputs, and scanning on each would be quadratic.
 const SCAN_ALWAYS_MAX: usize = 64;
 
-/// That interval per key, and its maximum.
+/// The interval between scans per key, in microseconds, and the maximum of the whole interval.
 const SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
 
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]

@@ -78,7 +78,8 @@ impl Keeper {
         context.now >= until || !Keeper::covers_own_lock(context, until) && waits()
     }
 
-    /// Handles RENEWED, a voter's ack.
+    /// Handles RENEWED, a voter's ack. `sent` and `steady` echo the RENEW, `at` is the voter's clock, and `list` is the version of its
+    /// holder list.
     pub fn handle_renewed(
         &mut self,
         now: Time,

@@ -2,6 +2,10 @@
 //! Raft leader it replicates no log, only the list of members that may hold locks; its successor rebuilds the lock table from those
 //! members.
 //!
+//! A *group* is one instance of the protocol, with its own voters and terms; a cluster normally has one. A term is decided by Paxos among
+//! the voters, and names the keeper and the voters. Names in capitals, such as RENEW, are the messages of `message.rs`. `L1` and the like
+//! are the rules of `docs/protocol/locks.md`.
+//!
 //! - `lease.rs`: the leader lease, without which it grants nothing
 //! - `session.rs`: each member's requests, and the session lease under which the member holds its locks
 //! - `grant.rs`: the queue of each key, grants and fencing tokens
@@ -80,6 +84,7 @@ impl Context<'_> {
 pub struct Keeper {
     /// Expiry of the lease that the election itself gave; 0 if it gave none.
     pub first_lease_until: Time,
+    /// One entry for each voter, and for each future voter during a reconfiguration.
     pub progress: BTreeMap<MemberId, Progress>,
     /// A voter has promised a higher ballot to a candidate.
     pub is_preempted: bool,
@@ -109,12 +114,15 @@ pub struct Keeper {
     pub change_after: Time,
     /// Members that did not respond when they were proposed as voters, and until when they are excluded.
     pub unfit: BTreeMap<MemberId, Time>,
+    /// Set while this group merges into an older one. Nothing is granted meanwhile.
     pub closing: Option<Closing>,
+    /// Set while a merge into this group waits for a term with higher tokens. Nothing is granted meanwhile.
     pub absorbing: Option<Absorbing>,
     /// Until when this member holds locks from its session with the previous keeper; 0 if it holds none (`L7`).
     pub own_locks_until: Time,
     /// Most members on the holder list.
     pub holders_max: usize,
+    /// The tokens that a merged group granted, by key, as its members report them.
     pub foreign_tokens: ForeignTokens,
     /// Locks to revoke, with member and request, because a merged group granted the same key with a larger token (`L18`).
     pub outdated: BTreeMap<LockKey, (MemberId, u64)>,

@@ -33,7 +33,7 @@ pub struct Session {
 }
 
 impl Keeper {
-    /// Handles a member's SYNC, BEAT, LOCK, DONE or GOT.
+    /// Handles a member's SYNC (all its requests), BEAT (session renewal), LOCK (acquire), DONE (release) or GOT (ack of a grant).
     pub fn handle(&mut self, context: &mut Context<'_>, from: MemberId, body: Body) {
         let (Body::Sync { at, .. }
         | Body::Beat { at, .. }
@@ -88,6 +88,7 @@ impl Keeper {
         }
         for live in live {
             if live.request == 0 {
+                // Not a request: it reports a token that a merged group granted for this key (`L18`).
                 self.foreign_tokens.record(live.key, live.token);
             } else {
                 self.sync_request(context, from, *live);
