@@ -1,5 +1,7 @@
 //! Tests bulk transfers: batches of writes (`T15`-`T18`) and anti-entropy over streams (`S9`). Times are virtual.
 
+#![allow(clippy::unwrap_used, clippy::panic)]
+
 use std::ops::Range;
 use std::time::Duration;
 
