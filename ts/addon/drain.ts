@@ -11,10 +11,12 @@ let buffer = Buffer.allocUnsafeSlow(64 << 10)
 /** Reads the events that the addon has queued, for about a millisecond. If `more` is true, some may be left for the next turn. */
 export function drain(native: NativeCluster): { events: NativeEvent[]; more: boolean } {
   const events: NativeEvent[] = []
-  const until = performance.now() + 1
+  let until: number | undefined
   for (;;) {
     const length = native.drain(buffer)
     if (length === 0) return { events, more: false }
+    // Most turns have a single batch, and do not read the clock.
+    if (events.length > 0) until ??= performance.now() + 1
     if (length < 0) {
       const small = buffer
       buffer = Buffer.allocUnsafeSlow(-length)
@@ -23,6 +25,7 @@ export function drain(native: NativeCluster): { events: NativeEvent[]; more: boo
     } else {
       readEvents(buffer, length, events)
     }
-    if (events.length >= TURN_EVENTS_MAX || performance.now() > until) return { events, more: true }
+    if (events.length >= TURN_EVENTS_MAX || (until !== undefined && performance.now() > until))
+      return { events, more: true }
   }
 }

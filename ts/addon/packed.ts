@@ -1,6 +1,6 @@
 import type { Member } from '../common/member.js'
 import { MEMBER_EVENTS, type MemberEventName, type PlainEvent, readEvent } from './events.js'
-import { type Finding, Reader } from './reader.js'
+import { type Finding, Reader, readCount } from './reader.js'
 
 /** One event that the addon reports. */
 export type NativeEvent = MemberEvent | PlainEvent
@@ -35,8 +35,8 @@ export function readEvents(buffer: Buffer, length: number, events: NativeEvent[]
   let copy: Buffer | undefined
   let at = 0
   while (at < length) {
-    const end = at + 4 + buffer.readUInt32LE(at)
-    const kind = buffer.readUInt8(at + 4)
+    const end = at + 4 + readCount(buffer, at)
+    const kind = buffer[at + 4] ?? 0
     const aboutMember = MEMBER_EVENTS[kind]
     let read: NativeEvent | undefined
     if (aboutMember === undefined) {

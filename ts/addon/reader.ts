@@ -55,6 +55,12 @@ const LIVENESS: readonly Liveness[] = ['alive', 'alive', 'suspect', 'dead', 'lef
 const LOG_LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn']
 const CHANGES: readonly RawChange['type'][] = ['set', 'delete', 'expire']
 
+/** The little-endian u32 at this offset. `readUInt32LE` validates its argument, which is slow until V8 has optimised the caller. */
+export function readCount(buffer: Buffer, at: number): number {
+  const low = (buffer[at] ?? 0) | ((buffer[at + 1] ?? 0) << 8) | ((buffer[at + 2] ?? 0) << 16)
+  return low + (buffer[at + 3] ?? 0) * 0x100_0000
+}
+
 /** Reads little-endian fields one after another; strings and byte strings have a u32 length before them. */
 export class Reader {
   readonly #buffer: Buffer
@@ -66,11 +72,11 @@ export class Reader {
   }
 
   byte(): number {
-    return this.#buffer.readUInt8(this.at++)
+    return this.#buffer[this.at++] ?? 0
   }
 
   count(): number {
-    const value = this.#buffer.readUInt32LE(this.at)
+    const value = readCount(this.#buffer, this.at)
     this.at += 4
     return value
   }
@@ -84,14 +90,16 @@ export class Reader {
   /** Returns a copy, because the addon writes the next events into the same buffer. */
   bytes(): Buffer {
     const end = this.count() + this.at
-    const bytes = Buffer.from(this.#buffer.subarray(this.at, end))
+    const bytes = Buffer.allocUnsafe(end - this.at)
+    this.#buffer.copy(bytes, 0, this.at, end)
     this.at = end
     return bytes
   }
 
   text(): string {
     const end = this.count() + this.at
-    const text = this.#buffer.toString('utf8', this.at, end)
+    // The default encoding is UTF-8, and needs no lookup by name.
+    const text = this.#buffer.toString(undefined, this.at, end)
     this.at = end
     return text
   }

@@ -52,9 +52,9 @@ export class Watchers {
       const prefix = key.slice(0, length)
       // Who watches keys of the application hears nothing of namespaces.
       if (length > key.length || prefix.startsWith(SPACES) !== key.startsWith(SPACES)) continue
-      for (const [watcher, after] of this.#byPrefix.get(prefix) ?? []) {
+      this.#byPrefix.get(prefix)?.forEach((after, watcher) => {
         if (number > after) watcher.push(change)
-      }
+      })
     }
   }
 

@@ -130,16 +130,19 @@ impl Shared {
 
     /// Runs `f` on the state machine under the lock; a panic ends the cluster, not the process.
     pub(crate) fn with<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
+        self.locked(|gossip, now| {
+            gossip.set_slept(slept());
+            let value = f(gossip, now);
+            crate::memory::check_intake(gossip);
+            value
+        })
+    }
+
+    /// [`Shared::with`] without the bookkeeping around an input. Only for reads that do not depend on a lease.
+    pub(crate) fn locked<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut gossip = lock(&self.gossip);
-            if self.is_stopping() {
-                return None;
-            }
-            let now = now_since(self.origin);
-            gossip.set_slept(slept());
-            let value = f(&mut gossip, now);
-            crate::memory::check_intake(&mut gossip);
-            Some(value)
+            (!self.is_stopping()).then(|| f(&mut gossip, now_since(self.origin)))
         }));
         match result {
             Ok(Some(value)) => Ok(value),

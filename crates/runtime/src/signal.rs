@@ -16,10 +16,13 @@ pub(crate) struct Signal {
 
 impl Signal {
     pub(crate) fn set(&self) {
-        if !self.is_set.swap(true, Ordering::AcqRel)
-            && let Some(waker) = &*lock(&self.waker)
-        {
-            waker.wake_by_ref();
+        if self.is_set.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        // The lock is released first: the woken thread may preempt this one, and would then block on it in `poll`.
+        let waker = lock(&self.waker).clone();
+        if let Some(waker) = waker {
+            waker.wake();
         }
     }
 

@@ -77,6 +77,14 @@ impl Handle {
         self.shared.with(|gossip, now| f(gossip, now))
     }
 
+    /// A copy of the value of a state key. Cheaper than [`Handle::read`], which also reads the clocks that leases need.
+    ///
+    /// # Errors
+    /// As [`Handle::update`].
+    pub fn value(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        self.shared.locked(|gossip, now| gossip.value(now, key).map(<[u8]>::to_vec))
+    }
+
     /// Counters and present values. Stays readable after a stop, without the protocol's part.
     pub fn metrics(&self) -> Metrics {
         let host = self.shared.counters.read();
