@@ -295,7 +295,7 @@ impl Trial {
     /// A call chosen by the script; faults of the caller are answered, never fatal.
     fn call(&mut self, host: usize, script: &mut Script<'_>) {
         let (world, to) = (&mut self.world, usize::from(script.byte() % 9));
-        match script.byte() % 20 {
+        match script.byte() % 22 {
             0 => {
                 world.subscribe(host, "t");
                 world.respond(host, "q");
