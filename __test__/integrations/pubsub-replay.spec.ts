@@ -107,7 +107,7 @@ test('an event target knows once, signal and objects, as others do', async (t) =
   t.deepEqual(heard, ['object 1', 'once', 'object 2'])
 })
 
-test.serial('a client goes on after its last event, on any server, once and in order', async (t) => {
+test.serial('a client resumes after its last event, on any server, once and in order', async (t) => {
   await using tc = await createTestCluster(4)
   const servers = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster))
   // A second one on a server is the same.
@@ -193,7 +193,7 @@ test('what a client says as its last id does no harm', async (t) => {
 })
 
 test.serial(
-  'a slow reader goes on where it was, however much it missed, and ends with the cluster',
+  'a slow reader resumes where it was, however much it missed, and ends with the cluster',
   async (t) => {
     await using tc = await createPatientCluster(2)
     const [a, b] = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster)) as [

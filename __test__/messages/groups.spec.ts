@@ -271,7 +271,7 @@ test.serial('a member that was full gets requests again when it has dealt with t
 })
 
 test.serial(
-  'so does one that has refused a request, while others of the group are always under way',
+  'so does one that has refused a request, while others of the group are always in flight',
   async (t) => {
     await using tc = await createPatientCluster(3)
     const { a, ask, release, first } = await workers(tc, { concurrency: 1, queueMax: 0 })

@@ -3,7 +3,7 @@ import test from 'ava'
 import { Message, read, type SeatUpdate } from '../../ts/presence/wire.js'
 import { GRACE_MS, type Server, Servers } from './presence-model.js'
 
-test('the others and the listeners hear of a change at once, and at most every 50 ms, also while people go for good', async (t) => {
+test('the others and the listeners hear of a change at once, and at most every 50 ms, also while users disconnect permanently', async (t) => {
   const servers = new Servers(1)
   const { world } = servers
   const server = servers.start('a')

@@ -11,7 +11,7 @@ import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { Process } from '../support/process.js'
 import { until } from '../support/until.js'
 
-test('a stream begins while the event loop of another server is blocked for good', async (t) => {
+test('a stream begins while the event loop of another server is blocked permanently', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
   const other = await Process.start(t, new URL('../integrations/socket-io.process.ts', import.meta.url), {
     SEED: cluster.self.address,

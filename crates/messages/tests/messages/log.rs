@@ -835,7 +835,7 @@ fn who_leaves_waits_until_the_others_have_what_it_said() {
     net.still.insert((1, 3));
     let now = net.now;
     net.messenger(1).publish(now, "a", b"second", &Plain).unwrap();
-    assert!(!net.messenger(1).leave(now, LONG), "no answers are under way");
+    assert!(!net.messenger(1).leave(now, LONG), "no answers are in flight");
     net.run(SHORT);
     assert_eq!(is_saying(&mut net, 1), Some(true));
     net.still.clear();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Detector;
 use crate::member::{Accuser, MemberId};
 
-/// Most verdicts whose evidence is kept until somebody takes it, which happens at once.
+/// Most verdicts whose evidence is queued for the logger, which takes it immediately.
 const VERDICTS_MAX: usize = 1_024;
 
 /// Evidence for a verdict about a member.

@@ -37,7 +37,7 @@ const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
 /// A member whose clock was not heard for this many periods no longer counts.
 const PERIODS_MAX: u32 = 3;
 
-/// A process that is this late for a deadline has stood still.
+/// A process that is this late for a deadline was paused.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// It has read the datagrams that waited for it after this time.
@@ -284,7 +284,7 @@ impl Gossip {
         }
     }
 
-    /// Finds out whether this process has stood still, as one does that was stopped or whose machine was paused. To be called before the next
+    /// Finds out whether this process was paused, for example by SIGSTOP or with its machine. To be called before the next
     /// deadline is set.
     pub(crate) fn record_lateness(&mut self, now: Mono) {
         if self.waits_until < now && now.since(self.waits_until) >= PAUSE_THRESHOLD {

@@ -9,7 +9,7 @@ use crate::output::{CallError, Event};
 use crate::record::Record;
 use crate::time::{Mono, Now};
 
-/// If the end of the spreading is noticed later than this, the host stood still, and some more rounds are needed.
+/// If the end of the spreading is noticed later than this, the host was paused, and some more rounds are needed.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// How far a leave has come.
@@ -40,7 +40,7 @@ impl Leave {
 }
 
 impl Gossip {
-    /// Whether this member has left for good.
+    /// Whether this member has finished leaving.
     pub fn has_left(&self) -> bool {
         self.leave == Leave::Done
     }
@@ -168,7 +168,7 @@ impl Gossip {
             if told <= now.mono && self.has_announced() {
                 self.leave = Leave::Running { told, spread: None, until };
             } else if spread <= now.mono {
-                // If the host stood still meanwhile, the leave and the last writes were told less often than necessary.
+                // If the host was paused meanwhile, the leave and the last writes were sent less often than necessary.
                 let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
                 let again = Leave::Running { told, spread: None, until };
                 self.leave = if late { self.running_leave(now, until) } else { again };
