@@ -1,11 +1,10 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import test, { type ExecutionContext } from 'ava'
+import test from 'ava'
 import {
   BINARIES,
   causes,
@@ -16,6 +15,7 @@ import {
   platformName,
   suffixOf,
 } from '../../ts/addon/platform.js'
+import { installed } from '../support/installed.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const glibc: Platform = { os: 'linux', arch: 'x64', libc: 'glibc', glibc: '2.36' }
@@ -67,18 +67,6 @@ test('a failure names the platform, the package and the chain of causes', (t) =>
   t.regex(explain(glibc, disabled), /with --permission add --allow-addons/)
   t.regex(explain({ ...glibc, arch: 's390x' }, absent), /no binary for this platform, only for linux-x64-gnu/)
 })
-
-/** The package without a binary, in a folder of its own. */
-function installed(t: ExecutionContext): { folder: string; hearsay: string } {
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-native-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const hearsay = join(folder, 'node_modules/hearsay')
-  mkdirSync(join(hearsay, 'native'), { recursive: true })
-  cpSync(join(root, 'dist'), join(hearsay, 'dist'), { recursive: true })
-  cpSync(join(root, 'package.json'), join(hearsay, 'package.json'))
-  cpSync(join(root, 'native/hearsay.cjs'), join(hearsay, 'native/hearsay.cjs'))
-  return { folder, hearsay }
-}
 
 async function failure(folder: string): Promise<{ code: string; message: string; depth: number }> {
   const script = `import { Cluster } from 'hearsay'

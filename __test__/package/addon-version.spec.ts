@@ -1,24 +1,12 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import test, { type ExecutionContext } from 'ava'
+import test from 'ava'
+import { installed } from '../support/installed.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
-
-/** The package without a binary, in a folder of its own. */
-function installed(t: ExecutionContext): { folder: string; hearsay: string } {
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-native-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const hearsay = join(folder, 'node_modules/hearsay')
-  mkdirSync(join(hearsay, 'native'), { recursive: true })
-  cpSync(join(root, 'dist'), join(hearsay, 'dist'), { recursive: true })
-  cpSync(join(root, 'package.json'), join(hearsay, 'package.json'))
-  cpSync(join(root, 'native/hearsay.cjs'), join(hearsay, 'native/hearsay.cjs'))
-  return { folder, hearsay }
-}
 
 async function failure(folder: string): Promise<{ code: string; message: string; depth: number }> {
   const script = `import { Cluster } from 'hearsay'
