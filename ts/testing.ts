@@ -110,6 +110,8 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     const settled = await Promise.allSettled(starts)
     for (const start of settled) if (start.status === 'fulfilled') this.clusters.push(start.value)
     for (const start of settled) if (start.status === 'rejected') throw start.reason
+    // Each member joins through a running one, so no unknown member can have locks.
+    this.#inject(this.clusters.slice(from), (native) => native.skipBootstrapWait())
     return this.clusters.slice(from)
   }
 

@@ -39,6 +39,7 @@ function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
     // Not named without the option: health would ask for the variable that holds them.
     ...(keys === undefined ? {} : { keys }),
     profile: args.text('profile') as ClusterOptions['profile'],
+    ...(args.flag('manual-bootstrap') ? { locks: { bootstrap: 'manual' } } : {}),
     storage: storage === undefined ? undefined : { path: storage },
   }
 }
@@ -191,6 +192,7 @@ const agent: Command = {
     },
     storage: { value: 'FOLDER', help: 'directory that persists the state across restarts' },
     profile: { value: 'NAME', help: 'local, lan (default) or wan' },
+    'manual-bootstrap': { help: 'grants no locks before hearsay bootstrap-locks has run on one member' },
     http: { value: 'HOST:PORT', help: 'address of the HTTP API; default HEARSAY_HTTP or 127.0.0.1:7947' },
     'log-level': { value: 'LEVEL', help: 'minimum level: debug, info (default), warn, error' },
   },

@@ -51,4 +51,21 @@ const forceLeave: Command = {
   },
 }
 
-export const controlCommands: readonly Command[] = [join, leave, forceLeave]
+/** How long the member tries to bootstrap. */
+const BOOTSTRAP_TIMEOUT_MS = 10_000
+
+const bootstrapLocks: Command = {
+  name: 'bootstrap-locks',
+  summary: "starts the locks of a cluster that has locks.bootstrap: 'manual'",
+  details:
+    'Run it once, on one member, while all running members can reach each other. It changes nothing if that member already knows voters.',
+  async run({ client, output }) {
+    const answer = await client.request<{ bootstrapped: boolean }>('v1/bootstrap-locks', {
+      method: 'POST',
+      query: [['timeoutMs', String(BOOTSTRAP_TIMEOUT_MS)]],
+    })
+    output(answer, answer.bootstrapped ? 'locks are bootstrapped\n' : 'locks were already bootstrapped\n')
+  },
+}
+
+export const controlCommands: readonly Command[] = [join, leave, forceLeave, bootstrapLocks]

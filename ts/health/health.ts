@@ -61,6 +61,9 @@ export type ProblemCode =
   | 'counters-stalled'
   | 'members-full'
   | 'no-lock-quorum'
+  | 'locks-not-bootstrapped'
+  | 'lock-groups-merged'
+  | 'updates-waiting'
   | 'exit-refuted'
   | 'storage-failing'
 
@@ -240,6 +243,18 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'no-lock-quorum': ({ detail }) => [
     `no lock can be granted without a quorum: ${detail}`,
     'Restart the missing members. If you are sure that they have exited, follow the instruction in the message.',
+  ],
+  'locks-not-bootstrapped': () => [
+    "no lock can be granted: `locks.bootstrap` is 'manual', and this member knows no voters that are running",
+    'If other members grant locks, repair the network between them and this member. Otherwise run once: hearsay bootstrap-locks',
+  ],
+  'lock-groups-merged': ({ facts }) => [
+    `two groups of voters granted locks independently until ${utc(epochMs() - (facts.agoMs ?? 0))}, so a lock may have had two holders, and confirmed updates may be lost`,
+    "Check the data that locks and `update` protect. To rule out a split brain, set `locks.bootstrap: 'manual'`.",
+  ],
+  'updates-waiting': ({ member, facts }) => [
+    `all members have restarted, and updates have waited ${seconds(facts.waitedMs)} for ${member}, whose storage may have newer values`,
+    `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${shellWord(member)}`,
   ],
   'exit-refuted': ({ member, address }) => [
     `${member} at ${address} counted as exited but is running, so a lock may have had two holders`,

@@ -1,5 +1,6 @@
 import type { EventEmitter } from 'node:events'
 import type { Member, MemberFilter } from '../common/member.js'
+import type { WaitOptions } from '../common/wait.js'
 import type { ClusterRing } from '../coordination/ring.js'
 import type { RingOptions } from '../coordination/ring-options.js'
 import type { Health } from '../health/health.js'
@@ -13,6 +14,7 @@ export interface Operated extends Messaging, Pick<EventEmitter<ClusterEvents>, '
   readonly self: Member
   readonly size: number
   readonly state: State
+  bootstrapLocks(options?: WaitOptions): Promise<boolean>
   events(): AsyncIterableIterator<ClusterEvent>
   forceLeave(name: string): Promise<void>
   health(): Health

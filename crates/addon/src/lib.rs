@@ -5,6 +5,7 @@
 //! stop has ended, so no pending promise can hold or outlive a thread.
 #![deny(clippy::indexing_slicing)]
 
+mod bootstrap;
 mod calls;
 mod cluster;
 mod codes;

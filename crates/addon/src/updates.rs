@@ -101,13 +101,10 @@ impl NativeCluster {
         Ok(deleted.transpose().map_err(refused)?.map(|written| written.is_some()))
     }
 
-    /// Which voters are missing, if too many are for a quorum.
+    /// Which voters are missing, if updates cannot run without them.
     #[napi]
     pub fn missing_quorum(&self) -> Result<Option<String>, JsError> {
-        self.read(|gossip, _| match gossip.locks_state() {
-            Some(_) => gossip.locks_problem(),
-            None => gossip.locks_missing(),
-        })
+        self.read(|gossip, now| gossip.updates_problem(now))
     }
 
     /// Milliseconds within which a member whose host has vanished is declared dead, with a margin.

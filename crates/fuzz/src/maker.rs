@@ -180,7 +180,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 42] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 44] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -226,6 +226,14 @@ const MESSAGES: [fn(&mut Maker) -> Message; 42] = [
     |m| Message::BatchAck { refused: m.any() },
     |_| Message::Repair,
     |_| Message::StoreFull,
+    |m| {
+        let voters = (0..m.below(4)).map(|_| SavedVoter { id: m.any(), name: m.any() }).collect();
+        let (given_up, former_ids) = ((0..m.below(3)).map(|_| m.any()).collect(), vec![m.any()]);
+        let (is_request, is_current, group, base) = (m.any(), m.any(), m.number(), m.number());
+        let report = SavedVoters { is_request, is_current, group, base, voters, given_up, former_ids };
+        Message::SavedVoters(Box::new(report))
+    },
+    |m| Message::GroupsMerged { confirmed: m.any() },
     |m| Message::Locks(m.any()),
 ];
 

@@ -29,7 +29,7 @@ messages! {
 pub enum Body {
         /// Any member to any: requests the current term.
         1 Ask {
-            /// The sender misses the keeper.
+            /// The sender misses the keeper or, with `founds`, acts on an operator's request.
             urgent: bool,
             /// The sender wants to found a group: its time of sending, which comes back in `Nothing`.
             founds: Option<Time> as Maybe<Number>,

@@ -63,6 +63,8 @@ pub struct LocksConfig {
     pub blocked_max: Time,
     /// Time after which a dead member counts as exited; default never (`L14`).
     pub presume_dead_after: Option<Time>,
+    /// Whether only [`Locks::permit_bootstrap`](crate::Locks::permit_bootstrap) lets a member bootstrap a group; default false (`L17`).
+    pub is_bootstrap_manual: bool,
     /// Number of tokens of one term; fewer in tests.
     #[doc(hidden)]
     pub tokens: u64,
@@ -88,6 +90,7 @@ impl LocksConfig {
             retry: 100 * MS,
             blocked_max: 30 * SECOND,
             presume_dead_after: None,
+            is_bootstrap_manual: false,
             tokens: TOKENS,
             tables: usize::MAX,
             without: None,
@@ -176,10 +179,16 @@ pub enum LockRule {
     AddressWait,
     /// Refused ports of a seed count only on the member's own machine (`L17`).
     LocalRefusal,
+    /// Members that know a group call the seed addresses that have no live member (`L17`).
+    CallSeeds,
+    /// A founder waits for those calls (`L17`).
+    AwaitCalls,
+    /// After a restart of all members, updates wait for the voters of the newest saved term (`U9`). Locks do not need it.
+    SavedVoters,
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 28] = [
+    pub const ALL: [(LockRule, &str); 30] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -208,6 +217,8 @@ impl LockRule {
         (LockRule::FirstHand, "first-hand"),
         (LockRule::AddressWait, "address-wait"),
         (LockRule::LocalRefusal, "local-refusal"),
+        (LockRule::CallSeeds, "call-seeds"),
+        (LockRule::AwaitCalls, "await-calls"),
     ];
 }
 

@@ -11,6 +11,7 @@ pub mod address;
 pub mod border;
 pub mod budget;
 pub mod bulk;
+mod cold_start;
 pub mod config;
 mod detector;
 pub mod entry;

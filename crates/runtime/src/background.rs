@@ -76,6 +76,17 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
     let mut pause = ALONE_RESOLVE_DELAY;
     let mut seeds_at = Instant::now() + pause;
     while !shared.is_stopping() {
+        let has_names = seeds.borrow().names.iter().any(|name| name.parse::<SocketAddr>().is_err());
+        let is_urgent = has_names && shared.with(|gossip, _| gossip.has_lost_seeds()).unwrap_or(false);
+        let due = async {
+            if is_urgent {
+                // Seeds that restart at new addresses wait only about a second for a call before they bootstrap (`L17`).
+                let members = u32::try_from(living(&shared)).unwrap_or(u32::MAX);
+                sleep((PER_MEMBER_DELAY * members).mul_f64(0.5 + chance())).await;
+            } else {
+                wait_until(&shared, seeds_at).await;
+            }
+        };
         tokio::select! {
             changed = seeds.changed() => {
                 if changed.is_err() {
@@ -94,7 +105,7 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
                 let most = resolve_pause(living(&shared)) / 4;
                 seeds_at = seeds_at.min(Instant::now() + DEPARTURE_RESOLVE_DELAY + most.mul_f64(chance()));
             }
-            () = wait_until(&shared, seeds_at) => {
+            () = due => {
                 let SeedNames { names, .. } = seeds.borrow().clone();
                 let mut most = ALONE_MAX;
                 if !names.is_empty() || neighbour.is_some() {

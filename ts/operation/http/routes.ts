@@ -275,6 +275,10 @@ async function forceLeave({ cluster, rest }: Call): Promise<object> {
   return { name: rest, liveness: cluster.member(rest)?.liveness ?? null }
 }
 
+async function bootstrapLocks({ cluster, query }: Call): Promise<object> {
+  return { bootstrapped: await cluster.bootstrapLocks({ timeoutMs: timeoutOf(query) }) }
+}
+
 async function leave({ cluster, response }: Call): Promise<void> {
   const { name } = cluster.self
   // The HTTP server ends with the cluster, so the answer is sent first.
@@ -346,6 +350,7 @@ export const routes: readonly Route[] = [
     body: VALUE,
     answer: streamAnswers,
   },
+  { method: 'POST', at: '/v1/bootstrap-locks', query: ['timeoutMs'], answer: bootstrapLocks },
   { method: 'POST', at: '/v1/force-leave/', answer: forceLeave },
   {
     method: 'POST',

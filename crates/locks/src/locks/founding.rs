@@ -25,6 +25,8 @@ const PIGGYBACK_INTERVAL: Time = 2 * SECOND;
 /// In a larger cluster, a founder first queries a sample of this size, and all members only if the sample knows no group. A non-voter
 /// queries at most this many before it joins a new group.
 const SAMPLE_SIZE: usize = 8;
+/// A lock request that has waited this long for a first group is reported as a problem.
+const STALLED_AFTER: Time = 10 * SECOND;
 /// Longest wait for the wall clock to reach a token. A token that is further ahead causes no wait.
 const TOKEN_DELAY_MAX: Time = 20 * SECOND;
 /// Where tokens begin: 2025-01-01T00:00:00Z, in milliseconds (`L11`).
@@ -52,6 +54,8 @@ pub struct Joined {
     pub ready: bool,
     /// When this member had first contacted all its seeds.
     pub at: Time,
+    /// Running members may not have had the time to call this one, so it founds no group yet (`L17`).
+    pub awaits_calls: bool,
     /// Every seed was a live member when this member last knew no group.
     pub sees_all: bool,
     /// Members that are now live at seeds where this member saw none then.
@@ -134,6 +138,10 @@ pub struct Founding {
     pub term_queried_at: Time,
     /// When this member last had evidence that its group works.
     pub working_at: Time,
+    /// Until this time, an operator's request lets this member found a group.
+    pub permitted_until: Time,
+    /// When this member first and last searched for a group. A gap of [`STALLED_AFTER`] starts a new search.
+    pub searched: Option<(Time, Time)>,
 }
 
 impl Founding {
@@ -162,6 +170,7 @@ impl Founding {
         self.offered = None;
         self.proposed_at = 0;
         self.rounds = 0;
+        self.searched = None;
     }
 }
 
@@ -229,6 +238,27 @@ impl Locks {
         self.term.is_none() || self.is_abandoned()
     }
 
+    /// Lets this member found one group until this time, although the bootstrap is manual.
+    pub fn permit_bootstrap(&mut self, until: Time) {
+        self.founding.permitted_until = until;
+    }
+
+    /// Whether this member has no group, and may not found one without an operator.
+    pub fn awaits_operator(&self) -> bool {
+        self.config.is_bootstrap_manual && self.now >= self.founding.permitted_until && self.lacks_group()
+    }
+
+    /// Whether lock requests have been waiting for a group for a long time.
+    pub fn is_bootstrap_stalled(&self) -> bool {
+        let is_stalled = |(first, last)| last >= first + STALLED_AFTER && self.now < last + STALLED_AFTER;
+        self.founding.searched.is_some_and(is_stalled) || self.client.wants() && self.lacks_majority()
+    }
+
+    /// Whether this member is a keeper that may grant locks.
+    pub fn is_granting(&self) -> bool {
+        self.keeper.as_ref().is_some_and(|keeper| keeper.recovery.is_none())
+    }
+
     /// First token of a new term, if terms after `last` may have been forgotten (`L11`).
     pub(super) fn fresh_token(&self, last: &Term) -> u64 {
         (last.base + TOKENS_SKIPPED).max(self.first_token())
@@ -265,8 +295,9 @@ impl Locks {
             return self.send(from, Body::Term(term));
         }
         let bound = self.founding.agreed.as_ref().is_some_and(|a| a.to != from && a.binds(self.now));
-        let founds_itself = self.founding.joined.ready && self.client.wants() && self.id < from;
-        let founds = founds.filter(|_| self.is_alive(from));
+        let founds_itself = self.founding.joined.ready && self.client.wants() && self.id < from && !self.awaits_operator();
+        // Only an operator's request is urgent, so a member with other options cannot bootstrap a cluster that is set to manual.
+        let founds = founds.filter(|_| self.is_alive(from) && (urgent || !self.config.is_bootstrap_manual));
         let is_first =
             self.founding.preferred_founder.is_none_or(|(first, until)| from <= first || self.now >= until);
         if founds.is_some() && is_first {
@@ -363,7 +394,7 @@ impl Locks {
 
     /// Whether it matters if a process runs at a seed that is not a live member.
     pub fn awaits_unseen(&self) -> bool {
-        let founds = self.lacks_group() && self.client.wants() && self.founding.joined.at > 0;
+        let founds = self.lacks_group() && self.client.wants() && self.founding.joined.at > 0 && !self.awaits_operator();
         let recovery = self.keeper.as_ref().and_then(|keeper| keeper.recovery.as_ref());
         founds
             || self.keeper.is_some() && self.founding.probation.is_some()
@@ -397,6 +428,13 @@ impl Locks {
         if !self.client.wants() || !self.lacks_group() || self.founding.offered.is_some() {
             return;
         }
+        let going_on = self.founding.searched.filter(|(_, last)| self.now < *last + STALLED_AFTER);
+        self.founding.searched = Some((going_on.map_or(self.now, |(first, _)| first), self.now));
+        if self.awaits_operator() {
+            // A new group announces itself, and heartbeats carry its term.
+            self.founding.queried_at = self.now;
+            return;
+        }
         let live = self.live_peers();
         let bound = self.founding.agreed.as_ref().is_some_and(|agreement| agreement.binds(self.now));
         let first =
@@ -407,7 +445,7 @@ impl Locks {
         let is_vacant = joined.newcomers.is_empty() && joined.vacant_at > joined.at;
         let knows_rest =
             !live.is_empty() && (joined.sees_all || is_vacant) || self.now >= joined.at + SEED_TIMEOUT;
-        let founds = joined.ready && knows_rest && !bound && first.is_none();
+        let founds = joined.ready && !joined.awaits_calls && knows_rest && !bound && first.is_none();
         if founds {
             self.founding.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
             let agree = |id: &MemberId| self.founding.agreements.contains_key(id);
@@ -427,7 +465,8 @@ impl Locks {
             }
             let founds = founds.then_some(self.now);
             self.founding.proposed_at = founds.unwrap_or(self.founding.proposed_at);
-            self.send_all(live, &Body::Ask { urgent: false, founds });
+            let urgent = founds.is_some() && self.now < self.founding.permitted_until;
+            self.send_all(live, &Body::Ask { urgent, founds });
         }
     }
 
@@ -468,6 +507,7 @@ impl Locks {
         let group = self.wall_ms << 16 | self.rng.u64() & 0xffff;
         let term = Term { group, number: 1, keeper: self.id, voters, base, heir: None };
         self.events.push_back(LockEvent::Began(term.clone()));
+        self.founding.permitted_until = 0;
         // As keeper, this member grants nothing until a majority has adopted the term (`L23`).
         self.adopt_term(
             term,

@@ -54,7 +54,17 @@ pub enum Interest {
     },
 }
 
+/// Who bootstraps a group of lock voters (`locks.bootstrap`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Bootstrap {
+    /// The first member that needs a lock.
+    Auto,
+    /// Only a member on which an operator has requested it.
+    Manual,
+}
+
 choices! {
+    Bootstrap { "auto" = Auto, "manual" = Manual }
     Mode { "push-pull" = PushPull, "push" = Push, "pull" = Pull }
     Loss { "coin" = Coin, "counter" = Counter }
     Model { "normal" = Normal, "exponential" = Exponential, "pekko" = Pekko }
@@ -291,6 +301,9 @@ options! {
         /// Treats a member that has been dead this long as exited, so that locks recover after most voters' hosts are lost
         /// (docs/locks.md#when-no-lock-is-granted). During a longer partition, two members can then hold the same lock. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
+        /// With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`, only `cluster.bootstrapLocks()`
+        /// does, which rules out a split brain (docs/locks.md#bootstrap-manually). Set the same on all members.
+        pub bootstrap: Bootstrap = Bootstrap::Auto => "locks.bootstrap",
     }
 }
 
@@ -299,6 +312,7 @@ impl LockTimes {
         LockTimes {
             blocked_max: Duration::from_micros(config.blocked_max),
             presume_dead_after: config.presume_dead_after.map(Duration::from_micros),
+            bootstrap: if config.is_bootstrap_manual { Bootstrap::Manual } else { Bootstrap::Auto },
         }
     }
 
@@ -307,6 +321,7 @@ impl LockTimes {
         LocksConfig {
             blocked_max: micros(self.blocked_max),
             presume_dead_after: self.presume_dead_after.map(micros),
+            is_bootstrap_manual: self.bootstrap == Bootstrap::Manual,
             ..config
         }
     }

@@ -263,6 +263,8 @@ impl Gossip {
             Message::History { living, table } => self.handle_history(now, from.id, living, &table),
             Message::NoStream => self.handle_no_stream(now, from.id),
             Message::StoreFull => self.handle_store_full(now, from.id),
+            Message::SavedVoters(report) => self.handle_saved_voters(now, from.id, &report),
+            Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
             // These come on streams only, where `transfer` and `handle_frame` handle them.
             Message::Part { .. }
@@ -474,6 +476,7 @@ impl Gossip {
         if let Some(welcome) = welcome {
             self.send_join_message(now, member.address(), member.address(), welcome);
             self.locks_beside_welcome(member.id());
+            self.cold_start_beside_welcome(member.id());
         }
     }
 

@@ -22,6 +22,7 @@ mod bulk;
 mod capacity;
 mod claims;
 mod clock;
+mod cold_start;
 mod commands;
 mod ephemeral;
 mod frames;
@@ -58,6 +59,7 @@ use hearsay_locks::Locks;
 use crate::acks::ReplicationAcks;
 use crate::address::{OBSERVED_MAX, ObservedAddresses, OwnAddress};
 use crate::budget::Budget;
+use crate::cold_start::ColdStart;
 pub use crate::config::Seed;
 use crate::config::{Config, RepairRule};
 use crate::detector::Detector;
@@ -85,6 +87,7 @@ use crate::transfer::Transfer;
 use crate::wire;
 
 use beats::Beats;
+pub use locks::BootstrapProblem;
 pub use clock::ClockOff;
 pub use handshakes::{SaltedVerdict, StreamReceiver};
 use heal::Heal;
@@ -160,6 +163,7 @@ pub struct Gossip {
     transfer: Transfer,
     acks: ReplicationAcks,
     updates: updates::Updates,
+    cold_start: ColdStart,
     persistence: Persistence,
     for_messages: messages::ForMessages,
     ephemerals: ephemeral::Ephemerals,
@@ -251,6 +255,7 @@ impl Gossip {
             transfer: Transfer::new(&config, now),
             acks: ReplicationAcks::new(now),
             updates: updates::Updates::default(),
+            cold_start: ColdStart::default(),
             persistence: Persistence::new(now, &config),
             for_messages: messages::ForMessages::default(),
             ephemerals: ephemeral::Ephemerals::default(),
@@ -303,6 +308,9 @@ impl Gossip {
         self.roster.deadline() => self.forget_members(now),
         self.heal.deadline() => self.end_heal(now),
         self.locking.deadline() => self.locks_timeout(now),
+        self.calls_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
+        self.split_brain_deadline() => self.split_brain_timeout(now),
+        self.cold_start_deadline() => self.cold_start_timeout(now),
         self.handover_deadline() => self.handover_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),
         // `poll_output` sends what is due of the relay tree, and saves what is due.

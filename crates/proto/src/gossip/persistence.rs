@@ -2,6 +2,8 @@
 
 use super::Gossip;
 use super::outbound::ReadyOutput;
+use crate::cold_start;
+use crate::member::HAS_STORAGE;
 use crate::output::Output;
 use crate::persistence;
 use crate::persistence::rows::{Batch, Write};
@@ -36,6 +38,7 @@ impl Gossip {
     pub fn enable_persistence(&mut self, now: Now) {
         self.store.track_unsaved();
         self.persistence.start(now);
+        self.add_abilities(HAS_STORAGE);
     }
 
     /// Takes rows that were read from the disk, in any order and any number of calls, before [`Gossip::join`]. The generation of this
@@ -65,6 +68,7 @@ impl Gossip {
                 self.locking.last_run = Some(own.id);
             }
             Write::Member(row) if votes::is_vote(row) => self.locks_restore(row),
+            Write::Member(row) if cold_start::is_row(row) => self.cold_start.restore(now.mono, row),
             Write::Member(row) => match self.persistence.restore_cluster(row) {
                 Some(id) => self.join.restore_cluster(id),
                 None if self.persistence.restore(row) => {
@@ -111,6 +115,7 @@ impl Gossip {
         let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
         self.persistence.save_clusters(self.join.cluster_ids(), self.roster.me().address(), &mut writes);
         self.locks_save(&mut writes);
+        self.cold_start.save(&self.roster, &mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
         let (noted, taken) = self.store.unsaved_counts();
         self.persistence.finish_batch(writes, noted, taken)
@@ -139,7 +144,8 @@ impl Gossip {
     pub(super) fn pack_batch(&mut self, now: Now) -> bool {
         let (noted, taken) = self.store.unsaved_counts();
         self.persistence.record_changes(now.mono, noted, taken, &self.roster, self.join.cluster_ids());
-        self.persistence.await_votes(self.locking.locks.unsaved_votes().0);
+        let has_voters = self.persistence.is_on() && self.cold_start.has_unsaved(&self.roster);
+        self.persistence.await_votes(self.locking.locks.unsaved_votes().0 || has_voters);
         let due = self.persistence.deadline(taken) <= now.mono;
         if due {
             let batch = self.persist_own(now);

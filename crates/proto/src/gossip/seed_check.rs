@@ -138,6 +138,7 @@ impl Gossip {
         Joined {
             ready: (self.join.has_compared() || is_alone) && self.may_found_group(at),
             at: self.locking.joined_at,
+            awaits_calls: self.awaits_calls(at),
             sees_all: self.locking.seed_checks.is_empty() && !has_unresolved,
             vacant_at,
             newcomers,

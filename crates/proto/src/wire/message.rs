@@ -68,6 +68,34 @@ pub struct Cluster {
     pub ids: Vec<u64>,
 }
 
+/// Maximum number of former process IDs that a directory remembers (`U9`).
+pub const FORMER_IDS_MAX: usize = 16;
+
+/// A voter that has storage.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SavedVoter {
+    pub id: MemberId,
+    pub name: Arc<str>,
+}
+
+/// What a member knows about the directories that may hold confirmed updates (`U9`).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SavedVoters {
+    /// The receiver must answer with its own report.
+    pub is_request: bool,
+    /// The sender has the cluster's updates, so it waits for no voter.
+    pub is_current: bool,
+    /// The group of the newest term that the sender knows or has saved.
+    pub group: u64,
+    /// The first token of that term; 0 if the sender knows of no update.
+    pub base: u64,
+    pub voters: Vec<SavedVoter>,
+    /// The voters that an operator has given up.
+    pub given_up: Vec<MemberId>,
+    /// The processes that have used the sender's directory, including the sender.
+    pub former_ids: Vec<MemberId>,
+}
+
 /// Header of a datagram or frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Header {
@@ -485,6 +513,13 @@ messages! {
         55 "repair" Repair,
         /// Tells a writer that the sender has no room for its entries. Repeated every 5 s while that lasts. 3 B.
         58 "store_full" StoreFull,
+        /// Reports the voters of the newest saved term, and whether the sender still waits for their directories (`U9`).
+        68 "saved_voters" SavedVoters(report: Box<SavedVoters>),
+        /// Reports that the sender has left a group of voters that had granted locks (`L18`).
+        69 "groups_merged" GroupsMerged {
+            /// The surviving group had granted locks too.
+            confirmed: bool,
+        },
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use hearsay_base::codec::*;
 use hearsay_base::layout;
+use hearsay_locks::types::VOTERS_MAX;
 
 use super::forms::name_is_valid;
 use super::message::*;
@@ -51,6 +52,15 @@ layout! {
     struct DiffItem { level: u8, index: u16, bitmap: u16, children: Vec<[u32; 16]> as U8 }
         if has_children(*level, *index) && children.len() <= bitmap.count_ones() as usize => Position;
     struct Span { first: u32, last: u32 };
+    struct SavedVoter { id: MemberId, name: Arc<str> as U8 } if name_is_valid(name) => Name;
+    struct SavedVoters {
+        (is_request, is_current),
+        group: u64,
+        base: u64,
+        voters: Vec<SavedVoter> as U8<VOTERS_MAX>,
+        given_up: Vec<MemberId> as U8<VOTERS_MAX>,
+        former_ids: Vec<MemberId> as U8<FORMER_IDS_MAX>,
+    };
     struct Cluster { (refused, named, known, full), name: u64, ids: Vec<u64> as Rest<CLUSTER_IDS_MAX> }
         if ids.first() != Some(&0) && ids.is_sorted_by(|a, b| a < b) => Order;
 }

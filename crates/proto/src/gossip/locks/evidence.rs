@@ -190,6 +190,9 @@ impl Gossip {
 
     fn report_verdict(&mut self, now: Now, id: MemberId) {
         let (at, verdict) = (self.locking.time(now), self.verdict(id));
+        if verdict != Verdict::Running {
+            self.resume_calls(now);
+        }
         if verdict == Verdict::Running && self.locking.locks.has_ended(id) {
             // The news that it runs may be older than its exit, so only its answer is reported.
             if let Some(address) = self.address_of(id) {

@@ -1,6 +1,8 @@
 //! Connects the locks to the engine: sends their messages, passes their events to the user, and reports exits, pauses and sleep to them.
 
+mod bootstrap;
 mod evidence;
+mod split_brain;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +20,9 @@ use crate::persistence::votes;
 use crate::persistence::votes::Restored;
 use crate::time::{Mono, Now};
 use crate::wire::{self, Message};
+pub use bootstrap::BootstrapProblem;
 use evidence::Evidence;
+use split_brain::SplitBrain;
 pub(super) use evidence::refusal_counts;
 
 /// Where the clock of the locks starts, in microseconds. Times before the start of the process are then still above zero.
@@ -51,6 +55,8 @@ pub(super) struct Locking {
     /// Whether this member has ever seen more than half of its seeds (`L17`).
     pub(super) saw_most: bool,
     has_met: bool,
+    skips_bootstrap_wait: bool,
+    split_brain: SplitBrain,
     /// The folder in which this member saves its votes (`L22`).
     folder: Option<u64>,
     /// The votes of earlier runs, until all rows are restored.
@@ -72,6 +78,8 @@ impl Locking {
             seed_checks: SeedChecks::default(),
             saw_most: false,
             has_met: false,
+            skips_bootstrap_wait: false,
+            split_brain: SplitBrain::default(),
             folder: None,
             restored: Restored::default(),
             last_run: None,
@@ -85,7 +93,11 @@ impl Locking {
     }
 
     pub(super) fn clock(&self, now: Now) -> Time {
-        ORIGIN + self.slept + now.mono.0 / 1_000
+        self.clock_at(now.mono)
+    }
+
+    fn clock_at(&self, at: Mono) -> Time {
+        ORIGIN + self.slept + at.0 / 1_000
     }
 
     pub(super) fn deadline(&self) -> Mono {
@@ -227,6 +239,9 @@ impl Gossip {
 
     /// Which voters are missing, as text for the user: `1 of 3 voters answers; missing: api-2 (dead for 40 s)`. `None` if all are alive.
     pub fn locks_missing(&self) -> Option<String> {
+        if self.locking.locks.awaits_operator() {
+            return Some("locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once".to_owned());
+        }
         let Some(state) = self.locks_state() else {
             if self.join.waits_for_seeds() {
                 return Some(
@@ -314,6 +329,7 @@ impl Gossip {
     }
 
     pub(crate) fn locks_timeout(&mut self, now: Now) {
+        self.notice_pause(now);
         let at = self.locking.time(now);
         self.update_locks_joined(at);
         self.evidence_timeout(now);
@@ -331,7 +347,12 @@ impl Gossip {
             self.greet_all_unseen(now);
         }
         let voted_in = self.group_voted_in();
+        let (had_term, was_working) = (self.locks_term().is_some(), !self.locking.locks.lacks_group_at(at));
         self.locking.locks.handle(at, from, message);
+        self.watch_group(now, was_working);
+        if !had_term {
+            self.resume_calls(now);
+        }
         self.notice_dropped_vote(now, voted_in);
     }
 
@@ -383,12 +404,16 @@ impl Gossip {
         }
     }
 
-    /// Sends a message of the locks, or tells the user one event. False if there is none.
-    pub(crate) fn run_locks(&mut self, now: Now) -> bool {
+    fn notice_pause(&mut self, now: Now) {
         let late = now.mono.since(self.waits_until.min(now.mono));
         if late >= PAUSE_MIN {
             self.locking.pause = Some((now.mono, late));
         }
+    }
+
+    /// Sends a message of the locks, or tells the user one event. False if there is none.
+    pub(crate) fn run_locks(&mut self, now: Now) -> bool {
+        self.notice_pause(now);
         if let Some((to, message)) = self.locking.locks.poll_message() {
             if self.locking.evidence.is_contested(to) {
                 return true;
@@ -402,7 +427,10 @@ impl Gossip {
             return true;
         }
         match self.locking.locks.poll_event() {
-            Some(LockEvent::Granted { request, token }) => self.emit(Event::LockGranted { request, token }),
+            Some(LockEvent::Granted { request, token }) => {
+                self.record_granting(now);
+                self.emit(Event::LockGranted { request, token });
+            }
             Some(LockEvent::Lost { request }) => self.emit(Event::LockLost { request }),
             Some(LockEvent::Refused { request, why }) => {
                 let why = match why {
@@ -416,7 +444,10 @@ impl Gossip {
                 self.emit(Event::LockRefused { request, why });
             }
             Some(LockEvent::Left) => self.announce_leave(now),
-            Some(LockEvent::Began(term)) => self.emit(Event::LockTerm(Box::new(term))),
+            Some(LockEvent::Began(term)) => {
+                self.resume_calls(now);
+                self.emit(Event::LockTerm(Box::new(term)));
+            }
             None => return false,
         }
         true

@@ -370,11 +370,13 @@ impl Gossip {
             && (self.unanswered(round).is_empty() || lacks(UpdateRule::AllLive))
             && (self.has_quorum(round) || lacks(UpdateRule::Quorum))
             && (self.holds_lock(now, round.request) || lacks(UpdateRule::HeldConfirm));
-        if !is_done {
+        let is_reading = matches!(round.stage, Stage::Reserving);
+        if !is_done || is_reading && self.awaits_voters() {
             return false;
         }
         let request = round.request;
-        if matches!(round.stage, Stage::Reserving) {
+        if is_reading {
+            self.record_update();
             self.begin_stage(now, key_hash, Stage::Prepared { read: None });
         } else {
             self.updates.rounds.remove(&key_hash);
@@ -417,6 +419,9 @@ impl Gossip {
         stamp: Stamp,
         theirs: Option<Version>,
     ) {
+        if !self.admits_reserve(from) {
+            return;
+        }
         // This member would refuse the write, so the round must fail before it makes one.
         if !self.store.clock.observe(now.wall, stamp) {
             return;

@@ -153,6 +153,16 @@ fn messages() -> Vec<Message> {
         Message::BatchAck { refused: true },
         Message::Repair,
         Message::StoreFull,
+        Message::SavedVoters(Box::new(SavedVoters {
+            is_request: true,
+            is_current: false,
+            group: 9,
+            base: 8,
+            voters: vec![SavedVoter { id, name: "api-1".into() }],
+            given_up: vec![id],
+            former_ids: vec![id],
+        })),
+        Message::GroupsMerged { confirmed: true },
     ];
     messages.extend(
         lock_bodies()

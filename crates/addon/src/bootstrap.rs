@@ -1,0 +1,22 @@
+//! The calls of [`NativeCluster`] that control how the group of lock voters is bootstrapped.
+
+use napi_derive::napi;
+
+use crate::cluster::NativeCluster;
+use crate::convert::{JsError, millis, refused};
+
+#[napi]
+impl NativeCluster {
+    /// Lets this member bootstrap one group within this time, although `locks.bootstrap` is `'manual'`. Zero withdraws the permission.
+    /// Returns whether this member lacks a group.
+    #[napi]
+    pub fn permit_bootstrap(&self, timeout_ms: f64) -> Result<bool, JsError> {
+        self.update(|gossip, now| gossip.permit_bootstrap(now, millis(timeout_ms)))?.map_err(refused)
+    }
+
+    /// Lets this member bootstrap without waiting for calls from running members. For test clusters only.
+    #[napi]
+    pub fn skip_bootstrap_wait(&self) -> Result<(), JsError> {
+        self.update(|gossip, _| gossip.skip_bootstrap_wait())
+    }
+}

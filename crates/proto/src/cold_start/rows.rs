@@ -1,0 +1,91 @@
+//! The rows in which a directory keeps the listed voters and its own former IDs. They are saved as members with names that no member can
+//! have, so the file format stays the same.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use hearsay_locks::types::VOTERS_MAX;
+
+use super::{ColdStart, Voters, Wait};
+use crate::member::{Generation, Incarnation, Liveness, MemberId, NAME_BYTES_MAX};
+use crate::persistence::rows::{Acquaintance, Write};
+use crate::roster::Roster;
+use crate::time::Mono;
+use crate::wire::{FORMER_IDS_MAX, SavedVoter, name_is_valid};
+
+/// First character of the name of a voter's row. A digit and the voter's name follow.
+const VOTER: char = '\u{3}';
+/// First character of the name of a former ID's row. Its position follows.
+const FORMER_ID: char = '\u{4}';
+
+/// What is on disk, or being written.
+#[derive(Default)]
+pub(super) struct Saved {
+    voters: Option<Voters>,
+    names: BTreeSet<Arc<str>>,
+    own_id: Option<MemberId>,
+}
+
+/// Whether this row belongs to [`ColdStart`].
+pub fn is_row(row: &Acquaintance) -> bool {
+    row.name.starts_with([VOTER, FORMER_ID])
+}
+
+impl ColdStart {
+    /// Restores one row.
+    pub fn restore(&mut self, now: Mono, row: &Acquaintance) {
+        self.saved.names.insert(row.name.clone());
+        let Some(name) = row.name.strip_prefix(VOTER) else {
+            if self.former_ids.len() < FORMER_IDS_MAX {
+                self.former_ids.push(row.id);
+            }
+            return;
+        };
+        let voters = self.voters.get_or_insert_default();
+        // Two merged directories can have the rows of two lists.
+        if voters.base < row.generation.0 {
+            *voters = Voters { group: row.incarnation.0, base: row.generation.0, list: Vec::new() };
+        }
+        let is_listed = voters.base == row.generation.0 && voters.list.len() < VOTERS_MAX;
+        if let Some(name) = name.get(1..).filter(|name| is_listed && name_is_valid(name)) {
+            voters.list.push(SavedVoter { id: row.id, name: name.into() });
+            voters.list.sort_unstable_by_key(|voter| voter.id);
+        }
+        self.wait.get_or_insert_with(|| Wait::new(now));
+    }
+
+    /// Whether [`ColdStart::save`] has rows to write.
+    pub fn has_unsaved(&self, roster: &Roster) -> bool {
+        self.voters.is_some() && (self.saved.voters != self.voters || self.saved.own_id != Some(roster.my_id()))
+    }
+
+    /// Adds the changed rows to a batch.
+    pub fn save(&mut self, roster: &Roster, writes: &mut Vec<Write>) {
+        let Some(voters) = self.voters.clone().filter(|_| self.has_unsaved(roster)) else { return };
+        let mut ids = std::mem::take(&mut self.former_ids);
+        self.add_id(&mut ids, roster.my_id());
+        self.former_ids = ids;
+        // With this member's own address in them, older releases contact no other member because of these rows.
+        let own = roster.me().address();
+        let listed = voters.list.iter().enumerate().map(|(place, voter)| {
+            let mut name = format!("{VOTER}{place}{}", voter.name);
+            while name.len() > NAME_BYTES_MAX {
+                name.pop();
+            }
+            row(name, voter.id, (voters.base, voters.group), own)
+        });
+        let former = self.former_ids.iter().zip(0..);
+        let former = former.map(|(id, place)| row(format!("{FORMER_ID}{place:02}"), *id, (0, 0), own));
+        let rows: Vec<Acquaintance> = listed.chain(former).collect();
+        let names: BTreeSet<Arc<str>> = rows.iter().map(|row| row.name.clone()).collect();
+        writes.extend(self.saved.names.difference(&names).cloned().map(Write::NoMember));
+        writes.extend(rows.into_iter().map(Write::Member));
+        self.saved = Saved { voters: Some(voters), names, own_id: Some(roster.my_id()) };
+    }
+}
+
+fn row(name: String, id: MemberId, (first, second): (u64, u64), address: SocketAddr) -> Acquaintance {
+    let (generation, incarnation) = (Generation(first), Incarnation(second));
+    Acquaintance { name: name.into(), generation, id, incarnation, liveness: Liveness::Left, address }
+}

@@ -1,0 +1,124 @@
+//! Connects [`ColdStart`](crate::cold_start::ColdStart) to the engine: sends its reports, and holds update rounds back while a voter of the
+//! newest saved term is missing (`U9`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_locks::types::LockRule;
+
+use super::Gossip;
+use crate::budget::Class;
+use crate::cold_start::has_storage;
+use crate::member::MemberId;
+use crate::time::{Mono, Now};
+use crate::wire::{Message, SavedVoters};
+
+/// Number of random members to which a waiting member reports at a time.
+const REPORT_PEERS: usize = 3;
+
+impl Gossip {
+    /// The names of the voters that updates wait for after a restart of all members, and how long they have waited. `None` if updates can
+    /// run.
+    pub fn awaited_voters(&self, now: Now) -> Option<(Vec<Arc<str>>, Duration)> {
+        let waited = self.cold_start.blocked_for(now.mono, &self.roster).filter(|_| self.awaits_voters())?;
+        Some((self.cold_start.missing(&self.roster), waited))
+    }
+
+    /// Which voters are missing, as text for the user, if updates cannot run without them.
+    pub fn updates_problem(&self, now: Now) -> Option<String> {
+        if let Some((names, _)) = self.awaited_voters(now) {
+            let names = names.join(", ");
+            return Some(format!(
+                "after a restart of all members, updates wait for {names}, whose storage may have newer values; start that member with its \
+                 directory, or call forceLeave for it"
+            ));
+        }
+        match self.locks_state() {
+            Some(_) => self.locks_problem(),
+            None => self.locks_missing(),
+        }
+    }
+
+    /// Whether this member neither finishes nor answers the read of an update round.
+    pub(super) fn awaits_voters(&self) -> bool {
+        self.cold_start.blocks_updates(&self.roster) && !self.config.locks.lacks(LockRule::SavedVoters)
+    }
+
+    /// Sends this member's report, unless neither member has storage.
+    fn report_saved_voters(&mut self, to: MemberId, is_request: bool) {
+        if has_storage(to, &self.roster) || self.persistence.is_on() {
+            let report = self.cold_start.report(is_request, &self.roster);
+            // The class of RESERVED, which must not overtake the report.
+            self.post(to, Message::SavedVoters(Box::new(report)), Class::Entries);
+        }
+    }
+
+    fn report_saved_voters_to_all(&mut self) {
+        let others = self.roster.living_ids().filter(|id| *id != self.roster.my_id());
+        others.collect::<Vec<_>>().into_iter().for_each(|to| self.report_saved_voters(to, false));
+    }
+
+    /// A member that restarts in a running cluster learns with its WELCOME that it need not wait.
+    pub(super) fn cold_start_beside_welcome(&mut self, to: MemberId) {
+        if self.cold_start.is_current() {
+            self.report_saved_voters(to, false);
+        }
+    }
+
+    /// Call before answering a RESERVE. Returns whether this member may answer. Its report makes a caller without a directory wait too.
+    pub(super) fn admits_reserve(&mut self, from: MemberId) -> bool {
+        if !self.cold_start.is_current() {
+            self.report_saved_voters(from, true);
+        }
+        !self.awaits_voters()
+    }
+
+    /// All live members have answered the read of a round of this member.
+    pub(super) fn record_update(&mut self) {
+        let term = self.locking.locks.term();
+        if term.is_some_and(|term| self.cold_start.record_update(term, &self.roster)) {
+            self.report_saved_voters_to_all();
+        }
+    }
+
+    pub(super) fn handle_saved_voters(&mut self, now: Now, from: MemberId, report: &SavedVoters) {
+        self.cold_start.handle_report(now, from, report);
+        if report.is_request {
+            self.report_saved_voters(from, false);
+        }
+    }
+
+    /// Stops waiting for the voter of this name on all members. Returns false if updates do not wait for it.
+    pub(super) fn give_up_saved_voter(&mut self, now: Now, name: &str) -> bool {
+        let was_awaited = self.cold_start.give_up(now.mono, name, &self.roster);
+        if was_awaited {
+            self.report_saved_voters_to_all();
+        }
+        was_awaited
+    }
+
+    pub(super) fn cold_start_deadline(&self) -> Mono {
+        self.cold_start.deadline(self.locks_term(), &self.roster)
+    }
+
+    pub(super) fn cold_start_timeout(&mut self, now: Now) {
+        let (term, is_synced) = (self.locking.locks.term(), self.join.has_what_fits());
+        let presume = self.config.locks.presume_dead_after.map(Duration::from_micros);
+        let Some(unmerged) = self.cold_start.handle_timeout(now.mono, term, is_synced, presume, &self.roster)
+        else {
+            return;
+        };
+        // Heartbeats compare the entries, but in a large cluster only those of a few partners.
+        for id in unmerged.into_iter().filter(|id| self.roster.is_living(*id)) {
+            self.detector.confirm(now, id);
+        }
+        let named = self.cold_start.missing(&self.roster);
+        let named = named.iter().filter_map(|name| self.roster.by_name(name)).map(|member| member.id());
+        let mut peers: Vec<MemberId> = named.collect();
+        peers.extend(self.roster.pick_living(&mut self.rng, REPORT_PEERS));
+        peers.retain(|id| *id != self.roster.my_id() && self.roster.is_living(*id));
+        peers.sort_unstable();
+        peers.dedup();
+        peers.into_iter().for_each(|to| self.report_saved_voters(to, true));
+    }
+}

@@ -1,0 +1,86 @@
+//! Keeps restarted members from bootstrapping a second group of voters (`L17`): running members call their seeds, a founder waits for those
+//! calls, and with `locks.bootstrap: 'manual'` only an operator's request bootstraps.
+
+use std::time::Duration;
+
+use hearsay_locks::types::{LockRule, Time};
+
+use crate::gossip::Gossip;
+use crate::join::CALL_INTERVAL;
+use crate::output::CallError;
+use crate::time::{Mono, Now};
+
+/// Number of call intervals that a founder waits. Some calls may be lost, or come before the process listens.
+const CALLS_AWAITED: u32 = 4;
+
+/// Why a member that needs a lock has no group of voters.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum BootstrapProblem {
+    /// `locks.bootstrap` is `'manual'`, and no operator has bootstrapped the locks.
+    Manual,
+    /// Too few members or seeds are reachable. The text names the missing ones.
+    NoQuorum(String),
+}
+
+impl Gossip {
+    /// Lets this member bootstrap without waiting for calls. Only for clusters in which every member's seed knows all running members.
+    pub fn skip_bootstrap_wait(&mut self) {
+        self.locking.skips_bootstrap_wait = true;
+    }
+
+    /// Whether running members may not have had the time to call this one yet.
+    pub(in crate::gossip) fn awaits_calls(&self, at: Time) -> bool {
+        if self.locking.skips_bootstrap_wait || self.config.locks.lacks(LockRule::AwaitCalls) {
+            return false;
+        }
+        let detector = &self.config.detector;
+        // Without liveness connections, the members still take this address for its former process, and send only heartbeats.
+        let is_unnoticed = !detector.lines || self.roster.me().profile.is_forwarded();
+        let heartbeat = if is_unnoticed { detector.beat_period.min(Duration::from_secs(2)) } else { Duration::ZERO };
+        let wait = CALL_INTERVAL * CALLS_AWAITED + self.config.rtt_initial * 2 + heartbeat;
+        // A paused process has answered no call.
+        let resumed_at = self.locking.pause.map_or(0, |(resumed, _)| self.locking.clock_at(resumed));
+        at < self.locking.joined_at.max(resumed_at) + wait.as_micros() as Time
+    }
+
+    /// Schedules calls, because a seed may have lost its member.
+    pub(in crate::gossip) fn resume_calls(&mut self, now: Now) {
+        if self.locks_term().is_some() {
+            self.join.resume_calls(now.mono, &self.roster, &mut self.rng);
+        }
+    }
+
+    pub(in crate::gossip) fn calls_deadline(&self) -> Mono {
+        let is_calling = !self.leave.has_begun() && !self.config.locks.lacks(LockRule::CallSeeds);
+        let term = self.locks_term().filter(|_| is_calling);
+        term.map_or(Mono::FAR, |term| self.join.call_at(&self.roster, term.keeper == self.roster.my_id()))
+    }
+
+    /// Whether this member knows a group of voters and none of its seeds is live. The host must then resolve the seeds often, because they
+    /// may restart at new addresses.
+    pub fn has_lost_seeds(&self) -> bool {
+        self.locks_term().is_some() && self.join.has_lost_seeds(&self.roster)
+    }
+
+    /// Lets this member bootstrap one group within `time`, although `locks.bootstrap` is `'manual'`. Zero withdraws the permission.
+    /// Returns whether this member lacks a group.
+    ///
+    /// # Errors
+    /// [`CallError::Left`].
+    pub fn permit_bootstrap(&mut self, now: Now, time: Duration) -> Result<bool, CallError> {
+        self.check_member()?;
+        let at = self.locking.time(now);
+        let time = Time::try_from(time.as_micros()).unwrap_or(Time::MAX);
+        self.locking.locks.permit_bootstrap(at.saturating_add(time));
+        Ok(self.locking.locks.lacks_group_at(at))
+    }
+
+    /// Why this member has no group of voters, if that needs an operator's attention.
+    pub fn bootstrap_problem(&self) -> Option<BootstrapProblem> {
+        if self.locking.locks.awaits_operator() {
+            return Some(BootstrapProblem::Manual);
+        }
+        let is_stalled = self.locking.locks.is_bootstrap_stalled() && self.locks_state().is_none();
+        is_stalled.then(|| self.locks_missing()).flatten().map(BootstrapProblem::NoQuorum)
+    }
+}

@@ -1,0 +1,84 @@
+//! Detects that two groups of voters have merged after both had granted locks (`L18`), so that every member can report it.
+//!
+//! A member that leaves a granting group notifies the voters of its new group. A voter that knows that its own group granted locks too
+//! confirms the split brain to all members.
+
+use std::time::Duration;
+
+use crate::budget::Class;
+use crate::gossip::Gossip;
+use crate::member::MemberId;
+use crate::time::{Mono, Now};
+use crate::wire::Message;
+
+/// How long a merge is reported.
+const REPORT_TTL: Duration = Duration::from_secs(600);
+/// Notices are datagrams, so each is sent this many times.
+const NOTICES: u8 = 3;
+const NOTICE_INTERVAL: Duration = Duration::from_millis(200);
+/// A group that has granted locks for a shorter time than this may have started only after the merge.
+const GRANTING_MIN: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct SplitBrain {
+    /// The group that this member knows to have granted locks, and since when it knows that.
+    granting: Option<(u64, Mono)>,
+    /// The notice being sent: when it is due next, how many copies are left, and whether it confirms the split brain.
+    notice: Option<(Mono, u8, bool)>,
+    merged_at: Option<Mono>,
+}
+
+impl Gossip {
+    /// Time since this member learned that two groups merged after both had granted locks; `None` after ten minutes.
+    pub fn groups_merged(&self, now: Now) -> Option<Duration> {
+        self.locking.split_brain.merged_at.map(|at| now.mono.since(at)).filter(|ago| *ago < REPORT_TTL)
+    }
+
+    /// Records that this member's group grants locks.
+    pub(super) fn record_granting(&mut self, now: Now) {
+        let Some(group) = self.locks_term().map(|term| term.group) else { return };
+        let granting = &mut self.locking.split_brain.granting;
+        if granting.is_none_or(|(known, _)| known != group) {
+            *granting = Some((group, now.mono));
+        }
+    }
+
+    /// Call after each message of the locks. `was_working`: before it, this member had a group whose voters had not all exited.
+    pub(super) fn watch_group(&mut self, now: Now, was_working: bool) {
+        let group = self.locks_term().map(|term| term.group);
+        let split_brain = &mut self.locking.split_brain;
+        if split_brain.granting.take_if(|(known, _)| Some(*known) != group).is_some() && was_working {
+            split_brain.notice.get_or_insert((now.mono, NOTICES, false));
+        }
+        if self.locking.locks.is_granting() {
+            self.record_granting(now);
+        }
+    }
+
+    /// Handles GROUPS_MERGED.
+    pub(in crate::gossip) fn handle_groups_merged(&mut self, now: Now, is_confirmed: bool) {
+        let split_brain = &mut self.locking.split_brain;
+        let has_granted = split_brain.granting.is_some_and(|(_, since)| since + GRANTING_MIN <= now.mono);
+        let is_news = split_brain.merged_at.is_none_or(|at| at + GRANTING_MIN * 10 <= now.mono);
+        if is_news && (is_confirmed || has_granted) {
+            split_brain.merged_at = Some(now.mono);
+            if !is_confirmed {
+                split_brain.notice = Some((now.mono, NOTICES, true));
+            }
+        }
+    }
+
+    pub(in crate::gossip) fn split_brain_deadline(&self) -> Mono {
+        self.locking.split_brain.notice.map_or(Mono::FAR, |(at, ..)| at)
+    }
+
+    pub(in crate::gossip) fn split_brain_timeout(&mut self, now: Now) {
+        let Some((_, left, confirmed)) = self.locking.split_brain.notice.take() else { return };
+        self.locking.split_brain.notice = (left > 1).then(|| (now.mono + NOTICE_INTERVAL, left - 1, confirmed));
+        let is_voter = |id: &MemberId| self.locks_term().is_some_and(|term| term.voters.contains(id));
+        let others = self.roster.living_ids().filter(|id| *id != self.roster.my_id());
+        for to in others.filter(|id| confirmed || is_voter(id)).collect::<Vec<_>>() {
+            self.post(to, Message::GroupsMerged { confirmed }, Class::Members);
+        }
+    }
+}

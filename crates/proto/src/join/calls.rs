@@ -1,0 +1,54 @@
+//! Calls: HELLOs to the seed addresses that have no live member (`L17`). A process that restarts there knows nothing of the running
+//! members. It waits for such a call before it bootstraps a group of lock voters.
+
+use std::time::Duration;
+
+use super::{HelloReason, Join};
+use crate::rng::Rng;
+use crate::roster::Roster;
+use crate::time::Mono;
+
+/// Shortest interval between the calls of one member.
+pub const CALL_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval grows by this much per live member, so that an address gets eight calls a second from a cluster of any size.
+const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(125);
+/// Maximum addresses called at a time. If more have no live member, they are chosen at random.
+const ADDRESSES_MAX: usize = 8;
+
+fn interval(roster: &Roster, is_coordinator: bool) -> Duration {
+    // The phases of the other members are random, so only the coordinator's calls leave no gap in a large cluster.
+    let members = if is_coordinator { 0 } else { u32::try_from(roster.living()).unwrap_or(u32::MAX) };
+    CALL_INTERVAL.max(INTERVAL_PER_MEMBER * members)
+}
+
+impl Join {
+    /// Schedules a call, unless one is scheduled. Call it when a seed may have lost its member.
+    pub fn resume_calls(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+        if self.called_at.is_none() {
+            let phase = rng.up_to(interval(roster, false));
+            self.called_at = Some(Mono(now.0.saturating_sub(phase.as_nanos() as u64)));
+        }
+    }
+
+    /// When [`Join::call_seeds`] is due. It follows the current size of the cluster, so that the survivors of a mass exit call soon.
+    pub fn call_at(&self, roster: &Roster, is_coordinator: bool) -> Mono {
+        let called_at = self.called_at.filter(|_| self.is_settled());
+        called_at.map_or(Mono::FAR, |at| at + interval(roster, is_coordinator))
+    }
+
+    /// Sends HELLO to the seed addresses without a live member. If there is none, calls stop until [`Join::resume_calls`].
+    pub fn call_seeds(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+        let mut vacant = self.seeds.unclaimed_of(roster, usize::MAX);
+        vacant.retain(|at| !self.is_other_cluster_at(now, *at));
+        self.called_at = (!vacant.is_empty()).then_some(now);
+        for _ in 0..vacant.len().min(ADDRESSES_MAX) {
+            let to = vacant.swap_remove(rng.below(vacant.len()));
+            self.send_hello(now, to, HelloReason::Seed, false, roster);
+        }
+    }
+
+    /// Whether this member has seeds, and none of them is a live member or this member itself.
+    pub fn has_lost_seeds(&self, roster: &Roster) -> bool {
+        !self.seeds.names_me(roster.me().address()) && self.seeds.census(roster, false, &|_| false).0 == 0
+    }
+}

@@ -1,0 +1,28 @@
+import { attempt, callAddon } from '../common/errors.js'
+import { checkWait, type WaitOptions } from '../common/wait.js'
+import type { NativeCluster } from '../native.js'
+import type { Locks } from './lock.js'
+
+/** Default of `timeoutMs`. */
+const DEFAULT_TIMEOUT_MS = 30_000
+/** The space of the lock whose request makes this member bootstrap. */
+const BOOTSTRAP_SPACE = '\0bootstrap'
+
+/** @internal See `Cluster.bootstrapLocks`. */
+export async function bootstrapLocks(
+  native: () => NativeCluster,
+  locks: Locks,
+  options: WaitOptions | undefined,
+): Promise<boolean> {
+  const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checkWait(options, 'bootstrapLocks')
+  const permit = (ms: number): boolean => callAddon(native(), (addon) => addon.permitBootstrap(ms))
+  try {
+    if (!permit(timeoutMs)) return false
+    const wait = signal === undefined ? { timeoutMs } : { timeoutMs, signal }
+    const held = await locks.acquire(BOOTSTRAP_SPACE, 'bootstrap', wait)
+    await held.release()
+    return true
+  } finally {
+    attempt(() => permit(0))
+  }
+}
