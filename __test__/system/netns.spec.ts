@@ -92,7 +92,7 @@ if (why === undefined) {
       [],
       stderr,
     )
-    t.is(steps.length, 2)
+    t.is(steps.length, 3)
     t.is(code, 0)
   })
 } else {

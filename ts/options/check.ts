@@ -246,6 +246,7 @@ const cluster = object(
       // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
       blockedMaxMs: integer(1_000, 86_400_000),
       presumeDeadAfterMs: integer(10_000, 31_536_000_000),
+      bootstrap: oneOf('auto', 'manual'),
       // </locks>
     }),
     limits: object({

@@ -195,6 +195,12 @@ export interface ClusterOptions {
          * default never.
          */
         presumeDeadAfterMs?: number | undefined
+        /**
+         * With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`, only
+         * `cluster.bootstrapLocks()` does, which rules out a split brain (docs/locks.md#bootstrap-manually). Set the same on all members.
+         * Default `'auto'`.
+         */
+        bootstrap?: 'auto' | 'manual' | undefined
         // </locks>
       }
     | undefined

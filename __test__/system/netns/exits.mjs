@@ -41,6 +41,29 @@ export const exits = {
     check(!(await holder.call('holds', 'key')), 'the lock has two holders')
   },
 
+  async 'exit: all seeds restart together, at new addresses behind their name'(lab) {
+    const machines = [1, 2, 3, 4, 5, 6, 7].map((n) => `m${n}`)
+    lab.connect(Object.fromEntries(machines.map((name, i) => [name, { lan: [`${ip(i + 1)}/24`] }])))
+    await lab.names({ 'seeds.test': [1, 2, 3].map(ip) })
+    const all = machines.map((name) => new MemberProcess(name, [...lab.launcher(name), ...LOCKER]))
+    for (const member of all) lab.members.set(member.name, member)
+    await ask(all, 'loaded')
+    const [old, holder, fresh] = [all.slice(0, 3), all[3], all.slice(4)]
+    const options = { bind: `0.0.0.0:${PORT}`, seeds: [`seeds.test:${PORT}`] }
+    await ask([...old, holder], 'start', options)
+    await ask([...old, holder], 'ready', 4)
+    check('token' in (await holder.call('hold', 'key')), 'no lock before the deployment')
+    await sleep(SETTLE_MS)
+    for (const seed of old) await seed.call('leave')
+    // Without the faster lookups, the survivor has just resolved the name, and does so again only after 10 s.
+    await sleep(6_000)
+    await lab.names({ 'seeds.test': [5, 6, 7].map(ip) })
+    await ask(fresh, 'start', options)
+    const { code } = await fresh[0].call('hold', 'key', 5_000)
+    check(code !== undefined, 'a restarted seed got a lock that is held')
+    check(await holder.call('holds', 'key'), 'the holder lost its lock')
+  },
+
   async 'exit: firewalls reject a newcomer'(lab) {
     const [, , holder, newcomer] = await threeAndASpare(lab)
     const from = `ip saddr ${ip(4)}`

@@ -42,6 +42,8 @@ pub struct Machine {
     pub process: Option<Process>,
     /// Machines reach each other if they are on the same side of all partitions.
     pub side: u8,
+    /// When its latest process started.
+    pub(crate) started_at: Time,
     disk: BTreeMap<MemberId, SavedVote>,
 }
 

@@ -7,7 +7,7 @@ use hearsay_locks::types::LockRule;
 
 const USAGE: &str =
     "usage: hearsay-explore [--members 3] [--joins 0] [--faults 2] [--kinds partition,kill,leave,restart]
-                       [--storage] [--recovery] [--without RULE] [--threads N]
+                       [--seeds N] [--storage] [--recovery] [--without RULE] [--threads N]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
 const MACHINES_MAX: usize = 16;
@@ -30,6 +30,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Bounds, usize), Stri
         match option.as_str() {
             "--members" => bounds.members = number(value()?)?,
             "--joins" => bounds.joins = number(value()?)?,
+            "--seeds" => bounds.seeds = Some(number(value()?)?),
             "--faults" => bounds.faults = number(value()?)?,
             "--threads" => threads = number(value()?)?.max(1),
             "--kinds" => {
@@ -46,6 +47,9 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Bounds, usize), Stri
         return Err(format!(
             "--members must be at least 1, and at most {MACHINES_MAX} together with --joins"
         ));
+    }
+    if bounds.seeds.is_some_and(|seeds| !(1..=bounds.members).contains(&seeds)) {
+        return Err("--seeds must be from 1 to --members".to_owned());
     }
     Ok((bounds, threads))
 }

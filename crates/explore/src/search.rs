@@ -24,7 +24,7 @@ pub enum Fault {
     Kill,
     /// One process shuts down gracefully.
     Leave,
-    /// One or two machines start a new process.
+    /// One or two machines start a new process, or all seeds do if some members are not seeds.
     Restart,
 }
 
@@ -44,6 +44,8 @@ pub struct Bounds {
     pub members: usize,
     /// Further members that join at the start, so that the voters change.
     pub joins: usize,
+    /// How many of the first members are seeds; `None` for all members.
+    pub seeds: Option<usize>,
     /// Most faults in one run.
     pub faults: usize,
     pub kinds: Vec<Fault>,
@@ -62,6 +64,7 @@ impl Default for Bounds {
         Bounds {
             members: 3,
             joins: 0,
+            seeds: None,
             faults: 2,
             kinds,
             has_storage: false,
@@ -171,7 +174,7 @@ impl Search {
             }),
             Step::Restart(set) => each(set).for_each(|at| {
                 world.note(at, || "restarts".to_owned());
-                world.start(at, world.now + SECOND);
+                world.start(at, world.now);
             }),
             Step::Leave(at) => {
                 world.note(at, || "leaves".to_owned());
@@ -198,13 +201,15 @@ impl Model for Search {
         let Bounds { members, joins, faults, has_storage, without, .. } = self.0;
         let begin = |first: usize| {
             let mut world = World::new(members, has_storage, without);
+            world.seeds = self.0.seeds.unwrap_or(usize::MAX);
             let now = world.now;
             (members..members + joins).for_each(|at| world.start(at, Time::MAX));
             (0..members + joins)
                 .for_each(|at| world.want(at, if at == first { now } else { now + 500 * MS }));
             State { world, faults_left: faults, last_fault: now, is_over: false, is_stuck: false }
         };
-        (0..members.min(2)).map(begin).collect()
+        // A holder that is not a seed survives a restart of all seeds.
+        (0..members.min(2)).chain(self.0.seeds.filter(|seeds| *seeds < members)).map(begin).collect()
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
@@ -230,6 +235,8 @@ impl Model for Search {
             steps.extend((allows(Fault::Kill) && set & !running == 0).then_some(Step::Kill(set)));
             steps.extend(allows(Fault::Restart).then_some(Step::Restart(set)));
         }
+        let seeds = self.0.seeds.filter(|seeds| *seeds > 2 && allows(Fault::Restart));
+        steps.extend(seeds.map(|seeds| Step::Restart((1 << seeds) - 1)));
     }
 
     fn next_state(&self, last: &State, step: Step) -> Option<State> {

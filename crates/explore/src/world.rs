@@ -17,6 +17,11 @@ const ROUND: Time = 10 * MS;
 const GOSSIP: Time = 250 * MS;
 /// Time until an unreachable member counts as dead.
 const DEAD_AFTER: Time = 5 * SECOND;
+/// Time until a member that is not a seed has called a restarted seed, and until it would have found the seed without calls (`L17`).
+const CALLED_AFTER: Time = 500 * MS;
+const CONTACTED_AFTER: Time = 5 * SECOND;
+/// How long a founder waits for calls.
+const CALLS_AWAITED: Time = SECOND;
 const START: Time = 3_600 * SECOND;
 const DAY: Time = 86_400 * SECOND;
 const KEY: LockKey = 7;
@@ -31,7 +36,9 @@ pub struct World {
     /// The wall clock of all machines when `now` is 0, in milliseconds.
     pub wall_ms: u64,
     pub loses: Loss,
-    /// Two members of one group have held the lock at the same time.
+    /// The number of machines, from the first, that are seeds; by default all.
+    pub seeds: usize,
+    /// Two members have held the lock at the same time. Those of different groups do not count if [`World::may_split`].
     pub two_holders: bool,
     /// A group has granted a token that was not above all its earlier ones.
     pub token_decreased: bool,
@@ -41,6 +48,9 @@ pub struct World {
     pub trace: Option<Vec<String>>,
     /// The last round sent a message that decides a term or a grant, and is no retry.
     pub(crate) is_critical: bool,
+    /// The machines that have started a process since the group was bootstrapped, one bit each.
+    restarted: u32,
+    was_partitioned: bool,
     config: LocksConfig,
     has_storage: bool,
     /// The machine of each process that was ever started, by its id minus one.
@@ -58,11 +68,14 @@ impl World {
             machines: vec![Machine::default(); members],
             wall_ms: 1_800_000_000_000,
             loses: |_, _, _| false,
+            seeds: usize::MAX,
             two_holders: false,
             token_decreased: false,
             tokens: BTreeMap::new(),
             trace: None,
             is_critical: false,
+            restarted: 0,
+            was_partitioned: false,
             config: LocksConfig { without, blocked_max: DAY, ..LocksConfig::lan() },
             has_storage,
             homes: Vec::new(),
@@ -75,7 +88,15 @@ impl World {
         world.run_for(SECOND);
         world.input(0, |locks, now| locks.release(now, 1));
         world.run_for(SECOND);
+        world.restarted = 0;
         world
+    }
+
+    /// Whether the faults so far violate the assumption under which a cluster has one group: most seeds have restarted, and there was a
+    /// partition.
+    fn may_split(&self) -> bool {
+        let seeds = self.seeds.min(self.machines.len());
+        self.was_partitioned && (0..seeds).filter(|at| self.restarted >> at & 1 == 1).count() * 2 > seeds
     }
 
     /// Starts a process on a machine, which may be a new one. An earlier process there is killed.
@@ -84,6 +105,8 @@ impl World {
         self.homes.push(at);
         let id = MemberId(self.homes.len() as u64);
         self.machines[at].start(id, self.config.clone(), self.has_storage, wants_from);
+        self.machines[at].started_at = self.now;
+        self.restarted |= 1 << at;
     }
 
     pub fn kill(&mut self, at: usize) {
@@ -148,6 +171,7 @@ impl World {
         let idle_until = if self.in_flight.is_empty() { next.next_multiple_of(ROUND) } else { 0 };
         self.now = idle_until.max(self.now + ROUND);
         self.is_critical = false;
+        self.was_partitioned |= self.machines.iter().any(|machine| machine.side != self.machines[0].side);
         for (from, to, message) in std::mem::take(&mut self.in_flight) {
             let [source, at] = [from, to].map(|id| self.homes[id.0 as usize - 1]);
             let is_reachable = self.machines[source].side == self.machines[at].side;
@@ -179,7 +203,7 @@ impl World {
         let (now, side, me) = (self.now, self.machines[at].side, process.id);
         let mut live = Vec::new();
         for (machine, other) in self.machines.iter().enumerate().filter(|(_, m)| m.side == side) {
-            let Some(other) = &other.process else { continue };
+            let Some(other) = other.process.as_ref().filter(|_| self.have_met(at, machine)) else { continue };
             live.push(other.id);
             process.contacts.entry(other.id).or_insert_with(|| {
                 self.in_flight
@@ -200,15 +224,25 @@ impl World {
                 process.locks.handle_peer(now, *id, presence);
             }
         }
-        // Every machine is a seed.
-        let unseen = self.machines.iter().filter(|m| m.side != side).count();
-        let ready = unseen * 2 < self.machines.len();
-        process.locks.set_joined(Joined { ready, at: 1, sees_all: unseen == 0, ..Joined::default() }, 0);
+        let unseen = self.machines.iter().take(self.seeds).filter(|m| m.side != side).count();
+        let ready = unseen * 2 < self.machines.len().min(self.seeds);
+        let awaits_calls =
+            now < self.machines[at].started_at + CALLS_AWAITED && !self.config.lacks(LockRule::AwaitCalls);
+        process
+            .locks
+            .set_joined(Joined { ready, at: 1, awaits_calls, sees_all: unseen == 0, ..Joined::default() }, 0);
         if let Some(to) = live.get((now / (2 * SECOND)) as usize % live.len().max(1)) {
             self.in_flight.extend(process.locks.heartbeat_piggyback(now).map(|message| (me, *to, message)));
         }
         self.machines[at].process = Some(process);
         self.input(at, |_, _| {});
+    }
+
+    /// Whether the processes on two machines can know each other. A new seed does not know where the other members are.
+    fn have_met(&self, one: usize, other: usize) -> bool {
+        let (seed, member) = (one.min(other), one.max(other));
+        let delay = if self.config.lacks(LockRule::CallSeeds) { CONTACTED_AFTER } else { CALLED_AFTER };
+        seed >= self.seeds || member < self.seeds || self.now >= self.machines[seed].started_at + delay
     }
 
     /// Passes one input to the process on this machine, and handles its outputs.
@@ -251,7 +285,8 @@ impl World {
         match *event {
             LockEvent::Granted { request, token } if process.request == Some(request) => {
                 self.token_decreased |= self.tokens.insert(group, token).is_some_and(|last| last >= token);
-                self.two_holders |= self.holders().filter(|holder| holder.group() == group).count() > 1;
+                self.two_holders |=
+                    self.holders().filter(|holder| holder.group() == group || !self.may_split()).count() > 1;
             }
             LockEvent::Lost { request } | LockEvent::Refused { request, .. } => {
                 process.request.take_if(|open| *open == request);

@@ -48,3 +48,12 @@ fn the_search_notices_each_safety_rule_that_is_switched_off() {
 fn the_search_notices_that_locks_do_not_recover_without_saved_terms() {
     assert_eq!(violated(LockRule::SavedTerms, recovery()), Some("locks recover"));
 }
+
+#[test]
+fn restarts_of_all_seeds_beside_a_running_member_give_a_lock_no_second_holder() {
+    let bounds = || Bounds { members: 4, seeds: Some(3), kinds: vec![Restart], ..Bounds::default() };
+    assert_holds(bounds(), 3_000);
+    for rule in [LockRule::CallSeeds, LockRule::AwaitCalls] {
+        assert_eq!(violated(rule, bounds()), Some("one holder"), "{rule:?}");
+    }
+}

@@ -32,8 +32,19 @@ const SHARED: [&str; 19] = [
 /// Modules of `hearsay-base`, which `lib.rs` passes on and all may use.
 const BASE: [&str; 4] = ["bucket", "rng", "tables", "time"];
 /// None of them may use another one.
-const COMPONENTS: [&str; 11] =
-    ["staleness", "detector", "relay", "rumors", "store", "sync", "join", "transfer", "acks", "persistence", "cold_start"];
+const COMPONENTS: [&str; 11] = [
+    "staleness",
+    "detector",
+    "relay",
+    "rumors",
+    "store",
+    "sync",
+    "join",
+    "transfer",
+    "acks",
+    "persistence",
+    "cold_start",
+];
 const ENGINE: &str = "gossip";
 /// Lines of code in one file, tests, comments and blank lines apart.
 const LINES_MAX: usize = 600;

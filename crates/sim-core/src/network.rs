@@ -170,6 +170,16 @@ impl Network {
         self.mute.fill(false);
     }
 
+    /// Whether every host is [`Network::connected`] to every other.
+    pub fn is_whole(&self) -> bool {
+        let mut sides = self.group.iter().filter(|side| **side != BRIDGE);
+        let first = sides.next();
+        sides.all(|side| Some(side) == first)
+            && self.cut.is_empty()
+            && !self.mute.contains(&true)
+            && !self.deaf.contains(&true)
+    }
+
     /// Whether no partition, cut or other fault keeps packets from passing from one host to another.
     pub fn connected(&self, from: usize, to: usize) -> bool {
         let (a, b) = (self.group[from], self.group[to]);

@@ -158,6 +158,8 @@ pub enum LockHistories {
     Terms,
     /// Stale records, reused addresses and firewalls that reject
     Exits,
+    /// Restarts of all seeds together, beside running members
+    Seeds,
 }
 
 #[derive(Clone, Copy, ValueEnum)]

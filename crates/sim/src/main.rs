@@ -61,6 +61,7 @@ fn locks(args: &Options, only: Option<LockHistories>) -> Result<bool, String> {
         Some(LockHistories::Foundings) => Kind::Foundings,
         Some(LockHistories::Terms) => Kind::Terms,
         Some(LockHistories::Exits) => Kind::Exits,
+        Some(LockHistories::Seeds) => Kind::Seeds,
     };
     let options = RunOptions { without, trace: args.trace.is_some(), kind };
     let summary = hearsay_sim::histories::locks::run_many(args.seeds(), args.threads, &options);

@@ -295,7 +295,8 @@ impl Locks {
             return self.send(from, Body::Term(term));
         }
         let bound = self.founding.agreed.as_ref().is_some_and(|a| a.to != from && a.binds(self.now));
-        let founds_itself = self.founding.joined.ready && self.client.wants() && self.id < from && !self.awaits_operator();
+        let founds_itself =
+            self.founding.joined.ready && self.client.wants() && self.id < from && !self.awaits_operator();
         // Only an operator's request is urgent, so a member with other options cannot bootstrap a cluster that is set to manual.
         let founds = founds.filter(|_| self.is_alive(from) && (urgent || !self.config.is_bootstrap_manual));
         let is_first =
@@ -394,7 +395,10 @@ impl Locks {
 
     /// Whether it matters if a process runs at a seed that is not a live member.
     pub fn awaits_unseen(&self) -> bool {
-        let founds = self.lacks_group() && self.client.wants() && self.founding.joined.at > 0 && !self.awaits_operator();
+        let founds = self.lacks_group()
+            && self.client.wants()
+            && self.founding.joined.at > 0
+            && !self.awaits_operator();
         let recovery = self.keeper.as_ref().and_then(|keeper| keeper.recovery.as_ref());
         founds
             || self.keeper.is_some() && self.founding.probation.is_some()

@@ -100,7 +100,8 @@ impl ColdStart {
             !wait.successors.get(&id).is_some_and(|successor| roster.is_living(successor.id))
         };
         let wait = self.wait.as_ref().filter(|wait| !is_vouched(wait));
-        wait.into_iter().flat_map(move |wait| self.awaited(wait, roster).filter(move |v| is_missing(wait, v.id)))
+        wait.into_iter()
+            .flat_map(move |wait| self.awaited(wait, roster).filter(move |v| is_missing(wait, v.id)))
     }
 
     /// The listed voters whose entries this member needs from another member.
@@ -117,7 +118,15 @@ impl ColdStart {
         // A listed voter that is still running stands for itself.
         let mut former_ids = self.former_ids.clone();
         self.add_id(&mut former_ids, roster.my_id());
-        SavedVoters { is_request, is_current: self.is_current(), group, base, voters: list, given_up, former_ids }
+        SavedVoters {
+            is_request,
+            is_current: self.is_current(),
+            group,
+            base,
+            voters: list,
+            given_up,
+            former_ids,
+        }
     }
 
     /// Appends an ID. When the list is full, it drops the first ID that no listed voter has.
@@ -125,7 +134,7 @@ impl ColdStart {
         if !ids.contains(&id) {
             ids.push(id);
         }
-        if ids.len() > FORMER_IDS_MAX {
+        while ids.len() > FORMER_IDS_MAX {
             let is_listed = |id: &MemberId| self.voters.iter().flat_map(|v| &v.list).any(|v| v.id == *id);
             ids.remove(ids.iter().position(|id| !is_listed(id)).unwrap_or(0));
         }
@@ -137,7 +146,8 @@ impl ColdStart {
             return;
         }
         if self.voters.as_ref().is_none_or(|mine| mine.base < report.base) {
-            self.voters = Some(Voters { group: report.group, base: report.base, list: report.voters.clone() });
+            self.voters =
+                Some(Voters { group: report.group, base: report.base, list: report.voters.clone() });
         }
         let listed = self.voters.iter().flat_map(|voters| &voters.list);
         let listed: BTreeSet<MemberId> = listed.map(|voter| voter.id).collect();
@@ -243,7 +253,9 @@ impl ColdStart {
         self.derived_from = (term.group, term.number, roster.changes());
         let known = self.voters.take().unwrap_or_default();
         let voter = |id: &MemberId| match roster.profile(*id) {
-            Some(profile) => has_storage(*id, roster).then(|| SavedVoter { id: *id, name: profile.name.clone() }),
+            Some(profile) => {
+                has_storage(*id, roster).then(|| SavedVoter { id: *id, name: profile.name.clone() })
+            }
             None => known.list.iter().find(|voter| voter.id == *id).cloned(),
         };
         let list: Vec<SavedVoter> = term.voters.iter().take(VOTERS_MAX).filter_map(voter).collect();
@@ -251,7 +263,8 @@ impl ColdStart {
         // Another member's report can arrive before its term.
         let is_older = known.group == term.group && term.base < known.base;
         let base = term.base.max(known.base);
-        self.voters = Some(if is_same || is_older { known } else { Voters { group: term.group, base, list } });
+        self.voters =
+            Some(if is_same || is_older { known } else { Voters { group: term.group, base, list } });
     }
 }
 

@@ -12,11 +12,11 @@ use crate::member::{Generation, Incarnation, Liveness, MemberId, NAME_BYTES_MAX}
 use crate::persistence::rows::{Acquaintance, Write};
 use crate::roster::Roster;
 use crate::time::Mono;
-use crate::wire::{FORMER_IDS_MAX, SavedVoter, name_is_valid};
+use crate::wire::{SavedVoter, name_is_valid};
 
 /// First character of the name of a voter's row. A digit and the voter's name follow.
 const VOTER: char = '\u{3}';
-/// First character of the name of a former ID's row. Its position follows.
+/// First character of the name of a former ID's row. The ID follows, so that merged directories keep the IDs of both.
 const FORMER_ID: char = '\u{4}';
 
 /// What is on disk, or being written.
@@ -37,10 +37,7 @@ impl ColdStart {
     pub fn restore(&mut self, now: Mono, row: &Acquaintance) {
         self.saved.names.insert(row.name.clone());
         let Some(name) = row.name.strip_prefix(VOTER) else {
-            if self.former_ids.len() < FORMER_IDS_MAX {
-                self.former_ids.push(row.id);
-            }
-            return;
+            return self.former_ids.push(row.id);
         };
         let voters = self.voters.get_or_insert_default();
         // Two merged directories can have the rows of two lists.
@@ -57,7 +54,8 @@ impl ColdStart {
 
     /// Whether [`ColdStart::save`] has rows to write.
     pub fn has_unsaved(&self, roster: &Roster) -> bool {
-        self.voters.is_some() && (self.saved.voters != self.voters || self.saved.own_id != Some(roster.my_id()))
+        self.voters.is_some()
+            && (self.saved.voters != self.voters || self.saved.own_id != Some(roster.my_id()))
     }
 
     /// Adds the changed rows to a batch.
@@ -75,8 +73,7 @@ impl ColdStart {
             }
             row(name, voter.id, (voters.base, voters.group), own)
         });
-        let former = self.former_ids.iter().zip(0..);
-        let former = former.map(|(id, place)| row(format!("{FORMER_ID}{place:02}"), *id, (0, 0), own));
+        let former = self.former_ids.iter().map(|id| row(format!("{FORMER_ID}{:016x}", id.0), *id, (0, 0), own));
         let rows: Vec<Acquaintance> = listed.chain(former).collect();
         let names: BTreeSet<Arc<str>> = rows.iter().map(|row| row.name.clone()).collect();
         writes.extend(self.saved.names.difference(&names).cloned().map(Write::NoMember));

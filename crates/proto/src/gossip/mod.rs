@@ -87,13 +87,13 @@ use crate::transfer::Transfer;
 use crate::wire;
 
 use beats::Beats;
-pub use locks::BootstrapProblem;
 pub use clock::ClockOff;
 pub use handshakes::{SaltedVerdict, StreamReceiver};
 use heal::Heal;
 pub use health::HealthSignals;
 use leave::Leave;
 pub use lines::LineEnd;
+pub use locks::BootstrapProblem;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;

@@ -2,6 +2,7 @@
 
 pub mod atomic;
 pub mod deletes;
+mod groups;
 pub mod leaves;
 pub mod locks;
 pub mod messages;

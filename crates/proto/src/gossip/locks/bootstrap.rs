@@ -36,7 +36,8 @@ impl Gossip {
         let detector = &self.config.detector;
         // Without liveness connections, the members still take this address for its former process, and send only heartbeats.
         let is_unnoticed = !detector.lines || self.roster.me().profile.is_forwarded();
-        let heartbeat = if is_unnoticed { detector.beat_period.min(Duration::from_secs(2)) } else { Duration::ZERO };
+        let heartbeat =
+            if is_unnoticed { detector.beat_period.min(Duration::from_secs(2)) } else { Duration::ZERO };
         let wait = CALL_INTERVAL * CALLS_AWAITED + self.config.rtt_initial * 2 + heartbeat;
         // A paused process has answered no call.
         let resumed_at = self.locking.pause.map_or(0, |(resumed, _)| self.locking.clock_at(resumed));

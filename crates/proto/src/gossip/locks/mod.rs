@@ -22,8 +22,8 @@ use crate::time::{Mono, Now};
 use crate::wire::{self, Message};
 pub use bootstrap::BootstrapProblem;
 use evidence::Evidence;
-use split_brain::SplitBrain;
 pub(super) use evidence::refusal_counts;
+use split_brain::SplitBrain;
 
 /// Where the clock of the locks starts, in microseconds. Times before the start of the process are then still above zero.
 const ORIGIN: Time = 3_600_000_000;

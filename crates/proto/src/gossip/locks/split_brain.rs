@@ -74,7 +74,8 @@ impl Gossip {
 
     pub(in crate::gossip) fn split_brain_timeout(&mut self, now: Now) {
         let Some((_, left, confirmed)) = self.locking.split_brain.notice.take() else { return };
-        self.locking.split_brain.notice = (left > 1).then(|| (now.mono + NOTICE_INTERVAL, left - 1, confirmed));
+        self.locking.split_brain.notice =
+            (left > 1).then(|| (now.mono + NOTICE_INTERVAL, left - 1, confirmed));
         let is_voter = |id: &MemberId| self.locks_term().is_some_and(|term| term.voters.contains(id));
         let others = self.roster.living_ids().filter(|id| *id != self.roster.my_id());
         for to in others.filter(|id| confirmed || is_voter(id)).collect::<Vec<_>>() {

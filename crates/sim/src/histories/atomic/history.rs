@@ -20,6 +20,9 @@ struct History {
 }
 
 pub fn run(seed: u64, without: Option<UpdateRule>, trace: bool) -> (Figures, Option<String>) {
+    if seed % 7 == 6 && without.is_none() {
+        return super::restarts::run(seed / 7, None, trace);
+    }
     let members = [3, 3, 4, 5, 7, 2][(seed % 6) as usize];
     let mut config = Config::lan();
     config.detector.patience = Duration::from_millis([4_000, 4_000, 2_000, 500, 100][(seed % 5) as usize]);
@@ -203,12 +206,7 @@ impl History {
                 self.users.run_for(Duration::from_secs(1));
             }
         }
-        let Users { world, mut figures, failure, groups, .. } = self.users;
-        if groups.len() > 1 {
-            // Groups that were bootstrapped apart have separate locks (`L17`), which is outside the guarantee.
-            figures.count("not checked, as a second group of voters was bootstrapped", 1);
-            return (figures, None);
-        }
+        let Users { world, mut figures, failure, .. } = self.users;
         let is_stuck = world.members().any(|(_, gossip)| gossip.locks_problem().is_some());
         figures.count("without a quorum at the end", usize::from(is_stuck));
         let missing = world.hosts.len() * KEYS.len() - (figures.of("resolved") - before);

@@ -2,6 +2,7 @@
 
 mod check;
 mod history;
+mod restarts;
 #[cfg(test)]
 mod tests;
 mod users;

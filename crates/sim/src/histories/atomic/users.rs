@@ -1,6 +1,6 @@
 //! Callers of `state.update`: they take the steps of `ts/state/round.ts`, with delays between them, and report to the checker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use hearsay_proto::{Config, Event, Gossip};
 
 use super::check::{Register, State};
 use crate::histories::Figures;
+use crate::histories::groups::Groups;
 use crate::world::World;
 
 pub const KEYS: [&[u8]; 2] = [b"a", b"b"];
@@ -73,8 +74,7 @@ pub struct Users {
     states: BTreeMap<(usize, Version), State>,
     /// For each key the newest version of a call that has resolved.
     confirmed: [Option<Version>; KEYS.len()],
-    /// The groups of voters that have granted a lock.
-    pub groups: BTreeSet<u64>,
+    groups: Groups,
     pub figures: Figures,
     pub failure: Option<String>,
     pub without: Option<UpdateRule>,
@@ -96,7 +96,7 @@ impl Users {
             registers: [Register::new(), Register::new()],
             states: BTreeMap::new(),
             confirmed: [None; KEYS.len()],
-            groups: BTreeSet::new(),
+            groups: Groups::default(),
             figures: Figures::default(),
             failure: None,
             without: None,
@@ -175,6 +175,7 @@ impl Users {
     /// Runs until `until`, or until a call is about to take the step `trap`. Returns the number of that call.
     pub fn run_to(&mut self, until: Mono, trap: Option<Step>) -> Option<u64> {
         while self.failure.is_none() {
+            self.groups.record_faults(&self.world);
             self.hear();
             let world = &self.world;
             self.calls.retain(|_, call| world.is_up(call.host) && world.runs(call.host) == call.run);
@@ -205,6 +206,10 @@ impl Users {
                 Event::UpdateAdvanced { request }
                 | Event::LockLost { request }
                 | Event::LockRefused { request, .. } => (request, 0),
+                Event::LockTerm(ref term) => {
+                    self.groups.record_term(self.world.now, term);
+                    continue;
+                }
                 Event::LeaveEnded => {
                     self.world.crash(host);
                     continue;
@@ -233,9 +238,10 @@ impl Users {
                 // A caller may learn of a lost lock late, so safety must not depend on that event.
                 _ => (call.step, call.at),
             };
-            if token > 0 {
-                self.groups
-                    .extend(self.world.gossip(host).and_then(Gossip::locks_term).map(|term| term.group));
+            if let Some(term) = self.world.gossip(host).and_then(Gossip::locks_term).filter(|_| token > 0)
+                && let Err(why) = self.groups.record_grant(&self.world, term.group)
+            {
+                self.failure = Some(why);
             }
         }
     }

@@ -13,6 +13,7 @@ use hearsay_proto::{Config, Event, Gossip};
 
 use super::check::Checker;
 use crate::histories::Figures;
+use crate::histories::groups::{Groups, working_groups};
 use crate::world::World;
 
 /// A random time between these, in ms.
@@ -32,8 +33,7 @@ pub struct Cluster {
     releases: BTreeSet<(Mono, usize, u64, u64)>,
     /// Number of grants in `check` for which a release is planned already.
     seen: usize,
-    /// Groups that have granted a lock.
-    granting: BTreeSet<u64>,
+    groups: Groups,
     /// Hosts that have been cut off from the members of an older group since they started, and can know of these only through others.
     pub cut_off: BTreeSet<usize>,
     /// Hosts that have reached all their seeds since they started, and so must know of every group.
@@ -53,6 +53,8 @@ pub struct Cluster {
     pub killed: Option<Mono>,
     /// The seeds of all processes that start; `None` for all other hosts.
     pub seeds: Option<Vec<usize>>,
+    /// Whether some members start without a seed in common.
+    pub has_disjoint_seeds: bool,
     /// Whether partitions are made by firewalls that reject packets instead of dropping them.
     pub rejects: bool,
     /// Prints what happens.
@@ -97,7 +99,7 @@ impl Cluster {
             hold_for: None,
             releases: BTreeSet::new(),
             seen: 0,
-            granting: BTreeSet::new(),
+            groups: Groups::default(),
             cut_off: BTreeSet::new(),
             in_sight: BTreeSet::new(),
             leaving: BTreeSet::new(),
@@ -108,6 +110,7 @@ impl Cluster {
             forgets: 0.0,
             killed: None,
             seeds: None,
+            has_disjoint_seeds: false,
             rejects: false,
             trace: false,
         }
@@ -274,6 +277,12 @@ impl Cluster {
 
     /// Like [`Cluster::run_until`], but ends with the first step after which `is_over` is true.
     pub fn run_unless(&mut self, until: Mono, is_over: impl Fn() -> bool) {
+        self.groups.record_faults(&self.world);
+        self.run_steps(until, is_over);
+        self.groups.record_faults(&self.world);
+    }
+
+    fn run_steps(&mut self, until: Mono, is_over: impl Fn() -> bool) {
         while !self.has_failed() {
             let next = self.releases.first().copied().filter(|(at, ..)| *at <= until);
             let stop = next.map_or(until, |(at, ..)| at).min(self.attends.0).max(self.world.now);
@@ -381,9 +390,19 @@ impl Cluster {
         match event {
             Event::LockGranted { request, token } => {
                 let group = self.world.gossip(host).and_then(Gossip::locks_term).map_or(0, |t| t.group);
-                // Who knew of another group may have ended since this one was founded.
-                if self.granting.insert(group) && self.is_founded_anew(group, host) {
-                    self.check.borrow_mut().founded_anew.insert(group);
+                match self.groups.record_grant(&self.world, group) {
+                    // The members that knew of another group may have exited since this one was founded.
+                    Ok(true)
+                        if self.groups.is_excused(&self.world, group)
+                            && self.is_founded_anew(group, host) =>
+                    {
+                        self.check.borrow_mut().founded_anew.insert(group);
+                    }
+                    // Members with disjoint seeds are separate clusters until a user joins them.
+                    Err(why) if !self.has_disjoint_seeds => {
+                        _ = self.check.borrow_mut().failure.get_or_insert(why)
+                    }
+                    _ => {}
                 }
                 self.check.borrow_mut().granted(at, host, *request, *token, group);
                 if !self.runs(host) {
@@ -398,8 +417,11 @@ impl Cluster {
                 self.check.borrow_mut().ended(host, *request);
             }
             Event::LockTerm(term) => {
-                let others = self.another_group_decides(term.group);
-                let anew = term.number == 1 && self.is_founded_anew(term.group, host);
+                self.groups.record_term(at, term);
+                let others = working_groups(&self.world).any(|group| group != term.group);
+                let anew = term.number == 1
+                    && self.groups.is_excused(&self.world, term.group)
+                    && self.is_founded_anew(term.group, host);
                 self.check.borrow_mut().began(at, term, others, anew);
             }
             Event::LeaveEnded => self.crash(host),
@@ -433,15 +455,5 @@ impl Cluster {
         // The group may have been complete before those in sight of both came.
         let counted = (0..self.hosts()).filter(may_run).filter(|other| !self.in_sight.contains(other));
         !others.is_empty() && unaware * 2 > counted.count()
-    }
-
-    /// Whether there is a group other than this one whose voters could still decide.
-    fn another_group_decides(&self, group: u64) -> bool {
-        let ids = self.ids();
-        let known = self.world.members().filter_map(|(_, gossip)| gossip.locks_term());
-        known.filter(|term| term.group != group).any(|term| {
-            let alive = term.voters.iter().filter(|id| ids.contains_key(id)).count();
-            alive * 2 >= term.voters.len()
-        })
     }
 }

@@ -162,7 +162,7 @@ fn meet(c: &mut Cluster, rng: &mut Rng) {
     let hosts = c.hosts();
     let side = |host: usize| host % 2;
     for host in 0..hosts {
-        c.seeds = Some(vec![side(host)]);
+        (c.seeds, c.has_disjoint_seeds) = (Some(vec![side(host)]), true);
         c.start(host);
         c.run_for(between(rng, 0, 3_000));
     }

@@ -41,6 +41,8 @@ pub enum Kind {
     Terms,
     /// Faults that make a running member look as if it had exited.
     Exits,
+    /// Restarts of all seeds together.
+    Seeds,
 }
 
 pub(super) fn hold_for(rng: &mut Rng) -> Duration {

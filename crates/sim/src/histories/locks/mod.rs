@@ -7,6 +7,7 @@ mod exits;
 mod fault_free;
 mod founding;
 mod history;
+mod seeds;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ pub fn run_many(seeds: Range<u64>, threads: usize, options: &RunOptions) -> Summ
         Kind::Deployments => deployment::run(seed, options.trace),
         Kind::Foundings => founding::run(seed, options),
         Kind::Exits => exits::run(seed, options),
+        Kind::Seeds => seeds::run(seed, options),
         Kind::Terms => terms::run(seed, options),
     })
 }

@@ -1,4 +1,5 @@
 mod anew;
+mod bootstrap;
 mod exits;
 
 use std::time::Duration;

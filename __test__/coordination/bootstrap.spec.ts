@@ -1,0 +1,74 @@
+// How a group of voters begins: by an operator's request, and after a restart of all members from disk.
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type ExecutionContext } from 'ava'
+import { Cluster } from '../../ts/index.js'
+import { hearsay } from '../support/cli.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { until } from '../support/until.js'
+
+const wait = { timeoutMs: 60_000 }
+const problem = (cluster: Cluster, code: string) => cluster.health().problems.find((p) => p.code === code)
+const order = (cluster: Cluster, options = wait) => cluster.state.update('orders', (n = 0) => n + 1, options)
+
+test('a cluster with manual bootstrap grants locks only after bootstrap-locks', async (t) => {
+  await using members = await createPatientCluster(3, { locks: { bootstrap: 'manual' } })
+  const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
+  const refused = { code: 'ERR_HEARSAY_NO_QUORUM', message: /hearsay bootstrap-locks/ }
+  await t.throwsAsync(a.lock('key', { timeoutMs: 2_000 }), refused)
+  await t.throwsAsync(order(a, { timeoutMs: 200 }), refused)
+  await until(() => problem(a, 'locks-not-bootstrapped'))
+  const waiting = a.lock('key', () => 'granted', wait)
+  const { port } = await b.listen({ port: 0 })
+  const answer = await hearsay(['bootstrap-locks'], { HEARSAY_HTTP: `127.0.0.1:${port}` })
+  t.like(answer, { code: 0, stdout: 'locks are bootstrapped\n' })
+  t.is(await waiting, 'granted')
+  await c.lock('key', () => {}, wait)
+  t.false(await c.bootstrapLocks())
+  t.is(problem(a, 'locks-not-bootstrapped'), undefined)
+})
+
+/** Three members take order numbers and leave one after another. The first two restart, and `start` starts the third. */
+async function withoutTheLastMember(t: ExecutionContext) {
+  const directory = await mkdtemp(join(tmpdir(), 'hearsay-test-'))
+  const started: Cluster[] = []
+  t.teardown(async () => {
+    await Promise.all(started.map((cluster) => cluster.stop()))
+    await rm(directory, { recursive: true, force: true })
+  })
+  async function start(name: string, seed?: Cluster): Promise<Cluster> {
+    const seeds = seed === undefined ? [] : [seed.self.address]
+    const cluster = await Cluster.start({ name, seeds, storage: { path: join(directory, name) }, logger: {} })
+    started.push(cluster)
+    return cluster
+  }
+  const first = await start('a')
+  const all = [first, await start('b', first), await start('c', first)]
+  const last = all[2] as Cluster
+  await Promise.all(all.map((cluster) => cluster.ready({ members: 3, ...wait })))
+  for (const cluster of all) {
+    await order(last)
+    await order(last)
+    await cluster.leave({ timeoutMs: 20_000 })
+  }
+  const a = await start('a')
+  const b = await start('b', a)
+  await until(() => [a, b].every((cluster) => problem(cluster, 'updates-waiting')?.member === 'c'))
+  return { a, b, start }
+}
+
+test('updates wait for the member that stopped last, and continue from its value', async (t) => {
+  const { a, b, start } = await withoutTheLastMember(t)
+  await a.lock('key', () => {}, wait)
+  const error = await t.throwsAsync(order(a, { timeoutMs: 1_000 }), { message: /updates wait for c,/ })
+  t.like(error, { code: 'ERR_HEARSAY_NO_QUORUM', mayHaveRun: false })
+  await start('c', a)
+  t.is(await order(b), 7)
+})
+
+test('forceLeave ends the wait for a member whose directory is lost', async (t) => {
+  const { a, b } = await withoutTheLastMember(t)
+  await a.forceLeave('c')
+  t.is(await order(b), 5)
+})

@@ -1,0 +1,146 @@
+//! Restarts of seeds, manual bootstrap, and the report of a split brain (`L17`, `L18`).
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use hearsay_locks::types::LockRule;
+use hearsay_proto::Config;
+use hearsay_proto::gossip::BootstrapProblem;
+
+use crate::histories::locks::{Cluster, Kind, RunOptions, run_many};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn manual() -> Config {
+    let mut config = Config::lan();
+    config.locks.is_bootstrap_manual = true;
+    config
+}
+
+fn grants(c: &Cluster) -> usize {
+    c.check.borrow().granted.len()
+}
+
+fn permit(c: &mut Cluster, host: usize) -> bool {
+    c.world.command(host, |gossip, now| gossip.permit_bootstrap(now, SECOND * 10)).unwrap().unwrap()
+}
+
+/// Member 0 holds a lock. The other two restart while they cannot reach it, and request the same lock.
+fn restart_two_apart(c: &mut Cluster) {
+    (1..3).for_each(|host| c.crash(host));
+    c.run_for(SECOND * 10);
+    c.partition(&[1, 0, 0]);
+    (1..3).for_each(|host| c.start(host));
+    c.lock(1, 1, SECOND * 30);
+    c.run_for(SECOND * 20);
+}
+
+fn three(config: Config) -> Cluster {
+    let mut c = Cluster::new(1, 3, config, false);
+    c.check.borrow_mut().same_seeds = true;
+    (0..3).for_each(|host| c.start(host));
+    c
+}
+
+fn merges_reported(c: &Cluster) -> usize {
+    c.world.members().filter(|(host, gossip)| gossip.groups_merged(c.world.clock(*host)).is_some()).count()
+}
+
+#[test]
+fn seeds_that_restart_together_bootstrap_no_second_group() {
+    let run = |without| run_many(0..40, 1, &RunOptions { kind: Kind::Seeds, without, trace: false });
+    let summary = run(None);
+    assert_eq!(summary.failures, [], "{summary}");
+    for rule in [LockRule::CallSeeds, LockRule::AwaitCalls] {
+        let failures = run(Some(rule)).failures;
+        assert!(failures.iter().any(|(_, why)| why.contains("beside group")), "{rule:?}: {failures:?}");
+    }
+}
+
+#[test]
+fn a_seed_address_without_a_member_gets_at_most_twenty_datagrams_a_second_in_any_cluster() {
+    for members in [2, 10, 100] {
+        let mut c = Cluster::new(1, members + 1, Config::lan(), false);
+        c.seeds = Some(vec![0, 1]);
+        (0..=members).for_each(|host| c.start(host));
+        c.lock(1, 1, SECOND * 10);
+        c.run_for(SECOND * 10);
+        c.leave(0);
+        c.run_for(SECOND * 70);
+        let received: Rc<Cell<usize>> = Rc::default();
+        let (counted, seed) = (Rc::clone(&received), c.world.address(0));
+        c.world.tap = Some(Box::new(move |_, _, to, _| counted.set(counted.get() + usize::from(to == seed))));
+        c.run_for(SECOND * 30);
+        let rate = received.get() / 30;
+        assert!((4..=20).contains(&rate), "{members} members: {rate} a second");
+    }
+}
+
+#[test]
+fn a_manual_cluster_grants_no_lock_before_an_operator_bootstraps_it() {
+    let mut c = three(manual());
+    c.lock(0, 1, SECOND * 60);
+    c.run_for(SECOND * 20);
+    assert_eq!(
+        (grants(&c), c.world.gossip(0).unwrap().bootstrap_problem()),
+        (0, Some(BootstrapProblem::Manual))
+    );
+    assert!(permit(&mut c, 2));
+    c.lock(2, 2, SECOND * 10);
+    c.run_for(SECOND * 3);
+    assert_eq!((grants(&c), c.world.gossip(0).unwrap().bootstrap_problem()), (2, None));
+    assert!(!permit(&mut c, 1), "a second request finds the group");
+}
+
+#[test]
+fn a_manual_cluster_has_one_group_when_most_seeds_restart_during_a_partition() {
+    let mut c = three(manual());
+    permit(&mut c, 0);
+    c.lock(0, 1, SECOND * 10);
+    c.run_for(SECOND * 5);
+    restart_two_apart(&mut c);
+    assert_eq!(grants(&c), 1);
+    c.world.network.heal();
+    c.lock(1, 2, SECOND * 30);
+    c.run_for(SECOND * 20);
+    assert_eq!((grants(&c), merges_reported(&c), c.has_failed()), (2, 0, false));
+}
+
+#[test]
+fn an_automatic_member_cannot_bootstrap_a_manual_cluster() {
+    let mut c = Cluster::new(1, 3, manual(), false);
+    c.world.configure(0, Config::lan());
+    (0..3).for_each(|host| c.start(host));
+    c.lock(0, 1, SECOND * 20);
+    c.run_for(SECOND * 20);
+    assert_eq!(grants(&c), 0);
+}
+
+#[test]
+fn all_members_report_a_merge_of_two_groups_that_granted_locks_for_ten_minutes() {
+    let mut c = three(Config::lan());
+    c.lock(0, 1, SECOND * 10);
+    c.run_for(SECOND * 5);
+    restart_two_apart(&mut c);
+    assert_eq!((grants(&c), merges_reported(&c)), (2, 0));
+    c.world.network.heal();
+    c.run_for(SECOND * 30);
+    assert_eq!(merges_reported(&c), 3);
+    c.run_for(SECOND * 600);
+    assert_eq!(merges_reported(&c), 0);
+}
+
+#[test]
+fn a_first_lock_that_waits_for_seeds_is_reported() {
+    let mut c = Cluster::new(1, 3, Config::lan(), false);
+    c.partition(&[0, 1, 1]);
+    c.start(0);
+    c.lock(0, 1, SECOND * 60);
+    c.run_for(SECOND * 15);
+    let problem = c.world.gossip(0).unwrap().bootstrap_problem();
+    assert!(
+        matches!(&problem, Some(BootstrapProblem::NoQuorum(text)) if text.contains("seeds")),
+        "{problem:?}"
+    );
+}
