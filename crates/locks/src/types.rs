@@ -239,6 +239,11 @@ pub struct Term {
 }
 
 impl Term {
+    /// The founder's wall clock at the bootstrap of the group, in milliseconds.
+    pub fn founded_ms(&self) -> u64 {
+        self.group >> 16
+    }
+
     /// Whether the voters for which `have` is true are a quorum: more than half, or exactly half with the keeper (`L2`). Voters in `gone`
     /// do not count.
     pub(crate) fn decides(&self, gone: &BTreeSet<MemberId>, have: impl Fn(MemberId) -> bool) -> bool {

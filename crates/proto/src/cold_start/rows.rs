@@ -73,7 +73,8 @@ impl ColdStart {
             }
             row(name, voter.id, (voters.base, voters.group), own)
         });
-        let former = self.former_ids.iter().map(|id| row(format!("{FORMER_ID}{:016x}", id.0), *id, (0, 0), own));
+        let former =
+            self.former_ids.iter().map(|id| row(format!("{FORMER_ID}{:016x}", id.0), *id, (0, 0), own));
         let rows: Vec<Acquaintance> = listed.chain(former).collect();
         let names: BTreeSet<Arc<str>> = rows.iter().map(|row| row.name.clone()).collect();
         writes.extend(self.saved.names.difference(&names).cloned().map(Write::NoMember));

@@ -439,9 +439,10 @@ impl Gossip {
                 }
             }
             HelloVerdict::Accept { spread } => {
-                // A member that was alone is found by a cluster that ran without it, as the only seed is after a restart.
+                // A member that was alone is found by a cluster that ran without it, as the only seed is after a restart. One that is still
+                // joining will copy the state anyway.
                 let has_cluster = from.is_ready && from.cluster.is_some_and(|told| !told.ids.is_empty());
-                if has_cluster && self.roster.living() == 1 {
+                if has_cluster && self.roster.living() == 1 && !self.join.is_joining() {
                     self.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), member.id());
                 }
                 self.admit(now, member, spread);

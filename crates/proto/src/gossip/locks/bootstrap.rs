@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use hearsay_locks::types::{LockRule, Time};
+use hearsay_locks::types::{LockRule, Term, Time};
 
 use crate::gossip::Gossip;
 use crate::join::CALL_INTERVAL;
+use crate::member::MemberId;
 use crate::output::CallError;
 use crate::time::{Mono, Now};
 
@@ -42,6 +43,17 @@ impl Gossip {
         // A paused process has answered no call.
         let resumed_at = self.locking.pause.map_or(0, |(resumed, _)| self.locking.clock_at(resumed));
         at < self.locking.joined_at.max(resumed_at) + wait.as_micros() as Time
+    }
+
+    /// Call after a message from which this member may have learned its first term.
+    pub(super) fn handle_first_term(&mut self, now: Now, from: MemberId) {
+        let Some(founded_ms) = self.locks_term().map(Term::founded_ms) else { return };
+        self.resume_calls(now);
+        // A joining member gets the term with its WELCOME. One that is synced before it hears of an older group has synced only with other
+        // restarted seeds, and lacks what the holders of locks wrote.
+        if self.join.is_ready() && founded_ms < self.roster.me().profile.generation.0 {
+            self.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), from);
+        }
     }
 
     /// Schedules calls, because a seed may have lost its member.

@@ -351,7 +351,7 @@ impl Gossip {
         self.locking.locks.handle(at, from, message);
         self.watch_group(now, was_working);
         if !had_term {
-            self.resume_calls(now);
+            self.handle_first_term(now, from);
         }
         self.notice_dropped_vote(now, voted_in);
     }

@@ -59,7 +59,7 @@ fn seeds_that_restart_together_bootstrap_no_second_group() {
 }
 
 #[test]
-fn a_seed_address_without_a_member_gets_at_most_twenty_datagrams_a_second_in_any_cluster() {
+fn a_seed_address_without_a_member_gets_traffic_that_does_not_grow_with_the_cluster() {
     for members in [2, 10, 100] {
         let mut c = Cluster::new(1, members + 1, Config::lan(), false);
         c.seeds = Some(vec![0, 1]);
@@ -73,7 +73,8 @@ fn a_seed_address_without_a_member_gets_at_most_twenty_datagrams_a_second_in_any
         c.world.tap = Some(Box::new(move |_, _, to, _| counted.set(counted.get() + usize::from(to == seed))));
         c.run_for(SECOND * 30);
         let rate = received.get() / 30;
-        assert!((4..=20).contains(&rate), "{members} members: {rate} a second");
+        // Twelve calls, and a HELLO and a PING for each of four lookups and two contacts (`J4`).
+        assert!((4..=24).contains(&rate), "{members} members: {rate} a second");
     }
 }
 
@@ -143,4 +144,25 @@ fn a_first_lock_that_waits_for_seeds_is_reported() {
         matches!(&problem, Some(BootstrapProblem::NoQuorum(text)) if text.contains("seeds")),
         "{problem:?}"
     );
+}
+
+#[test]
+fn restarted_seeds_take_no_lock_before_they_have_the_state_of_the_running_members() {
+    for seed in 0..10 {
+        let mut c = Cluster::new(seed, 4, Config::lan(), false);
+        c.seeds = Some(vec![0, 1, 2]);
+        (0..4).for_each(|host| c.start(host));
+        c.lock(3, 1, SECOND * 10);
+        c.run_for(SECOND * 10);
+        (0..3).for_each(|host| c.crash(host));
+        c.world.command(3, |gossip, now| gossip.set(now, b"key", b"value"[..].into(), None));
+        c.run_between(7_000, 9_000);
+        (0..3).for_each(|host| c.start(host));
+        let may_lock = |c: &Cluster, host| {
+            c.world.gossip(host).is_some_and(|g| g.locks_term().is_some() && g.may_lock(c.world.clock(host)))
+        };
+        c.run_up_to(SECOND * 10, SECOND / 200, |c| (0..3).any(|host| may_lock(c, host)));
+        let first = (0..3).find(|host| may_lock(&c, *host)).unwrap();
+        assert!(c.world.gossip(first).unwrap().version_of(b"key").is_some(), "seed {seed}");
+    }
 }
