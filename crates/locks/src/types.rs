@@ -183,7 +183,7 @@ pub enum LockRule {
     CallSeeds,
     /// A founder waits for those calls (`L17`).
     AwaitCalls,
-    /// After a restart of all members, updates wait for the voters of the newest saved term (`U9`). Locks do not need it.
+    /// After a restart of all members, updates wait for the voters of the newest saved term (`U12`). Locks do not need it.
     SavedVoters,
 }
 

@@ -1,4 +1,4 @@
-//! After a restart of all members from disk, updates wait for the voters of the newest saved term (`U9`). A voter that is still down may
+//! After a restart of all members from disk, updates wait for the voters of the newest saved term (`U12`). A voter that is still down may
 //! have continued alone, so only its directory may have the latest confirmed updates.
 //!
 //! Once a cluster has run an update, each member saves the voters that have storage. A process that starts with such a list *waits*, until

@@ -1,5 +1,5 @@
 //! Connects [`ColdStart`](crate::cold_start::ColdStart) to the engine: sends its reports, and holds update rounds back while a voter of the
-//! newest saved term is missing (`U9`).
+//! newest saved term is missing (`U12`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -68,7 +68,7 @@ pub struct Cluster {
     pub ids: Vec<u64>,
 }
 
-/// Maximum number of former process IDs that a directory remembers (`U9`).
+/// Maximum number of former process IDs that a directory remembers (`U12`).
 pub const FORMER_IDS_MAX: usize = 16;
 
 /// A voter that has storage.
@@ -78,7 +78,7 @@ pub struct SavedVoter {
     pub name: Arc<str>,
 }
 
-/// What a member knows about the directories that may hold confirmed updates (`U9`).
+/// What a member knows about the directories that may hold confirmed updates (`U12`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SavedVoters {
     /// The receiver must answer with its own report.
@@ -513,7 +513,7 @@ messages! {
         55 "repair" Repair,
         /// Tells a writer that the sender has no room for its entries. Repeated every 5 s while that lasts. 3 B.
         58 "store_full" StoreFull,
-        /// Reports the voters of the newest saved term, and whether the sender still waits for their directories (`U9`).
+        /// Reports the voters of the newest saved term, and whether the sender still waits for their directories (`U12`).
         68 "saved_voters" SavedVoters(report: Box<SavedVoters>),
         /// Reports that the sender has left a group of voters that had granted locks (`L18`).
         69 "groups_merged" GroupsMerged {

@@ -1,4 +1,4 @@
-//! One randomized test of deployments: all members restart from disk in any order (`U9`), or all seeds restart beside running members
+//! One randomized test of deployments: all members restart from disk in any order (`U12`), or all seeds restart beside running members
 //! (`L17`). There is no partition, so every update must be linearizable.
 
 use std::time::Duration;
