@@ -135,6 +135,19 @@ impl Gossip {
         self.store.peek_unsaved(from, persistence::ROWS_MAX, persistence::BYTES_MAX)
     }
 
+    /// The rows of the votes that have changed since the last batch, for a host that cannot save that batch. It must save them after the
+    /// votes in the batch, and either with the batch or before [`Gossip::handle_votes_persisted`].
+    pub fn take_votes(&mut self) -> Vec<Write> {
+        let mut writes = Vec::new();
+        self.locks_save(&mut writes);
+        writes
+    }
+
+    /// The votes of the batch under way and of [`Gossip::take_votes`] are on the disk, although the rest of the batch is not.
+    pub fn handle_votes_persisted(&mut self) {
+        self.locks_saved();
+    }
+
     /// Makes a batch if one is due. Returns whether there was one.
     pub(super) fn pack_batch(&mut self, now: Now) -> bool {
         let (noted, taken) = self.store.unsaved_counts();

@@ -60,6 +60,19 @@ pub enum Write {
     NoEntry { key_hash: u64 },
 }
 
+impl Write {
+    /// The name of the row, if this writes or removes a part of a vote (`L22`).
+    pub fn vote_name(&self) -> Option<&Arc<str>> {
+        let (Write::Member(Acquaintance { name, .. }) | Write::NoMember(name)) = self else { return None };
+        name.starts_with(super::votes::MARK).then_some(name)
+    }
+
+    /// Whether this saves a vote in a group of voters. Every start also saves an empty vote, whose group is 0.
+    pub fn is_cast_vote(&self) -> bool {
+        matches!(self, Write::Member(row) if super::votes::is_vote(row) && row.incarnation.0 != 0)
+    }
+}
+
 /// Rows to be written together: after a crash all of them are on disk or none.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Batch {

@@ -15,7 +15,7 @@ use super::rows::{Acquaintance, Write};
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 
 /// First character of the names of these rows.
-const MARK: char = '\u{2}';
+pub(super) const MARK: char = '\u{2}';
 /// Bytes of the terms in one row.
 const PART_BYTES: usize = 16;
 /// Most rows for the terms of one run: two terms of five voters, each with the term of another group, and a ballot.

@@ -3,6 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hearsay_proto::Gossip;
+use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId};
+use hearsay_proto::persistence::rows::Acquaintance;
+use hearsay_proto::time::Now;
+
 use super::crashes::{Dice, kill};
 use super::disk::Disk;
 use super::tests::{StorageReports, entry, on, rows};
@@ -112,7 +117,7 @@ async fn a_state_of_a_third_of_the_disk_can_be_overwritten_in_one_batch() {
     let disk = small_disk();
     let handle = start(&disk).await;
     for byte in 0..3 {
-        let set_all = |gossip: &mut hearsay_proto::Gossip, now| {
+        let set_all = |gossip: &mut Gossip, now| {
             (0..66).try_for_each(|key| {
                 gossip.set(now, &[b'k', key], vec![byte; VALUE_BYTES].into(), None).map(drop)
             })
@@ -148,6 +153,96 @@ async fn slow_a_directory_without_room_for_a_rewrite_takes_writes_and_recovers_w
     flush_again(&handle).await;
     assert!(disk.len(FILE).unwrap() < DISK_BYTES / 5);
     assert_survives_restart(handle, &disk).await;
+}
+
+async fn until(handle: &Handle, what: &str, holds: impl Fn(&Gossip, Now) -> bool) {
+    let end = Instant::now() + PATIENCE;
+    while !handle.read(&holds).unwrap() {
+        assert!(Instant::now() < end, "timed out waiting for {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn lock_and_release(handle: &Handle) {
+    let key = hearsay_locks::types::key_of(b"job");
+    let request = handle.update(|gossip, now| gossip.lock(now, key, PATIENCE)).unwrap().unwrap();
+    until(handle, "a lock", |gossip, now| gossip.holds_lock(now, request)).await;
+    handle.update(|gossip, now| gossip.unlock(now, request)).unwrap();
+}
+
+#[tokio::test]
+async fn slow_a_member_with_a_full_disk_votes_and_its_newest_vote_outlasts_the_recovery() {
+    let disk = small_disk();
+    let handle = start(&disk).await;
+    // A disk in memory has no identity, without which no votes are saved.
+    handle.update(|gossip, _| gossip.use_folder(1)).unwrap();
+    lock_and_release(&handle).await;
+    let (keys, _) = fill(&handle, 0).await;
+    let mut others = Vec::new();
+    for name in ["b", "c"] {
+        let options = Options { seeds: vec![handle.local_addr().to_string()], ..Options::new(name) };
+        others
+            .push(crate::start::start_on(options, Arc::new(StorageReports::default()), None).await.unwrap());
+        let voters = others.len() + 1;
+        let has_voters =
+            |gossip: &Gossip, _| gossip.locks_term().is_some_and(|term| term.voters.len() == voters);
+        until(&handle, "a change of voters", has_voters).await;
+        lock_and_release(&others[0]).await;
+    }
+    assert!(handle.flush(PATIENCE).await.is_err(), "a saved vote is no saved batch");
+    (10..keys).for_each(|key| delete(&handle, key));
+    flush_again(&handle).await;
+    let term = handle.read(|gossip, _| gossip.locks_term().unwrap().clone()).unwrap();
+    handle.stop().await;
+    for other in others {
+        other.stop().await;
+    }
+    let is_newest = |row: &Write| {
+        matches!(row, Write::Member(vote) if row.is_cast_vote()
+            && (vote.incarnation.0, vote.generation.0) == (term.group, term.number))
+    };
+    assert!(rows(&mut on(&disk)).iter().any(is_newest));
+}
+
+/// The rows of a vote with this number.
+fn vote(number: u64) -> Vec<Write> {
+    let row = |part| Acquaintance {
+        name: format!("\u{2}{part:034x}").into(),
+        generation: Generation(number),
+        id: MemberId(1),
+        incarnation: Incarnation(1),
+        liveness: Liveness::Left,
+        address: "127.0.0.1:7946".parse().unwrap(),
+    };
+    (0..8).map(|part| Write::Member(row(part))).collect()
+}
+
+#[test]
+fn slow_votes_never_use_up_the_room_for_a_rewrite() {
+    let (_disk, mut store, batch) = nearly_full();
+    store.write_within_reserve(&batch, &|_| Some(Vec::new())).unwrap_err();
+    // Together they are larger than the disk.
+    (0..3_000).for_each(|number| store.write_votes(&vote(number)).unwrap());
+    let deletes: Vec<Write> = (0..12).map(|key_hash| Write::NoEntry { key_hash }).collect();
+    store.write_within_reserve(&batch, &|from| Some(deletes[from..].to_vec())).unwrap();
+    let found = rows(&mut store);
+    assert!(vote(2_999).iter().chain(&values(12..100)).all(|row| found.contains(row)));
+}
+
+#[test]
+fn a_voter_saves_votes_after_other_programs_have_filled_its_disk() {
+    let disk = small_disk();
+    let mut store = on(&disk);
+    let none = |_| Some(Vec::new());
+    store.write_within_reserve(&vote(0), &none).unwrap();
+    disk.resize(disk.len(FILE).unwrap());
+    let saved = (0..10).take_while(|key| store.write_within_reserve(&values(*key..key + 1), &none).is_ok());
+    let saved = saved.count() as u64;
+    assert!(saved < 10);
+    (1..=30).for_each(|number| store.write_votes(&vote(number)).unwrap());
+    kill(store);
+    disk.lose_power(|_| 0);
+    assert!(rows(&mut on(&disk)) == [values(0..saved), vote(30)].concat());
 }
 
 fn values(key_hashes: std::ops::Range<u64>) -> Vec<Write> {

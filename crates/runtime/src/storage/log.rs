@@ -73,6 +73,8 @@ pub(super) struct Log {
     head_check: u64,
     /// Index of the mark to be written next.
     next_mark: usize,
+    /// The file has blocks on the disk up to here, which can be beyond `end`.
+    allocated: u64,
 }
 
 impl Log {
@@ -87,7 +89,7 @@ impl Log {
         let sum = check(0, &head);
         head.resize(FIRST_BATCH_AT as usize, 0);
         bytes.write(0, &head)?;
-        Ok(Log { bytes, end: FIRST_BATCH_AT, last_check: sum, head_check: sum, next_mark: 0 })
+        Ok(Log { bytes, end: FIRST_BATCH_AT, last_check: sum, head_check: sum, next_mark: 0, allocated: 0 })
     }
 
     /// Reads a log from its beginning to its end. If nothing is wrong, all of it is on the disk when this returns; else nothing was
@@ -127,7 +129,7 @@ impl Log {
         ReadFrom { bytes: &mut *bytes, at: mark }.take(end - mark).read_to_end(&mut tail)?;
         bytes.write(mark, &tail)?;
         let next_mark = usize::from(marks[1] == Some(mark));
-        let mut log = Log { bytes, end: mark, last_check, head_check, next_mark };
+        let mut log = Log { bytes, end: mark, last_check, head_check, next_mark, allocated: 0 };
         log.settle()?;
         log.end = end;
         Ok(log)
@@ -145,6 +147,21 @@ impl Log {
         let (end, last_check) = self.put(body)?;
         self.sync()?;
         (self.end, self.last_check) = (end, last_check);
+        Ok(())
+    }
+
+    /// As [`Log::append`], but fails unless `spare` bytes after the batch are allocated too. They are zeros, which no reader takes for a batch.
+    pub(super) fn append_with_spare(&mut self, body: &[u8], spare: u64) -> io::Result<()> {
+        let end = self.end + (FRAME_BYTES + body.len()) as u64;
+        let mut allocated = self.allocated;
+        if spare > 0 && allocated < end + spare {
+            // Half as much again, so that most small batches need no zeros.
+            let from = allocated.max(end);
+            allocated = end + spare + spare / 2;
+            self.bytes.write(from, &vec![0; (allocated - from) as usize])?;
+        }
+        self.append(body)?;
+        self.allocated = allocated;
         Ok(())
     }
 

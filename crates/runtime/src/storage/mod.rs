@@ -6,7 +6,7 @@
 //! - `mod.rs` the store: opening, reading it whole, writing a batch, rewriting the file
 //! - `log.rs` the file: a sequence of batches, each complete or ignored
 //! - `rows.rs` encodes rows, and finds out which of them are valid
-//! - `room.rs` keeps room for a rewrite, and recovers a full disk; `free.rs` asks the system for the free space
+//! - `room.rs` keeps room for a rewrite and for votes, and recovers a full disk; `free.rs` asks the system for the free space
 //! - `files.rs` the folder and its files, as traits that tests implement in memory
 //! - `folders.rs` which folder a process takes, if several share one path
 //! - `merge.rs` takes over what another folder holds
@@ -102,6 +102,8 @@ pub(crate) struct DiskStore {
     /// The file is rewritten when it has this many bytes.
     rewrite_at: u64,
     room: Room,
+    /// Whether this member has voted for locks, so that its file keeps room for further votes.
+    has_voted: bool,
     /// Whether the folder must be synced before the next write, because the name of the file may not be on the disk yet.
     is_name_due: bool,
 }
@@ -114,8 +116,17 @@ impl DiskStore {
     fn open(path: PathBuf, label: &str, files: Box<dyn Files>) -> Result<DiskStore, Error> {
         let label = label.to_owned();
         let room = Room::default();
-        let mut store =
-            DiskStore { path, label, files, log: None, index: None, rewrite_at: 0, room, is_name_due: false };
+        let mut store = DiskStore {
+            path,
+            label,
+            files,
+            log: None,
+            index: None,
+            rewrite_at: 0,
+            room,
+            has_voted: false,
+            is_name_due: false,
+        };
         let opened = store.open_file().and_then(|log| log.map_or_else(|| store.make(), Ok));
         store.log = Some(opened.map_err(|failure| failure.at(&store.path))?);
         Ok(store)
@@ -243,6 +254,11 @@ impl DiskStore {
 
     /// Writes a body of rows.
     fn add(&mut self, body: &[u8]) -> Result<(), Failure> {
+        self.add_with_spare(body, 0)
+    }
+
+    /// Writes a body of rows, and leaves `spare` bytes allocated after it.
+    fn add_with_spare(&mut self, body: &[u8], spare: u64) -> Result<(), Failure> {
         self.check_present()?;
         let end = self.log()?.end;
         if end >= self.rewrite_at && !self.try_rewrite()? {
@@ -251,7 +267,7 @@ impl DiskStore {
         }
         self.sync_name()?;
         self.index = None;
-        self.log()?.append(body)?;
+        self.log()?.append_with_spare(body, spare)?;
         Ok(())
     }
 

@@ -3,6 +3,8 @@
 //! A batch is not appended if it would use up that reserve. It goes straight into a rewrite instead, together with all changes that wait
 //! behind it, so deletes and overwrites need no room of their own. Deletes alone must not go ahead: a program that moves a value writes
 //! the new key and then deletes the old one, and would lose both.
+//!
+//! Votes of the lock protocol do go ahead, because locks stop without them. They use room that other rows must leave free.
 
 use std::collections::HashSet;
 
@@ -14,8 +16,10 @@ use super::{DiskStore, Failure};
 
 /// Bytes that a rewrite needs besides the rows: the frames of its batches, and the rest of its last block.
 const REWRITE_EXTRA_BYTES: u64 = 16 << 10;
-/// Bytes kept free beyond the reserve, for the rows that each start writes.
+/// Bytes kept free beyond the reserve, for votes and for the rows that each start writes.
 const MARGIN_BYTES: u64 = 128 << 10;
+/// Bytes that a voter's file keeps allocated after its last batch, so that it can vote after other programs have filled the disk.
+const VOTES_BYTES: u64 = 32 << 10;
 /// A rewrite for lack of room must gain at least an eighth of the state. Otherwise a nearly full disk would be rewritten for each batch.
 const GAIN_SHARE: u64 = 8;
 /// A rewrite that saves waiting changes must leave room to append a thirty-second of the state, for the same reason.
@@ -68,11 +72,31 @@ impl DiskStore {
         waiting: Waiting<'_>,
     ) -> Result<(), Failure> {
         let body = rows::body(writes);
-        let written = self.make_room(body.len() as u64).and_then(|()| self.add(&body));
+        self.has_voted |= writes.iter().any(Write::is_cast_vote);
+        let spare = if self.has_voted { VOTES_BYTES } else { 0 };
+        let written = self.make_room(body.len() as u64).and_then(|()| self.add_with_spare(&body, spare));
         if written.is_err() && self.room.is_short && self.rewrite_with_changes(writes, waiting)? {
             return self.sync_name();
         }
         written
+    }
+
+    /// Writes the rows of votes into the room that other batches leave free. Blocks.
+    pub(super) fn write_votes(&mut self, votes: &[Write]) -> Result<(), Failure> {
+        self.has_voted |= votes.iter().any(Write::is_cast_vote);
+        // Outdated votes must not use up the reserve, or deleting keys could no longer recover the disk.
+        let (end, needed) = (self.log()?.end, self.room.needed);
+        let is_due =
+            |free| self.room.allows_rewrite(free) && free < needed + REWRITE_EXTRA_BYTES + VOTES_BYTES;
+        if self.room.measured_at > 0
+            && end >= needed + VOTES_BYTES
+            && self.files.free_bytes().is_some_and(is_due)
+            && self.try_rewrite()?
+        {
+            let end = self.log()?.end;
+            (self.room.needed, self.room.measured_at) = (end, end);
+        }
+        self.write(votes)
     }
 
     fn make_room(&mut self, batch: u64) -> Result<(), Failure> {

@@ -2,13 +2,13 @@
 //! share commits without waiting for each other.
 //!
 //! If the disk fails, the member goes on in memory: the batch is kept and tried again, and the listener is told, once as it
-//! begins and once as it ends.
+//! begins and once as it ends. Votes of the lock protocol are saved on their own meanwhile.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-use hearsay_proto::persistence::rows::Batch;
+use hearsay_proto::persistence::rows::{Batch, Write};
 use tokio::sync::oneshot;
 
 use super::{DiskStore, Failure};
@@ -21,6 +21,8 @@ use crate::shared::Shared;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// A try on a full disk can read the whole file, so the pause after it is at least this many times as long as the try.
 const RETRY_FACTOR: u32 = 4;
+/// While a batch cannot be saved, the thread looks for new votes at this interval.
+const VOTES_INTERVAL: Duration = Duration::from_millis(10);
 /// Longest time to save what is left when a member stops.
 const SAVE_REST_MAX: Duration = Duration::from_secs(30);
 /// A member that stops waits this long for the thread, even if a write never returns.
@@ -80,8 +82,8 @@ impl WriterThread {
     fn run(mut self) {
         let closing = loop {
             match self.orders.recv() {
-                Ok(Order::Write(batch)) => {
-                    if let Err(closing) = self.save(&batch) {
+                Ok(Order::Write(mut batch)) => {
+                    if let Err(closing) = self.save(&mut batch) {
                         // The disk may work again since the last try.
                         if closing.is_some() && self.write(&batch).is_ok() {
                             self.saved(&batch);
@@ -104,17 +106,25 @@ impl WriterThread {
     }
 
     /// Writes a batch, again and again until it is on the disk or the member ends.
-    fn save(&mut self, batch: &Batch) -> Result<(), Option<oneshot::Sender<()>>> {
+    fn save(&mut self, batch: &mut Batch) -> Result<(), Option<oneshot::Sender<()>>> {
         let mut tried_at = Instant::now();
         let mut written = self.write(batch);
         let failed = written.is_err();
         while let Err(failure) = written {
             self.fails(failure);
-            match self.orders.recv_timeout(RETRY_DELAY.max(tried_at.elapsed() * RETRY_FACTOR)) {
-                Ok(Order::Close(closed)) => return Err(Some(closed)),
-                // The state machine sends no further batch before this one is saved.
-                Ok(Order::Write(_)) | Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return Err(None),
+            let retry_at = Instant::now() + RETRY_DELAY.max(tried_at.elapsed() * RETRY_FACTOR);
+            self.take_votes(batch);
+            self.save_votes(batch);
+            while Instant::now() < retry_at {
+                match self.orders.recv_timeout(VOTES_INTERVAL) {
+                    Ok(Order::Close(closed)) => return Err(Some(closed)),
+                    // The state machine sends no further batch before this one is saved.
+                    Ok(Order::Write(_)) | Err(RecvTimeoutError::Timeout) => {}
+                    Err(RecvTimeoutError::Disconnected) => return Err(None),
+                }
+                if self.take_votes(batch) {
+                    self.save_votes(batch);
+                }
             }
             tried_at = Instant::now();
             written = self.write(batch);
@@ -126,6 +136,29 @@ impl WriterThread {
         }
         self.shared.wake.set();
         Ok(())
+    }
+
+    /// Moves the latest votes into a batch that has failed, in the place of their older rows. Returns whether there were any.
+    fn take_votes(&self, batch: &mut Batch) -> bool {
+        let votes = self.shared.at_end(|gossip, _| gossip.take_votes()).unwrap_or_default();
+        let has_votes = !votes.is_empty();
+        for vote in votes {
+            batch.writes.retain(|row| row.vote_name().is_none_or(|name| Some(name) != vote.vote_name()));
+            batch.writes.push(vote);
+        }
+        has_votes
+    }
+
+    /// Saves the votes of a batch that has failed. They then leave the batch, which would otherwise overwrite later votes.
+    fn save_votes(&mut self, batch: &mut Batch) {
+        let is_vote = |row: &Write| row.vote_name().is_some();
+        let votes: Vec<Write> = batch.writes.iter().filter(|row| is_vote(row)).cloned().collect();
+        // The failure of the batch is reported already, and its next try includes the votes.
+        if !votes.is_empty() && self.store.write_votes(&votes).is_ok() {
+            batch.writes.retain(|row| !is_vote(row));
+            self.shared.at_end(|gossip, _| gossip.handle_votes_persisted());
+            self.shared.wake.set();
+        }
     }
 
     /// Writes a batch once. If the disk is full, the changes that wait behind the batch may make room.
