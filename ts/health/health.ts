@@ -40,6 +40,7 @@ export type ProblemCode =
   | 'udp-closed'
   | 'tcp-closed'
   | 'tcp-unreachable'
+  | 'member-unreachable'
   | 'idle-connections'
   | 'key-differs'
   | 'key-missing-here'
@@ -173,6 +174,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'tcp-unreachable': ({ member, address }) => [
     `cannot open a TCP connection to ${member} at ${address}, although its UDP packets arrive`,
     'Open the TCP port of that member. Data that does not fit in a UDP packet needs TCP.',
+  ],
+  'member-unreachable': ({ member, address }) => [
+    `${member} at ${address} answers other members, but not this one, so atomic updates and \`spread\` on this member time out`,
+    'Check routes and firewall rules between the two hosts, in both directions, or stop one of the two members.',
   ],
   'idle-connections': ({ address, facts }) => [
     `${facts.connections} TCP connections were held open without authenticating, for example from ${address}`,

@@ -114,7 +114,7 @@ impl Detector {
     }
 
     /// Whether a member is suspected, being probed or waiting for a probe. Its silence then starts no other probe.
-    pub(super) fn is_under_doubt(&self, id: MemberId) -> bool {
+    pub fn is_under_doubt(&self, id: MemberId) -> bool {
         self.suspicions.contains(id) || self.probes.contains(id)
     }
 

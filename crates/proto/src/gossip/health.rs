@@ -58,6 +58,8 @@ pub struct HealthSignals {
     pub unresolved_seeds: Vec<(String, String)>,
     /// Whether this member waits for its seeds for as long as that takes.
     pub waits: bool,
+    /// Live members that answer only through relays (`D18`), each with the time for which that has lasted.
+    pub unreachable: Vec<(Member, Duration)>,
     /// Members that cannot open a stream to this one.
     pub no_stream: Vec<Arc<str>>,
     /// Name and address of processes whose datagrams do not arrive here, though their streams do.
@@ -173,6 +175,9 @@ impl Gossip {
             silent_seeds,
             unresolved_seeds: if others == 0 { self.join.unresolved_seeds() } else { Vec::new() },
             waits: self.join.waits_for_seeds(),
+            unreachable: (self.detector.unreachable(now))
+                .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))
+                .collect(),
             no_stream: self.reports.no_stream.iter(now.mono).filter_map(|(id, ())| name(*id)).collect(),
             no_datagram: (self.reports.no_datagram.iter(now.mono))
                 .filter(|(address, name)| !is_heard(address) && !living.has(address, name))
