@@ -4,8 +4,10 @@ import { type Codec, codec, decode, encodeBytes } from './common/codec.js'
 import { attempt, callAddon, HearsayError } from './common/errors.js'
 import { countMalformed, malformedIn } from './common/malformed.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
+import type { LoopOptions } from './common/wait.js'
 import type { Claiming, ClaimOptions } from './coordination/claim-host.js'
 import type { Leading, LeadOptions } from './coordination/lead.js'
+import { type Leader, type LeaderChange, Leaders, type LeadersHost } from './coordination/leaders.js'
 import type { Held, LockOptions, Locks } from './coordination/lock.js'
 import { MessagingObject, type MessagingTarget } from './messages/messaging.js'
 import type { MessageRouter } from './messages/router.js'
@@ -24,6 +26,8 @@ const namespaceOptions = object({ codec, quota })
 const NAME_BYTES_MAX = 64
 /** The names of namespaces that hearsay itself uses begin with this. */
 const RESERVED = 'hearsay/'
+/** The namespace in which leaders announce themselves. It opens with its first use, which must not fail. */
+const LEADERS = 'leaders'
 /** Namespaces of one cluster at most. */
 const NAMESPACES_MAX = 1_024
 
@@ -63,12 +67,21 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
   /** The shared state of this namespace. */
   readonly state: State<S>
   readonly #cluster: Coordination
+  readonly #leaders: Leaders
 
   /** @internal Use `cluster.namespace()`. */
-  constructor(name: string, space: Space, state: State<S>, router: MessageRouter, cluster: Coordination) {
+  constructor(
+    name: string,
+    space: Space,
+    state: State<S>,
+    router: MessageRouter,
+    cluster: Coordination,
+    leaders: Leaders,
+  ) {
     super((): MessagingTarget => ({ router, space }))
     this.name = name
     this.state = state
+    this.#leaders = leaders
     this.#cluster = cluster
   }
 
@@ -93,11 +106,22 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
   lead(name: string, work: (held: Held) => unknown, options?: LeadOptions): Leading {
     return this.#cluster.lead(this.name, name, work, options)
   }
+
+  /** Returns the leader of a task in this namespace, like `cluster.leader`. */
+  leader(name: string): Leader | undefined {
+    return this.#leaders.get(this.name, name)
+  }
+
+  /** Iterates over the leaders of a task in this namespace, like `cluster.watchLeader`. */
+  watchLeader(name: string, options?: LoopOptions): AsyncIterableIterator<LeaderChange> {
+    return this.#leaders.watch(this.name, name, options)
+  }
 }
 
 /** @internal `claim`, `lock` and `lead` of a cluster; `space` is the name of the namespace. */
 export interface Coordination extends Pick<Claiming, 'claim'>, Pick<Locks, 'lock'> {
   lead(space: string, name: string, work: (held: Held) => unknown, options?: LeadOptions): Leading
+  members: LeadersHost
 }
 
 /** @internal The part of {@link StateHost} that the application's state and all namespaces share. */
@@ -111,12 +135,15 @@ export class Namespaces {
   readonly #opened = new Map<string, { codec: Codec; namespace: Namespace }>()
   /** The state of the application. */
   readonly root: State
+  /** Who leads the tasks of the application and of all namespaces. */
+  readonly leaders: Leaders
 
   constructor(host: StatesHost, router: MessageRouter, cluster: Coordination) {
     this.#host = host
     this.#router = router
     this.#cluster = cluster
     this.root = this.#state('', host.codec)
+    this.leaders = new Leaders(cluster.members, () => this.reserved(LEADERS))
   }
 
   /** The namespace of this name; made at the first call. */
@@ -146,7 +173,7 @@ export class Namespaces {
       if (codec === undefined || codec === opened.codec) return opened.namespace
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has a different codec`)
     }
-    if (this.#opened.size >= NAMESPACES_MAX) {
+    if (this.#opened.size >= NAMESPACES_MAX && name !== RESERVED + LEADERS) {
       const message = `a cluster can have at most ${NAMESPACES_MAX} namespaces, including those of caches and integrations`
       const remedy = 'for tenants or users, use key prefixes instead'
       throw new HearsayError('ERR_HEARSAY_BUSY', `${message}: ${remedy}`)
@@ -154,7 +181,7 @@ export class Namespaces {
     const undecodable = (): boolean => countMalformed(namespace)
     const space = { name, prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec, undecodable }
     const state = this.#state(`${SPACES}${name}\0`, storageCodec(space.codec, this.#host.codec), undecodable)
-    const namespace = new Namespace(name, space, state, this.#router, this.#cluster)
+    const namespace = new Namespace(name, space, state, this.#router, this.#cluster, this.leaders)
     this.#opened.set(name, { codec: space.codec, namespace })
     return namespace
   }

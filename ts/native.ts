@@ -25,6 +25,7 @@ export type {
   PhiSettings,
   RingEntry,
   RingTable,
+  RoundStatus,
   SimulationSettings,
   StartOptions,
 } from '../native/hearsay.cjs'

@@ -177,7 +177,8 @@ test('who leads again and again leaves no listeners behind', async (t) => {
     listeners.push(getEventListeners(signal, 'abort').length)
     return held
   }
-  const host = { locks: { acquire }, self: () => ({ tags: {} }), failed: () => t.fail() }
+  const alias = (_lock: unknown, wrapper: unknown) => wrapper
+  const host = { locks: { acquire, alias }, self: () => ({ tags: {} }), failed: () => t.fail() }
   // No cluster keeps this process alive.
   const alive = setInterval(() => {}, 1_000)
   await new Promise<void>((resolve) => {

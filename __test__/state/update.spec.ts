@@ -127,7 +127,15 @@ test('bad arguments of update get a typed error and change nothing', async (t) =
     await t.throwsAsync(update(key, never), { code: 'ERR_HEARSAY_KEY' })
   for (const change of [undefined, 1, {}])
     await t.throwsAsync(update('k', change), { code: 'ERR_HEARSAY_ARGUMENT' })
-  const options = [5, { ttlMs: 0 }, { ttl: 5 }, { timeoutMs: 0 }, { signal: {} }, { ephemeral: true }]
+  const options = [
+    5,
+    { ttlMs: 0 },
+    { ttl: 5 },
+    { timeoutMs: 0 },
+    { signal: {} },
+    { ephemeral: true },
+    { keepTtl: 0 },
+  ]
   for (const given of [...options, { lock: 7 }, { lock: { ...foreign } }, { lock: foreign }]) {
     await t.throwsAsync(update('k', never, given), { code: 'ERR_HEARSAY_ARGUMENT' })
   }

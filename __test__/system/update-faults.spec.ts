@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import type { Cluster, HearsayError } from '../../ts/index.js'
+import type { Cluster, HearsayError, State } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.js'
 // @ts-expect-error a script without types
@@ -159,4 +159,25 @@ test('a key keeps its expiry time through updates on any member, and gets a new 
   })
   await sleep(1_100)
   t.deepEqual([a.state.get('window'), a.state.get('lasting')], [1, 2])
+})
+
+test('an update with keepTtl false replaces or removes the expiry on all members, unless its function throws', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters.map((member) => member.namespace('jobs').state) as [State, State]
+  const replace = { keepTtl: false }
+  await a.update('shortened', increment, { ttlMs: 3_600_000 })
+  await a.update('untouched', increment)
+  // Calls that are made together share a round, so a slow machine cannot let the first TTL expire.
+  await Promise.allSettled([
+    a.update('extended', increment, { ttlMs: 500 }),
+    a.update('extended', increment, { ...replace, ttlMs: 3_600_000 }),
+    a.update('extended', increment, { ttlMs: 1 }),
+    a.update('untouched', () => JSON.parse('{'), { ...replace, ttlMs: 1 }),
+  ])
+  a.set('permanent', 0, { ttlMs: 2_000 })
+  await a.update('permanent', () => 1, replace)
+  t.is(await b.update('shortened', increment, { ...replace, ttlMs: 2_100 }), 2)
+  await until(() => !a.has('shortened') && !b.has('shortened'))
+  for (const state of [a, b])
+    t.deepEqual(Object.fromEntries(state.entries()), { extended: 3, permanent: 1, untouched: 1 })
 })

@@ -6,6 +6,7 @@ import { honest } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, setInterval, sleep } from '../common/timers.js'
 import { signal } from '../common/wait.js'
 import { IN_FILTER } from '../members/filter.js'
+import type { Leaders } from './leaders.js'
 import { checkKey, type Held, LEAD_SPACE, type Locks } from './lock.js'
 import type { StepDown } from './observer.js'
 
@@ -39,6 +40,8 @@ export interface Leading extends AsyncDisposable {
 /** What leading takes of its cluster. */
 export interface LeadHost {
   locks: Locks
+  /** @internal Tells other members who leads. */
+  leaders?: Pick<Leaders, 'announce'>
   self(): Member
   /** Logs that the task threw or that no leader can be chosen. `lead` then tries again. */
   failed(name: string, error: unknown): void
@@ -70,11 +73,13 @@ export function lead(
   const term = async (): Promise<void> => {
     if (!fits()) return
     let held: Held | undefined
+    let withdraw: (() => void) | undefined
     // `AbortSignal.any` would keep something of each term for as long as this member stands for the task.
     const ending = new AbortController()
     const signal = honest(ending, () => void held?.signal.aborted)
     const end = (why: unknown, reason: StepDown): void => {
       leading = undefined
+      withdraw?.()
       candidacy?.steppedDown(reason)
       ending.abort(why)
     }
@@ -96,16 +101,23 @@ export function lead(
       // Work that waits for the signal would never hear of an end that came before it.
       for (const source of [lock.signal, signal]) source.throwIfAborted()
       candidacy?.elected(lock.token)
-      await work({
-        key: lock.key,
-        token: lock.token,
-        signal,
-        get valid() {
-          return lock.valid
-        },
-        release: () => lock.release(),
-        [Symbol.asyncDispose]: () => lock.release(),
-      })
+      withdraw = host.leaders?.announce(space, name, lock.token)
+      const release = (): Promise<void> => {
+        withdraw?.()
+        return lock.release()
+      }
+      await work(
+        host.locks.alias(lock, {
+          key: lock.key,
+          token: lock.token,
+          signal,
+          get valid() {
+            return lock.valid
+          },
+          release,
+          [Symbol.asyncDispose]: release,
+        }),
+      )
       candidacy?.steppedDown('returned')
     } catch (error) {
       candidacy?.steppedDown('threw')
@@ -113,6 +125,7 @@ export function lead(
       if (!(signal.aborted && isAbort(error))) throw error
     } finally {
       leading = undefined
+      withdraw?.()
       clearInterval(tagCheck)
       offAbort(stopping.signal, stepDown)
       offAbort(held?.signal, lose)

@@ -200,6 +200,8 @@ export class Locks {
   /** The requests of those that have a function that runs. */
   readonly #working = new Set<number>()
   readonly #queue = new LockQueue()
+  /** Objects that stand for a lock in the option `lock` of writes, each with that lock. */
+  readonly #aliases = new WeakMap<object, Held>()
   /** Ends the wait of `stepDown`. */
   #resting: AbortController | undefined
   #attending: NodeJS.Timeout | undefined
@@ -261,7 +263,13 @@ export class Locks {
 
   /** The number by which the addon knows a lock that was granted here; undefined for any other value. */
   requestOf(lock: unknown): number | undefined {
-    return Holding.requestOf(lock, this)
+    return Holding.requestOf(this.#aliases.get(lock as object) ?? lock, this)
+  }
+
+  /** Lets `alias` fence writes as `lock` does, and returns it. */
+  alias(lock: Held, alias: Held): Held {
+    this.#aliases.set(alias, lock)
+    return alias
   }
 
   #observed(
@@ -363,7 +371,8 @@ export class Locks {
           try {
             if (this.#ended !== undefined) throw stoppedError(this.#ended)
             const leftMs = timeoutMs === 0 ? 0 : Math.max(1, Math.ceil(deadline - performance.now()))
-            request = callAddon(this.#host.native(), (native) => native.lock(full, leftMs))
+            const call = wanted.space.startsWith(UPDATE_SPACE) ? 'lockForUpdate' : 'lock'
+            request = callAddon(this.#host.native(), (native) => native[call](full, leftMs))
             this.#pending.set(request, { ...wanted, resolve, reject })
           } catch (error) {
             reject(error)

@@ -1,9 +1,12 @@
-import { attempt, callAddon, HearsayError, type HearsayErrorCode } from '../common/errors.js'
-import type { NativeCluster } from '../native.js'
+import { attempt, callAddon, codeOf, HearsayError, type HearsayErrorCode } from '../common/errors.js'
+import { sleep } from '../common/timers.js'
+import type { NativeCluster, RoundStatus } from '../native.js'
 import type { CheckedFence } from './fence.js'
 
 /** Most members that an error names. */
 const NAMED_MAX = 10
+/** How often a suspended round checks whether it can resume. */
+const SUSPENDED_POLL_MS = 50
 
 /** @internal The lock of a state key, which a round holds. */
 export interface KeyLock {
@@ -29,7 +32,7 @@ export interface RoundHost {
 export interface Outcome {
   /** Undefined deletes the key. */
   bytes: Buffer | undefined
-  /** The TTL of a key that the round creates; `kept` for one that existed throughout. */
+  /** The new TTL, or undefined for none; `kept` leaves the expiry time as it was. */
   ttlMs: number | undefined | 'kept'
 }
 
@@ -55,20 +58,23 @@ export class Rounds {
   obstacle(round: Round | undefined): { code: HearsayErrorCode; text: string } {
     const voters = attempt(() => this.#host.native().missingQuorum())
     if (typeof voters === 'string') return { code: 'ERR_HEARSAY_NO_QUORUM', text: `no quorum: ${voters}` }
-    const code = 'ERR_HEARSAY_TIMEOUT'
-    if (round === undefined) return { code, text: 'this member did not get the lock of the key' }
-    const names = round.awaited()
-    if (names.length === 0) return { code, text: 'too few voters have answered' }
-    const more = names.length > NAMED_MAX ? ` and ${names.length - NAMED_MAX} more` : ''
-    return { code, text: `no answer from ${names.slice(0, NAMED_MAX).join(', ')}${more}` }
+    return { code: 'ERR_HEARSAY_TIMEOUT', text: describe(round?.status()) }
   }
 }
 
-/** @internal One read and one write of a key under its lock. Its waits reject with `ERR_HEARSAY_LOCK_LOST` or `ERR_HEARSAY_STOPPED`. */
+/**
+ * @internal One read and one write of a key under its lock. Its waits reject with `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STORE_FULL` or
+ * `ERR_HEARSAY_STOPPED`.
+ *
+ * The addon suspends a round that makes no progress, and releases its lock (`U9`). The round then waits without the lock.
+ */
 export class Round {
   readonly #host: RoundHost
   readonly #key: string
-  readonly #lock: KeyLock
+  #lock: KeyLock
+  /** Cancels the wait for a new lock. */
+  #relocking: AbortController | undefined
+  #hasWritten = false
   #isConfirmed = false
 
   constructor(host: RoundHost, key: string, lock: KeyLock) {
@@ -77,10 +83,15 @@ export class Round {
     this.#lock = lock
   }
 
+  /** Whether {@link Round.commit} has written, so that its outcome may take effect even if it rejects. */
+  get hasWritten(): boolean {
+    return this.#hasWritten
+  }
+
   /** Resolves when this member has the newest value, and a stamp above that of every earlier round (`U5`, `U6`). */
   async prepare(): Promise<void> {
     this.#call((native) => native.beginUpdate(this.#lock.request, this.#key))
-    await this.#lock.advanced()
+    if (!(await this.#advanced())) await this.#resume()
   }
 
   /** The encoded value. */
@@ -91,8 +102,32 @@ export class Round {
     return bytes ?? undefined
   }
 
-  /** Throws `ERR_HEARSAY_LOCK_LOST`, and writes nothing, unless the lock of the key and `fence` are held (`U3`). */
-  write({ bytes, ttlMs }: Outcome, fence: CheckedFence | undefined): void {
+  /** Writes while the lock of the key and `fence` are held (`U3`), and resolves when all live members have the write (`U4`). */
+  async commit(outcome: Outcome, fence: CheckedFence | undefined): Promise<void> {
+    while (!this.#write(outcome, fence)) await this.#resume()
+    this.#hasWritten = true
+    while (!(await this.#advanced())) {
+      // The value is written back like any value that a round has read (`U7`), which changes nothing and so needs no fence.
+      do await this.#resume()
+      while (!this.#write({ bytes: outcome.bytes, ttlMs: 'kept' }, undefined))
+    }
+    this.#isConfirmed = true
+  }
+
+  /** What the round is waiting for; undefined if the addon has dropped it. */
+  status(): RoundStatus | undefined {
+    return attempt(() => this.#host.native().updateStatus(this.#lock.request, this.#key)) ?? undefined
+  }
+
+  /** Releases the lock, which also cancels a wait. */
+  end(): void {
+    if (!this.#isConfirmed) attempt(() => this.#host.native().endUpdate(this.#lock.request, this.#key))
+    this.#relocking?.abort()
+    void this.#lock.release()
+  }
+
+  /** Returns false, and writes nothing, if the lock of the key is not held. */
+  #write({ bytes, ttlMs }: Outcome, fence: CheckedFence | undefined): boolean {
     const keepsTtl = ttlMs === 'kept'
     const written = this.#call((native) =>
       native.writeUpdate(
@@ -105,28 +140,61 @@ export class Round {
       ),
     )
     if (written === 'fenced' && fence !== undefined) throw notHeld(fence)
-    if (written !== 'written') throw keyLockLost()
+    return written === 'written'
   }
 
-  /** Resolves when all live members have the write (`U4`). */
-  async confirm(): Promise<void> {
-    await this.#lock.advanced()
-    this.#isConfirmed = true
+  /** Waits for the current stage. Resolves with false if the lock of the key ends first. */
+  async #advanced(): Promise<boolean> {
+    try {
+      await this.#lock.advanced()
+      return true
+    } catch (error) {
+      if (codeOf(error) === 'ERR_HEARSAY_LOCK_LOST') return false
+      throw error
+    }
   }
 
-  /** Names of the live members that have not answered. */
-  awaited(): string[] {
-    return attempt(() => this.#host.native().updateAwaits(this.#lock.request, this.#key)) ?? []
+  /** Gets the lock back, and resolves when the round is prepared again. Rejects unless the round was suspended and is still current (`U10`). */
+  async #resume(): Promise<void> {
+    do {
+      // Taking the lock before the silent members answer would stall the other callers again.
+      while (this.#isObstructed()) await sleep(SUSPENDED_POLL_MS)
+      this.#relocking = new AbortController()
+      const before = this.#lock.request
+      this.#lock = await this.#host.locks.lockStateKey(this.#key, this.#relocking.signal)
+      this.#call((native) => native.resumeUpdate(before, this.#lock.request, this.#key))
+    } while (!(await this.#advanced()))
   }
 
-  /** Releases the lock, which also cancels a wait. */
-  end(): void {
-    if (!this.#isConfirmed) attempt(() => this.#host.native().endUpdate(this.#lock.request, this.#key))
-    void this.#lock.release()
+  /** Whether the suspended round must wait longer. Throws if it cannot resume. */
+  #isObstructed(): boolean {
+    const status = this.#call((native) => native.updateStatus(this.#lock.request, this.#key))
+    if (!status?.isSuspended) throw keyLockLost()
+    if (status.obstacle === 'noRoom') throw new HearsayError('ERR_HEARSAY_STORE_FULL', describe(status))
+    return status.obstacle !== undefined
   }
 
   #call<T>(act: (native: NativeCluster) => T): T {
     return callAddon(this.#host.native(), act)
+  }
+}
+
+/** Why a round does not advance, for an error. */
+function describe(status: RoundStatus | undefined): string {
+  const { obstacle, members = [] } = status ?? {}
+  const more = members.length > NAMED_MAX ? ` and ${members.length - NAMED_MAX} more` : ''
+  const names = `${members.slice(0, NAMED_MAX).join(', ')}${more}`
+  switch (obstacle) {
+    case 'silent':
+      return `no answer from ${names}`
+    case 'fewVoters':
+      return 'too few voters have answered'
+    case 'noRoom':
+      return `there is no room for the value on ${names}; free memory or delete keys`
+    case 'missingValue':
+      return `${names} had no room for the newest value, and no live member has it; restore a member that has it, or set the key`
+    default:
+      return 'this member did not get the lock of the key'
   }
 }
 

@@ -210,7 +210,7 @@ export class State<S extends SchemaShape = NoSchema> {
   ): Promise<R> {
     const full = this.#full(key)
     argument(callable, change, 'change')
-    const { ttlMs, timeoutMs, signal, lock } = argument(updateOptions, options ?? {}, '')
+    const { ttlMs, keepTtl = true, timeoutMs, signal, lock } = argument(updateOptions, options ?? {}, '')
     const fence = this.#fence(lock)
     this.#call((native) => native.checkWrite(full, 0))
     const apply = (before: Buffer | undefined): { value: unknown; bytes: Buffer | undefined } => {
@@ -224,7 +224,7 @@ export class State<S extends SchemaShape = NoSchema> {
       return { value, bytes }
     }
     const run = (): Promise<unknown> =>
-      this.#host.updates.run(full, { shortKey: key, apply, ttlMs, timeoutMs, signal, fence })
+      this.#host.updates.run(full, { shortKey: key, apply, ttlMs, keepTtl, timeoutMs, signal, fence })
     return (await this.#host.telemetry.trace('update', this.#host.space.slice(SPACES.length, -1), run)) as R
   }
 
@@ -443,7 +443,13 @@ const ttlMs = integer(1, 31_536_000_000_000)
 const lock = (value: unknown): unknown => value
 const writeOptions = object({ ttlMs, ephemeral: boolean, lock })
 const deleteOptions = object({ lock })
-const updateOptions = object({ ...waitShape, timeoutMs: integer(1, 2_147_483_647), ttlMs, lock })
+const updateOptions = object({
+  ...waitShape,
+  timeoutMs: integer(1, 2_147_483_647),
+  ttlMs,
+  keepTtl: boolean,
+  lock,
+})
 
 function checkNoPromise(value: unknown): void {
   if (typeof (value as { then?: unknown } | null | undefined)?.then !== 'function') return

@@ -17,8 +17,14 @@ const KEYS_MAX = 256
 
 /** Options of `state.update`. */
 export interface UpdateOptions extends WaitOptions, FenceOptions {
-  /** TTL in milliseconds if this call creates the key, 1 to 31,536,000,000,000. An existing key keeps its expiry time. */
+  /** TTL in milliseconds if this call creates the key, 1 to 31,536,000,000,000. For an existing key, see `keepTtl`. */
   ttlMs?: number | undefined
+  /**
+   * Whether an existing key keeps its expiry time. Default `true`.
+   *
+   * With `false`, the same atomic write replaces the expiry by `ttlMs`, or removes it if `ttlMs` is not set.
+   */
+  keepTtl?: boolean | undefined
   /** Timeout of the whole call in milliseconds, at least 1. Default 30,000. */
   timeoutMs?: number | undefined
 }
@@ -34,6 +40,7 @@ export interface Update {
   /** Runs the caller's function on the encoded value. Returns its result, and that result encoded. */
   apply(bytes: Buffer | undefined): { value: unknown; bytes: Buffer | undefined }
   ttlMs: number | undefined
+  keepTtl: boolean
   timeoutMs: number | undefined
   signal: AbortSignal | undefined
   fence: CheckedFence | undefined
@@ -160,17 +167,18 @@ export class Updates {
         const { value, bytes } = call.context.runInAsyncScope(call.apply, undefined, outcome.bytes)
         // The function has aborted its own call.
         if (!queue.calls.has(call)) continue
-        if (outcome.bytes === undefined) outcome.ttlMs = call.ttlMs
+        if (outcome.bytes === undefined || !call.keepTtl) outcome.ttlMs = call.ttlMs
         outcome.bytes = bytes
         call.result = { value }
       } catch (thrown) {
         call.result = { thrown }
       }
     }
-    queue.mayHaveWritten = false
-    round.write(outcome, first.fence)
-    queue.mayHaveWritten = true
-    await round.confirm()
+    try {
+      await round.commit(outcome, first.fence)
+    } finally {
+      queue.mayHaveWritten = round.hasWritten
+    }
   }
 
   #settle(key: string, queue: Queue, call: Call, result: NonNullable<Call['result']>): void {

@@ -2,13 +2,25 @@
 
 use std::sync::Arc;
 
-use hearsay_proto::gossip::{UpdateTtl, UpdateWrite, UpdateWritten};
+use hearsay_locks::types::key_of;
+use hearsay_proto::gossip::{UpdateObstacle, UpdateTtl, UpdateWrite, UpdateWritten};
 use napi_derive::napi;
 
 use crate::calls::Copied;
 use crate::cluster::{NativeCluster, check_memory};
-use crate::convert::{JsError, refused};
+use crate::convert::{JsError, millis, refused};
 use crate::text::VersionText;
+
+/// What a round of `state.update` is waiting for.
+#[napi(object)]
+pub struct RoundStatus {
+    /// Whether the round has released the lock of its key. Without an obstacle, it can resume.
+    pub is_suspended: bool,
+    #[napi(ts_type = "'silent' | 'fewVoters' | 'noRoom' | 'missingValue'")]
+    pub obstacle: Option<String>,
+    /// Names of the members that cause the obstacle.
+    pub members: Vec<String>,
+}
 
 #[napi]
 impl NativeCluster {
@@ -16,6 +28,14 @@ impl NativeCluster {
     #[napi]
     pub fn check_write(&self, key: String, bytes: f64) -> Result<(), JsError> {
         self.read(|gossip, _| gossip.check_write(key.as_bytes(), bytes as usize))?.map_err(refused)
+    }
+
+    /// As `lock`, for the lock of a state key. The event `LockLost` also follows if its round makes no progress.
+    #[napi]
+    pub fn lock_for_update(&self, key: String, timeout_ms: f64) -> Result<f64, JsError> {
+        let key = key_of(key.as_bytes());
+        let request = self.update(|gossip, now| gossip.lock_for_update(now, key, millis(timeout_ms)))?;
+        Ok(request.map_err(refused)? as f64)
     }
 
     /// Begins a round under the lock of this request. The event `UpdateAdvanced` follows when the value can be read.
@@ -64,11 +84,28 @@ impl NativeCluster {
         self.update(|gossip, _| gossip.end_update(request as u64, key.as_bytes()))
     }
 
-    /// Names of the live members that a round is waiting for.
+    /// Continues the round that was suspended under the lock `before`, under a new lock. The event `UpdateAdvanced` follows, or `LockLost`
+    /// if another round came between.
     #[napi]
-    pub fn update_awaits(&self, request: f64, key: String) -> Result<Vec<String>, JsError> {
-        let names = self.read(|gossip, _| gossip.update_awaits(request as u64, key.as_bytes()))?;
-        Ok(names.iter().map(|name| name.to_string()).collect())
+    pub fn resume_update(&self, before: f64, request: f64, key: String) -> Result<(), JsError> {
+        self.update(|gossip, now| gossip.resume_update(now, before as u64, request as u64, key.as_bytes()))
+    }
+
+    /// What a round is waiting for; null if it is gone.
+    #[napi]
+    pub fn update_status(&self, request: f64, key: String) -> Result<Option<RoundStatus>, JsError> {
+        let status = self.read(|gossip, now| gossip.update_status(now, request as u64, key.as_bytes()))?;
+        let name = |obstacle| match obstacle {
+            UpdateObstacle::Silent => "silent",
+            UpdateObstacle::FewVoters => "fewVoters",
+            UpdateObstacle::NoRoom => "noRoom",
+            UpdateObstacle::MissingValue => "missingValue",
+        };
+        Ok(status.map(|status| RoundStatus {
+            is_suspended: status.is_suspended,
+            obstacle: status.obstacle.map(|obstacle| name(obstacle).to_owned()),
+            members: status.members.iter().map(|name| name.to_string()).collect(),
+        }))
     }
 
     /// As `setBytes`, if the lock of the request `fence` is held; otherwise null.

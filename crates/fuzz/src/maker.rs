@@ -226,6 +226,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 42] = [
     |m| Message::BatchAck { refused: m.any() },
     |_| Message::Repair,
     |_| Message::StoreFull,
+    |m| Message::NoRoom { key_hash: m.any(), version: m.any() },
     |m| Message::Locks(m.any()),
 ];
 

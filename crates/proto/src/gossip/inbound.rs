@@ -249,6 +249,7 @@ impl Gossip {
             Message::Reserved { key_hash, highest, held } => {
                 self.handle_reserved(now, from.id, key_hash, highest, held);
             }
+            Message::NoRoom { key_hash, version } => self.handle_no_room(now, from.id, key_hash, version),
             Message::Direct { .. }
             | Message::DirectTo { .. }
             | Message::Done { .. }

@@ -94,7 +94,7 @@ pub use lines::LineEnd;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;
-pub use updates::{UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
+pub use updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten};
 
 /// Name, address and tags of a new member.
 #[derive(Clone, PartialEq, Debug)]

@@ -301,6 +301,7 @@ impl Gossip {
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
                 self.log_refusal(now, from, entry, why);
+                self.updates_rejected(now, entry, why);
             }
         }
         is_new

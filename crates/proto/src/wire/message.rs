@@ -485,6 +485,12 @@ messages! {
         55 "repair" Repair,
         /// Tells a writer that the sender has no room for its entries. Repeated every 5 s while that lasts. 3 B.
         58 "store_full" StoreFull,
+        /// Tells the caller of an atomic update that the sender had no room for this version of the key (`U11`). 27 B.
+        59 "no_room" NoRoom {
+            /// Hash of the key.
+            key_hash: u64,
+            version: Version,
+        },
     }
 }
 

@@ -187,6 +187,7 @@ impl Gossip {
     pub fn unlock(&mut self, now: Now, request: u64) {
         let at = self.locking.time(now);
         self.locking.locks.release(at, request);
+        self.updates_unlocked(request);
     }
 
     /// Whether this lock is held at this moment. The answer is right even if the process has just paused and no other input has come since.
@@ -401,7 +402,7 @@ impl Gossip {
             }
             return true;
         }
-        match self.locking.locks.poll_event() {
+        match self.locking.locks.poll_event().inspect(|event| self.updates_lock_event(now, event)) {
             Some(LockEvent::Granted { request, token }) => self.emit(Event::LockGranted { request, token }),
             Some(LockEvent::Lost { request }) => self.emit(Event::LockLost { request }),
             Some(LockEvent::Refused { request, why }) => {

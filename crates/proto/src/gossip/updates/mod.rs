@@ -1,7 +1,9 @@
 //! The rounds of `state.update`: under the lock of a key, reserve a stamp and read the newest version from all live members, then write and
 //! wait for their acknowledgements. `docs/protocol/updates.md` has the rules.
 
+mod no_room;
 mod reservations;
+mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +11,10 @@ use std::time::Duration;
 
 use hearsay_locks::{Body, LockMessage};
 
+use self::no_room::Rejected;
 use self::reservations::Reservations;
+use self::stalls::{Progress, Stalls};
+pub use self::stalls::{UpdateObstacle, UpdateStatus};
 use super::Gossip;
 use crate::budget::Class;
 use crate::entry::{Entry, Key, Version, is_ephemeral_ttl};
@@ -45,6 +50,8 @@ pub enum UpdateRule {
     WriteBack,
     /// `U8`: a member that has missed writes becomes no voter until it has caught up.
     CaughtUp,
+    /// `U10`: a suspended round resumes only if no other round came between.
+    Resume,
 }
 
 /// The TTL of the value that a round writes.
@@ -81,7 +88,7 @@ enum Stage {
     /// Waits for RESERVED.
     Reserving,
     /// Waits for the caller to read and write.
-    Prepared { read: Option<Arc<Entry>> },
+    Prepared,
     /// Waits for SEEN.
     Confirming { entry: Arc<Entry>, id: RumorId },
 }
@@ -96,24 +103,45 @@ struct Round {
     answers: BTreeMap<MemberId, Option<Version>>,
     /// The members that were asked last and have not answered. It saves a pass over the roster for each answer.
     awaited: BTreeSet<MemberId>,
+    /// The members that have reported in this stage that they had no room for the key (`U11`).
+    without_room: BTreeSet<MemberId>,
     retry_at: Mono,
     retry_after: Duration,
+    progress: Progress,
+    /// Whether the round has released its lock (`U9`). It keeps asking the silent members, but finishes no stage.
+    is_suspended: bool,
+    /// How often the round has resumed (`U10`).
+    resumptions: u32,
+    /// What the caller has read, or written since. A resumed round continues only if that is still the newest version.
+    basis: Option<Basis>,
+}
+
+struct Basis {
+    version: Option<Version>,
+    /// The entry of that version, if it has a value.
+    entry: Option<Arc<Entry>>,
 }
 
 /// The rounds of this member, and the stamps that all members have reserved here.
 #[derive(Default)]
 pub(super) struct Updates {
-    /// By the key hash. Each has a lock, so the limit on locks bounds them.
+    /// By the key hash. Each has a caller that ends it, and the host limits the callers.
     rounds: BTreeMap<u64, Round>,
     reservations: Reservations,
-    /// No round is due before this time.
+    rejected: Rejected,
+    stalls: Stalls,
+    /// No round or idle lock is due before this time.
     due: Option<Mono>,
     without: Option<UpdateRule>,
 }
 
 impl Updates {
     pub(super) fn deadline(&self) -> Mono {
-        self.due.filter(|_| !self.rounds.is_empty()).unwrap_or(Mono::FAR)
+        self.due.filter(|_| !self.rounds.is_empty() || self.stalls.has_idle_locks()).unwrap_or(Mono::FAR)
+    }
+
+    fn wake_at(&mut self, at: Mono) {
+        self.due = Some(self.due.map_or(at, |due| due.min(at)));
     }
 
     fn lacks(&self, rule: UpdateRule) -> bool {
@@ -148,9 +176,15 @@ impl Gossip {
             reserved: Version::default(),
             answers: BTreeMap::new(),
             awaited: BTreeSet::new(),
+            without_room: BTreeSet::new(),
             retry_at: now.mono,
             retry_after: Duration::ZERO,
+            progress: Progress::new(now.mono),
+            is_suspended: false,
+            resumptions: 0,
+            basis: None,
         };
+        self.updates.stalls.forget(request);
         self.updates.rounds.insert(key_hash, round);
         self.reserve(now, key_hash);
         Ok(())
@@ -159,12 +193,14 @@ impl Gossip {
     /// The value that a prepared round is to change.
     pub fn read_update(&mut self, now: Now, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
         let key_hash = self.key_hash_of_round(request, key)?;
-        let round = self.updates.rounds.get_mut(&key_hash)?;
-        let Stage::Prepared { read } = &mut round.stage else { return None };
+        let round =
+            self.updates.rounds.get_mut(&key_hash).filter(|round| matches!(round.stage, Stage::Prepared))?;
         // A TTL counts from the stamp, so a value that expires before the reserved stamp cannot be written again.
         let wall = now.wall.max(round.reserved.stamp.wall());
-        *read = self.store.get(Now { wall, ..now }, key);
-        read.as_ref().map(|entry| entry.value.clone())
+        let entry = self.store.get(Now { wall, ..now }, key);
+        let value = entry.as_ref().map(|entry| entry.value.clone());
+        round.basis = Some(Basis { version: self.store.version_of(key), entry });
+        value
     }
 
     /// Checks the locks and writes the result of a prepared round, in one step (`U3`).
@@ -186,20 +222,19 @@ impl Gossip {
         }
         let key_hash = self.roster.hasher().key_hash(key);
         let round = self.updates.rounds.get(&key_hash).filter(|round| round.request == request);
-        let Some(Round { stage: Stage::Prepared { read }, reserved, .. }) =
+        let Some(Round { stage: Stage::Prepared, basis, reserved, .. }) =
             round.filter(|_| !is_lost(request, UpdateRule::HeldWrite))
         else {
             return Ok(UpdateWritten::LockLost);
         };
-        let (read, mut version) = (read.clone(), *reserved);
+        let (read, mut version) = (basis.as_ref().and_then(|basis| basis.entry.clone()), *reserved);
         let held = self.store.version_of(key);
         // Lookups of unknown keys must not fill the store with tombstones (`U7`).
         let is_unknown = held.is_none() && write.value.is_none() && write.fence.is_none();
         let is_skipped = self.updates.lacks(UpdateRule::WriteBack)
             && read.as_ref().map(|entry| &entry.value) == write.value.as_ref();
         if is_unknown || is_skipped {
-            self.updates.rounds.remove(&key_hash);
-            self.emit(Event::UpdateAdvanced { request });
+            self.finish_round(now, key_hash, request);
             return Ok(UpdateWritten::Yes);
         }
         // Only a `set` or `delete` since the reservation can have a higher version.
@@ -215,6 +250,11 @@ impl Gossip {
         } else {
             self.spread_written(now, entry.clone(), read.is_some());
         }
+        if let Some(round) = self.updates.rounds.get_mut(&key_hash) {
+            round.reserved = version;
+            let written = Some(entry.clone()).filter(|entry| !entry.tombstone);
+            round.basis = Some(Basis { version: Some(entry.version), entry: written });
+        }
         self.begin_stage(now, key_hash, Stage::Confirming { entry, id });
         Ok(UpdateWritten::Yes)
     }
@@ -224,14 +264,6 @@ impl Gossip {
         if let Some(key_hash) = self.key_hash_of_round(request, key) {
             self.updates.rounds.remove(&key_hash);
         }
-    }
-
-    /// Names of the live members that a round is waiting for.
-    pub fn update_awaits(&self, request: u64, key: &[u8]) -> Vec<Arc<str>> {
-        let round =
-            self.key_hash_of_round(request, key).and_then(|key_hash| self.updates.rounds.get(&key_hash));
-        let missing = round.map_or(Vec::new(), |round| self.unanswered(round));
-        missing.into_iter().filter_map(|id| self.name_of(id)).collect()
     }
 
     /// Switches a rule off. It has an effect only in the simulator's build.
@@ -280,6 +312,8 @@ impl Gossip {
         let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
         round.stage = stage;
         round.answers.clear();
+        round.without_room.clear();
+        round.progress = Progress::new(now.mono);
         round.retry_after = answer_wait(self.detector.rtt_max_recent());
         if !self.advance(now, key_hash) {
             self.send_stage(now, key_hash, true);
@@ -290,18 +324,25 @@ impl Gossip {
     fn send_stage(&mut self, now: Now, key_hash: u64, is_first: bool) {
         let Some(round) = self.updates.rounds.get(&key_hash) else { return };
         let unanswered = self.unanswered(round);
+        let reserve = || {
+            let held = self.store.version_of(&round.key);
+            Message::Reserve { key_hash, stamp: round.reserved.stamp, held }
+        };
         let messages = match &round.stage {
             _ if !is_first && self.outbox.len >= BACKLOG_MIN => Vec::new(),
-            Stage::Prepared { .. } => Vec::new(),
-            Stage::Reserving => {
-                let held = self.store.version_of(&round.key);
-                vec![Message::Reserve { key_hash, stamp: round.reserved.stamp, held }]
-            }
+            Stage::Prepared => Vec::new(),
+            Stage::Reserving => vec![reserve()],
             // Rumors announce a large entry first, so that members also fetch it from each other.
             Stage::Confirming { entry, id } if is_first && !self.fits_datagram(entry) => {
                 vec![Message::Poll(vec![*id])]
             }
-            Stage::Confirming { entry, id } => vec![self.offer_of(entry), Message::Poll(vec![*id])],
+            Stage::Confirming { entry, id } if is_first => {
+                vec![self.offer_of(entry), Message::Poll(vec![*id])]
+            }
+            // A member sends NO_ROOM only for a reserved stamp, and it may have joined since the reservation.
+            Stage::Confirming { entry, id } => {
+                vec![reserve(), self.offer_of(entry), Message::Poll(vec![*id])]
+            }
         };
         for &to in &unanswered {
             for message in &messages {
@@ -311,9 +352,9 @@ impl Gossip {
         let longest = RETRY_MAX.max(answer_wait(self.detector.rtt_max_recent()));
         let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
         round.awaited = unanswered.into_iter().collect();
-        round.retry_at = now.mono + round.retry_after;
-        round.retry_after = longest.min(round.retry_after * 2);
-        self.updates.due = Some(self.updates.due.map_or(round.retry_at, |due| due.min(round.retry_at)));
+        let retry_at = now.mono + round.retry_after;
+        (round.retry_at, round.retry_after) = (retry_at, longest.min(round.retry_after * 2));
+        self.updates.wake_at(retry_at);
     }
 
     fn fits_datagram(&self, entry: &Arc<Entry>) -> bool {
@@ -343,7 +384,7 @@ impl Gossip {
                     profile.is_some_and(|profile| profile.revision & RESERVES_STAMPS == 0)
                 }
             },
-            Stage::Prepared { .. } => true,
+            Stage::Prepared => true,
             Stage::Confirming { .. } => round.answers.contains_key(&id),
         }
     }
@@ -357,55 +398,76 @@ impl Gossip {
     fn has_quorum(&self, round: &Round) -> bool {
         let Some(term) = self.locks_term() else { return false };
         let held = self.store.version_of(&round.key);
-        let answered = term.voters.iter().filter(|id| self.has_answered(round, held, **id)).count();
+        // A write needs a quorum of copies (`U11`).
+        let is_write = matches!(round.stage, Stage::Confirming { .. });
+        let counts =
+            |id| self.has_answered(round, held, id) && !(is_write && round.without_room.contains(&id));
+        let answered = term.voters.iter().filter(|id| counts(**id)).count();
         let is_half = answered * 2 == term.voters.len();
-        answered * 2 > term.voters.len() || is_half && self.has_answered(round, held, term.keeper)
+        answered * 2 > term.voters.len() || is_half && counts(term.keeper)
     }
 
     /// Finishes the current stage if it has all its answers (`U4`), and returns whether it did.
     fn advance(&mut self, now: Now, key_hash: u64) -> bool {
         let Some(round) = self.updates.rounds.get(&key_hash) else { return false };
         let lacks = |rule| self.updates.lacks(rule);
-        let is_done = !matches!(round.stage, Stage::Prepared { .. })
+        let is_done = !matches!(round.stage, Stage::Prepared)
             && (self.unanswered(round).is_empty() || lacks(UpdateRule::AllLive))
+            && !self.lacks_known_version(now, round)
             && (self.has_quorum(round) || lacks(UpdateRule::Quorum))
             && (self.holds_lock(now, round.request) || lacks(UpdateRule::HeldConfirm));
         if !is_done {
             return false;
         }
         let request = round.request;
-        if matches!(round.stage, Stage::Reserving) {
-            self.begin_stage(now, key_hash, Stage::Prepared { read: None });
+        if !matches!(round.stage, Stage::Reserving) {
+            self.finish_round(now, key_hash, request);
+        } else if self.is_superseded(round) {
+            self.abandon_round(now, key_hash);
         } else {
-            self.updates.rounds.remove(&key_hash);
+            self.begin_stage(now, key_hash, Stage::Prepared);
+            self.emit(Event::UpdateAdvanced { request });
         }
-        self.emit(Event::UpdateAdvanced { request });
         true
+    }
+
+    fn finish_round(&mut self, now: Now, key_hash: u64, request: u64) {
+        self.updates.rounds.remove(&key_hash);
+        self.await_caller(now, request);
+        self.emit(Event::UpdateAdvanced { request });
     }
 
     fn record_answer(&mut self, now: Now, key_hash: u64, from: MemberId, held: Option<Version>) {
         let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
-        round.answers.insert(from, held);
+        if round.answers.insert(from, held).is_none() {
+            self.updates.stalls.record_answer(now.mono, &mut round.progress);
+        }
         round.awaited.remove(&from);
         if round.awaited.is_empty() {
             self.advance(now, key_hash);
         }
     }
 
-    /// Drops the rounds whose lock has ended, and retries the others that are due.
+    /// Drops the rounds whose lock has ended, suspends those that have stalled, and retries those that are due.
     pub(crate) fn updates_timeout(&mut self, now: Now) {
         let due = self.updates.rounds.iter().filter(|(_, round)| round.retry_at <= now.mono);
-        let due: Vec<(u64, u64)> = due.map(|(key_hash, round)| (*key_hash, round.request)).collect();
+        let due: Vec<_> =
+            due.map(|(key_hash, round)| (*key_hash, round.request, round.is_suspended)).collect();
         let ignores_loss =
             self.updates.lacks(UpdateRule::HeldWrite) || self.updates.lacks(UpdateRule::HeldConfirm);
-        for (key_hash, request) in due {
-            if !self.holds_lock(now, request) && !ignores_loss {
+        for (key_hash, request, is_suspended) in due {
+            if !self.holds_lock(now, request) && !is_suspended && !ignores_loss {
                 self.updates.rounds.remove(&key_hash);
             } else if !self.advance(now, key_hash) {
                 self.send_stage(now, key_hash, false);
+                if !ignores_loss {
+                    self.suspend_if_stalled(now, key_hash);
+                }
             }
         }
-        self.updates.due = self.updates.rounds.values().map(|round| round.retry_at).min();
+        self.release_idle_locks(now);
+        let retries = self.updates.rounds.values().map(|round| round.retry_at);
+        self.updates.due = retries.chain(self.updates.stalls.deadline()).min();
     }
 
     /// RESERVE: `from` is about to write with this stamp, and has the version `theirs`.
@@ -429,7 +491,11 @@ impl Gossip {
         {
             self.post(from, self.offer_of(&entry), Class::Entries);
         }
-        self.post(from, Message::Reserved { key_hash, highest, held }, Class::Entries);
+        let rejected = self.rejected_version(now, key_hash);
+        if let Some(version) = rejected {
+            self.post(from, Message::NoRoom { key_hash, version }, Class::Entries);
+        }
+        self.post(from, Message::Reserved { key_hash, highest, held: rejected.or(held) }, Class::Entries);
     }
 
     /// RESERVED: the highest reservation of a key at `from`, and the version that it has.
@@ -441,7 +507,9 @@ impl Gossip {
         highest: Version,
         held: Option<Version>,
     ) {
-        let Some(Round { stage: Stage::Reserving, reserved, .. }) = self.updates.rounds.get(&key_hash) else {
+        let Some(round @ Round { stage: Stage::Reserving, reserved, .. }) =
+            self.updates.rounds.get(&key_hash)
+        else {
             return;
         };
         // A lower one answers an earlier RESERVE, and its version may be out of date.
@@ -449,10 +517,16 @@ impl Gossip {
             return;
         }
         let newest = held.map_or(highest, |held| held.max(highest));
+        let is_suspended = round.is_suspended;
         if newest == *reserved || self.updates.lacks(UpdateRule::Reserve) {
             self.record_answer(now, key_hash, from, held);
         } else if self.store.clock.observe(now.wall, newest.stamp) {
-            self.reserve(now, key_hash);
+            // Without its lock, a round only waits for signs of life. A higher stamp would disturb the round that has the lock.
+            if is_suspended {
+                self.record_answer(now, key_hash, from, held);
+            } else {
+                self.reserve(now, key_hash);
+            }
         }
     }
 
@@ -465,7 +539,10 @@ impl Gossip {
                 bucket.take_while(|(key_hash, _)| RecordHasher::bucket(**key_hash) == seen.bucket);
             let found =
                 bucket.find(|(_, round)| matches!(round.stage, Stage::Confirming { id, .. } if id == *seen));
-            if let Some((&key_hash, _)) = found {
+            if let Some(key_hash) = found.map(|(key_hash, _)| *key_hash) {
+                if let Some(round) = self.updates.rounds.get_mut(&key_hash) {
+                    round.without_room.remove(&from);
+                }
                 self.record_answer(now, key_hash, from, None);
             }
         }

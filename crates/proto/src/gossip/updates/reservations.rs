@@ -17,6 +17,11 @@ pub(super) struct Reservations {
 }
 
 impl Reservations {
+    /// The reservation of a key, unless it was evicted.
+    pub(super) fn of(&self, key_hash: u64) -> Option<Version> {
+        self.by_key_hash.get(&key_hash).copied()
+    }
+
     /// Reserves `version` unless a higher one is reserved, and returns the highest reservation of the key.
     pub(super) fn reserve(&mut self, wall: Wall, key_hash: u64, version: Version) -> Version {
         // What was reserved while this member's clock was far ahead would block the key until that time. No member accepts such a write.

@@ -153,6 +153,7 @@ fn messages() -> Vec<Message> {
         Message::BatchAck { refused: true },
         Message::Repair,
         Message::StoreFull,
+        Message::NoRoom { key_hash: 7, version: Version { stamp: Stamp(9 << 16), writer: id } },
     ];
     messages.extend(
         lock_bodies()

@@ -3,6 +3,8 @@
 mod check;
 mod history;
 #[cfg(test)]
+mod stall_tests;
+#[cfg(test)]
 mod tests;
 mod users;
 
@@ -13,7 +15,7 @@ use hearsay_proto::gossip::UpdateRule;
 use crate::histories::{Summary, play};
 
 /// The rules that can be switched off, by their names on the command line.
-pub const RULES: [(&str, UpdateRule); 9] = [
+pub const RULES: [(&str, UpdateRule); 10] = [
     ("held-write", UpdateRule::HeldWrite),
     ("fence", UpdateRule::Fence),
     ("all-live", UpdateRule::AllLive),
@@ -23,6 +25,7 @@ pub const RULES: [(&str, UpdateRule); 9] = [
     ("reserve", UpdateRule::Reserve),
     ("write-back", UpdateRule::WriteBack),
     ("caught-up", UpdateRule::CaughtUp),
+    ("resume", UpdateRule::Resume),
 ];
 
 /// Runs the histories of these seeds on `threads` threads. With `without`, it stops at the first violation.

@@ -7,12 +7,12 @@ use super::check::Register;
 use super::users::{KEYS, Kind, Step, Users};
 use super::{RULES, run_many};
 
-fn secs(seconds: u64) -> Duration {
+pub(super) fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
 /// A cluster whose voters are chosen, and in which one call has resolved.
-fn settled(hosts: usize, members: usize, config: Config, without: Option<UpdateRule>) -> Users {
+pub(super) fn settled(hosts: usize, members: usize, config: Config, without: Option<UpdateRule>) -> Users {
     let mut users = Users::new(1, hosts, members, config);
     users.without = without;
     users.run_for(secs(5));
@@ -23,7 +23,7 @@ fn settled(hosts: usize, members: usize, config: Config, without: Option<UpdateR
 }
 
 /// Invokes a call and runs until it is about to write.
-fn about_to_write(users: &mut Users, host: usize) -> u64 {
+pub(super) fn about_to_write(users: &mut Users, host: usize) -> u64 {
     users.call(host, 0, Kind::Change);
     users.run_to(users.world.now + secs(30), Some(Step::Write)).unwrap()
 }
@@ -134,10 +134,37 @@ fn a_partitioned_writer_whose_clock_is_8_s_ahead_undoes_nothing() {
 
 #[test]
 fn a_member_that_has_missed_updates_votes_only_after_it_has_them() {
-    // A partition of 37 s heals for 65 ms, and then the keeper is partitioned from both others.
-    let failures = |without| run_many(67_000_302..67_000_303, 1, without, false).failures;
-    assert_eq!(failures(None), []);
-    assert!(failures(Some(UpdateRule::CaughtUp)).iter().any(|(_, why)| why.contains("stale read")));
+    let failure = |without, healed_ms| {
+        let mut users = settled(3, 3, Config::lan(), without);
+        let keeper = users.keeper().unwrap();
+        let others = [1, 2].map(|offset| (keeper + offset) % 3);
+        // The keeper replaces one voter after the other, and then confirms an update alone.
+        users.world.network.partition(|host| u32::from(host == others[0]));
+        users.call(keeper, 0, Kind::Change);
+        users.run_for(secs(30));
+        users.world.network.partition(|host| u32::from(host != keeper));
+        users.call(keeper, 1, Kind::Change);
+        users.run_for(secs(30));
+        assert_eq!(users.figures.of("resolved"), 3);
+        // The partition heals briefly. Without memory, the others cannot catch up meanwhile.
+        others.into_iter().for_each(|host| users.exhaust_memory(host, true));
+        users.world.network.heal();
+        let until = users.world.now + secs(60);
+        while users.world.gossip(keeper).unwrap().living() < 3 && users.world.now < until {
+            users.run_for(Duration::from_millis(10));
+        }
+        users.run_for(Duration::from_millis(healed_ms));
+        users.world.network.partition(|host| u32::from(host != keeper));
+        others.into_iter().for_each(|host| users.exhaust_memory(host, false));
+        users.run_for(secs(40));
+        users.call(others[0], 1, Kind::Read);
+        users.run_for(secs(30));
+        users.failure
+    };
+    let failures = |without| [100, 500, 1_500, 3_000].map(|healed_ms| failure(without, healed_ms));
+    let (with_rule, without_rule) = (failures(None), failures(Some(UpdateRule::CaughtUp)));
+    let is_noticed = without_rule.iter().flatten().any(|why| why.contains("stale read"));
+    assert!(is_noticed && with_rule.iter().all(Option::is_none), "{with_rule:?}, {without_rule:?}");
 }
 
 #[test]

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_locks::types::key_of;
+use hearsay_locks::types::{LockKey, key_of};
 use hearsay_proto::entry::Version;
-use hearsay_proto::gossip::{UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
+use hearsay_proto::gossip::{UpdateObstacle, UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
 use hearsay_proto::rng::Rng;
-use hearsay_proto::time::Mono;
-use hearsay_proto::{Config, Event, Gossip};
+use hearsay_proto::time::{Mono, Now};
+use hearsay_proto::{CallError, Config, Event, Gossip};
 
 use super::check::{Register, State};
 use crate::histories::Figures;
@@ -18,6 +18,10 @@ use crate::world::World;
 pub const KEYS: [&[u8]; 2] = [b"a", b"b"];
 /// The default timeout of a call.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a suspended round checks whether it can resume.
+const SUSPENDED_POLL: Duration = Duration::from_millis(50);
+
+type RequestLock = fn(&mut Gossip, Now, LockKey, Duration) -> Result<u64, CallError>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -42,6 +46,8 @@ pub enum Step {
     Write,
     AwaitConfirmed,
     Resolve,
+    /// The round has lost the lock of its key, and checks whether it can resume.
+    Suspended,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +67,10 @@ pub struct Call {
     read: State,
     had_value: bool,
     result: State,
+    /// The lock under which the round was suspended, until it resumes.
+    suspended: Option<u64>,
+    has_read: bool,
+    has_written: bool,
 }
 
 pub struct Users {
@@ -75,6 +85,8 @@ pub struct Users {
     confirmed: [Option<Version>; KEYS.len()],
     /// The groups of voters that have granted a lock.
     pub groups: BTreeSet<u64>,
+    /// The hosts that have run out of memory, and so may lack confirmed writes.
+    full: BTreeSet<usize>,
     pub figures: Figures,
     pub failure: Option<String>,
     pub without: Option<UpdateRule>,
@@ -97,6 +109,7 @@ impl Users {
             states: BTreeMap::new(),
             confirmed: [None; KEYS.len()],
             groups: BTreeSet::new(),
+            full: BTreeSet::new(),
             figures: Figures::default(),
             failure: None,
             without: None,
@@ -144,9 +157,12 @@ impl Users {
             read: 0,
             had_value: false,
             result: 0,
+            suspended: None,
+            has_read: false,
+            has_written: false,
         };
         if matches!(kind, Kind::Fenced(_))
-            && let Some(request) = self.lock(host, b"job")
+            && let Some(request) = self.lock(host, b"job", Gossip::lock)
         {
             call = Call { step: Step::AwaitFence, at: until, fence: Some((request, 0)), ..call };
         }
@@ -155,12 +171,19 @@ impl Users {
         self.next_call
     }
 
-    fn lock(&mut self, host: usize, name: &[u8]) -> Option<u64> {
+    fn lock(&mut self, host: usize, name: &[u8], request: RequestLock) -> Option<u64> {
         let lock = |gossip: &mut Gossip, now| {
             gossip.attend_locks(now);
-            gossip.lock(now, key_of(name), TIMEOUT).ok()
+            request(gossip, now, key_of(name), TIMEOUT).ok()
         };
         self.world.command(host, lock).flatten()
+    }
+
+    /// Makes a host reject entries that would enlarge its store, or accept them again.
+    #[cfg(test)]
+    pub fn exhaust_memory(&mut self, host: usize, is_exhausted: bool) {
+        self.full.insert(host);
+        self.world.command(host, |gossip, _| gossip.set_memory_exhausted(is_exhausted));
     }
 
     /// Delays the next step of a call, as a slow function or a blocked event loop does.
@@ -226,9 +249,15 @@ impl Users {
                     (Step::Lock, now + work)
                 }
                 (Step::AwaitLock, Event::LockGranted { .. }, _) => (Step::Begin, now),
+                (Step::AwaitPrepared, Event::UpdateAdvanced { .. }, _) if call.has_read => (Step::Write, now),
                 (Step::AwaitPrepared, Event::UpdateAdvanced { .. }, _) => (Step::Read, now),
                 (Step::AwaitConfirmed, Event::UpdateAdvanced { .. }, _) => (Step::Resolve, now),
-                (Step::AwaitPrepared, Event::LockLost { .. }, _) => (Step::Lock, now),
+                (Step::AwaitPrepared, Event::LockLost { .. }, _) => (Step::Suspended, now),
+                (Step::AwaitConfirmed, Event::LockLost { .. }, _)
+                    if self.without != Some(UpdateRule::HeldConfirm) =>
+                {
+                    (Step::Suspended, now)
+                }
                 (Step::AwaitFence | Step::AwaitLock, Event::LockRefused { .. }, _) => (call.step, now),
                 // A caller may learn of a lost lock late, so safety must not depend on that event.
                 _ => (call.step, call.at),
@@ -251,7 +280,7 @@ impl Users {
             Err(outcome) => {
                 self.figures.count(outcome, 1);
                 self.world.command(call.host, |gossip, now| {
-                    gossip.end_update(call.request, KEYS[call.key]);
+                    gossip.end_update(call.suspended.unwrap_or(call.request), KEYS[call.key]);
                     gossip.unlock(now, call.request);
                     call.fence.into_iter().for_each(|(fence, _)| gossip.unlock(now, fence));
                 });
@@ -261,71 +290,98 @@ impl Users {
 
     /// The step after this one and its time, or the outcome of the call.
     fn next_step(&mut self, call: &mut Call) -> Result<(Step, Mono), &'static str> {
-        const REJECTED: &str = "rejected";
+        let failed = if call.has_written { "in doubt" } else { "rejected" };
         let Call { host, request, until, .. } = *call;
         let (key, now, without) = (KEYS[call.key], self.world.now, self.without);
         match call.step {
             Step::Lock => {
-                call.request = (now < until).then(|| self.lock(host, key)).flatten().ok_or(REJECTED)?;
+                let request = (now < until).then(|| self.lock(host, key, Gossip::lock_for_update));
+                call.request = request.flatten().ok_or(failed)?;
                 Ok((Step::AwaitLock, until))
             }
             Step::Begin => {
                 let members = self.world.hosts.iter_mut().filter_map(|host| host.gossip.as_mut());
                 members.for_each(|gossip| gossip.update_without(without));
                 let begin = |gossip: &mut Gossip, now| {
-                    if gossip.may_lock(now) {
-                        return gossip.begin_update(now, request, key).is_ok();
+                    if !gossip.may_lock(now) {
+                        gossip.unlock(now, request);
+                        return false;
                     }
-                    gossip.unlock(now, request);
-                    false
+                    let Some(before) = call.suspended.take() else {
+                        return gossip.begin_update(now, request, key).is_ok();
+                    };
+                    gossip.resume_update(now, before, request, key);
+                    true
                 };
-                let has_begun = self.world.command(host, begin) == Some(true);
-                Ok(if has_begun {
-                    (Step::AwaitPrepared, until)
-                } else {
-                    (Step::Lock, now + Duration::from_millis(250))
-                })
+                if self.world.command(host, begin) != Some(true) {
+                    return Ok((Step::Lock, now + Duration::from_millis(250)));
+                }
+                // The event of a lock that was lost before this step has been ignored.
+                let holds = self.world.command(host, |gossip, now| gossip.holds_lock(now, request));
+                Ok(if holds == Some(true) { (Step::AwaitPrepared, until) } else { (Step::Suspended, now) })
             }
             Step::Read => {
                 let read = |gossip: &mut Gossip, now| {
                     let value = gossip.read_update(now, request, key);
                     gossip.holds_lock(now, request).then(|| (value.is_some(), gossip.version_of(key)))
                 };
-                let (had_value, version) = self.world.command(host, read).flatten().ok_or(REJECTED)?;
-                call.had_value = had_value;
+                let Some((had_value, version)) = self.world.command(host, read).flatten() else {
+                    return Ok((Step::Lock, now));
+                };
+                (call.had_value, call.has_read) = (had_value, true);
                 call.read = version.map_or(0, |version| self.states[&(call.key, version)]);
                 Ok((Step::Write, now))
             }
-            Step::Write => self
-                .write(call)
-                .then_some((Step::AwaitConfirmed, until.max(now + TIMEOUT / 3)))
-                .ok_or(REJECTED),
+            Step::Write => match self.write(call) {
+                Some(UpdateWritten::Yes) => {
+                    call.until = until.max(now + TIMEOUT / 3);
+                    Ok((Step::AwaitConfirmed, call.until))
+                }
+                Some(UpdateWritten::LockLost) => Ok((Step::Suspended, now)),
+                Some(UpdateWritten::Fenced) | None => Err(failed),
+            },
+            Step::Suspended => {
+                let status = self.world.command(host, |gossip, now| gossip.update_status(now, request, key));
+                match status.flatten().filter(|status| status.is_suspended).map(|status| status.obstacle) {
+                    None if !call.has_read => Ok((Step::Lock, now)),
+                    None | Some(Some(UpdateObstacle::NoRoom)) => Err(failed),
+                    Some(Some(_)) => {
+                        (now < until).then_some((Step::Suspended, now + SUSPENDED_POLL)).ok_or(failed)
+                    }
+                    Some(None) => {
+                        self.figures.count("resumed", 1);
+                        call.suspended = Some(request);
+                        Ok((Step::Lock, now))
+                    }
+                }
+            }
             Step::Resolve => {
                 self.resolve(call);
                 Err("resolved")
             }
-            Step::AwaitConfirmed => Err("in doubt"),
-            Step::AwaitFence | Step::AwaitLock | Step::AwaitPrepared => Err(REJECTED),
+            Step::AwaitFence | Step::AwaitLock | Step::AwaitPrepared | Step::AwaitConfirmed => Err(failed),
         }
     }
 
-    fn write(&mut self, call: &mut Call) -> bool {
+    fn write(&mut self, call: &mut Call) -> Option<UpdateWritten> {
         let keeps = call.kind == Kind::Read || call.kind == Kind::Delete && !call.had_value;
         let token = call.fence.map(|(_, token)| token);
-        call.result = if keeps { call.read } else { self.registers[call.key].change(call.read, token) };
+        if !call.has_written {
+            call.result = if keeps { call.read } else { self.registers[call.key].change(call.read, token) };
+        }
         let has_value = if keeps { call.had_value } else { call.kind != Kind::Delete };
         let value = has_value.then(|| Arc::from(call.result.to_le_bytes()));
-        let write =
-            UpdateWrite { value, ttl: UpdateTtl::Unchanged, fence: call.fence.map(|(fence, _)| fence) };
-        let written = self.world.command(call.host, |gossip, now| {
+        let fence = call.fence.filter(|_| !call.has_written).map(|(fence, _)| fence);
+        let write = UpdateWrite { value, ttl: UpdateTtl::Unchanged, fence };
+        let (written, version) = self.world.command(call.host, |gossip, now| {
             let written = gossip.write_update(now, call.request, KEYS[call.key], write);
-            (written == Ok(UpdateWritten::Yes)).then(|| gossip.version_of(KEYS[call.key]))
-        });
-        let Some(version) = written.flatten() else { return false };
-        if let Some(version) = version {
+            (written.ok(), gossip.version_of(KEYS[call.key]))
+        })?;
+        call.has_written |= written == Some(UpdateWritten::Yes);
+        if let (Some(UpdateWritten::Yes), Some(version)) = (written, version) {
             self.states.entry((call.key, version)).or_insert(call.result);
         }
-        true
+        written
     }
 
     fn resolve(&mut self, call: &Call) {
@@ -340,7 +396,9 @@ impl Users {
         let is_prompt = call.at == self.world.now;
         for (host, other) in self.world.members().filter(|_| is_prompt) {
             let known = writer.member(&World::name(host)).filter(|member| member.id() == other.id());
-            if known.is_some_and(|member| member.liveness.is_living()) && other.version_of(key) < version {
+            let must_have =
+                known.is_some_and(|member| member.liveness.is_living()) && !self.full.contains(&host);
+            if must_have && other.version_of(key) < version {
                 verdict = Err(format!("the live host {host} lacks state {} after its call", call.result));
             }
         }

@@ -1,0 +1,129 @@
+// One member's trouble must not stop the atomic updates of the others.
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test, { type ExecutionContext } from 'ava'
+import type { Cluster, HearsayError, Held } from '../../ts/index.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
+
+type Five = [Cluster, Cluster, Cluster, Cluster, Cluster]
+const increment = (n = 0) => n + 1
+const profile = 'lan'
+
+/** Starts a member that blocks its event loop at this step of an update. Returns a function that unblocks it and resolves with its outcome. */
+async function blocked(t: ExecutionContext, seed: Cluster, step: string): Promise<() => Promise<unknown>> {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-update-'))
+  const file = join(directory, 'unblock')
+  const child = fork(new URL('update-blocked.process.ts', import.meta.url), [seed.self.address, step, file], {
+    execArgv: ['--import=@oxc-node/core/register'],
+  })
+  t.teardown(() => {
+    child.kill('SIGKILL')
+    rmSync(directory, { recursive: true })
+  })
+  await once(child, 'message')
+  return async () => {
+    writeFileSync(file, '')
+    return (await once(child, 'message'))[0]
+  }
+}
+
+for (const [step, other, outcome] of [
+  ['after its call', 2, 3],
+  ['in its function', 2, { code: 'ERR_HEARSAY_LOCK_LOST', mayHaveRun: false }],
+  ['after its write', 3, 2],
+] as const) {
+  test(`a caller that blocks its event loop ${step} does not keep the key`, async (t) => {
+    await using tc = await createTestCluster(2, { profile })
+    const [a] = tc.clusters as Five
+    const unblock = await blocked(t, a, step)
+    // The timeout is shorter than `locks.blockedMaxMs`, after which the caller would lose all its locks.
+    t.is(await a.state.update('orders', increment, { timeoutMs: 25_000 }), other)
+    t.deepEqual(await unblock(), { outcome, runs: 1 })
+  })
+}
+
+test('a function that outlasts the lock of its key takes effect if no other caller has changed the key', async (t) => {
+  await using tc = await createTestCluster(2, { profile })
+  const [a] = tc.clusters as Five
+  const unblock = await blocked(t, a, 'in its function')
+  await sleep(4_000)
+  t.deepEqual(await unblock(), { outcome: 2, runs: 1 })
+  t.is(a.state.get('orders'), 2)
+})
+
+test('a failed link stops the updates of its two ends only, and both report it', async (t) => {
+  await using tc = await createTestCluster(5, { profile, logger: {} })
+  const [a, b, c, d, e] = tc.clusters as Five
+  await a.state.update('orders', increment)
+  const unreachable = (member: Cluster) =>
+    member
+      .health()
+      .problems.flatMap((problem) => (problem.code === 'member-unreachable' ? [problem.member] : []))
+  tc.cut(3, 4)
+  const stuck = [d, e].map(({ state }) => state.update('orders', increment, { timeoutMs: 180_000 }))
+  for (let n = 2; n < 11; n++) t.is(await ([a, b, c][n % 3] as Cluster).state.update('orders', increment), n)
+  await until(() => unreachable(d).length > 0 && unreachable(e).length > 0)
+  t.deepEqual(tc.clusters.map(unreachable), [[], [], [], ['m4'], ['m3']])
+  await t.throwsAsync(d.state.update('other', increment, { timeoutMs: 3_000 }), {
+    code: 'ERR_HEARSAY_TIMEOUT',
+    message: /no answer from m4\. Nothing was changed/,
+  })
+  tc.heal()
+  t.deepEqual((await Promise.all(stuck)).sort(), [11, 12])
+  await until(() => tc.clusters.flatMap(unreachable).length === 0)
+})
+
+test('a write that a failed link has interrupted is confirmed once the link is back', async (t) => {
+  await using tc = await createTestCluster(3, { profile, logger: {} })
+  const [a, b, c] = tc.clusters as Five
+  await a.state.update('orders', increment)
+  const call = b.state.update('orders', (n) => {
+    tc.cut(1, 2)
+    return n + 1
+  })
+  await until(() => b.health().problems.some(({ code }) => code === 'member-unreachable'))
+  tc.heal()
+  t.deepEqual([await call, c.state.get('orders')], [2, 2])
+})
+
+test('updates continue beside a member without room, whose own calls name the cause', async (t) => {
+  await using tc = await createTestCluster(2, { profile, logger: {} })
+  const [a, b] = tc.clusters as Five
+  await a.state.update('old', increment)
+  const full = await tc.add({ limits: { entriesMax: 1 } })
+  await until(() => full.state.has('old'))
+  for (const n of [1, 2, 3]) t.is(await (n % 2 ? a : b).state.update('new', increment), n)
+  const large = 'x'.repeat(100_000)
+  t.is(await a.state.update('large', () => large), large)
+  t.is(await a.state.update('large', () => undefined), undefined)
+  t.is(await full.state.update('old', increment), 2)
+  const error = await t.throwsAsync<HearsayError>(
+    full.state.update('new', () => t.fail('the function ran')),
+    { code: 'ERR_HEARSAY_STORE_FULL', message: /no room for the value on m2/ },
+  )
+  t.false(error.mayHaveRun)
+  t.deepEqual([full.state.has('new'), b.state.get('new')], [false, 3])
+})
+
+test('after a partition, all members name the leader of the side with the quorum', async (t) => {
+  await using tc = await createTestCluster(3, { profile, logger: {} })
+  const [a, b, c] = tc.clusters as Five
+  const work = ({ signal }: Held): Promise<void> => sleep(1e6, undefined, { signal })
+  const leaders = () => tc.clusters.map((member) => member.leader('task')?.member.name)
+  await a.lock('first', () => {})
+  c.lead('task', work)
+  await until(() => leaders().every((name) => name === 'm2'))
+  b.lead('task', work)
+  tc.isolate(2)
+  await until(() => leaders().join() === 'm1,m1,')
+  tc.heal()
+  await until(() => leaders().every((name) => name === 'm1'))
+  await b.stop()
+  await until(() => a.leader('task')?.member.name === 'm2')
+  t.is(c.leader('task')?.token, a.leader('task')?.token)
+})

@@ -1,0 +1,145 @@
+//! A member that has no room for the entry of a round remembers its version instead, and answers NO_ROOM (`U11`).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Round, Stage};
+use crate::budget::Class;
+use crate::entry::{Entry, Version};
+use crate::gossip::Gossip;
+use crate::member::MemberId;
+use crate::store::RefusedEntry;
+use crate::time::{Mono, Now, Wall};
+use crate::wire::Message;
+
+/// Most keys with a rejected version. Beyond that the member sends no NO_ROOM, so rounds are not confirmed without it.
+const KEYS_MAX: usize = 65_536;
+/// A full table is searched for outdated versions at most this often.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The newest version of each key that this member had no room for.
+#[derive(Default)]
+pub(super) struct Rejected {
+    /// Each version with the time from which other members may have no trace of it.
+    by_key_hash: BTreeMap<u64, (Version, Wall)>,
+    sweep_at: Mono,
+}
+
+impl Rejected {
+    fn get(&self, wall: Wall, key_hash: u64) -> Option<Version> {
+        self.by_key_hash.get(&key_hash).filter(|(_, until)| wall < *until).map(|(version, _)| *version)
+    }
+
+    /// Remembers a version, and returns false if the table is full. `held` returns the stored version of a key.
+    fn insert(
+        &mut self,
+        now: Now,
+        key_hash: u64,
+        (version, until): (Version, Wall),
+        held: impl Fn(u64) -> Option<Version>,
+    ) -> bool {
+        if self.by_key_hash.len() >= KEYS_MAX && now.mono >= self.sweep_at {
+            self.sweep_at = now.mono + SWEEP_INTERVAL;
+            self.by_key_hash.retain(|key, (version, until)| now.wall < *until && held(*key) < Some(*version));
+        }
+        if self.by_key_hash.len() >= KEYS_MAX && !self.by_key_hash.contains_key(&key_hash) {
+            return false;
+        }
+        let known = self.by_key_hash.entry(key_hash).or_insert((version, until));
+        *known = (version, until).max(*known);
+        true
+    }
+}
+
+impl Gossip {
+    /// The version of a key that this member had no room for, if it is newer than the stored one.
+    pub(super) fn rejected_version(&self, now: Now, key_hash: u64) -> Option<Version> {
+        let rejected = self.updates.rejected.get(now.wall, key_hash)?;
+        (Some(rejected) > self.store.version_at(key_hash)).then_some(rejected)
+    }
+
+    /// Whether a round must not read yet, because this member itself knows of a newer version than it has.
+    pub(super) fn lacks_known_version(&self, now: Now, round: &Round) -> bool {
+        matches!(round.stage, Stage::Reserving)
+            && self.rejected_version(now, self.roster.hasher().key_hash(&round.key)).is_some()
+    }
+
+    /// The store has rejected an entry of another member.
+    pub(crate) fn updates_rejected(&mut self, now: Now, entry: &Entry, why: RefusedEntry) {
+        if !matches!(why, RefusedEntry::Full | RefusedEntry::Size) {
+            return;
+        }
+        let (me, key_hash, version) =
+            (self.roster.my_id(), self.roster.hasher().key_hash(&entry.key), entry.version);
+        let is_of_round = self.updates.reservations.of(key_hash) >= Some(version);
+        if !is_of_round && self.rejected_version(now, key_hash).is_none() {
+            return;
+        }
+        // A delete of a key that this member does not have leaves nothing to miss.
+        let is_void = entry.tombstone && self.store.version_at(key_hash).is_none();
+        let lifetime_ms = u64::try_from(self.config.tombstone_lifetime.as_millis()).unwrap_or(u64::MAX);
+        let ttl_ms = entry.ttl_ms.map_or(lifetime_ms, |ttl_ms| ttl_ms.min(lifetime_ms));
+        let until = Wall(if is_void { 0 } else { version.stamp.wall().0.saturating_add(ttl_ms) });
+        let held = |key_hash| self.store.version_at(key_hash);
+        let is_remembered = self.updates.rejected.insert(now, key_hash, (version, until), held);
+        if let Some(round) = self.updates.rounds.get_mut(&key_hash)
+            && matches!(round.stage, Stage::Reserving)
+            && !is_void
+        {
+            round.without_room.insert(me);
+        }
+        let writer = self.writer_of(version);
+        if is_of_round && (is_remembered || is_void) && writer != me && self.roster.is_living(writer) {
+            self.post(writer, Message::NoRoom { key_hash, version }, Class::Entries);
+        }
+    }
+
+    /// NO_ROOM: `from` has rejected this version, and reports it to later rounds.
+    pub(crate) fn handle_no_room(&mut self, now: Now, from: MemberId, key_hash: u64, version: Version) {
+        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
+        match round.stage {
+            Stage::Reserving => _ = round.without_room.insert(from),
+            Stage::Confirming { .. } if version >= round.reserved && !round.answers.contains_key(&from) => {
+                round.without_room.insert(from);
+                self.record_answer(now, key_hash, from, None);
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::Stamp;
+
+    fn version(ms: u64) -> Version {
+        Version { stamp: Stamp::at(Wall(ms)), writer: MemberId(1) }
+    }
+
+    fn at(secs: u64) -> Now {
+        Now { mono: Mono(0) + Duration::from_secs(secs), wall: Wall(secs * 1_000) }
+    }
+
+    #[test]
+    fn the_newest_version_counts_until_it_expires() {
+        let mut table = Rejected::default();
+        assert!(table.insert(at(1), 7, (version(20), Wall(5_000)), |_| None));
+        assert!(table.insert(at(1), 7, (version(10), Wall(9_000)), |_| None));
+        assert_eq!((table.get(Wall(4_999), 7), table.get(Wall(5_000), 7)), (Some(version(20)), None));
+    }
+
+    #[test]
+    fn a_full_table_forgets_only_versions_that_have_expired_or_arrived() {
+        let mut table = Rejected::default();
+        for key_hash in 0..KEYS_MAX as u64 {
+            let until = Wall(if key_hash == 0 { 3_000 } else { 60_000 });
+            assert!(table.insert(at(1), key_hash, (version(10), until), |_| None));
+        }
+        let new = (version(20), Wall(60_000));
+        assert!(!table.insert(at(2), u64::MAX, new, |_| None));
+        assert!(table.insert(at(2), 5, new, |_| None), "a known key");
+        assert!(table.insert(at(3), u64::MAX, new, |key_hash| (key_hash == 1).then(|| version(10))));
+        assert_eq!(table.by_key_hash.len(), KEYS_MAX - 1);
+    }
+}

@@ -1,0 +1,124 @@
+import { attempt } from '../common/errors.js'
+import { countMalformed, expectMalformed } from '../common/malformed.js'
+import type { Member } from '../common/member.js'
+import { isCount, isString, recordOf } from '../common/shapes.js'
+import { clearInterval, setInterval } from '../common/timers.js'
+import type { LoopOptions } from '../common/wait.js'
+import type { State } from '../state/state.js'
+import { checkKey } from './lock.js'
+
+/** How often a leader retries an announcement for which its state had no room. */
+const RETRY_INTERVAL_MS = 1_000
+
+/** The leader of a task. */
+export interface Leader {
+  /** The member that runs the task. */
+  readonly member: Member
+  /** The fencing token of its leadership, which increases with each election. */
+  readonly token: number
+}
+
+/** An item of `watchLeader`. */
+export interface LeaderChange {
+  /** The new leader, or `undefined` while this member knows none. */
+  readonly leader: Leader | undefined
+}
+
+/** @internal What {@link Leaders} needs of its cluster. */
+export interface LeadersHost {
+  readonly self: Member
+  member(name: string): Member | undefined
+}
+
+const isAnnouncement = recordOf<{ name: string; token: number }>({ name: isString, token: isCount })
+
+/**
+ * @internal Who leads which task. Each leader announces itself in an ephemeral value, which disappears with its member.
+ *
+ * Each member has its own key for a task, and the highest fencing token wins. With one shared key, clocks would decide.
+ */
+export class Leaders {
+  readonly #host: LeadersHost
+  readonly #namespace: () => { state: State }
+
+  constructor(host: LeadersHost, namespace: () => { state: State }) {
+    this.#host = host
+    this.#namespace = namespace
+  }
+
+  /** Announces this member as the leader of a task, until the returned function is called. `space` is the name of the namespace, or empty. */
+  announce(space: string, task: string, token: number): () => void {
+    const { state } = this.#namespace()
+    const { id, name } = this.#host.self
+    const key = prefixOf(space, task) + id
+    const write = (): boolean =>
+      attempt(() => state.set(key, { name, token }, { ephemeral: true })) !== undefined
+    const retry: NodeJS.Timeout | undefined = write()
+      ? undefined
+      : setInterval(() => write() && clearInterval(retry), RETRY_INTERVAL_MS).unref()
+    return () => {
+      clearInterval(retry)
+      // Another candidacy of this member may have been elected since. A member that has stopped has no values left.
+      attempt(() => (state.get(key) as { token?: number } | undefined)?.token === token && state.delete(key))
+    }
+  }
+
+  /** See `Cluster.leader`. */
+  get(space: string, task: string): Leader | undefined {
+    checkKey(task, 'task')
+    const { state } = this.#namespace()
+    const prefix = prefixOf(space, task)
+    let leader: Leader | undefined
+    for (const key of state.keys({ prefix })) {
+      const announced = this.#read(key)
+      if (announced === undefined || announced.token <= (leader?.token ?? -1)) continue
+      const member = attempt(() => this.#host.member(announced.name))
+      if (member?.id === key.slice(prefix.length)) leader = { member, token: announced.token }
+    }
+    return leader
+  }
+
+  /** See `Cluster.watchLeader`. */
+  watch(space: string, task: string, options?: LoopOptions): AsyncIterableIterator<LeaderChange> {
+    checkKey(task, 'task')
+    const changes = this.#namespace().state.watch(prefixOf(space, task), options)
+    let last: LeaderChange | undefined
+    let isClosed = false
+    const iterator: AsyncIterableIterator<LeaderChange> = {
+      next: async () => {
+        // The first item waits for no change. Further ones do, and so does a loop that must end.
+        let isDue = last === undefined && !isClosed && !options?.signal?.aborted
+        for (; isDue || !(await changes.next()).done; isDue = false) {
+          // After this member has stopped, the queued changes drain and the loop ends.
+          const change = attempt(() => ({ leader: this.get(space, task) }))
+          if (change === undefined || (last !== undefined && last.leader?.token === change.leader?.token))
+            continue
+          last = change
+          return { done: false, value: change }
+        }
+        return { done: true, value: undefined }
+      },
+      return: async () => {
+        isClosed = true
+        await changes.return?.()
+        return { done: true, value: undefined }
+      },
+      [Symbol.asyncIterator]: () => iterator,
+    }
+    return iterator
+  }
+
+  #read(key: string): { name: string; token: number } | undefined {
+    const { state } = this.#namespace()
+    const value: unknown = attempt(() => state.get(key))
+    if (isAnnouncement(value)) return value
+    if (state.has(key)) {
+      expectMalformed(this.#namespace())
+      countMalformed(this.#namespace())
+    }
+    return undefined
+  }
+}
+
+/** What the keys of a task begin with. With the length in front, no name of a task makes it the prefix of another task. */
+const prefixOf = (space: string, task: string): string => `${space}\0${task.length}\0${task}`
