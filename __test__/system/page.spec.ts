@@ -106,6 +106,7 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   // A lock is shown with its holder until it is given back.
   const held = await self.lock(MARKUP)
   await page.locator('.locks tr', { hasText: MARKUP }).getByText('api-1', { exact: true }).waitFor()
+  await page.locator('.voters tr', { hasText: 'coordinator' }).getByText('api-1', { exact: true }).waitFor()
   await picture('locks')
   await held.release()
   await page.locator('.locks').waitFor({ state: 'hidden' })

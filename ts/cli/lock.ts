@@ -5,6 +5,7 @@ import { Cluster } from '../cluster.js'
 import { codeOf, messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import type { Held } from '../coordination/lock.js'
+import type { Voter } from '../coordination/voters.js'
 import type { queryLocks } from '../operation/operator/ask.js'
 import { type Args, durationOf, Failed } from './args.js'
 import { ErrorAnswer, pathTo } from './client.js'
@@ -181,13 +182,26 @@ const lock: Command = {
   },
 }
 
+/** The answer to `GET /v1/locks`. Members of older releases list no voters. */
+type LocksAnswer = Awaited<ReturnType<typeof queryLocks>> & { voters?: Voter[] }
+
+function votersTable(voters: readonly Voter[], colour: boolean): string {
+  const rows = voters.map(({ id, name, address, zone, host, coordinator, status }) =>
+    [name ?? id, coordinator ? 'coordinator' : 'voter', status, address ?? '', host ?? '', zone ?? ''].map(
+      (text) => plain(text),
+    ),
+  )
+  return table(['VOTER', 'ROLE', 'STATUS', 'ADDRESS', 'HOST', 'ZONE'], rows, colour)
+}
+
 const locks: Command = {
   name: 'locks',
-  summary: 'lists lock holders and leaders',
-  details: 'Queries each member for its locks. Members that do not answer are listed at the end.',
+  summary: 'lists lock holders, leaders and voters',
+  details:
+    'Queries each member for its locks. Members that do not answer are listed below the locks. The voters follow, with the coordinator first.',
   async run({ client, json, colour, print, printJson }) {
-    const { locks, more, silent } = await client.request<Awaited<ReturnType<typeof queryLocks>>>('v1/locks')
-    if (json) return printJson({ locks, more, silent })
+    const { locks, more, silent, voters } = await client.request<LocksAnswer>('v1/locks')
+    if (json) return printJson({ locks, more, silent, voters })
     const rows = locks.map(({ key, namespace, leads, holder, token, heldMs }) => [
       plain(key),
       leads ? 'leader' : 'lock',
@@ -200,6 +214,7 @@ const locks: Command = {
     if (more > 0) print(`and ${more} more\n`)
     for (const { name, problem } of silent)
       print(`${paint(`${plain(name)}: ${plain(problem)}`, 'warn', colour)}\n`)
+    if (voters !== undefined && voters.length > 0) print(`\n${votersTable(voters, colour)}`)
   },
 }
 

@@ -61,6 +61,8 @@ export type ProblemCode =
   | 'counters-stalled'
   | 'members-full'
   | 'no-lock-quorum'
+  | 'quorum-at-risk'
+  | 'state-incomplete'
   | 'exit-refuted'
   | 'storage-failing'
 
@@ -240,6 +242,14 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'no-lock-quorum': ({ detail }) => [
     `no lock can be granted without a quorum: ${detail}`,
     'Restart the missing members. If you are sure that they have exited, follow the instruction in the message.',
+  ],
+  'quorum-at-risk': ({ detail, facts }) => [
+    `locks and updates would stop if ${detail} were lost: it runs ${facts.votersThere} of ${facts.voters} voters`,
+    'Run members on at least three hosts, and in three zones if they have a `zone` tag. hearsay then spreads the voters. `hearsay locks` lists them.',
+  ],
+  'state-incomplete': ({ member, address }) => [
+    `this member has not received the whole state, and ${member} at ${address}, which may have more of it, is unreachable; \`ready()\`, locks and updates wait`,
+    `Bring ${member} back. If it has exited, continue without the keys that only it had: hearsay force-leave ${shellWord(member)}`,
   ],
   'exit-refuted': ({ member, address }) => [
     `${member} at ${address} counted as exited but is running, so a lock may have had two holders`,

@@ -2,6 +2,7 @@ import type { EventEmitter } from 'node:events'
 import type { Member, MemberFilter } from '../common/member.js'
 import type { ClusterRing } from '../coordination/ring.js'
 import type { RingOptions } from '../coordination/ring-options.js'
+import type { Voter } from '../coordination/voters.js'
 import type { Health } from '../health/health.js'
 import type { ClusterEvent, ClusterEvents } from '../members/events.js'
 import type { Messaging } from '../messages/messaging.js'
@@ -25,4 +26,5 @@ export interface Operated extends Messaging, Pick<EventEmitter<ClusterEvents>, '
   prometheus(): string
   ring(options?: RingOptions): ClusterRing
   root(): string
+  voters(): Voter[]
 }

@@ -41,7 +41,7 @@ export interface ClusterOptions {
   seeds?: readonly string[] | (() => readonly string[] | Promise<readonly string[]>) | undefined
   /**
    * Key-value metadata that other members can see and filter by. Each name and value has at most 255 bytes, and the total is at most 512,
-   * including 2 bytes per tag. Undefined values are omitted. Hash rings use the `zone` tag. Default `{}`.
+   * including 2 bytes per tag. Undefined values are omitted. Hash rings and lock voters use the `zone` tag. Default `{}`.
    */
   tags?: Readonly<Record<string, string | undefined>> | undefined
   /**

@@ -1,10 +1,30 @@
 //! The calls of [`NativeCluster`] for locks.
 
-use hearsay_locks::types::key_of;
+use hearsay_locks::types::{Presence, key_of};
 use napi_derive::napi;
 
 use crate::cluster::NativeCluster;
 use crate::convert::{JsError, millis, refused};
+
+/// A voter of the locks. The optional fields are absent if this member has no record of it, and `zone` also without that tag.
+#[napi(object)]
+pub struct NativeVoter {
+    /// The member ID.
+    pub id: String,
+    /// The member name.
+    pub name: Option<String>,
+    /// `ip:port`.
+    pub address: Option<String>,
+    /// The `zone` tag.
+    pub zone: Option<String>,
+    /// Equal for the members on one machine.
+    pub host: Option<String>,
+    /// Whether it grants the locks.
+    pub coordinator: bool,
+    /// Whether it is reachable, or known to have exited.
+    #[napi(ts_type = "'alive' | 'dead' | 'exited'")]
+    pub status: String,
+}
 
 #[napi]
 impl NativeCluster {
@@ -34,6 +54,26 @@ impl NativeCluster {
     pub fn attend_locks(&self) -> Result<f64, JsError> {
         let again = self.update(|gossip, now| gossip.attend_locks(now))?;
         Ok(again.as_secs_f64() * 1e3)
+    }
+
+    /// The voters that this member knows, the coordinator first.
+    #[napi]
+    pub fn voters(&self) -> Result<Vec<NativeVoter>, JsError> {
+        let voters = self.read(|gossip, _| gossip.voters())?.into_iter().map(|voter| NativeVoter {
+            id: format!("{:?}", voter.id),
+            name: voter.name.map(|name| name.to_string()),
+            address: voter.address.map(|address| address.to_string()),
+            zone: voter.zone,
+            host: voter.host,
+            coordinator: voter.is_keeper,
+            status: match voter.presence {
+                Presence::Alive => "alive",
+                Presence::Dead => "dead",
+                Presence::Ended => "exited",
+            }
+            .to_owned(),
+        });
+        Ok(voters.collect())
     }
 
     /// Whether this member has met the rest of the cluster, so that claims can be decided.

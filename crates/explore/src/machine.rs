@@ -23,6 +23,8 @@ pub struct Process {
     pub locks: Locks,
     /// From this time on, the process always holds the lock or waits for it.
     pub wants_from: Time,
+    /// For how much longer it must reach a synced process to have the whole state.
+    pub copy_left: Time,
     pub(crate) request: Option<u64>,
     pub(crate) is_leaving: bool,
     /// When its next timeout is due.
@@ -54,8 +56,16 @@ impl Machine {
             self.disk.values().for_each(|saved| locks.restore_vote(saved.clone()));
         }
         let contacts = BTreeMap::new();
-        self.process =
-            Some(Process { id, locks, wants_from, request: None, is_leaving: false, due: 0, contacts });
+        self.process = Some(Process {
+            id,
+            locks,
+            wants_from,
+            copy_left: 0,
+            request: None,
+            is_leaving: false,
+            due: 0,
+            contacts,
+        });
     }
 
     /// Writes the unsaved votes to the disk, without any delay.

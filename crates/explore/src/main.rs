@@ -7,10 +7,12 @@ use hearsay_locks::types::LockRule;
 
 const USAGE: &str =
     "usage: hearsay-explore [--members 3] [--joins 0] [--faults 2] [--kinds partition,kill,leave,restart]
-                       [--storage] [--recovery] [--without RULE] [--threads N]
+                       [--copy SECONDS] [--storage] [--recovery] [--without RULE] [--threads N]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
 const MACHINES_MAX: usize = 16;
+/// A longer copy would outlast every run just the same.
+const COPY_SECS_MAX: usize = 3_600;
 
 fn named<T: Copy>(all: &[(T, &str)], name: &str) -> Result<T, String> {
     let names = || all.iter().map(|(_, known)| *known).collect::<Vec<_>>().join(", ");
@@ -30,6 +32,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Bounds, usize), Stri
         match option.as_str() {
             "--members" => bounds.members = number(value()?)?,
             "--joins" => bounds.joins = number(value()?)?,
+            "--copy" => bounds.copy_secs = number(value()?)?.min(COPY_SECS_MAX),
             "--faults" => bounds.faults = number(value()?)?,
             "--threads" => threads = number(value()?)?.max(1),
             "--kinds" => {

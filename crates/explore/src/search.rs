@@ -44,6 +44,8 @@ pub struct Bounds {
     pub members: usize,
     /// Further members that join at the start, so that the voters change.
     pub joins: usize,
+    /// Seconds for which a process that joins or restarts must reach a synced one before it has the state.
+    pub copy_secs: usize,
     /// Most faults in one run.
     pub faults: usize,
     pub kinds: Vec<Fault>,
@@ -62,6 +64,7 @@ impl Default for Bounds {
         Bounds {
             members: 3,
             joins: 0,
+            copy_secs: 0,
             faults: 2,
             kinds,
             has_storage: false,
@@ -81,7 +84,7 @@ pub struct Outcome {
 
 #[derive(Debug)]
 pub struct Violation {
-    /// `one holder`, `tokens increase` or `locks recover`.
+    /// `one holder`, `tokens increase`, `voters are synced` or `locks recover`.
     pub property: &'static str,
     /// The faults, terms and grants of the run.
     pub trace: Vec<String>,
@@ -195,9 +198,10 @@ impl Model for Search {
 
     /// Either the keeper or another voter requests the lock first, and then all others do. No member releases it.
     fn init_states(&self) -> Vec<State> {
-        let Bounds { members, joins, faults, has_storage, without, .. } = self.0;
+        let Bounds { members, joins, copy_secs, faults, has_storage, without, .. } = self.0;
         let begin = |first: usize| {
             let mut world = World::new(members, has_storage, without);
+            world.copy_time = copy_secs as Time * SECOND;
             let now = world.now;
             (members..members + joins).for_each(|at| world.start(at, Time::MAX));
             (0..members + joins)
@@ -242,6 +246,7 @@ impl Model for Search {
         vec![
             Property::always("one holder", |_, state: &State| !state.world.two_holders),
             Property::always("tokens increase", |_, state: &State| !state.world.token_decreased),
+            Property::always("voters are synced", |_, state: &State| !state.world.unsynced_voter),
             Property::always("locks recover", |_, state: &State| !state.is_stuck),
         ]
     }

@@ -35,6 +35,10 @@ pub struct World {
     pub two_holders: bool,
     /// A group has granted a token that was not above all its earlier ones.
     pub token_decreased: bool,
+    /// A term has named an unsynced voter other than its keeper. The last voter may hand over to an unsynced member when it leaves.
+    pub unsynced_voter: bool,
+    /// How long a process that starts from now on needs to copy the state. Meanwhile it requests no lock.
+    pub copy_time: Time,
     /// The last token of each group. Groups that bootstrapped separately are checked separately.
     pub tokens: BTreeMap<u64, u64>,
     /// If this is `Some`, terms, grants and losses are appended to it.
@@ -60,6 +64,8 @@ impl World {
             loses: |_, _, _| false,
             two_holders: false,
             token_decreased: false,
+            unsynced_voter: false,
+            copy_time: 0,
             tokens: BTreeMap::new(),
             trace: None,
             is_critical: false,
@@ -84,6 +90,10 @@ impl World {
         self.homes.push(at);
         let id = MemberId(self.homes.len() as u64);
         self.machines[at].start(id, self.config.clone(), self.has_storage, wants_from);
+        if let Some(process) = &mut self.machines[at].process {
+            process.copy_left = self.copy_time;
+            process.locks.set_synced(self.copy_time == 0);
+        }
     }
 
     pub fn kill(&mut self, at: usize) {
@@ -109,6 +119,10 @@ impl World {
 
     fn processes(&self) -> impl Iterator<Item = &Process> {
         self.machines.iter().filter_map(|machine| machine.process.as_ref())
+    }
+
+    fn is_unsynced(&self, id: MemberId) -> bool {
+        self.processes().any(|process| process.id == id && process.copy_left > 0)
     }
 
     /// The processes that hold the lock now, in any group.
@@ -156,7 +170,11 @@ impl World {
                 && !(self.loses)(source, at, &message.body)
                 && self.machines[at].process.as_ref().is_some_and(accepts)
             {
-                self.input(at, |locks, now| locks.handle(now, from, message));
+                let is_synced = !self.is_unsynced(from);
+                self.input(at, |locks, now| {
+                    locks.set_peer_synced(now, from, is_synced);
+                    locks.handle(now, from, message);
+                });
             }
         }
         for at in 0..self.machines.len() {
@@ -164,7 +182,7 @@ impl World {
                 self.gossip(at);
             }
             let Some(process) = &mut self.machines[at].process else { continue };
-            if process.request.is_none() && self.now >= process.wants_from {
+            if process.request.is_none() && process.copy_left == 0 && self.now >= process.wants_from {
                 process.request = process.locks.lock(self.now, KEY, DAY);
                 self.input(at, |_, _| {});
             } else if self.now >= process.due {
@@ -200,9 +218,15 @@ impl World {
                 process.locks.handle_peer(now, *id, presence);
             }
         }
+        // If no synced process runs anywhere, the others compare their states instead.
+        let synced = || self.processes().filter(|other| other.copy_left == 0);
+        if synced().next().is_none() || synced().any(|other| live.contains(&other.id)) {
+            process.copy_left = process.copy_left.saturating_sub(GOSSIP);
+        }
+        process.locks.set_synced(process.copy_left == 0);
         // Every machine is a seed.
         let unseen = self.machines.iter().filter(|m| m.side != side).count();
-        let ready = unseen * 2 < self.machines.len();
+        let ready = process.copy_left == 0 && unseen * 2 < self.machines.len();
         process.locks.set_joined(Joined { ready, at: 1, sees_all: unseen == 0, ..Joined::default() }, 0);
         if let Some(to) = live.get((now / (2 * SECOND)) as usize % live.len().max(1)) {
             self.in_flight.extend(process.locks.heartbeat_piggyback(now).map(|message| (me, *to, message)));
@@ -256,7 +280,11 @@ impl World {
             LockEvent::Lost { request } | LockEvent::Refused { request, .. } => {
                 process.request.take_if(|open| *open == request);
             }
-            LockEvent::Began(_) => self.is_critical = true,
+            LockEvent::Began(ref term) => {
+                self.is_critical = true;
+                let is_premature = |id: &MemberId| *id != term.keeper && self.is_unsynced(*id);
+                self.unsynced_voter |= term.voters.iter().any(is_premature);
+            }
             LockEvent::Left => self.kill(at),
             LockEvent::Granted { .. } => {}
         }

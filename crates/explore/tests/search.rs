@@ -34,6 +34,18 @@ fn locks_recover_from_two_faults_while_the_voters_change() {
 }
 
 #[test]
+fn no_two_faults_give_a_vote_to_a_member_that_is_still_copying_the_state() {
+    let growing = Bounds { members: 1, joins: 2, copy_secs: 5, ..Bounds::default() };
+    assert_holds(growing.clone(), 1_000);
+    assert_eq!(violated(LockRule::SyncedVoters, growing), Some("voters are synced"));
+}
+
+#[test]
+fn locks_recover_from_two_faults_while_members_copy_the_state() {
+    assert_holds(Bounds { members: 1, joins: 2, copy_secs: 5, ..recovery() }, 1_000);
+}
+
+#[test]
 fn the_search_notices_each_safety_rule_that_is_switched_off() {
     for rule in [LockRule::Lease, LockRule::Collect, LockRule::KeeperEndsFirst] {
         assert_eq!(violated(rule, Bounds::default()), Some("one holder"), "{rule:?}");

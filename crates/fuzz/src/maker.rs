@@ -180,7 +180,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 42] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 43] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -226,6 +226,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 42] = [
     |m| Message::BatchAck { refused: m.any() },
     |_| Message::Repair,
     |_| Message::StoreFull,
+    |m| Message::Awaits(vec![m.any()]),
     |m| Message::Locks(m.any()),
 ];
 

@@ -14,19 +14,24 @@
 //! - `saved_votes.rs`: votes on disk
 //! - `peers.rs`, `leave.rs`, `state.rs`: liveness of other members, graceful leave, and health reports
 //!
+//! `eligibility.rs` and `placement.rs` decide which members vote.
 //! `keeper/` grants the locks, `token_history.rs` keeps tokens increasing across a merge, and `message.rs` has the wire format.
 //!
 //! A cluster in which no lock was ever requested has no group, and sends no lock messages.
 
 #![forbid(unsafe_code)]
 
+mod eligibility;
 mod keeper;
 mod locks;
 mod message;
 mod peer;
+mod placement;
 mod requests;
 mod token_history;
 pub mod types;
 
+pub use eligibility::Placement;
 pub use locks::{Joined, Locks, LocksState, VoterState};
 pub use message::{Body, Holders, LockMessage};
+pub use placement::Domains;

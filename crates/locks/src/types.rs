@@ -134,6 +134,8 @@ pub enum LockRule {
     Stretch,
     /// More than half of the voters decide (`L2`).
     Majority,
+    /// Only a member that has the whole state becomes a voter (`L12`).
+    SyncedVoters,
     /// Each term has tokens of its own (`L11`).
     Tokens,
     /// Voters agree before they are replaced (`L13`).
@@ -179,7 +181,7 @@ pub enum LockRule {
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 28] = [
+    pub const ALL: [(LockRule, &str); 29] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -187,6 +189,7 @@ impl LockRule {
         (LockRule::OldMessages, "old-messages"),
         (LockRule::Stretch, "stretch"),
         (LockRule::Majority, "majority"),
+        (LockRule::SyncedVoters, "synced-voters"),
         (LockRule::Tokens, "tokens"),
         (LockRule::AgreedChange, "agreed-change"),
         (LockRule::KeeperEndsFirst, "keeper-ends-first"),

@@ -13,6 +13,7 @@ use crate::background::SeedLookup;
 use crate::driver::{Driver, supervise};
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::host::host_hash;
 use crate::interfaces;
 use crate::listener::Listener;
 use crate::messages::Messages;
@@ -78,6 +79,7 @@ async fn begin(
     let Options { mut config, name, bind: at, advertise, tags, keys, seeds, seeds_follow, storage } = options;
     let sealer = Sealer::new(&config.label, &keys, wall_nanos(), config.limits.members_max)?;
     config.seal_bytes = sealer.overhead();
+    config.host_hash = config.host_hash.or_else(host_hash);
     config.check().map_err(hearsay_proto::CallError::Config)?;
     check_seeds(&seeds)?;
     let text = advertise.unwrap_or_default();

@@ -134,6 +134,7 @@ export class Feed {
       keys: store.keys,
       rumors: rumors.hot ?? 0,
       caches,
+      voters: cluster.voters(),
     }
     this.#send('sample', sample, ({ samples }) => samples)
     const due = Math.max(REPORT_INTERVAL_MS, members.length * REPORT_INTERVAL_PER_MEMBER_MS)

@@ -327,7 +327,10 @@ export const routes: readonly Route[] = [
     method: 'GET',
     at: '/v1/locks',
     query: ['timeoutMs'],
-    answer: ({ cluster, query }) => queryLocks(cluster, timeoutOf(query)),
+    answer: async ({ cluster, query }) => ({
+      ...(await queryLocks(cluster, timeoutOf(query))),
+      voters: cluster.voters(),
+    }),
   },
   { method: 'GET', at: '/v1/locks/ready/', query: ['timeoutMs'], answer: locksReady },
   { method: 'GET', at: '/v1/keys', answer: ({ cluster }) => listKeys(cluster) },

@@ -6,6 +6,7 @@ use hearsay_base::MemberId;
 use super::lease::Progress;
 use super::{Context, Keeper};
 use crate::peer::Peer;
+use crate::placement::{Seat, next_voters};
 use crate::types::*;
 
 /// Time for which a member must have been alive before it can become a voter (`L12`).
@@ -13,6 +14,8 @@ const VOTER_SETTLE_DELAY: Time = 2 * SECOND;
 /// With fewer voters than this, one exit may cost the quorum. A newcomer then skips [`VOTER_SETTLE_DELAY`], and only waits until its exit
 /// could be witnessed.
 const SAFE_VOTERS_MIN: usize = 3;
+/// Least time between two searches for better voters. A search reads all members, and the keeper ticks for every message.
+const REVIEW_INTERVAL: Time = 100 * MS;
 /// Time for all current and future voters to agree to a change. After it, the keeper aborts the change and retries later.
 const CHANGE_TIMEOUT: Time = 1_500 * MS;
 /// Delay before that retry, unless all voters respond earlier.
@@ -32,28 +35,35 @@ pub struct Change {
 
 impl Keeper {
     /// The desired set of voters, if it differs from the current one.
-    fn wanted_voters(&self, context: &Context<'_>) -> Option<Vec<MemberId>> {
-        let mut wanted: Vec<MemberId> =
-            context.term.voters.iter().copied().filter(|v| context.is_alive(*v)).collect();
-        wanted.truncate(VOTERS_MAX);
-        if wanted.len() < VOTERS_MAX {
-            let settled = |id: &MemberId, p: &Peer| {
-                let is_urgent = wanted.len() < SAFE_VOTERS_MIN && !context.unwatched.contains(id);
-                let has_waited = is_urgent || p.since + VOTER_SETTLE_DELAY <= context.now;
-                p.presence == Presence::Alive && !p.is_leaving && has_waited
-            };
-            let fit = |id: &MemberId| {
-                !context.term.voters.contains(id)
-                    && self.unfit.get(id).is_none_or(|until| context.now >= *until)
-            };
-            let others = context.peers.iter().filter(|(id, p)| settled(id, p) && fit(id));
-            let mut others: Vec<(Time, MemberId)> = others.map(|(id, p)| (p.since, *id)).collect();
-            others.sort_unstable();
-            let room = VOTERS_MAX - wanted.len();
-            wanted.extend(others.into_iter().map(|(_, id)| id).take(room));
+    fn wanted_voters(&mut self, context: &Context<'_>) -> Option<Vec<MemberId>> {
+        let Context { now, term, eligibility, .. } = *context;
+        let live = term.voters.iter().filter(|id| context.is_alive(**id)).count();
+        let is_intact = live == term.voters.len();
+        if is_intact && live >= SAFE_VOTERS_MIN && now < self.review_at {
+            return None;
         }
-        wanted.sort_unstable();
-        (wanted != context.term.voters).then_some(wanted)
+        let may_vote = |id: &MemberId, p: &Peer| {
+            let is_urgent = live < SAFE_VOTERS_MIN && !eligibility.unwatched.contains(id);
+            (is_urgent || p.since + VOTER_SETTLE_DELAY <= now)
+                && !p.is_leaving
+                && !eligibility.is_unsynced(now, *id)
+                && self.unfit.get(id).is_none_or(|until| now >= *until)
+        };
+        let alive = context.peers.iter().filter(|(_, p)| p.presence == Presence::Alive);
+        let seats = alive.filter_map(|(id, p)| {
+            let is_voter = term.voters.contains(id);
+            (is_voter || may_vote(id, p)).then(|| eligibility.seat(*id, p.since, is_voter))
+        });
+        let pool: Vec<Seat> = seats.chain([eligibility.seat(context.me, 0, true)]).collect();
+        let is_steady = |id: &MemberId| {
+            eligibility.placement(*id).can_retire && context.peers.get(id).is_none_or(|p| !p.is_leaving)
+        };
+        let wanted = next_voters(context.me, &pool, is_intact && term.voters.iter().all(is_steady));
+        if wanted == term.voters {
+            self.review_at = now + REVIEW_INTERVAL;
+            return None;
+        }
+        Some(wanted)
     }
 
     /// Whether every current voter knows that the voters may change. `replied` tests whether a voter has confirmed it; a voter that has
@@ -100,15 +110,19 @@ impl Keeper {
         }
         if let Some(change) = &self.change {
             // The outgoing voters must be informed, and the new ones must be in this group and have responded.
-            let ready =
-                |id: &MemberId| term.voters.contains(id) || self.progress.get(id).is_some_and(|s| s.agrees);
+            // A member of an older release agrees even if it lacks the state.
+            let lacks_state = |id: &MemberId| context.eligibility.is_unsynced(context.now, *id);
+            let ready = |id: &MemberId| {
+                term.voters.contains(id)
+                    || !lacks_state(id) && self.progress.get(id).is_some_and(|s| s.agrees)
+            };
             if change.voters.iter().all(ready) && self.all_voters_informed(context, |s| s.agrees) {
                 let voters = if heir.is_some() { term.voters.clone() } else { change.voters.clone() };
                 return Some(Term { voters, heir: heir.map(Box::new), ..next });
             }
-            // If a future voter is gone, a change without it may succeed immediately.
-            let is_futile =
-                change.voters.iter().any(|id| !term.voters.contains(id) && !context.is_alive(*id));
+            // If a future voter is gone or lacks the state, a change without it may succeed immediately.
+            let mut invited = change.voters.iter().filter(|id| !term.voters.contains(id));
+            let is_futile = invited.any(|id| !context.is_alive(*id) || lacks_state(id));
             if !is_futile && context.now < change.since + CHANGE_TIMEOUT {
                 return None;
             }

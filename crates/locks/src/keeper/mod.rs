@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearsay_base::MemberId;
 
+use crate::eligibility::Eligibility;
 use crate::message::Body;
 use crate::peer::Peer;
 use crate::token_history::ForeignTokens;
@@ -47,8 +48,7 @@ pub struct Context<'a> {
     pub config: &'a LocksConfig,
     pub term: &'a Term,
     pub peers: &'a BTreeMap<MemberId, Peer>,
-    /// Members whose exit could not be witnessed yet (`L12`).
-    pub unwatched: &'a BTreeSet<MemberId>,
+    pub eligibility: &'a Eligibility,
     /// This member has proposed the next term, and the voters have not decided yet.
     pub is_proposing: bool,
     /// The proposed term dissolves the group (`L18`), so nothing may be granted any more.
@@ -112,6 +112,8 @@ pub struct Keeper {
     pub change: Option<Change>,
     /// No reconfiguration is retried before this time, unless all voters respond.
     pub change_after: Time,
+    /// Until this time, three or more live voters are not compared with other members again.
+    review_at: Time,
     /// Members that did not respond when they were proposed as voters, and until when they are excluded.
     pub unfit: BTreeMap<MemberId, Time>,
     /// Set while this group merges into an older one. Nothing is granted meanwhile.
@@ -168,6 +170,7 @@ impl Keeper {
         }
         self.is_preempted = false;
         self.change = None;
+        self.review_at = 0;
     }
 
     /// Advances recovery, expires sessions, grants locks, resends grants, acknowledges members, and renews the lease.

@@ -15,7 +15,7 @@ impl Hash for Locks {
             ticked_at: worked,
             wall_ms,
             peers,
-            unwatched,
+            eligibility,
             term,
             vote,
             promise,
@@ -33,7 +33,7 @@ impl Hash for Locks {
             events,
             keys_visited: _,
         } = self;
-        (id, config, rng.clone().u64(), now, worked, wall_ms, peers, unwatched).hash(state);
+        (id, config, rng.clone().u64(), now, worked, wall_ms, peers, eligibility).hash(state);
         (term, vote, promise, campaign, proposal, keeper, client, founding, former).hash(state);
         (leaving, has_left, handover, inbox, out, events).hash(state);
     }

@@ -445,16 +445,8 @@ impl Locks {
         may_break_tie && known.min().is_none_or(|id| self.id < id || here.contains(&id))
     }
 
-    fn found_group(&mut self, mut voters: Vec<MemberId>) {
-        // The voters are the longest-known members, and this one.
-        voters.sort_unstable_by_key(|id| (self.peers.get(id).map_or(0, |p| p.since), *id));
-        voters.truncate(VOTERS_MAX - 1);
-        // The second of two voters would delay new holders if it exited without a witness (`L8`), so it joins by a change of the voters.
-        if matches!(voters[..], [only] if self.unwatched.contains(&only)) {
-            voters.clear();
-        }
-        voters.push(self.id);
-        voters.sort_unstable();
+    fn found_group(&mut self, live: Vec<MemberId>) {
+        let voters = self.first_voters(live);
         // Locks of the last keeper may still be held, also by members that are unreachable from here. That keeper may have been unreachable
         // too and exited just now, so the wait cannot start earlier.
         let nobody_dead = self.peers.values().all(|p| p.presence != Presence::Dead);

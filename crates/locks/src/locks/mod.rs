@@ -16,11 +16,12 @@ mod succession;
 mod terms;
 mod voter;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 
+use crate::eligibility::Eligibility;
 use crate::keeper::{Context, Keeper};
 use crate::message::{Body, LockMessage};
 use crate::peer::Peer;
@@ -51,8 +52,7 @@ pub struct Locks {
     ticked_at: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
-    /// Members whose exit could not be witnessed yet (`L12`).
-    unwatched: BTreeSet<MemberId>,
+    eligibility: Eligibility,
     term: Option<Term>,
     vote: Vote,
     promise: Option<HeirPromise>,
@@ -83,7 +83,7 @@ impl Locks {
             ticked_at: 0,
             wall_ms: 0,
             peers: BTreeMap::new(),
-            unwatched: BTreeSet::new(),
+            eligibility: Eligibility::default(),
             term: None,
             vote: Vote::default(),
             promise: None,
@@ -117,7 +117,7 @@ impl Locks {
         self.wall_ms = before.wall_ms;
         self.client = Client::new(before.client.next);
         self.peers = before.peers;
-        self.unwatched = before.unwatched;
+        self.eligibility = before.eligibility;
         self.founding.joined = before.founding.joined;
         self.inherit_saved_votes(before.saved_votes);
         self.events = before.events;
@@ -313,7 +313,7 @@ impl Locks {
             config: &self.config,
             term,
             peers: &self.peers,
-            unwatched: &self.unwatched,
+            eligibility: &self.eligibility,
             is_proposing: self.proposal.is_some(),
             is_ending_group: self.proposal.as_ref().is_some_and(|p| p.term.heir.is_some()),
             is_leaving: self.leave_by.is_some(),

@@ -4,6 +4,8 @@ use hearsay_base::MemberId;
 
 use super::Locks;
 use super::founding::EXITED_PING_TIMEOUT;
+use crate::eligibility::Placement;
+use crate::message::Body;
 use crate::peer::Peer;
 use crate::types::*;
 
@@ -23,9 +25,34 @@ impl Locks {
     /// a newcomer does not become a voter yet (`L12`). Call it before [`Locks::handle_peer`] reports the newcomer.
     pub fn set_unwatched(&mut self, id: MemberId, is_unwatched: bool) {
         if is_unwatched {
-            self.unwatched.insert(id);
-        } else if self.unwatched.remove(&id) && self.keeper.is_some() {
+            self.eligibility.unwatched.insert(id);
+        } else if self.eligibility.unwatched.remove(&id) && self.keeper.is_some() {
             // Makes the next timeout due, at which the keeper may propose the member.
+            self.ticked_at = 0;
+        }
+    }
+
+    /// Reports where a member runs, which may be this one. Call it before [`Locks::handle_peer`] reports a newcomer.
+    pub fn set_placement(&mut self, id: MemberId, placement: Placement) {
+        self.eligibility.placements.insert(id, placement);
+    }
+
+    /// Reports whether this member has the whole state; the default is true. Without it, the member declines to become a voter (`L12`).
+    pub fn set_synced(&mut self, is_synced: bool) {
+        let had_lacked = std::mem::replace(&mut self.eligibility.lacks_state, !is_synced);
+        // The keeper may be waiting for a voter, and learns from any message whether its sender is synced.
+        if had_lacked
+            && is_synced
+            && let Some(keeper) = self.term.as_ref().map(|term| term.keeper).filter(|id| *id != self.id)
+        {
+            self.send(keeper, Body::Known);
+        }
+    }
+
+    /// Reports whether another member has the whole state. Call it before [`Locks::handle`] for each message of that member.
+    pub fn set_peer_synced(&mut self, now: Time, id: MemberId, is_synced: bool) {
+        let is_synced = is_synced || self.config.lacks(LockRule::SyncedVoters);
+        if self.eligibility.record_synced(now, id, is_synced) && is_synced && self.keeper.is_some() {
             self.ticked_at = 0;
         }
     }
@@ -78,7 +105,7 @@ impl Locks {
 
     /// The gossip has forgotten a member that was dead or has left.
     pub fn forget(&mut self, id: MemberId) {
-        self.unwatched.remove(&id);
+        self.eligibility.forget(id);
         if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id)) && !self.vote.named_voters.contains(&id)
         {
             self.peers.remove(&id);
@@ -109,6 +136,7 @@ impl Locks {
             let oldest = ended.filter(|(id, _)| !voters.contains(id)).min_by_key(|(_, p)| p.since);
             if let Some(id) = oldest.map(|(id, _)| *id) {
                 self.peers.remove(&id);
+                self.eligibility.forget(id);
             }
         }
     }

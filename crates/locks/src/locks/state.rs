@@ -19,6 +19,14 @@ pub struct LocksState {
     pub dead: Vec<MemberId>,
 }
 
+impl LocksState {
+    /// Whether the voters for which `have` is true are a quorum (`L2`).
+    pub fn is_quorum(&self, have: impl Fn(MemberId) -> bool) -> bool {
+        let count = self.voters.iter().filter(|voter| have(voter.id)).count();
+        count * 2 > self.voters.len() || count * 2 == self.voters.len() && have(self.keeper)
+    }
+}
+
 /// A voter as another member sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VoterState {

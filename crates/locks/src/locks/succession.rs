@@ -1,4 +1,4 @@
-//! The keeper's own proposals for the next term: with itself as keeper, without exited voters, or with its successor.
+//! The keeper's own proposals for a term: the first voters, itself as keeper, without exited voters, or with its successor.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,28 @@ use hearsay_base::MemberId;
 use super::Locks;
 use super::leave::SUCCESSOR_DELAY;
 use super::terms::TermStart;
+use crate::placement::{Seat, next_voters};
 use crate::types::*;
 
 /// A keeper that has needed a lease for this long without getting one steps down (`L4`).
 const STEP_DOWN_TIMEOUT: Time = SECOND;
+
 impl Locks {
+    /// The voters of a group that this member founds with the agreement of `live` (`L12`).
+    pub(super) fn first_voters(&self, live: Vec<MemberId>) -> Vec<MemberId> {
+        // A founder that is not synced has found that no member has more state than it (`J1`).
+        let has_state =
+            |id: &MemberId| self.eligibility.lacks_state || !self.eligibility.is_unsynced(self.now, *id);
+        let seat = |id| self.eligibility.seat(id, self.peers.get(&id).map_or(0, |p| p.since), id == self.id);
+        let mut pool: Vec<Seat> = live.into_iter().filter(has_state).map(seat).collect();
+        // The second of two voters would delay new holders if it exited without a witness (`L8`), so it joins by a change of the voters.
+        if matches!(pool[..], [only] if self.eligibility.unwatched.contains(&only.id)) {
+            pool.clear();
+        }
+        pool.push(seat(self.id));
+        next_voters(self.id, &pool, false)
+    }
+
     pub(super) fn tick_keeper(&mut self) {
         if self.keeper.is_none() {
             return;
@@ -75,12 +92,14 @@ impl Locks {
         Some((next, gone))
     }
 
-    /// The term after this keeper leaves (`L16`). Its keeper is the longest-known live voter, or else any member.
+    /// The term after this keeper leaves (`L16`). Its keeper is the longest-known live voter, or else another member, preferably a synced one.
     fn successor(&self) -> Option<Term> {
         let term = self.term.as_ref()?;
         let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.is_leaving);
         let foreign = |id: &MemberId| !term.voters.contains(id);
-        let (foreign, _, keeper) = others.map(|(id, p)| (foreign(id), p.since, *id)).min()?;
+        let lacks_state = |id: &MemberId| self.eligibility.is_unsynced(self.now, *id);
+        let (foreign, _, _, keeper) =
+            others.map(|(id, p)| (foreign(id), lacks_state(id), p.since, *id)).min()?;
         // A non-voter can become keeper only if no other voter is left, and not during a probation, which it would not know about (`L23`).
         let is_last = term.voters.iter().all(|id| *id == self.id || self.has_ended(*id));
         let decides = term.decides(&BTreeSet::new(), |id| id == self.id);

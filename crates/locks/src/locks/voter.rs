@@ -29,6 +29,8 @@ pub struct Vote {
     pub named_voters: Vec<MemberId>,
     /// When the keeper last proposed a change of the voters, by the keeper's clock. Its earlier messages no longer count.
     pub change_requested_at: Time,
+    /// Set while the keeper proposes voters without this one: until when losing the vote is no sign that this voter was unreachable.
+    pub retiring_until: Option<Time>,
     /// The keeper has reported that locks are in use.
     pub busy: bool,
     /// Until when this voter tries to replace a missing keeper, because some member needs one.
@@ -99,6 +101,11 @@ impl Locks {
         term.voters.contains(&self.id) && !self.founding.left_groups.iter().any(left)
     }
 
+    /// Whether this voter has been in contact with the keeper, and has just agreed to give its vote to another member (`L12`).
+    pub fn is_retiring(&self, now: Time) -> bool {
+        self.vote.retiring_until.is_some_and(|until| now < until)
+    }
+
     /// Whether the voters of the term that this member knows are certainly still the voters (`L13`).
     pub(super) fn is_fresh(&self) -> bool {
         self.config.lacks(LockRule::FreshRevival) || self.now < self.certain_until()
@@ -149,6 +156,10 @@ impl Locks {
         let steady = next.is_empty();
         self.handover = None;
         if !self.is_voter() {
+            if self.eligibility.lacks_state && !self.config.lacks(LockRule::SyncedVoters) {
+                // Any message shows the keeper that this member is not synced, so it can choose another one immediately (`L12`).
+                return self.send(from, Body::Known);
+            }
             // The keeper proposes this member as a voter. It could not revive the group after the exit of a voter that it does not know
             // (`L15`), so it acknowledges only once the gossip has reported all of them.
             if next.iter().any(|id| *id != self.id && !self.peers.contains_key(id)) {
@@ -182,10 +193,16 @@ impl Locks {
             self.vote.forgot = false;
             self.founding.probation = None;
         }
+        if !steady && !next.contains(&self.id) {
+            // A voter that is dropped for its silence has lost its certainty by then (`L13`).
+            let until = if self.now < self.vote.fresh_until { self.now + self.config.hold } else { 0 };
+            self.vote.retiring_until.get_or_insert(until);
+        }
         if heard > 0 && sent > self.vote.change_requested_at {
             self.vote.fresh_until = heard.min(self.now) + self.config.hold;
             if steady {
                 self.vote.named_voters.clear();
+                self.vote.retiring_until = None;
             }
         }
         if !steady {

@@ -172,3 +172,30 @@ fn voters_whose_disks_are_slower_than_an_election_still_elect_a_keeper() {
     }
     assert!(net.members[1].holds_any());
 }
+
+#[test]
+fn a_member_declines_to_vote_until_it_is_synced() {
+    let mut net = lone_keeper();
+    join(&mut net, false);
+    net.members[1].set_synced(false);
+    net.run(5 * SECOND);
+    assert_eq!(voters(&net), 1);
+    net.members[1].set_synced(true);
+    net.run(15 * SECOND);
+    assert_eq!(voters(&net), 2);
+}
+
+/// A member of an older release agrees to any invitation, but its datagrams say that it is not synced.
+#[test]
+fn the_keeper_passes_over_an_unsynced_member_that_agrees() {
+    let mut net = lone_keeper();
+    let unsynced = join(&mut net, false);
+    net.members[0].set_peer_synced(net.now, unsynced, false);
+    let synced = join(&mut net, false);
+    net.members[1].handle_peer(net.now, synced, Presence::Alive);
+    net.run(SECOND);
+    assert_eq!(net.members[0].term().unwrap().voters, [MemberId(1), synced]);
+    net.members[0].set_peer_synced(net.now, unsynced, true);
+    net.run(SECOND);
+    assert_eq!(voters(&net), 3);
+}

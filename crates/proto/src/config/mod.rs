@@ -238,6 +238,8 @@ pub enum RepairRule {
     Vouched,
     /// `J1`: a ready member makes nobody ready as of a second of which it may have missed versions.
     Skipped,
+    /// `J1`: members whose copy was interrupted wait for a dead member that may have more state.
+    Interrupted,
     /// `S10`: short tombstones. Without them a member behaves as one of an older release.
     ShortTombstones,
     /// `S10`: a version inherits the retention of each version that it wins over.
@@ -347,6 +349,8 @@ options! {
         pub limits: Limits = Limits::lan(),
         /// Bytes that the host adds to each datagram: 24 if it encrypts, 8 for a checksum.
         pub seal_bytes: usize = 24,
+        /// Equal for all members on one machine. Without it, the IP address stands for the machine (`L12`).
+        pub host_hash: Option<u64> = None,
         /// The round-trip time that is assumed before any was measured.
         pub rtt_initial: Duration = ms(100),
         /// How many bits the hashes have that stand for records in messages. Simulations let all members have few, to show that no record gets

@@ -39,6 +39,8 @@ pub(super) struct Heal {
     joined_at: Option<Mono>,
     /// What this member may lack, because those who could hold locks did not see it.
     missed: Option<Missed>,
+    /// As [`Missed::until`], but only equal entries with a voter clear it, however long that takes (`U8`).
+    missed_updates_until: Option<Second>,
 }
 
 struct Missed {
@@ -59,7 +61,14 @@ struct CurrentHeal {
 impl Heal {
     pub(super) fn new() -> Heal {
         let revived = Recent::new(REVIVED_MAX, REVIVAL_FAST_SYNC_TTL);
-        Heal { current: None, revived, back_at: None, joined_at: None, missed: None }
+        Heal {
+            current: None,
+            revived,
+            back_at: None,
+            joined_at: None,
+            missed: None,
+            missed_updates_until: None,
+        }
     }
 
     /// A member came back, or old entries may be exchanged with it again.
@@ -76,6 +85,7 @@ impl Heal {
     /// Others who could hold locks did not see this member until now, the second `clock`.
     pub(super) fn record_missed(&mut self, now: Mono, clock: Second) {
         self.missed = Some(Missed { since: now, until: clock.plus(1) });
+        self.missed_updates_until = Some(clock.plus(1));
     }
 
     /// This member may have been out of sight of `id`, which held it dead or did not know it, but did not count as dead here.
@@ -96,6 +106,16 @@ impl Heal {
     /// Whether this member may lack what holders of locks wrote while they did not see it.
     pub(super) fn lacks_missed(&self, now: Mono) -> bool {
         self.missed.as_ref().is_some_and(|missed| missed.since + HEAL_MAX > now)
+    }
+
+    /// This member's entries equal those of a voter as of the second `settled`.
+    pub(super) fn record_voter_match(&mut self, settled: Second) {
+        self.missed_updates_until.take_if(|until| settled >= *until);
+    }
+
+    /// Whether this member may lack updates that were confirmed while it was unreachable.
+    pub(super) fn may_lack_updates(&self) -> bool {
+        self.missed_updates_until.is_some()
     }
 
     pub(super) fn record_joined(&mut self, now: Mono) {

@@ -131,6 +131,7 @@ impl Gossip {
         if self.roster.liveness(sender).is_some() {
             self.relay.handle_header(sender, decoded.header.flags);
         }
+        let is_known = self.record_synced(now, &decoded.header);
         // A DIFF can end the session to which the rest of its datagram belongs, so it comes last.
         let mut messages = decoded.messages;
         messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
@@ -139,6 +140,9 @@ impl Gossip {
                 return;
             }
             self.handle_message(now, from, message);
+        }
+        if !is_known {
+            self.record_synced(now, &decoded.header);
         }
     }
 
@@ -261,6 +265,7 @@ impl Gossip {
                 self.join.handle_cluster(now, from, &cluster);
             }
             Message::History { living, table } => self.handle_history(now, from.id, living, &table),
+            Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
             Message::NoStream => self.handle_no_stream(now, from.id),
             Message::StoreFull => self.handle_store_full(now, from.id),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
@@ -348,6 +353,7 @@ impl Gossip {
         self.sync.handle_beat(now, from, members, entries);
         let flags = AckFlags { to_beat: true, watched, members, entries };
         self.post(from, Message::Ack { seq: beat.seq, flags, origin: None }, Class::Detector);
+        self.send_awaits(now, from);
         if !beat.once {
             self.record_clock(now, from, beat.clock.wall().0);
             self.send_clock(now, from);
@@ -421,6 +427,7 @@ impl Gossip {
         }
         self.post(to, Message::Beat(Beat { seq, clock, settle_secs, once, deaf, roots }), Class::Detector);
         self.locks_beside_beat(now, to);
+        self.send_awaits(now, to);
     }
 
     fn handle_hello(&mut self, now: Now, cookie: u64, spread: bool, member: &Member, from: Sender<'_>) {

@@ -9,7 +9,7 @@
 //! Each of the other files has one subject, and connects it with the rest of the member: `claims.rs` liveness, `records.rs` member records and
 //! entries, `ephemeral.rs` values that live as long as their writer, `staleness.rs` long absences, `persistence.rs` the disk, `messages.rs`
 //! messages between members, `acks.rs` who holds a version, `locks.rs` locks, `seed_check.rs` who must be met before the first of them, `lines.rs`
-//! lines, `updates.rs` atomic updates, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
+//! lines, `voters.rs` who votes for locks, `updates.rs` atomic updates, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
 //! `handshakes.rs` the handshakes of streams, `heal.rs` how a partition heals, `address.rs` and `mtu.rs` the way to others, `beats.rs` and `notice_limiter.rs` what
 //! was sent to them, `clock.rs` and `health.rs` what health reports and events tell, `logging.rs` what the user's logger receives.
 //! The state of a subject is private to its file.
@@ -48,6 +48,7 @@ mod staleness;
 #[cfg(test)]
 mod tests;
 mod updates;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -95,6 +96,7 @@ use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;
 pub use updates::{UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
+pub use voters::{QuorumRisk, Voter};
 
 /// Name, address and tags of a new member.
 #[derive(Clone, PartialEq, Debug)]
@@ -190,6 +192,7 @@ pub struct Gossip {
     handover: handover::Handover,
     handshakes: handshakes::Handshakes,
     locking: locks::Locking,
+    voters: voters::Voters,
     /// Whether this member has stopped because another one has its name.
     conflicted: bool,
 }
@@ -213,13 +216,14 @@ impl Gossip {
         let profile = Profile {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
-            id: retention::draw_id(&mut rng),
+            id: voters::draw_id_on_host(&config, &mut rng),
             revision: HAS_LOGS
                 | QUERIES_BY_LOG
                 | CHECKS_RECEIVER
                 | SERVES_MANY
                 | RESERVES_STAMPS
                 | shortens
+                | voters::capabilities(&config)
                 | bulk::capabilities(&config),
             address: identity.address,
             tags: identity.tags,
@@ -276,6 +280,7 @@ impl Gossip {
             handover: handover::Handover::default(),
             handshakes: handshakes::Handshakes::default(),
             locking: locks::Locking::new(locks),
+            voters: voters::Voters::default(),
             conflicted: false,
             rng,
             config,

@@ -16,6 +16,9 @@ impl Gossip {
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
         self.staleness.handle_match(now, peer, settled, &self.roster);
         self.heal.record_match(now.mono, peer, settled);
+        if self.vouches_for_updates(peer) {
+            self.heal.record_voter_match(settled);
+        }
         // If this member's clock is far behind, it refuses newer entries, so a match for such a second does not show that it has all.
         if settled <= now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32) {
             self.join.handle_match(now, peer, settled, how);

@@ -233,6 +233,7 @@ impl Join {
     /// A member died, left or was replaced. If a list is being pulled from it, another one is asked at once. A new process at its address
     /// has another list, and must accept a HELLO first.
     pub fn handle_gone(&mut self, now: Now, id: MemberId) {
+        self.record_source_gone(id);
         if let Some(pull) = self.pull.as_mut().filter(|p| p.source.id == id) {
             pull.source.admitted = false;
             pull.tries = TRIES_MAX;

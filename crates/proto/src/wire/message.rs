@@ -18,6 +18,8 @@ use crate::time::{Second, Stamp};
 pub const WIRE_VERSION: u8 = 1;
 /// Bytes of the header of a datagram or frame.
 pub const HEADER_BYTES: usize = 12;
+/// Most members that AWAITS names.
+pub const AWAITS_MAX: usize = 8;
 /// Hop count of a record that its receiver announces to others as an id only.
 pub const HOP_COLD: u8 = 255;
 
@@ -485,6 +487,8 @@ messages! {
         55 "repair" Repair,
         /// Tells a writer that the sender has no room for its entries. Repeated every 5 s while that lasts. 3 B.
         58 "store_full" StoreFull,
+        /// Accompanies BEAT and ACK: the unsynced sender waits for the state of these dead members, which may still be running (`J1`).
+        61 "awaits" Awaits(members: Vec<MemberId> as Rest<AWAITS_MAX>),
     }
 }
 

@@ -223,6 +223,7 @@ impl Gossip {
     /// Tells the locks that a member is new, or that its liveness or its record has changed.
     pub(crate) fn locks_member(&mut self, now: Now, id: MemberId) {
         self.update_locks_line(id);
+        self.update_placement(id);
         let Some(profile) = self.roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else { return };
         let Some((incarnation, liveness)) = self.roster.live(id) else { return };
         let (address, has_left) = (profile.address, liveness == Liveness::Left);

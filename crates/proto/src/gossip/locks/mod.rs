@@ -158,6 +158,7 @@ impl Gossip {
         let strangers = if counts { self.strangers().len() } else { 0 };
         let joined = self.check_unseen_seeds(at);
         self.locking.locks.set_joined(joined, strangers);
+        self.update_placement(self.roster.my_id());
     }
 
     /// Whether those who were never met at the seeds count as dead by now (`L14`).
@@ -322,15 +323,15 @@ impl Gossip {
     }
 
     pub(crate) fn handle_locks(&mut self, now: Now, from: MemberId, message: LockMessage) {
-        if self.defers_invitation(now, &message) {
-            return;
+        if self.defers_invitation(&message) {
+            return self.compare_with_inviter(now, from);
         }
         let at = self.locking.time(now);
         self.update_locks_joined(at);
         if self.locking.locks.is_canvassed(from, &message) {
             self.greet_all_unseen(now);
         }
-        let voted_in = self.group_voted_in();
+        let voted_in = self.group_voted_in().filter(|_| !self.locking.locks.is_retiring(at));
         self.locking.locks.handle(at, from, message);
         self.notice_dropped_vote(now, voted_in);
     }
@@ -385,6 +386,7 @@ impl Gossip {
 
     /// Sends a message of the locks, or tells the user one event. False if there is none.
     pub(crate) fn run_locks(&mut self, now: Now) -> bool {
+        self.locking.locks.set_synced(self.join.is_ready());
         let late = now.mono.since(self.waits_until.min(now.mono));
         if late >= PAUSE_MIN {
             self.locking.pause = Some((now.mono, late));

@@ -242,9 +242,9 @@ impl Gossip {
 
     /// Whether this is the keeper's invitation to become a voter, and this member must ignore it (`U8`). It has missed writes, so a quorum
     /// of such voters would read outdated values. The keeper repeats the invitation.
-    pub(crate) fn defers_invitation(&self, now: Now, message: &LockMessage) -> bool {
+    pub(crate) fn defers_invitation(&self, message: &LockMessage) -> bool {
         matches!(message.body, Body::Renew { .. })
-            && self.heal.lacks_missed(now.mono)
+            && self.heal.may_lack_updates()
             && self.group_voted_in().is_none()
             && !self.updates.lacks(UpdateRule::CaughtUp)
     }

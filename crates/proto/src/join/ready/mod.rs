@@ -9,6 +9,7 @@
 //! before it is ready, if it has found that nobody runs at its seeds ([`Join::may_serve`]).
 
 mod others;
+mod sources;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -154,9 +155,10 @@ impl Join {
         self.readiness.ready && !self.is_joining() && self.phase != Phase::Stopped
     }
 
-    /// Whether this member is ready, or has the same entries as another one that is not, and only waits for the rest.
+    /// Whether this member is ready, or has the same entries as another one in a cluster that has no ready member yet.
     pub fn has_compared(&self) -> bool {
-        self.is_ready() || self.compares() && self.readiness.others.has_matched
+        let others = &self.readiness.others;
+        self.is_ready() || self.compares() && others.has_matched && !others.knows_source()
     }
 
     /// Whether this member has the whole state, or at least all that its clock and its store let it take.
@@ -240,7 +242,10 @@ impl Join {
     pub fn gives_entries(&self, now: Mono, is_empty: bool) -> bool {
         let is_new =
             is_empty && self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLD_TIMEOUT;
-        !(self.is_joining() || self.lacks_room() || is_new && !self.readiness.ready)
+        !(self.is_joining()
+            || self.lacks_room()
+            || self.readiness.others.awaits
+            || is_new && !self.readiness.ready)
     }
 
     /// Whether this member waits for nothing but equal entries to become ready.
@@ -261,6 +266,37 @@ impl Join {
         if !self.readiness.ready {
             self.readiness.others.record(id, is_ready);
         }
+    }
+
+    /// Records whether a member is ready, which any of its datagrams tells.
+    pub fn record_source(&mut self, id: MemberId, is_ready: bool, roster: &Roster) {
+        if !self.readiness.ready {
+            self.readiness.others.sources.record(id, is_ready, roster);
+        }
+    }
+
+    /// Records that a member is gone.
+    pub(super) fn record_source_gone(&mut self, id: MemberId) {
+        if !self.readiness.ready {
+            self.readiness.others.sources.record_missing(id);
+        }
+    }
+
+    /// AWAITS: another member that is not ready waits for the state of these dead members.
+    pub fn handle_awaits(&mut self, now: Mono, members: &[MemberId], roster: &Roster) {
+        for &id in members.iter().filter(|_| !self.readiness.ready) {
+            self.readiness.others.sources.record_awaited(now, id, roster);
+        }
+    }
+
+    /// The dead members that may have more state than this one. Some of them may be known to have exited.
+    pub fn dead_sources<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
+        self.readiness.others.sources.dead(roster)
+    }
+
+    /// Records whether one of [`Join::dead_sources`] may still be running. Only a ready member can make this one ready then.
+    pub fn set_awaits(&mut self, awaits: bool) {
+        self.readiness.others.awaits = awaits;
     }
 
     /// Records an entry that has come from another member.
@@ -319,7 +355,7 @@ impl Join {
     /// When [`Join::take_comparisons`] is due. It is if this member is among others, or those with which it was equal have gone.
     pub fn compare_at(&self, roster: &Roster) -> Mono {
         let others = &self.readiness.others;
-        if self.compares() && (roster.living() > 1 || others.has_matched) {
+        if self.compares() && (roster.living() > 1 || others.has_matched || self.is_found_seed()) {
             others.check_at
         } else {
             Mono::FAR
@@ -377,10 +413,17 @@ impl Join {
         }
     }
 
+    /// Whether this member is a seed that had started alone, and that a cluster with state has found since. It gets that state by anti-entropy,
+    /// which can take longer than [`SEEDS_TIMEOUT`].
+    fn is_found_seed(&self) -> bool {
+        let is_found = self.readiness.comparable && self.readiness.others.knows_source();
+        self.phase == Phase::Founder && self.is_seed && is_found
+    }
+
     /// When a founder stops waiting for its seeds and becomes ready.
     pub(super) fn give_up_seeds_at(&self) -> Mono {
         let Readiness { ready, since, unlisted_since, unjoinable_until, .. } = self.readiness;
-        if ready || self.phase != Phase::Founder {
+        if ready || self.is_found_seed() || self.phase != Phase::Founder {
             return Mono::FAR;
         }
         let at = if self.is_seed { since + SEEDS_TIMEOUT } else { unlisted_since + UNLISTED_TIMEOUT };

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::sources::Sources;
 use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::Roster;
@@ -28,6 +29,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Others {
+    pub(super) sources: Sources,
+    /// Whether one of the dead `sources` may still be running.
+    pub(super) awaits: bool,
     /// Whether each member has said that it is ready.
     ready: BTreeMap<MemberId, bool>,
     /// How many sessions with each member have ended since it last said the opposite.
@@ -40,6 +44,8 @@ pub(super) struct Others {
     since: Option<Mono>,
     /// When a comparison last found a difference.
     pub(super) differed_at: Mono,
+    /// When a member with more state last may have been running.
+    blocked_at: Mono,
     compare_at: Mono,
     /// When something may have changed that [`Others::suffice`] looks at.
     pub(super) check_at: Mono,
@@ -72,20 +78,31 @@ impl Others {
         }
     }
 
+    /// Whether a member with the whole state is or was in the cluster, so that equal entries with an unsynced one say little.
+    pub(super) fn knows_source(&self) -> bool {
+        self.awaits || self.sources.had_synced
+    }
+
     fn ready_ones<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
         self.ready.iter().filter(|(id, is_ready)| **is_ready && roster.is_living(**id)).map(|(id, _)| *id)
     }
 
     /// Whether nobody is ready, and this member has all that the others have. `has_met`: no member is left to be found at its seeds.
     pub(super) fn suffice(&mut self, now: Mono, has_met: bool, roster: &Roster) -> bool {
-        let since = *self.since.get_or_insert(now);
+        let since = self.blocked_at.max(*self.since.get_or_insert(now));
         self.ready.retain(|id, _| roster.is_living(*id));
         self.sessions.retain(|id, _| roster.is_living(*id));
         self.equal.retain(|id| roster.is_living(*id));
+        if self.awaits || now < self.sources.awaited_until || self.ready_ones(roster).next().is_some() {
+            // The others may copy more, so their entries are compared again once no synced member is left.
+            self.equal.clear();
+            self.blocked_at = now;
+            return false;
+        }
         let has_all = has_met && self.equal.len() >= roster.living().saturating_sub(1).min(EQUAL_MAX);
         let has_waited =
             (since.max(self.differed_at) + NO_DIFFERENCE_DELAY).min(since + READY_TIMEOUT) <= now;
-        self.ready_ones(roster).next().is_none() && (has_all || self.has_matched && has_waited)
+        has_all || self.has_matched && has_waited && self.sources.are_all_unsynced(roster)
     }
 
     /// The members with which to compare the entries now: one that is ready, or else those that were not equal yet. `answer_rate`: the

@@ -153,6 +153,7 @@ fn messages() -> Vec<Message> {
         Message::BatchAck { refused: true },
         Message::Repair,
         Message::StoreFull,
+        Message::Awaits(vec![id]),
     ];
     messages.extend(
         lock_bodies()

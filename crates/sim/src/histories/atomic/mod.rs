@@ -3,6 +3,8 @@
 mod check;
 mod history;
 #[cfg(test)]
+mod joins;
+#[cfg(test)]
 mod tests;
 mod users;
 

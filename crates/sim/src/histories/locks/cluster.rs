@@ -20,6 +20,11 @@ pub fn between(rng: &mut Rng, low: usize, high: usize) -> Duration {
     Duration::from_millis((low + rng.below(high - low + 1)) as u64)
 }
 
+/// The number of zones in the random history of this seed. Two of seven histories have some.
+pub fn zones_of(seed: u64) -> usize {
+    [0, 0, 3, 0, 0, 4, 0][(seed % 7) as usize]
+}
+
 /// Draws how long a user holds a lock. A [`Cluster`] without it keeps all locks until the caller releases them.
 pub type HoldFor = fn(&mut Rng) -> Duration;
 
@@ -55,6 +60,8 @@ pub struct Cluster {
     pub seeds: Option<Vec<usize>>,
     /// Whether partitions are made by firewalls that reject packets instead of dropping them.
     pub rejects: bool,
+    /// Each process starts in a random one of so many zones, so that live voters are replaced (`L12`); 0 for no zones.
+    pub zones: usize,
     /// Prints what happens.
     pub trace: bool,
 }
@@ -109,6 +116,7 @@ impl Cluster {
             killed: None,
             seeds: None,
             rejects: false,
+            zones: 0,
             trace: false,
         }
     }
@@ -152,7 +160,11 @@ impl Cluster {
         self.note(|| format!("{host} starts"));
         // As in the manual, the seeds of all members are the same and may name the member itself.
         let seeds = self.seeds.clone().unwrap_or_else(|| (0..self.hosts()).collect());
-        self.world.start(host, &seeds);
+        let mut tags = self.world.tags.clone();
+        if self.zones > 0 {
+            tags.insert("zone".to_owned(), self.rng.below(self.zones).to_string());
+        }
+        self.world.start_with(host, &seeds, tags);
         self.look();
     }
 

@@ -372,6 +372,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     config.locks.without = options.without;
     let mut c = Cluster::new(rng.u64(), hosts, config, true);
     c.trace = options.trace;
+    c.zones = super::cluster::zones_of(seed);
     c.rejects = Rng::from_number(!seed).chance(0.3);
     c.check.borrow_mut().same_seeds = true;
     c.world.network.draw_quality(&mut rng, &[0.0, 0.01, 0.03, 0.2]);

@@ -1,5 +1,6 @@
 mod anew;
 mod exits;
+mod placement;
 
 use std::time::Duration;
 

@@ -1,0 +1,194 @@
+//! Chooses voters so that a quorum survives the loss of a zone or a host (`L12`).
+
+use std::cmp::Reverse;
+
+use hearsay_base::MemberId;
+
+use crate::types::{Time, VOTERS_MAX};
+
+/// Number of voters where [`VOTERS_MAX`] would put half of them into one failure domain.
+const VOTERS_FEW: usize = 3;
+
+/// The failure domains of a member. The numbers are hashes, which are only compared for equality.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[cfg_attr(feature = "explore", derive(Hash))]
+pub struct Domains {
+    pub zone: u64,
+    pub host: u64,
+    /// The IP address. It separates machines that were cloned from one running image, and so report the same host.
+    pub address: u64,
+}
+
+impl Domains {
+    /// From the largest domain to the smallest.
+    fn levels(self) -> [u64; 3] {
+        [self.zone, self.host, self.address]
+    }
+}
+
+/// A live member that is a voter or may become one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Seat {
+    pub id: MemberId,
+    pub domains: Domains,
+    pub is_voter: bool,
+    /// Since when it is known to be alive.
+    pub since: Time,
+}
+
+/// For each level, how many of `voters` share the domain of `seat`.
+fn crowding(voters: &[Seat], seat: &Seat) -> [usize; 3] {
+    let levels = seat.domains.levels();
+    [0, 1, 2].map(|level| voters.iter().filter(|v| v.domains.levels()[level] == levels[level]).count())
+}
+
+/// For each level, how many domains can be lost while more than half of the voters remain. Exactly half does not count, because the keeper
+/// that breaks the tie may be in a lost domain.
+fn tolerance(voters: &[Seat]) -> [usize; 3] {
+    [0, 1, 2].map(|level| {
+        let mut domains: Vec<u64> = voters.iter().map(|v| v.domains.levels()[level]).collect();
+        domains.sort_unstable();
+        let mut shares: Vec<usize> = domains.chunk_by(|a, b| a == b).map(<[u64]>::len).collect();
+        shares.sort_unstable_by_key(|share| Reverse(*share));
+        let mut lost = 0;
+        let survives = |share: &usize| {
+            lost += share;
+            lost * 2 < voters.len()
+        };
+        shares.into_iter().take_while(survives).count()
+    })
+}
+
+/// Of two sets of voters, the one with the higher rank is better.
+fn rank(voters: &[Seat]) -> ([usize; 3], usize) {
+    (tolerance(voters), voters.len())
+}
+
+/// Adds members of `pool` until there are `size` voters, each from the least crowded domain.
+fn fill(mut voters: Vec<Seat>, pool: &[Seat], size: usize) -> Vec<Seat> {
+    while voters.len() < size {
+        let free = pool.iter().filter(|seat| !voters.contains(seat));
+        let best = free.min_by_key(|seat| (crowding(&voters, seat), !seat.is_voter, seat.since, seat.id));
+        let Some(best) = best else { break };
+        voters.push(*best);
+    }
+    voters
+}
+
+/// The best set of voters that includes all of `voters`.
+fn grow(voters: Vec<Seat>, pool: &[Seat]) -> Vec<Seat> {
+    let few = fill(voters, pool, VOTERS_FEW);
+    let many = fill(few.clone(), pool, VOTERS_MAX);
+    if rank(&few) > rank(&many) { few } else { many }
+}
+
+/// The voters of the next term, in ascending order. `pool` has the live voters, including `keeper`, and the members that may become voters.
+///
+/// With `may_retire`, one live voter other than the keeper may lose its vote, as a step towards a set that tolerates more failures.
+pub(crate) fn next_voters(keeper: MemberId, pool: &[Seat], may_retire: bool) -> Vec<MemberId> {
+    let mut current: Vec<Seat> = pool.iter().copied().filter(|seat| seat.is_voter).collect();
+    let mut next = grow(current.clone(), pool);
+    if may_retire {
+        let target = grow(current.iter().copied().filter(|seat| seat.id == keeper).collect(), pool);
+        if rank(&target) > rank(&next) {
+            if current.len() >= target.len() {
+                let spare = current.iter().filter(|seat| !target.contains(seat));
+                let retired = spare.max_by_key(|seat| (crowding(&current, seat), seat.since)).copied();
+                current.retain(|seat| Some(*seat) != retired);
+            }
+            next = fill(current, &target, target.len());
+        }
+    }
+    let mut ids: Vec<MemberId> = next.iter().map(|seat| seat.id).collect();
+    ids.sort_unstable();
+    ids
+}
+
+#[cfg(test)]
+mod tests {
+    use hearsay_base::rng::Rng;
+
+    use super::*;
+
+    const KEEPER: MemberId = MemberId(1);
+
+    /// Members in the order of their age, each given as zone and host. The first `voters` of them vote.
+    fn pool(members: &[(u64, u64)], voters: usize) -> Vec<Seat> {
+        let seat = |(n, &(zone, host)): (usize, &(u64, u64))| Seat {
+            id: MemberId(n as u64 + 1),
+            domains: Domains { zone, host, address: host },
+            is_voter: n < voters,
+            since: n as Time,
+        };
+        members.iter().enumerate().map(seat).collect()
+    }
+
+    /// Changes the voters until they stay, and checks each step. Returns the voters and the number of terms.
+    fn settle(mut pool: Vec<Seat>) -> (Vec<Seat>, usize) {
+        for terms in 0..=VOTERS_MAX {
+            let before: Vec<Seat> = pool.iter().copied().filter(|seat| seat.is_voter).collect();
+            let next = next_voters(KEEPER, &pool, true);
+            if next.iter().eq(before.iter().map(|seat| &seat.id)) {
+                return (before, terms);
+            }
+            assert!(next.contains(&KEEPER) && next.len() <= VOTERS_MAX);
+            assert!(before.iter().filter(|seat| !next.contains(&seat.id)).count() <= 1, "{pool:?}");
+            pool.iter_mut().for_each(|seat| seat.is_voter = next.contains(&seat.id));
+        }
+        panic!("the voters keep changing: {pool:?}");
+    }
+
+    /// The voters on each host, and the number of terms, if the hosts run so many members and the oldest five vote at first.
+    fn by_host(members: &[usize]) -> (Vec<usize>, usize) {
+        let on = |(host, count): (usize, &usize)| vec![(0, host as u64); *count];
+        let all: Vec<(u64, u64)> = members.iter().enumerate().flat_map(on).collect();
+        let (voters, terms) = settle(pool(&all, VOTERS_MAX));
+        let count = |host: usize| voters.iter().filter(|seat| seat.domains.host == host as u64).count();
+        ((0..members.len()).map(count).collect(), terms)
+    }
+
+    #[test]
+    fn no_host_of_three_or_more_has_half_of_the_voters() {
+        assert_eq!(by_host(&[4, 4, 4]), (vec![2, 2, 1], 2));
+        assert_eq!(by_host(&[4, 2, 1]), (vec![2, 2, 1], 2));
+        assert_eq!(by_host(&[5, 1, 1, 1]), (vec![2, 1, 1, 1], 3));
+        assert_eq!(by_host(&[5, 1, 1, 1, 1]), (vec![1; 5], 4));
+    }
+
+    #[test]
+    fn three_voters_are_used_where_more_would_give_one_host_half() {
+        assert_eq!(by_host(&[3, 1, 1]), (vec![1, 1, 1], 2));
+        assert_eq!(by_host(&[2, 1, 1]), (vec![1, 1, 1], 1));
+    }
+
+    #[test]
+    fn no_voter_is_replaced_if_that_tolerates_no_further_failure() {
+        assert_eq!(by_host(&[9]), (vec![5], 0));
+        assert_eq!(by_host(&[5, 4]), (vec![5, 0], 0));
+        assert_eq!(by_host(&[2, 2, 1, 1]), (vec![2, 2, 1, 0], 0));
+    }
+
+    #[test]
+    fn zones_count_before_hosts() {
+        let members = [(1, 1), (1, 2), (1, 3), (1, 4), (1, 5), (2, 6), (3, 7)];
+        let zones: Vec<u64> = settle(pool(&members, 5)).0.iter().map(|seat| seat.domains.zone).collect();
+        assert_eq!(zones, [1, 2, 3]);
+    }
+
+    #[test]
+    fn the_voters_settle_on_a_set_that_no_other_one_with_the_keeper_beats() {
+        let mut rng = Rng::from_number(7);
+        for _ in 0..500 {
+            let (zones, hosts) = (1 + rng.below(5) as u64, 1 + rng.below(7));
+            let hosts = (0..1 + rng.below(9)).map(|_| rng.below(hosts) as u64).collect::<Vec<_>>();
+            let members: Vec<(u64, u64)> = hosts.iter().map(|host| (host % zones, *host)).collect();
+            let pool = pool(&members, 1 + rng.below(VOTERS_MAX));
+            let subset = |bits: u32| -> Vec<Seat> {
+                pool.iter().enumerate().filter(|(n, _)| bits >> n & 1 == 1).map(|(_, seat)| *seat).collect()
+            };
+            let sets = (1_u32..1 << pool.len()).filter(|bits| bits & 1 == 1 && bits.count_ones() <= 5);
+            let best = sets.map(|bits| rank(&subset(bits))).max();
+            assert_eq!(Some(rank(&settle(pool.clone()).0)), best, "{pool:?}");
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Tells the locks which members may vote and where they run (`L12`), and reports the voters to the user.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_locks::types::Presence;
+use hearsay_locks::{Domains, Placement};
+
+use super::Gossip;
+use super::retention::draw_id;
+use crate::config::Config;
+use crate::member::{CAN_RETIRE, HAS_LOCKS, ID_NAMES_HOST, MemberId, Profile};
+use crate::rng::Rng;
+use crate::time::{Mono, Now};
+use crate::wire::{HEADER_CLUSTER, HEADER_UNREADY, Header};
+
+/// The bits of a member ID that name its host. The lower 32 bits are its place on the ring and the highest ones order the IDs, so both stay
+/// random.
+const HOST_SHIFT: u32 = 32;
+const HOST_MASK: u64 = (1 << 20) - 1;
+
+/// A risk is reported once it has lasted this long. It is normal for a moment while members start or are replaced.
+const RISK_DELAY: Duration = Duration::from_secs(10);
+
+/// Draws a member ID, which includes the hash of the host if that is known. Older releases forward the ID unchanged, whereas they would
+/// reject a new field in the member record and show a new tag to the user.
+pub(super) fn draw_id_on_host(config: &Config, rng: &mut Rng) -> MemberId {
+    let id = draw_id(rng);
+    let Some(host) = config.host_hash else { return id };
+    MemberId((id.0 & !(HOST_MASK << HOST_SHIFT) | (host & HOST_MASK) << HOST_SHIFT).max(1))
+}
+
+/// The bits of a revision that concern voters.
+pub(super) fn capabilities(config: &Config) -> u64 {
+    CAN_RETIRE | if config.host_hash.is_some() { ID_NAMES_HOST } else { 0 }
+}
+
+/// The machine of a member.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum Host {
+    Hash(u64),
+    Address(IpAddr),
+}
+
+impl Host {
+    fn of(profile: &Profile) -> Host {
+        if profile.revision & ID_NAMES_HOST == 0 {
+            return Host::Address(profile.address.ip());
+        }
+        Host::Hash(profile.id.0 >> HOST_SHIFT & HOST_MASK)
+    }
+
+    fn label(self) -> String {
+        match self {
+            Host::Hash(hash) => format!("{hash:05x}"),
+            Host::Address(address) => address.to_string(),
+        }
+    }
+}
+
+fn zone_of(profile: &Profile) -> Option<&str> {
+    profile.tags.get("zone").map(String::as_str).filter(|zone| !zone.is_empty())
+}
+
+fn hash_of(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// A lock voter, as this member sees it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Voter {
+    pub id: MemberId,
+    /// `None` if this member has no record of the voter. The address and the host are then `None` too.
+    pub name: Option<Arc<str>>,
+    pub address: Option<SocketAddr>,
+    pub zone: Option<String>,
+    /// Equal for the members on one machine: a hash, or else the IP address.
+    pub host: Option<String>,
+    pub is_keeper: bool,
+    pub presence: Presence,
+}
+
+/// A zone or host without which the other voters would have no quorum.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct QuorumRisk {
+    /// Names the zone or host, and the voters there, as text for the user.
+    pub detail: String,
+    /// Number of live voters there.
+    pub voters_there: usize,
+    /// Number of all voters.
+    pub voters: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Voters {
+    /// Since when a [`QuorumRisk`] has existed.
+    risk_since: Option<Mono>,
+}
+
+impl Gossip {
+    /// Tells the locks where a member runs. It may be this one.
+    pub(super) fn update_placement(&mut self, id: MemberId) {
+        let Some(profile) = self.roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else { return };
+        let domains = Domains {
+            zone: hash_of(zone_of(profile)),
+            host: hash_of(Host::of(profile)),
+            address: hash_of(profile.address.ip()),
+        };
+        let can_retire = profile.revision & CAN_RETIRE != 0;
+        self.locking.locks.set_placement(id, Placement { domains, can_retire });
+    }
+
+    /// Records what the header of a datagram says about its sender's state. Returns whether the sender is a member.
+    pub(super) fn record_synced(&mut self, now: Now, header: &Header) -> bool {
+        let is_member = self.roster.liveness(header.sender).is_some();
+        // Some probes have a header without any flags.
+        if is_member && header.flags & HEADER_CLUSTER != 0 {
+            let (at, is_synced) = (self.locking.clock(now), header.flags & HEADER_UNREADY == 0);
+            self.join.record_source(header.sender, is_synced, &self.roster);
+            self.locking.locks.set_peer_synced(at, header.sender, is_synced);
+        }
+        is_member
+    }
+
+    /// Compares the state with the keeper's if this member ignores its invitation. In a large cluster, the heartbeats may go to no voter.
+    pub(super) fn compare_with_inviter(&mut self, now: Now, from: MemberId) {
+        if self.join.is_ready() {
+            self.detector.confirm(now, from);
+        }
+    }
+
+    /// Whether equal entries with this member show that this one has the confirmed updates (`U8`). A non-voter may have missed them too.
+    pub(super) fn vouches_for_updates(&self, id: MemberId) -> bool {
+        self.locks_term().is_none_or(|term| term.voters.contains(&id))
+    }
+
+    /// The voters of the newest term that this member knows, the keeper first and then by name. Empty before the first lock.
+    pub fn voters(&self) -> Vec<Voter> {
+        let Some(state) = self.locks_state() else { return Vec::new() };
+        let describe = |voter: &hearsay_locks::VoterState| {
+            let profile = self.roster.profile(voter.id);
+            Voter {
+                id: voter.id,
+                name: self.name_of(voter.id),
+                address: profile.map(|p| p.address),
+                zone: profile.and_then(|p| zone_of(p)).map(str::to_owned),
+                host: profile.map(|p| Host::of(p).label()),
+                is_keeper: voter.id == state.keeper,
+                presence: voter.presence,
+            }
+        };
+        let mut voters: Vec<Voter> = state.voters.iter().map(describe).collect();
+        voters.sort_by(|a, b| (!a.is_keeper, &a.name).cmp(&(!b.is_keeper, &b.name)));
+        voters
+    }
+
+    /// A zone or host whose loss would stop the locks, if that has been so for [`RISK_DELAY`]. Call it every few seconds.
+    pub fn quorum_risk(&mut self, now: Now) -> Option<QuorumRisk> {
+        let risk = self.zone_at_risk().or_else(|| self.host_at_risk());
+        let since = self.voters.risk_since.unwrap_or(now.mono);
+        self.voters.risk_since = risk.is_some().then_some(since);
+        risk.filter(|_| since + RISK_DELAY <= now.mono)
+    }
+
+    fn zone_at_risk(&self) -> Option<QuorumRisk> {
+        self.domain_at_risk(zone_of, |zone| format!("the zone {zone:?}"))
+    }
+
+    fn host_at_risk(&self) -> Option<QuorumRisk> {
+        let me = self.roster.me();
+        let host_of = |profile: &Profile| {
+            // A member of an older release does not name its host, and one machine can have many addresses.
+            let is_known = profile.revision & CAN_RETIRE != 0;
+            is_known.then(|| match Host::of(profile) {
+                Host::Address(address) if address.is_loopback() => Host::of(&me.profile),
+                host => host,
+            })
+        };
+        self.domain_at_risk(host_of, |host| format!("the host {}", host.label()))
+    }
+
+    /// A domain whose loss breaks the quorum, although live members in another domain would remain to need locks.
+    fn domain_at_risk<'a, D: PartialEq>(
+        &'a self,
+        domain_of: impl Fn(&'a Profile) -> Option<D>,
+        label: impl Fn(&D) -> String,
+    ) -> Option<QuorumRisk> {
+        let state = self.locks_state().filter(|state| state.can_decide)?;
+        let live = state.voters.iter().filter(|voter| voter.presence == Presence::Alive);
+        let live: Vec<&Profile> =
+            live.filter_map(|voter| self.roster.profile(voter.id)).map(Arc::as_ref).collect();
+        live.iter().filter_map(|profile| domain_of(profile)).find_map(|domain| {
+            let is_there = |profile: &&'a Profile| domain_of(profile).as_ref() == Some(&domain);
+            let (there, rest): (Vec<&Profile>, Vec<&Profile>) = live.iter().copied().partition(is_there);
+            let is_elsewhere = |profile| domain_of(profile).is_some_and(|other| other != domain);
+            if state.is_quorum(|id| rest.iter().any(|profile| profile.id == id))
+                || !self.roster.living_profiles().any(is_elsewhere)
+            {
+                return None;
+            }
+            let mut names: Vec<&str> = there.iter().map(|profile| &*profile.name).collect();
+            names.sort_unstable();
+            let detail = format!("{} ({})", label(&domain), names.join(", "));
+            Some(QuorumRisk { detail, voters_there: there.len(), voters: state.voters.len() })
+        })
+    }
+}
