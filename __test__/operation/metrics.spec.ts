@@ -35,6 +35,7 @@ const NAMES = [
   'hearsay_joins_total',
   'hearsay_leaves_total',
   'hearsay_backlog_age_seconds',
+  'hearsay_state_behind_seconds',
   'hearsay_queue_length',
   'hearsay_store_keys',
   'hearsay_store_bytes',

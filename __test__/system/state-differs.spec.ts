@@ -5,6 +5,8 @@ import { until } from '../support/until.js'
 
 const differs = (cluster: Cluster): Problem | undefined =>
   cluster.health().problems.find(({ code }) => code === 'state-differs')
+const behind = (cluster: Cluster): Problem | undefined =>
+  cluster.health().problems.find(({ code }) => code === 'state-behind')
 
 // No option shortens the minute after which a difference is reported. The test only waits meanwhile, so others run beside it.
 test('a value that one member cannot take is named by health, until the members are equal again', async (t) => {
@@ -25,8 +27,11 @@ test('a value that one member cannot take is named by health, until the members 
     t.true(Number(differs(told)?.evidence.lastingMs) >= 60_000)
     t.false(told.health().healthy)
   }
+  t.is(behind(lacks)?.severity, 'warning')
+  t.true(Number(behind(lacks)?.evidence.behindMs) >= 30_000)
+  t.true(Number(lacks.metrics().store.behindMs) >= 30_000)
 
   has.state.set('k', 'short')
-  await until(() => !members.clusters.some(differs), { everyMs: 100 })
+  await until(() => !members.clusters.some((cluster) => differs(cluster) ?? behind(cluster)), { everyMs: 100 })
   t.is(lacks.state.get('k'), 'short')
 })

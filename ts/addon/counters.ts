@@ -243,8 +243,10 @@ export interface Counters {
     bytes: number
     /** Tombstones of deleted and expired keys. */
     tombstones: number
-    /** 1 while the state is at a limit or has rejected an entry for it. New keys are rejected and repair is suspended. */
+    /** 1 while the state is at a limit or has rejected an entry for it. New keys are rejected. */
     full: number
+    /** How long the state has differed from that of most peers without a complete repair, in milliseconds. */
+    behindMs: number
   }
   talk: {
     /** Broadcasts that this member sent. */
@@ -359,4 +361,5 @@ export const GAUGES: ReadonlySet<string> = new Set([
   'store.bytes',
   'store.tombstones',
   'store.full',
+  'store.behindMs',
 ])

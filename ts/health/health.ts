@@ -54,6 +54,7 @@ export type ProblemCode =
   | 'memory-low'
   | 'overload'
   | 'state-differs'
+  | 'state-behind'
   | 'store-full'
   | 'writes-refused'
   | 'quota-reached'
@@ -244,6 +245,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'exit-refuted': ({ member, address }) => [
     `${member} at ${address} counted as exited but is running, so a lock may have had two holders`,
     'Call `forceLeave` only for processes that have exited, and check `locks.presumeDeadAfterMs`. Behind a service mesh, set `failureDetector.lines: false`.',
+  ],
+  'state-behind': ({ facts }) => [
+    `this member has not caught up with the state of its peers for ${seconds(facts.behindMs)}, so it may return old or deleted values`,
+    'Fix other reported problems first. Otherwise give this member more CPU, raise `bandwidth.bytesPerSecondMax` on all members, or write less. A large repair clears this warning when it finishes.',
   ],
   'state-differs': ({ own, member, detail, facts }) => [
     own

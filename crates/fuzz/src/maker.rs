@@ -14,7 +14,8 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
     AckFlags, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, Framing, Header, Limits, ListRange,
-    ListTag, Message, Page, RelayGroup, Roots, Span, WalkItem, append_to_batch, begin, encode_message,
+    ListTag, Message, Page, PolledKey, RelayGroup, Roots, Span, WalkItem, append_to_batch, begin,
+    encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -141,6 +142,7 @@ made! {
 made_of! {
     RumorId { bucket, tag }
     Version { stamp, writer }
+    PolledKey { key_hash, version, tag }
     Accuser { id, phi64 }
     Claim { id, incarnation, liveness, accusers }
     Profile { name, generation, id, revision, address, tags }
@@ -226,6 +228,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 42] = [
     |m| Message::BatchAck { refused: m.any() },
     |_| Message::Repair,
     |_| Message::StoreFull,
+    |m| Message::PollKeys(m.any()),
     |m| Message::Locks(m.any()),
 ];
 

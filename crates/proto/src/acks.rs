@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::entry::Key;
+use crate::entry::{Entry, Key};
 use crate::member::MemberId;
 use crate::metrics::MessagingMetrics;
 use crate::output::{CallError, Event};
@@ -13,7 +13,7 @@ use crate::record::RumorId;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
-use crate::wire::Message;
+use crate::wire::{Message, POLLED_KEYS_MAX, PolledKey};
 
 /// Most callers that may wait at once; further ones are refused.
 pub const WAITERS_MAX: usize = 1_024;
@@ -38,21 +38,31 @@ const PENDING_QUERY_TTL: Duration = Duration::from_secs(1);
 const NAMED_MAX: usize = 10;
 /// Most ids in one POLL.
 const POLL_IDS_MAX: usize = 200;
+/// Most newer versions that a waiter remembers having asked for. When full, the oldest makes room.
+const POLLED_NEWER_MAX: usize = 16;
 
 /// What [`ReplicationAcks`] asks the engine to do.
 #[derive(Clone, PartialEq, Debug)]
 pub enum AckAction {
-    /// Send a POLL in a datagram.
+    /// Send a POLL or POLL_KEYS in a datagram.
     Send { to: MemberId, message: Message },
     /// Tell the user of an event.
     Emit(Event),
 }
 
+/// The version that a caller waits for.
+pub struct Target {
+    pub key: Key,
+    pub asked: PolledKey,
+    /// The newest version of the key, if that is above the asked one.
+    pub newer: Option<RumorId>,
+}
+
 /// A caller that waits until enough members have a version.
 struct Waiter {
-    key: Key,
-    /// The version that was asked for, and the newest one known since. A member counts if it has either.
-    ids: Vec<RumorId>,
+    target: Target,
+    /// Newer versions that members were asked for. Their answers count although the key has changed again since.
+    polled_newer: VecDeque<RumorId>,
     /// How many members are to have the version, besides the caller's.
     wanted: usize,
     /// Members that have confirmed the version.
@@ -70,6 +80,22 @@ struct Waiter {
 }
 
 impl Waiter {
+    fn is_confirmed_by(&self, ids: &[RumorId]) -> bool {
+        let Target { asked, newer, .. } = &self.target;
+        ids.iter().any(|id| *id == asked.id() || Some(*id) == *newer || self.polled_newer.contains(id))
+    }
+
+    /// The ids for a POLL.
+    fn poll(&mut self) -> impl Iterator<Item = RumorId> {
+        if let Some(newer) = self.target.newer.filter(|newer| self.polled_newer.back() != Some(newer)) {
+            if self.polled_newer.len() == POLLED_NEWER_MAX {
+                self.polled_newer.pop_front();
+            }
+            self.polled_newer.push_back(newer);
+        }
+        [self.target.asked.id()].into_iter().chain(self.target.newer)
+    }
+
     /// Names of the first live members that have not confirmed.
     fn missing(&self, roster: &Roster) -> Vec<Arc<str>> {
         let is_missing = |id: MemberId| id != roster.my_id() && !self.confirmed.contains(&id);
@@ -108,7 +134,7 @@ impl ReplicationAcks {
         ReplicationAcks { tokens: POLL_BURST, tokens_at: now.mono, ..ReplicationAcks::default() }
     }
 
-    /// Waits until this many other members have one of these versions of the key, or a newer one. [`Event::Confirmed`] follows. `age` is that
+    /// Waits until this many other members have this version of the key, or a newer one. [`Event::Confirmed`] follows. `age` is that
     /// of the version by this member's wall clock.
     ///
     /// # Errors
@@ -116,8 +142,7 @@ impl ReplicationAcks {
     pub fn wait(
         &mut self,
         now: Now,
-        key: Key,
-        ids: Vec<RumorId>,
+        target: Target,
         wanted: usize,
         age: Duration,
         timeout: Duration,
@@ -133,8 +158,8 @@ impl ReplicationAcks {
         let arrives = (SPREAD_ROUND_INTERVAL * doublings).saturating_sub(age);
         let round_interval = if arrives.is_zero() { ROUND_INTERVAL } else { arrives };
         let waiter = Waiter {
-            key,
-            ids,
+            target,
+            polled_newer: VecDeque::new(),
             wanted,
             confirmed: BTreeSet::new(),
             unqueried: BTreeSet::new(),
@@ -180,10 +205,12 @@ impl ReplicationAcks {
     }
 
     /// Records that an entry was written or accepted here. Its version also counts for callers that wait for an older one of the key.
-    pub fn handle_changed(&mut self, key: &Key, id: impl Fn() -> RumorId) {
-        for waiter in self.waiters.values_mut().filter(|w| w.key == *key) {
-            waiter.ids.truncate(1);
-            waiter.ids.push(id());
+    pub fn handle_changed(&mut self, entry: &Entry, id: impl Fn() -> RumorId) {
+        let targets = self.waiters.values_mut().map(|waiter| &mut waiter.target);
+        let mut newer = None;
+        for target in targets.filter(|target| target.key == entry.key && target.asked.version < entry.version)
+        {
+            target.newer = Some(*newer.get_or_insert_with(&id));
         }
     }
 
@@ -222,7 +249,7 @@ impl ReplicationAcks {
         let mut done = Vec::new();
         let seen = &mut self.metrics.seen_received;
         for (&number, waiter) in &mut self.waiters {
-            if waiter.ids.iter().any(|id| ids.contains(id)) && waiter.confirmed.insert(from) {
+            if waiter.is_confirmed_by(ids) && waiter.confirmed.insert(from) {
                 *seen += 1;
                 waiter.unqueried.remove(&from);
                 done.push(number);
@@ -271,34 +298,41 @@ impl ReplicationAcks {
             waiter.unqueried = others.into_iter().filter(|id| roster.is_living(*id)).collect();
         }
         while self.tokens > 0 {
-            let Some((to, ids)) = self.next_poll(now.mono) else { break };
+            let Some((to, ids, keys)) = self.next_poll(now.mono) else { break };
             self.tokens -= 1;
             self.metrics.polls_sent += 1;
             self.actions.push_back(AckAction::Send { to, message: Message::Poll(ids) });
+            for keys in keys.chunks(POLLED_KEYS_MAX) {
+                self.actions.push_back(AckAction::Send { to, message: Message::PollKeys(keys.to_vec()) });
+            }
         }
     }
 
-    /// The next member to ask, with the versions that all callers want to know of.
-    fn next_poll(&mut self, now: Mono) -> Option<(MemberId, Vec<RumorId>)> {
+    /// The next member to ask, with the versions that all callers want to know of, and those of them that were overwritten.
+    fn next_poll(&mut self, now: Mono) -> Option<(MemberId, Vec<RumorId>, Vec<PolledKey>)> {
         let has_round = |(number, w): (&u64, &Waiter)| w.unqueried.first().map(|to| (*number, *to));
         let turn = self.waiters.range(self.turn..).find_map(has_round);
         let (number, to) = turn.or_else(|| self.waiters.iter().find_map(has_round))?;
         self.turn = number + 1;
         let mut ids: Vec<RumorId> = Vec::new();
+        let mut keys = Vec::new();
         let mut is_full = false;
         for waiter in self.waiters.values_mut() {
             if is_full || !waiter.unqueried.contains(&to) {
                 continue;
             }
-            is_full = ids.len() + waiter.ids.len() > POLL_IDS_MAX;
+            is_full = ids.len() + 1 + usize::from(waiter.target.newer.is_some()) > POLL_IDS_MAX;
             if is_full {
                 continue;
             }
             waiter.unqueried.remove(&to);
             waiter.next_round = now + waiter.round_interval;
-            ids.extend(waiter.ids.iter().copied().filter(|id| !ids.contains(id)).collect::<Vec<_>>());
+            ids.extend(waiter.poll().filter(|id| !ids.contains(id)).collect::<Vec<_>>());
+            if waiter.target.newer.is_some() && !keys.contains(&waiter.target.asked) {
+                keys.push(waiter.target.asked);
+            }
         }
-        Some((to, ids))
+        Some((to, ids, keys))
     }
 
     pub fn poll_action(&mut self) -> Option<AckAction> {

@@ -248,8 +248,10 @@ gauges! {
         store_bytes,
         /// Tombstones of deleted and expired keys.
         store_tombstones,
-        /// 1 while the state is at a limit or has rejected an entry for it. New keys are rejected and repair is suspended.
+        /// 1 while the state is at a limit or has rejected an entry for it. New keys are rejected.
         store_full,
+        /// How long the state has differed from that of most peers without a complete repair, in milliseconds.
+        store_behind_ms,
         /// How far this member's wall clock is ahead of the majority, in milliseconds.
         clock_off_ms,
     }

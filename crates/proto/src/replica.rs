@@ -6,6 +6,10 @@ use crate::record::{RumorId, Tree};
 use crate::time::{Now, Second};
 use crate::wire::ListTag;
 
+/// In place of a version in a list of entries: the key was written after the compared second, so its holder needs no version of that
+/// second (`S5`). An older member takes it for a version, and gets BUSY if it requests that.
+pub const WRITTEN_SINCE: u32 = u32::MAX;
+
 /// Whether this member has a version that another one announced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Known {
@@ -35,14 +39,17 @@ pub struct Offer {
 
 /// The records of one Merkle tree as they were at one moment: the entries at the end of a settled second, or the living members.
 pub trait Replica {
-    /// How many records there are.
+    /// How many records there are now.
     fn count(&self) -> usize;
     /// Digests of the 16 children of a node, hashed with `salt`. None if the tree has no such node.
     fn digests(&self, salt: u32, level: u8, index: u16) -> Option<[u32; FANOUT]>;
-    /// The records of a range of buckets, ordered by bucket, tag and version.
+    /// The records of a range of buckets, ordered by bucket, tag and version. An entry may be listed in a later version, and one
+    /// that was written since is also listed with [`WRITTEN_SINCE`].
     fn list(&self, first: u16, last: u16) -> Vec<ListTag>;
-    /// Whether a record with this bucket and tag has come since that moment, and there was none of its key then. It is left to a later session.
-    fn came_since(&self, bucket: u16, tag: u16) -> bool;
+    /// Whether several records have the bucket and tag of this one, so that [`WRITTEN_SINCE`] does not say which of them is meant.
+    fn is_ambiguous(&self, _tag: &ListTag) -> bool {
+        false
+    }
     /// Tells `take` what to announce of the records of [`Replica::list`] with this tag to a member that lacks them. Of an entry that
     /// was written again since, that is the newer version.
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer));

@@ -166,6 +166,12 @@ export function families(metrics: Metrics, version: string): Family[] {
       '1 while a limit of the store is reached and new keys are rejected.',
       store.full,
     ),
+    gauge(
+      'state_behind_seconds',
+      'max',
+      'How long the state has differed from that of most peers without a complete repair.',
+      (store.behindMs ?? 0) / 1_000,
+    ),
     gauge('streams_open', 'sum', 'TCP streams open now.', socket.streamsOpen),
     gauge(
       'udp_buffer_bytes',

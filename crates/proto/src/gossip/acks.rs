@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
-use crate::acks::AckAction;
+use crate::acks::{AckAction, Target};
 use crate::budget::Class;
 use crate::entry::{Entry, Version};
 use crate::member::MemberId;
 use crate::output::CallError;
 use crate::record::RumorId;
 use crate::time::Now;
-use crate::wire::Message;
+use crate::wire::{Message, PolledKey};
 
 /// A generous bound of the time until a silent member is suspected, which usually takes about 1.5 s.
 const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -34,10 +34,14 @@ impl Gossip {
         self.store.check_user_key(key)?;
         let newest = self.store.version_of(key);
         let asked = version.or(newest).ok_or(CallError::UnknownKey)?;
-        let mut ids = vec![self.rumor_of(key, asked)];
-        ids.extend(newest.filter(|newest| *newest > asked).map(|newest| self.rumor_of(key, newest)));
+        let key_hash = self.roster.hasher().key_hash(key);
+        let target = Target {
+            key: Arc::from(key),
+            asked: PolledKey { key_hash, version: asked, tag: self.rumor_of(key, asked).tag },
+            newer: newest.filter(|newest| *newest > asked).map(|newest| self.rumor_of(key, newest)),
+        };
         let latest = newest.unwrap_or(asked).max(asked);
-        self.acks.wait(now, Arc::from(key), ids, members, age(now, latest), timeout, &self.roster)
+        self.acks.wait(now, target, members, age(now, latest), timeout, &self.roster)
     }
 
     /// The time within which a member whose host has vanished is declared dead, with a margin.
@@ -60,7 +64,7 @@ impl Gossip {
     pub(super) fn confirm_changed(&mut self, entry: &Entry) {
         if !self.acks.is_empty() {
             let hasher = self.roster.hasher();
-            self.acks.handle_changed(&entry.key, || hasher.entry_rumor(entry));
+            self.acks.handle_changed(entry, || hasher.entry_rumor(entry));
         }
         if self.acks.has_open_questions() {
             let id = self.roster.hasher().entry_rumor(entry);
@@ -79,6 +83,15 @@ impl Gossip {
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =
             ids.into_iter().partition(|&id| self.knows(id, false));
         self.acks.record_query(now.mono, from, missing.into_iter());
+        if !seen.is_empty() {
+            self.post(from, Message::Seen(seen), Class::Entries);
+        }
+    }
+
+    /// POLL_KEYS: confirms the versions that this member holds or has replaced.
+    pub(super) fn handle_poll_keys(&mut self, from: MemberId, keys: &[PolledKey]) {
+        let is_held = |key: &&PolledKey| self.store.version_at(key.key_hash) >= Some(key.version);
+        let seen: Vec<RumorId> = keys.iter().filter(is_held).map(PolledKey::id).collect();
         if !seen.is_empty() {
             self.post(from, Message::Seen(seen), Class::Entries);
         }

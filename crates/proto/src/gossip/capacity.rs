@@ -19,9 +19,18 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 const NOTICE_TTL: Duration = Duration::from_secs(15);
 /// A writer is notified for this long after its last entry was refused, unless the store has room again.
 const WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
-/// Time between two anti-entropy sessions of a member that lacks memory. Each fetches the refused entries again. After this time their
-/// difference is forgotten, so the next session is not a full one (`S8`), which would cover only a few buckets.
-const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
+/// A member without room pauses anti-entropy for this long after a session, because each session fetches the refused entries again. The
+/// pause doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// A pause of anti-entropy.
+#[derive(Clone, Copy)]
+struct Pause {
+    /// When this member last had no room for an entry that a session found.
+    since: Mono,
+    length: Duration,
+}
 
 pub(super) struct Capacity {
     /// Members whose entries this member has refused.
@@ -30,8 +39,7 @@ pub(super) struct Capacity {
     notified: Recent<MemberId>,
     /// Members that refuse entries of this member.
     full_members: Recent<MemberId>,
-    /// When this member may start a session although it lacks memory.
-    repair_at: Mono,
+    pause: Option<Pause>,
 }
 
 impl Default for Capacity {
@@ -40,7 +48,7 @@ impl Default for Capacity {
             refused_writers: Recent::new(MEMBERS_MAX, WRITER_TTL),
             notified: Recent::new(MEMBERS_MAX, NOTICE_INTERVAL),
             full_members: Recent::new(MEMBERS_MAX, NOTICE_TTL),
-            repair_at: Mono(0),
+            pause: None,
         }
     }
 }
@@ -61,18 +69,26 @@ impl Gossip {
         self.store.take_heap_use()
     }
 
-    /// Whether this member starts no session for entries that differ, because it could not store them. One that lacks memory still starts
-    /// some: the deletes that it has missed may be all that can free memory.
-    pub(super) fn skips_repair(&self, now: Now) -> bool {
-        self.store.is_at_limits() || self.store.lacks_memory() && now.mono < self.capacity.repair_at
+    /// The last pause, unless a member has come back since: this member may have missed deletes during the partition.
+    fn last_pause(&self) -> Option<Pause> {
+        self.capacity.pause.filter(|pause| !self.heal.has_returned_since(pause.since))
     }
 
-    /// Records the end of a session for entries. Returns whether this member had the memory to store what it fetched.
-    pub(super) fn end_repair(&mut self, now: Now) -> bool {
-        if self.store.lacks_memory() {
-            self.capacity.repair_at = now.mono + REPAIR_INTERVAL;
-        }
-        !self.store.lacks_memory()
+    /// Whether this member takes part in no new session for entries. A full member only pauses, because it needs the deletes and
+    /// overwrites of the keys that it holds, and these may free room.
+    pub(super) fn skips_repair(&self, now: Now) -> bool {
+        self.store.is_full() && self.last_pause().is_some_and(|pause| now.mono < pause.since + pause.length)
+    }
+
+    /// Begins or extends a pause, because a session found an entry for which this member has no room.
+    pub(super) fn pause_repair(&mut self, now: Now) {
+        let length = match self.last_pause().map(|pause| (now.mono.since(pause.since), pause.length)) {
+            Some((passed, length)) if passed < length => length,
+            Some((passed, length)) if passed < length + PAUSE_MAX => (length * 2).min(PAUSE_MAX),
+            _ => PAUSE_MIN,
+        };
+        self.capacity.pause = Some(Pause { since: now.mono, length });
+        self.sync.handle_no_room();
     }
 
     /// Counts an entry that was refused for lack of room, and notifies its writer.

@@ -73,6 +73,11 @@ impl Heal {
         self.back_at = Some(now);
     }
 
+    /// Whether a partition has ended after this time.
+    pub(super) fn has_returned_since(&self, time: Mono) -> bool {
+        self.back_at.is_some_and(|at| at > time)
+    }
+
     /// Others who could hold locks did not see this member until now, the second `clock`.
     pub(super) fn record_missed(&mut self, now: Mono, clock: Second) {
         self.missed = Some(Missed { since: now, until: clock.plus(1) });

@@ -242,6 +242,7 @@ impl Gossip {
             }
             Message::Busy { .. } => {}
             Message::Poll(ids) => self.handle_poll(now, from.id, ids),
+            Message::PollKeys(keys) => self.handle_poll_keys(from.id, &keys),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
             Message::Reserve { key_hash, stamp, held } => {
                 self.handle_reserve(now, from.id, key_hash, stamp, held)
@@ -333,8 +334,8 @@ impl Gossip {
         if entries != Compared::Not {
             self.join.record_comparable();
         }
-        // A full store could not take missing entries. If it lacks none, its member must learn that.
-        if entries == Compared::Differ && self.store.is_full() {
+        self.record_compared(now, from, entries);
+        if entries == Compared::Differ && self.skips_repair(now) {
             entries = Compared::Not;
         }
         self.record_ready(from, sender.is_ready);
@@ -382,6 +383,7 @@ impl Gossip {
             self.join.record_comparable();
         }
         self.record_ready(from, sender.is_ready);
+        self.record_compared(now, from, flags.entries);
         let entries = match flags.entries {
             Compared::Equal => {
                 self.handover.record_match(from, settled, at);

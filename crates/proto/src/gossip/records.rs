@@ -13,9 +13,9 @@ use crate::replica::{Replica, Replicas};
 use crate::roster::{Merged, Roster};
 use crate::store::{MergedEntry, RefusedEntry, Retention, Store};
 use crate::sync::members::MemberIndex;
-use crate::sync::{Arrived, Found, Unequal};
+use crate::sync::{Arrived, Fate, Found, Unequal};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
-use crate::wire::{HOP_COLD, Message, Span};
+use crate::wire::{Compared, HOP_COLD, Message, Span};
 
 /// The way by which a record arrived. It decides how the record is spread further.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,10 +61,14 @@ pub(super) fn find_for_repair(
     index: &mut MemberIndex,
     id: RumorId,
 ) -> Vec<Found> {
-    let mut found: Vec<Found> =
-        store.find_all(id).into_iter().map(Record::Entry).map(Found::Record).collect();
+    let is_held = store.versions_of(id).next().is_some();
+    let answer = if is_held { Found::Record } else { Found::Successor };
+    let mut found: Vec<Found> = store.find_all(id).into_iter().map(Record::Entry).map(answer).collect();
     if found.is_empty() || index.is_used {
         found.extend(index.find(roster, id));
+    }
+    if found.is_empty() {
+        found.extend(store.rewritten_in(id.bucket).into_iter().map(Record::Entry).map(Found::Successor));
     }
     found
 }
@@ -130,12 +134,13 @@ impl Gossip {
     }
 
     /// Tells components that a record has arrived, so that they stop asking for it. Returns whether anti-entropy had asked for it (`S5`).
-    fn record_arrived(&mut self, now: Now, id: RumorId, is_new: bool) -> Arrived {
+    fn record_arrived(&mut self, now: Now, id: RumorId, fate: Fate) -> Arrived {
+        let is_new = fate == Fate::Stored;
         self.rumors.handle_arrived(now, id);
         self.transfer.handle_arrived(now, id, &self.roster);
         self.rumor_counts.records_new += u64::from(is_new);
         self.rumor_counts.records_known += u64::from(!is_new);
-        self.sync.handle_arrived(now, id, is_new)
+        self.sync.handle_arrived(now, id, fate)
     }
 
     /// Merges a member record.
@@ -181,7 +186,7 @@ impl Gossip {
                 (false, false)
             }
         };
-        self.record_arrived(now, rumor, is_new);
+        self.record_arrived(now, rumor, Fate::of(is_new));
         if is_new {
             // The replaced record need not be spread any more.
             self.rumors.drop_member(record.name(), rumor);
@@ -243,7 +248,7 @@ impl Gossip {
         let hash = self.roster.hasher().entry(entry);
         let rumor = hash.rumor();
         if self.may_be_deleted(now, from, entry, source) {
-            self.record_arrived(now, rumor, false);
+            self.record_arrived(now, rumor, Fate::Rejected);
             self.traffic.dropped_records_refused += 1;
             return false;
         }
@@ -252,7 +257,15 @@ impl Gossip {
         }
         let merged = self.store.merge_hashed(now, entry, &hash);
         let is_new = matches!(merged, MergedEntry::Accepted { .. });
-        let arrived = self.record_arrived(now, rumor, is_new);
+        let fate = match merged {
+            MergedEntry::Refused(RefusedEntry::Full) => Fate::NoRoom,
+            MergedEntry::Refused(why) if why != RefusedEntry::Old => Fate::Rejected,
+            _ => Fate::of(is_new),
+        };
+        let arrived = self.record_arrived(now, rumor, fate);
+        if fate == Fate::NoRoom && (arrived.wanted || matches!(source, Source::Repair(_))) {
+            self.pause_repair(now);
+        }
         if let Source::Relay(span) = source
             && !matches!(merged, MergedEntry::Stale { .. })
         {
@@ -420,6 +433,20 @@ impl Gossip {
     pub fn unequal(&self, now: Now) -> Vec<(Arc<str>, Tree, Duration)> {
         let named = |unequal: Unequal| Some((self.name_of(unequal.peer)?, unequal.tree, unequal.lasting));
         self.sync.unequal(now).into_iter().filter_map(named).collect()
+    }
+
+    /// For how long this member's entries have differed from those of most of its peers without being repaired completely (`S11`).
+    pub fn behind(&self, now: Now) -> Duration {
+        self.sync.lag.behind(now.mono)
+    }
+
+    /// Records the result of comparing the entries with those of `peer`, whether or not a session may follow.
+    pub(super) fn record_compared(&mut self, now: Now, peer: MemberId, entries: Compared) {
+        match entries {
+            Compared::Equal => self.sync.lag.record_match(now.mono, peer),
+            Compared::Differ | Compared::Far => self.sync.lag.record_difference(now.mono, peer),
+            Compared::Not => self.sync.lag.forget(peer),
+        }
     }
 
     pub(super) fn sync_timeout(&mut self, now: Now) {

@@ -12,6 +12,7 @@
 //! and a past state is the present one minus what changed since. On the wire a node is a u32 of its sum, keyed and salted per
 //! session: a miss of 2^-32 is found under the next salt, so an equal digest never hides a difference for good.
 
+mod delta;
 mod key;
 mod map;
 mod tree;
@@ -19,11 +20,11 @@ mod tree;
 #[cfg(test)]
 mod tests;
 
+pub use delta::Delta;
 #[cfg(test)]
 pub(crate) use key::HASHES;
 pub use key::HashKey;
 pub use map::{Diff, MerkleMap};
 pub use tree::{
-    BUCKETS, Delta, FANOUT, LEVEL_MAX, MerkleTree, bucket_range, child_digests, differing, list_level,
-    node_exists,
+    BUCKETS, FANOUT, LEVEL_MAX, MerkleTree, bucket_range, child_digests, differing, list_level, node_exists,
 };

@@ -257,7 +257,7 @@ proptest! {
             }
         }
         let before = tree.clone();
-        let mut changes = vec![];
+        let mut delta = Delta::default();
         for (version, (name, kind)) in late.into_iter().enumerate() {
             let name = held.keys().nth(usize::from(name) % held.len().max(1)).copied().filter(|_| kind > 0).unwrap_or(name);
             let bucket = element(&key, u64::from(name)).0;
@@ -273,15 +273,14 @@ proptest! {
                 Some(new) => held.insert(name, (bucket, new)),
                 None => held.remove(&name),
             };
-            changes.push((bucket, old, new));
+            delta.add(bucket, new.unwrap_or(0).wrapping_sub(old.unwrap_or(0)));
         }
-        let delta = Delta::new(changes);
-        prop_assert_eq!(tree.len() as isize - delta.count, before.len() as isize);
-        prop_assert_eq!(tree.total().wrapping_sub(delta.sum(0, 0)), before.total());
         for level in 0..LEVEL_MAX {
             let index = if level == 0 { 0 } else { probe >> (4 * (4 - level)) };
+            let mut added = [0; FANOUT];
+            delta.add_children(level, index, &mut added);
             prop_assert_eq!(
-                tree.digests(&key, 8, level, index, &|level, index| delta.sum(level, index)),
+                tree.digests(&key, 8, level, index, &|_, child| added[usize::from(child) % FANOUT]),
                 before.digests(&key, 8, level, index, &|_, _| 0)
             );
         }

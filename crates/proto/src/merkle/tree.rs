@@ -220,7 +220,7 @@ impl MerkleTree {
 
     /// The 16 digests of a node's children, as WALK and DIFF carry them, or `None` for a node that does not exist or is a
     /// bucket. `undo(level, index)` is subtracted from a child's sum: the net effect of all changes after the second as of which
-    /// the trees are compared (see [`Delta`]).
+    /// the trees are compared (see [`Delta`](super::Delta)).
     #[must_use]
     pub fn digests(
         &self,
@@ -272,60 +272,5 @@ impl MerkleTree {
             sparse.insert(bucket, sum);
         });
         self.bottom = Bottom::Sparse(sparse);
-    }
-}
-
-/// The net effect of a few changes to a tree. Subtracted from its sums, it gives those from before the changes.
-///
-/// Built once per session from the changes after the second as of which entries are compared. A node's share then costs two binary
-/// searches.
-#[derive(Clone, Debug, Default)]
-pub struct Delta {
-    /// The changed buckets in order, each with the net sum of all changes up to and including that bucket.
-    running: Vec<(u16, u128)>,
-    /// Elements added less elements removed.
-    pub count: isize,
-}
-
-impl Delta {
-    /// From changes (bucket, element removed, element added); `None` is no element.
-    #[must_use]
-    pub fn new(changes: impl IntoIterator<Item = (u16, Option<u128>, Option<u128>)>) -> Self {
-        let mut running: Vec<(u16, u128)> = Vec::new();
-        let mut count = 0isize;
-        for (bucket, removed, added) in changes {
-            running.push((bucket, added.unwrap_or(0).wrapping_sub(removed.unwrap_or(0))));
-            count = count.saturating_add(isize::from(added.is_some()) - isize::from(removed.is_some()));
-        }
-        running.sort_unstable_by_key(|(bucket, _)| *bucket);
-        running.dedup_by(|(bucket, sum), (kept, total)| {
-            let same = bucket == kept;
-            if same {
-                *total = total.wrapping_add(*sum);
-            }
-            same
-        });
-        let mut total = 0u128;
-        for (_, sum) in &mut running {
-            total = total.wrapping_add(*sum);
-            *sum = total;
-        }
-        Self { running, count }
-    }
-
-    /// What the changes added to a node's sum. Fits [`MerkleTree::digests`] as `&|level, index| delta.sum(level, index)`.
-    #[must_use]
-    pub fn sum(&self, level: u8, index: u16) -> u128 {
-        if !node_exists(level, index) {
-            return 0;
-        }
-        let range = bucket_range(level, index);
-        let before = self.up_to(self.running.partition_point(|(bucket, _)| bucket < range.start()));
-        let through = self.up_to(self.running.partition_point(|(bucket, _)| bucket <= range.end()));
-        through.wrapping_sub(before)
-    }
-
-    fn up_to(&self, places: usize) -> u128 {
-        places.checked_sub(1).and_then(|last| self.running.get(last)).map_or(0, |(_, sum)| *sum)
     }
 }

@@ -1,18 +1,17 @@
-//! The table behind the change log: recent changes by key hash and second, in a slab with hash chains. Adding a change writes 64 bytes
-//! and one chain head, and reads no other change.
+//! The table behind the change log: recent changes by key hash and second, in a queue with hash chains. Adding a change writes 64 bytes
+//! and one chain head, and reads no other change. Chains lead from newer to older changes, so dropping the oldest ones unlinks nothing.
 
+use std::collections::VecDeque;
 use std::iter::successors;
-use std::ops::RangeInclusive;
 
-use super::slab::{BLOCK, Slab};
 use super::timeline::KeyState;
 
-/// The end of a chain, or no state before a change.
+/// The end of a chain.
 const NONE: u32 = u32::MAX;
-/// The second of a removed change. The log never has changes of this second.
-const REMOVED: u32 = 0;
-/// The table is rebuilt when expiry leaves less than one in this many slots in use.
-const SPARSE_SHARE: usize = 4;
+/// Changes in a block. Growth copies no change, and no allocation is large: freeing a large one makes glibc keep more memory.
+const BLOCK: usize = if cfg!(test) { 8 } else { 64 };
+/// The chains are rebuilt when there are this many for each change.
+const SPARSE_SHARE: usize = 16;
 const CHAINS_MIN: usize = 8;
 
 /// How the state of a key changed within one second.
@@ -24,44 +23,72 @@ pub(super) struct Change {
     pub replaced_tag: u32,
 }
 
-/// A change in the log. [`ChangeLog::change`] returns all of it.
 #[derive(Clone, Copy)]
-pub(super) struct Logged {
+struct Slot {
+    key_hash: u64,
+    second: u32,
+    after: KeyState,
+    replaced_tag: u32,
+    /// The number of the next older slot of the chain.
+    next: u32,
+    /// Index of the earlier state in the block. It is stored apart because new keys have none.
+    before: Option<u8>,
+    is_removed: bool,
+}
+
+#[derive(Default)]
+struct Block {
+    slots: Vec<Slot>,
+    befores: Vec<KeyState>,
+    /// The latest second of its changes.
+    latest: u32,
+}
+
+/// A change in the log.
+#[derive(Clone, Copy)]
+pub(super) struct Logged<'a> {
     pub key_hash: u64,
     pub second: u32,
-    pub after: KeyState,
-    replaced_tag: u32,
-    /// Index of the earlier state, which is stored apart because new keys have none.
-    before: u32,
-    next: u32,
+    slot: &'a Slot,
+    block: &'a Block,
+}
+
+impl Logged<'_> {
+    pub fn after(&self) -> KeyState {
+        self.slot.after
+    }
+
+    pub fn change(&self) -> Change {
+        let before = self.slot.before.and_then(|index| self.block.befores.get(usize::from(index))).copied();
+        Change { before, after: self.slot.after, replaced_tag: self.slot.replaced_tag }
+    }
 }
 
 /// Changes by key hash and second. Iterators have no order.
 #[derive(Default)]
 pub(super) struct ChangeLog {
-    changes: Slab<Logged>,
-    befores: Slab<KeyState>,
-    /// The first change of each chain, by the leading bits of the key hash. The length is zero or a power of two.
+    blocks: VecDeque<Block>,
+    /// Slots are numbered in the order of their arrival. This is the number of the first slot of the first block.
+    base: u32,
+    /// How many slots of the first block were dropped.
+    dropped: usize,
+    /// Slots that were not dropped, including those of removed and expired changes.
+    len: usize,
+    befores: usize,
+    /// The newest slot of each chain, by the leading bits of the key hash. The length is zero or a power of two.
     chains: Vec<u32>,
-    /// For each block of `changes` a range that includes the seconds of its changes, so that a search by time skips most blocks.
-    seconds: Vec<(u32, u32)>,
-    /// How many of the changes removed an entry.
-    pub removals: usize,
+    /// Changes of this second and earlier ones are ignored until their slots are dropped.
+    horizon: u32,
 }
 
 impl ChangeLog {
     pub fn len(&self) -> usize {
-        self.changes.len()
+        self.len
     }
 
     /// Approximate bytes of memory.
     pub fn heap_bytes(&self) -> usize {
-        self.changes.used() * size_of::<Logged>() + self.befores.used() * size_of::<KeyState>()
-    }
-
-    pub fn change(&self, logged: &Logged) -> Change {
-        let before = self.befores.get(logged.before).copied();
-        Change { before, after: logged.after, replaced_tag: logged.replaced_tag }
+        self.len * size_of::<Slot>() + self.befores * size_of::<KeyState>()
     }
 
     fn chain_of(&self, key_hash: u64) -> usize {
@@ -73,123 +100,168 @@ impl ChangeLog {
         self.chains.get(self.chain_of(key_hash)).copied().unwrap_or(NONE)
     }
 
-    fn chain(&self, chain: usize) -> impl Iterator<Item = (u32, &Logged)> {
-        let at = |index: u32| Some((index, self.changes.get(index)?));
-        successors(self.chains.get(chain).and_then(|first| at(*first)), move |(_, logged)| at(logged.next))
+    /// The slots of a chain, each with its offset from the start of the first block.
+    fn chain(&self, chain: usize) -> impl Iterator<Item = (usize, Logged<'_>)> {
+        let at = |number: u32| {
+            let offset = Some(number.checked_sub(self.base)? as usize).filter(|at| *at >= self.dropped)?;
+            let block = self.blocks.get(offset / BLOCK)?;
+            let slot = block.slots.get(offset % BLOCK)?;
+            Some((offset, Logged { key_hash: slot.key_hash, second: slot.second, slot, block }))
+        };
+        successors(self.chains.get(chain).and_then(|first| at(*first)), move |(_, logged)| {
+            at(logged.slot.next)
+        })
+    }
+
+    /// The changes of the keys whose hashes are from `first` to `last`, both included.
+    pub fn range(&self, first: u64, last: u64) -> impl Iterator<Item = Logged<'_>> {
+        let slots = (self.chain_of(first)..=self.chain_of(last)).flat_map(|chain| self.chain(chain));
+        let in_range =
+            slots.map(|(_, logged)| logged).filter(move |logged| (first..=last).contains(&logged.key_hash));
+        in_range.filter(|logged| self.is_current(logged))
     }
 
     /// The changes of a key.
-    pub fn of(&self, key_hash: u64) -> impl Iterator<Item = &Logged> {
-        let chain = self.chain(self.chain_of(key_hash));
-        chain.map(|(_, logged)| logged).filter(move |logged| logged.key_hash == key_hash)
+    pub fn of(&self, key_hash: u64) -> impl Iterator<Item = Logged<'_>> {
+        let slots = self.chain(self.chain_of(key_hash)).map(|(_, logged)| logged);
+        slots.filter(move |logged| logged.key_hash == key_hash && self.is_current(logged))
     }
 
-    /// The changes of all keys in a bucket of the Merkle tree.
-    pub fn in_bucket(&self, bucket: u16) -> impl Iterator<Item = &Logged> {
-        let first = u64::from(bucket) << 48;
-        let chains = self.chain_of(first)..=self.chain_of(first | u64::MAX >> 16);
-        let all = chains.flat_map(|chain| self.chain(chain)).map(|(_, logged)| logged);
-        all.filter(move |logged| logged.key_hash >> 48 == u64::from(bucket))
+    fn is_current(&self, logged: &Logged<'_>) -> bool {
+        !logged.slot.is_removed && logged.second > self.horizon
     }
 
-    /// The changes of these seconds.
-    pub fn within(&self, seconds: RangeInclusive<u32>) -> impl Iterator<Item = &Logged> {
-        let (first, last) = (*seconds.start().max(&(REMOVED + 1)), *seconds.end());
-        let blocks = self.seconds.iter().enumerate();
-        let blocks = blocks.filter(move |(_, (oldest, newest))| *oldest <= last && *newest >= first);
-        let all = blocks.flat_map(|(number, _)| self.changes.block(number));
-        all.filter(move |logged| (first..=last).contains(&logged.second))
-    }
-
-    /// Adds a change. The table must have none of this key hash and second, and the second must not be 0.
-    pub fn insert(&mut self, key_hash: u64, second: u32, change: Change) {
-        if self.len() >= self.chains.len() {
-            self.grow();
-        }
+    /// Adds a change. The table must have none of this key hash and second.
+    pub fn push(&mut self, key_hash: u64, second: u32, change: Change) {
         let Change { before, after, replaced_tag } = change;
-        let before = before.map_or(NONE, |before| self.befores.insert(before));
-        let chain = self.chain_of(key_hash);
-        let logged = Logged { key_hash, second, after, replaced_tag, before, next: self.chains[chain] };
-        let index = self.changes.insert(logged);
-        self.chains[chain] = index;
-        match self.seconds.get_mut(index as usize / BLOCK) {
-            Some((oldest, newest)) => (*oldest, *newest) = (second.min(*oldest), second.max(*newest)),
-            None => self.seconds.push((second, second)),
+        if self.len >= self.chains.len() || self.base > NONE / 2 {
+            self.rebuild_chains();
         }
-        self.removals += usize::from(!after.is_counted());
+        if self.blocks.back().is_none_or(|block| block.slots.len() == BLOCK) {
+            // The first block grows gradually, because most logs stay small.
+            let slots = Vec::with_capacity(if self.blocks.is_empty() { 0 } else { BLOCK });
+            self.blocks.push_back(Block { slots, ..Block::default() });
+        }
+        let (chain, number) = (self.chain_of(key_hash), self.base + (self.dropped + self.len) as u32);
+        let Some(block) = self.blocks.back_mut() else { return };
+        let next = std::mem::replace(&mut self.chains[chain], number);
+        let index = before.map(|_| block.befores.len() as u8);
+        block.befores.extend(before);
+        block.slots.push(Slot {
+            key_hash,
+            second,
+            after,
+            replaced_tag,
+            next,
+            before: index,
+            is_removed: false,
+        });
+        block.latest = block.latest.max(second);
+        self.len += 1;
+        self.befores += usize::from(before.is_some());
     }
 
-    fn grow(&mut self) {
-        self.chains = vec![NONE; CHAINS_MIN.max(2 * self.chains.len())];
-        for index in 0..self.changes.used() as u32 {
-            let Some(logged) = self.changes.get(index).filter(|logged| logged.second != REMOVED) else {
-                continue;
-            };
-            let chain = self.chain_of(logged.key_hash);
-            let next = std::mem::replace(&mut self.chains[chain], index);
-            if let Some(logged) = self.changes.get_mut(index) {
-                logged.next = next;
-            }
+    /// Makes one or two chains for each slot, and numbers the slots from 0.
+    fn rebuild_chains(&mut self) {
+        self.chains = vec![NONE; (self.len + 1).next_power_of_two().max(CHAINS_MIN)];
+        self.base = 0;
+        let shift = u64::BITS - self.chains.len().ilog2();
+        let slots = self.blocks.iter_mut().flat_map(|block| &mut block.slots);
+        for (number, slot) in (0..).zip(slots).skip(self.dropped) {
+            slot.next = std::mem::replace(&mut self.chains[(slot.key_hash >> shift) as usize], number);
         }
     }
 
-    /// The index of a change, and that of the change before it in its chain.
-    fn find(&self, key_hash: u64, second: u32) -> Option<(u32, u32)> {
-        let mut previous = NONE;
-        for (index, logged) in self.chain(self.chain_of(key_hash)) {
-            if (logged.key_hash, logged.second) == (key_hash, second) {
-                return Some((index, previous));
-            }
-            previous = index;
-        }
-        None
+    fn find(
+        &mut self,
+        key_hash: u64,
+        second: u32,
+        is_removed: bool,
+    ) -> Option<(&mut Slot, &mut Vec<KeyState>)> {
+        let (offset, _) = self.chain(self.chain_of(key_hash)).find(|(_, logged)| {
+            (logged.key_hash, logged.second, logged.slot.is_removed) == (key_hash, second, is_removed)
+        })?;
+        let Block { slots, befores, .. } = self.blocks.get_mut(offset / BLOCK)?;
+        Some((slots.get_mut(offset % BLOCK)?, befores))
     }
 
     /// Lets the change of this key and second end with another state. Returns false if there is no such change.
     pub fn amend(&mut self, key_hash: u64, second: u32, after: KeyState) -> bool {
-        let found = self.find(key_hash, second).and_then(|(index, _)| self.changes.get_mut(index));
-        let Some(logged) = found else { return false };
-        self.removals += usize::from(!after.is_counted());
-        self.removals -= usize::from(!logged.after.is_counted());
-        (logged.replaced_tag, logged.after) = (logged.after.tag, after);
+        let Some((slot, _)) = self.find(key_hash, second, false) else { return false };
+        (slot.replaced_tag, slot.after) = (slot.after.tag, after);
         true
     }
 
+    /// Removes a change. Its slot stays in the queue, for [`ChangeLog::restore`].
     pub fn remove(&mut self, key_hash: u64, second: u32) {
-        let Some((index, previous)) = self.find(key_hash, second) else { return };
-        let Some(logged) = self.changes.get_mut(index) else { return };
-        logged.second = REMOVED;
-        let (Logged { before, next, after, .. }, chain) = (*logged, self.chain_of(key_hash));
-        match self.changes.get_mut(previous) {
-            Some(previous) => previous.next = next,
-            None => self.chains[chain] = next,
+        if let Some((slot, _)) = self.find(key_hash, second, false) {
+            slot.is_removed = true;
         }
-        self.changes.release(index);
-        if before != NONE {
-            self.befores.release(before);
-        }
-        self.removals -= usize::from(!after.is_counted());
     }
 
-    /// Removes the changes of this second and of earlier ones, and frees the memory that a burst has left behind.
-    pub fn remove_until(&mut self, horizon: u32) {
-        let left = self.len() - self.within(0..=horizon).count();
-        if left * SPARSE_SHARE < self.changes.used() {
-            let mut smaller = ChangeLog::default();
-            for logged in self.within(horizon.saturating_add(1)..=u32::MAX) {
-                smaller.insert(logged.key_hash, logged.second, self.change(logged));
+    /// Adds a change in the slot of a removed one of this key and second, so that rewriting a key's past does not fill the log. Returns
+    /// false if no such slot fits.
+    pub fn restore(&mut self, key_hash: u64, second: u32, change: Change) -> bool {
+        let Some((slot, befores)) = self.find(key_hash, second, true) else { return false };
+        match (slot.before.and_then(|index| befores.get_mut(usize::from(index))), change.before) {
+            (Some(held), Some(before)) => *held = before,
+            (_, None) => slot.before = None,
+            (None, Some(_)) => return false,
+        }
+        (slot.after, slot.replaced_tag, slot.is_removed) = (change.after, change.replaced_tag, false);
+        true
+    }
+
+    fn oldest(&self) -> Option<&Slot> {
+        self.blocks.front()?.slots.get(self.dropped)
+    }
+
+    /// Drops the slot that arrived first. Returns the second of its change, unless the change was removed.
+    pub fn drop_oldest(&mut self) -> Option<u32> {
+        let second = self.oldest().map(|slot| (!slot.is_removed).then_some(slot.second))?;
+        (self.dropped, self.len) = (self.dropped + 1, self.len - 1);
+        if self.dropped == BLOCK {
+            self.drop_block();
+        }
+        second
+    }
+
+    fn drop_block(&mut self) {
+        let Some(block) = self.blocks.pop_front() else { return };
+        self.len -= block.slots.len() - std::mem::take(&mut self.dropped);
+        self.befores -= block.befores.len();
+        self.base += block.slots.len() as u32;
+    }
+
+    /// Forgets the changes of the second `horizon` and earlier ones, and frees the memory that a burst has left behind. Changes after the
+    /// second `newest` stem from a wrong clock, and are dropped if they hold up the queue. Returns whether any were.
+    pub fn expire(&mut self, horizon: u32, newest: u32) -> bool {
+        self.horizon = horizon;
+        let mut has_lost = false;
+        while let Some(&Slot { second, is_removed, .. }) = self.oldest() {
+            if self.blocks.front().is_some_and(|block| block.latest <= horizon) {
+                self.drop_block();
+            } else if is_removed || second <= horizon || second > newest {
+                has_lost |= self.drop_oldest().is_some_and(|second| second > newest);
+            } else {
+                break;
             }
-            *self = smaller;
-            return;
         }
-        let expired: Vec<_> =
-            self.within(0..=horizon).map(|logged| (logged.key_hash, logged.second)).collect();
-        expired.into_iter().for_each(|(key_hash, second)| self.remove(key_hash, second));
-        for (number, range) in self.seconds.iter_mut().enumerate().filter(|(_, range)| range.0 <= horizon) {
-            let seconds = self.changes.block(number).iter().map(|logged| logged.second);
-            let seconds = seconds.filter(|second| *second != REMOVED);
-            *range = seconds.fold((u32::MAX, 0), |(oldest, newest), at| (at.min(oldest), at.max(newest)));
+        if self.len == 0 {
+            *self = ChangeLog { horizon, ..ChangeLog::default() };
+        } else if self.len * SPARSE_SHARE < self.chains.len() {
+            self.rebuild_chains();
+            self.blocks.shrink_to_fit();
         }
+        has_lost
+    }
+
+    /// Moves the horizon back, after the wall clock was set back.
+    pub fn rewind(&mut self, horizon: u32) {
+        for slot in self.blocks.iter_mut().flat_map(|block| &mut block.slots) {
+            slot.is_removed |= slot.second <= self.horizon;
+        }
+        self.horizon = horizon;
     }
 }
 
@@ -204,10 +276,10 @@ mod tests {
 
     type Model = BTreeMap<(u64, u32), Change>;
 
-    fn collect<'a>(log: &ChangeLog, found: impl Iterator<Item = &'a Logged>) -> Model {
+    fn collect<'a>(found: impl Iterator<Item = Logged<'a>>) -> Model {
         let mut all = Model::new();
         for logged in found {
-            assert!(all.insert((logged.key_hash, logged.second), log.change(logged)).is_none());
+            assert!(all.insert((logged.key_hash, logged.second), logged.change()).is_none());
         }
         all
     }
@@ -219,16 +291,22 @@ mod tests {
         let hashes: Vec<u64> = (0..60).map(|_| rng.u64() & 0xe001_8000_0000_000f).collect();
         for step in 0..3_000 {
             let (key_hash, second) = (hashes[rng.u64() as usize % 60], horizon + 1 + rng.u64() as u32 % 9);
-            let phase = if step % 5 == 0 { Phase::Gone } else { Phase::Live };
-            let after = KeyState::new(Version::default(), phase, step, step.into());
+            let after = KeyState::new(Version::default(), Phase::Live, step, step.into());
             match (rng.u64() % 64, model.get_mut(&(key_hash, second))) {
                 (0, _) => {
-                    horizon += if rng.u64().is_multiple_of(4) { 8 } else { 1 };
-                    log.remove_until(horizon);
+                    horizon += if rng.u64().is_multiple_of(4) { 9 } else { 1 };
+                    assert!(!log.expire(horizon, horizon + 10));
                     model.retain(|(_, second), _| *second > horizon);
-                    assert!(log.changes.used() <= SPARSE_SHARE * model.len());
+                    assert!(log.chains.len() <= SPARSE_SHARE * log.len());
+                    assert_eq!(model.is_empty(), log.heap_bytes() == 0);
                 }
-                (1..16, _) => {
+                (1..8, _) => {
+                    let oldest = log.oldest().map_or(0, |slot| slot.key_hash);
+                    if let Some(second) = log.drop_oldest().filter(|second| *second > horizon) {
+                        assert!(model.remove(&(oldest, second)).is_some());
+                    }
+                }
+                (8..24, _) => {
                     log.remove(key_hash, second);
                     model.remove(&(key_hash, second));
                 }
@@ -240,19 +318,24 @@ mod tests {
                     assert!(!log.amend(key_hash, second, after));
                     let before = (step % 3 == 0).then(|| KeyState::new(after.version, Phase::Live, !step, 7));
                     let change = Change { before, after, replaced_tag: step };
-                    log.insert(key_hash, second, change);
+                    if !log.restore(key_hash, second, change) {
+                        log.push(key_hash, second, change);
+                    }
                     model.insert((key_hash, second), change);
                 }
             }
-            let expected = |is_in: &dyn Fn(u64, u32) -> bool| -> Model {
-                model.iter().filter(|(at, _)| is_in(at.0, at.1)).map(|(at, change)| (*at, *change)).collect()
+            let expected = |first: u64, last: u64| -> Model {
+                model.range((first, 0)..=(last, u32::MAX)).map(|(at, change)| (*at, *change)).collect()
             };
-            assert_eq!(collect(&log, log.of(key_hash)), expected(&|hash, _| hash == key_hash));
-            let in_bucket = collect(&log, log.in_bucket((key_hash >> 48) as u16));
-            assert_eq!(in_bucket, expected(&|hash, _| hash >> 48 == key_hash >> 48));
-            assert_eq!(collect(&log, log.within(second..=u32::MAX)), expected(&|_, at| at >= second));
-            let removals = model.values().filter(|change| !change.after.is_counted()).count();
-            assert_eq!((log.len(), log.removals), (model.len(), removals));
+            assert_eq!(collect(log.of(key_hash)), expected(key_hash, key_hash));
+            for (first, last) in [(key_hash >> 48 << 48, key_hash | u64::MAX >> 16), (0, u64::MAX)] {
+                assert_eq!(collect(log.range(first, last)), expected(first, last));
+            }
         }
+    }
+
+    #[test]
+    fn a_change_takes_64_bytes() {
+        assert_eq!(size_of::<Slot>(), 64);
     }
 }

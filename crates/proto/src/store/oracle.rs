@@ -1,7 +1,7 @@
 //! Property tests: settled roots and views agree with a naive rebuild from the whole history, and merging is commutative, associative
 //! and idempotent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proptest::prelude::*;
@@ -13,6 +13,7 @@ use crate::entry::{Entry, Version};
 use crate::member::MemberId;
 use crate::merkle::MerkleTree;
 use crate::record::RecordHasher;
+use crate::replica::WRITTEN_SINCE;
 use crate::rng::Rng;
 use crate::time::{Mono, Now, Second, Stamp, Wall};
 use crate::wire::ListTag;
@@ -82,8 +83,13 @@ fn check_view(replica: &mut Replica, now: Now, settled: Second) {
         assert!(settled >= now.wall.second(), "the log reaches back");
         return;
     };
-    assert_eq!(view.list(0, u16::MAX), tags);
-    assert_eq!(view.count(), entries.len());
+    let (written_since, listed): (Vec<_>, Vec<_>) =
+        view.list(0, u16::MAX).into_iter().partition(|tag| tag.version == WRITTEN_SINCE);
+    assert_eq!(listed, tags);
+    let later = replica.had.iter().filter(|entry| entry.version.stamp.second() > settled);
+    let later: BTreeSet<_> =
+        later.map(|entry| ListTag::new(hasher.key_hash(&entry.key), WRITTEN_SINCE)).collect();
+    assert_eq!(written_since, Vec::from_iter(later));
     for level in 0..4 {
         let index = tags.first().map_or(0, |t| t.bucket >> (16 - 4 * u32::from(level)).min(15));
         let index = if level == 0 { 0 } else { index };

@@ -1,8 +1,11 @@
 //! The entries as of the end of a second, which anti-entropy compares (`S1`).
 
+use std::sync::Arc;
+
 use super::timeline::SUMS_SECS;
 use super::view::View;
 use super::{ENDED_PER_CALL_MAX, Store};
+use crate::entry::Entry;
 use crate::replica::Replica;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 
@@ -36,21 +39,31 @@ impl Store {
         self.tree.total()
     }
 
-    /// The entries as of the second `settled`, for an anti-entropy session. None if the change log does not have all changes since then;
-    /// the session is then answered by BUSY.
+    /// The entries as of the second `settled`, for an anti-entropy session. None if that second is too old, or if lifetimes
+    /// are still to end by then; the session is then answered by BUSY.
     pub fn view(&mut self, now: Now, settled: Second) -> Option<Box<dyn Replica + '_>> {
         self.advance_to(now);
-        let has_all = self.is_in_range(now, settled) && self.timeline.has_all_since(settled);
-        if !has_all || !self.end_second(now, settled) {
+        let is_known = self.is_in_range(now, settled) && self.timeline.reaches_back_to(settled);
+        if !is_known || !self.end_second(now, settled) {
             return None;
         }
-        let undo = self.timeline.undo_after(settled);
         Some(Box::new(View {
             pages: &self.pages,
             tree: &self.tree,
             key: self.hasher.key(),
-            undo,
+            timeline: &self.timeline,
+            settled,
             small_bytes_max: self.small_bytes_max,
         }))
+    }
+
+    /// The entries of a bucket whose keys are written several times a second. A version that [`Store::find_all`] no longer knows probably
+    /// belonged to one of them.
+    pub fn rewritten_in(&self, bucket: u16) -> Vec<Arc<Entry>> {
+        self.timeline
+            .rewritten_in(bucket)
+            .into_iter()
+            .filter_map(|key_hash| self.entry_at(key_hash))
+            .collect()
     }
 }

@@ -1,15 +1,16 @@
-//! What each key held at the end of each recent second (`S1`). Settled roots are computed from the sums of changes per second, views
-//! from the change log.
+//! What each key held at the end of each recent second (`S1`). Settled roots and the digests of views are computed from the sums of
+//! changes per second, which are complete at any write rate. The change log has the latest changes by key, as many as its limit allows.
 //!
 //! At the end of a second a key has the greatest of all states that began by then. So an older version that arrives after a newer one is
 //! inserted into the past where it belongs: members that got the same entries have the same roots, whatever the order of arrival.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::changelog::{Change, ChangeLog, Logged};
+use super::changelog::{Change, ChangeLog};
+use super::view::span;
 use crate::entry::Version;
-use crate::merkle::Delta;
+use crate::merkle::{Delta, FANOUT};
 use crate::record::{RecordHasher, RumorId};
 use crate::time::{CLOCK_AHEAD_MAX, Second};
 
@@ -58,31 +59,25 @@ fn sum_of(state: Option<&KeyState>) -> u128 {
     state.map_or(0, KeyState::sum)
 }
 
-/// What a view of an earlier second has to undo.
-pub(super) struct Undo {
-    /// The difference of the tree's sums.
-    pub delta: Delta,
-    /// By key hash the state that each key changed since had in that second. None if it had no entry.
-    pub earlier: Vec<(u64, Option<KeyState>)>,
-}
-
 /// The sums of changes per second, and the change log.
 #[derive(Default)]
 pub(super) struct Timeline {
     /// By second the sum of the hashes that its changes added, less those that they removed.
     sums: BTreeMap<u32, u128>,
-    /// The changes by place and second.
+    /// The same sums by node of the Merkle tree, for the seconds after `horizon`.
+    deltas: BTreeMap<u32, Delta>,
+    delta_bytes: usize,
+    /// The changes by key hash and second.
     log: ChangeLog,
     log_max: usize,
     /// For how many seconds the log keeps changes.
     log_secs: u32,
-    /// The log has no changes of this second and earlier ones.
+    /// The log and `deltas` have no changes of this second and earlier ones.
     horizon: u32,
-    /// The latest second of a change that did not fit into the log.
+    /// The latest second of a change that was dropped from the log early.
     last_lost: u32,
-    /// The last result of [`Timeline::undo_after`], because a session asks for the same second many times. It is dropped with the first
-    /// change after that second.
-    undo: Option<(Second, Arc<Undo>)>,
+    /// The latest second of a logged change that removed an entry.
+    last_removal: u32,
 }
 
 impl Timeline {
@@ -97,9 +92,16 @@ impl Timeline {
         let newest = now.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0;
         self.last_lost = self.last_lost.min(newest);
         let horizon = self.horizon.min(newest).max(now.minus(self.log_secs).0);
-        if std::mem::replace(&mut self.horizon, horizon) < horizon {
-            self.undo.take_if(|(settled, _)| settled.0 < horizon);
-            self.log.remove_until(horizon);
+        match std::mem::replace(&mut self.horizon, horizon).cmp(&horizon) {
+            Ordering::Less => {
+                self.deltas.retain(|second, _| *second > horizon);
+                self.delta_bytes = self.deltas.values().map(Delta::heap_bytes).sum();
+                if self.log.expire(horizon, newest) {
+                    self.last_lost = newest;
+                }
+            }
+            Ordering::Equal => {}
+            Ordering::Greater => self.log.rewind(horizon),
         }
         let oldest = now.minus(SUMS_SECS).0;
         while self.sums.first_key_value().is_some_and(|(&s, _)| s < oldest) {
@@ -109,7 +111,7 @@ impl Timeline {
 
     /// Approximate bytes of memory.
     pub fn heap_bytes(&self) -> usize {
-        self.log.heap_bytes()
+        self.log.heap_bytes() + self.delta_bytes
     }
 
     /// As [`ChangeLog::peek`].
@@ -119,7 +121,7 @@ impl Timeline {
 
     /// The second and the result of a key's last logged change.
     fn last_change(&self, key_hash: u64) -> Option<(u32, KeyState)> {
-        self.log.of(key_hash).max_by_key(|logged| logged.second).map(|logged| (logged.second, logged.after))
+        self.log.of(key_hash).max_by_key(|logged| logged.second).map(|logged| (logged.second, logged.after()))
     }
 
     /// Whether the log has a change of this key. If not, the key's current state is older than the log, and older versions do not matter.
@@ -127,9 +129,9 @@ impl Timeline {
         self.log.of(key_hash).next().is_some()
     }
 
-    /// Whether the log may have changes of keys that the store no longer holds. The removal itself may not have fitted into the log.
+    /// Whether the log may have changes of keys that the store no longer holds. The removal itself may have been dropped from the log.
     fn may_have_gone_keys(&self) -> bool {
-        self.log.removals > 0 || self.last_lost > self.horizon
+        self.last_removal.max(self.last_lost) > self.horizon
     }
 
     /// The last state of a key that the store no longer holds, if the log has it.
@@ -145,11 +147,11 @@ impl Timeline {
     /// Takes the changes of a key out of the log and the sums.
     fn take_changes(&mut self, key_hash: u64) -> Vec<(u32, Change)> {
         let mut changes: Vec<(u32, Change)> =
-            self.log.of(key_hash).map(|logged| (logged.second, self.log.change(logged))).collect();
+            self.log.of(key_hash).map(|logged| (logged.second, logged.change())).collect();
         changes.sort_unstable_by_key(|(second, _)| *second);
         for (second, change) in &changes {
             self.log.remove(key_hash, *second);
-            self.add_to_sum(*second, sum_of(change.before.as_ref()), change.after.sum());
+            self.add_to_sum(key_hash, *second, sum_of(change.before.as_ref()), change.after.sum());
         }
         changes
     }
@@ -174,9 +176,9 @@ impl Timeline {
             old.iter().map(|(s, c)| (*s, c.after, c.replaced_tag)).collect();
         let mut base = old.first().map_or(current, |(_, c)| c.before);
         if !whole {
-            // The log was full when this key changed before, so its past is incomplete. It stays in the sums and leaves the log.
+            // The log has dropped a change of this key, so its past is incomplete. It stays in the sums and leaves the log.
             for (second, change) in &old {
-                self.add_to_sum(*second, change.after.sum(), sum_of(change.before.as_ref()));
+                self.add_to_sum(key_hash, *second, change.after.sum(), sum_of(change.before.as_ref()));
                 self.last_lost = self.last_lost.max(*second);
             }
             events.clear();
@@ -195,15 +197,18 @@ impl Timeline {
         }
         let mut before = base;
         for (second, after, replaced_tag) in events {
-            self.add_to_sum(second, after.sum(), sum_of(before.as_ref()));
-            self.log_change(key_hash, second, Change { before, after, replaced_tag });
+            self.record_change(key_hash, second, before, after);
+            let change = Change { before, after, replaced_tag };
+            if old.is_empty() || !self.log.restore(key_hash, second, change) {
+                self.log_change(key_hash, second, change);
+            }
             before = Some(after);
         }
     }
 
     /// The usual case of [`Timeline::insert`], without allocations: one state that follows all others of its key.
     fn append(&mut self, key_hash: u64, second: u32, before: Option<KeyState>, after: KeyState) {
-        self.add_to_sum(second, after.sum(), sum_of(before.as_ref()));
+        self.record_change(key_hash, second, before, after);
         if before.is_none() || !self.log.amend(key_hash, second, after) {
             self.log_change(key_hash, second, Change { before, after, replaced_tag: after.tag });
         }
@@ -214,14 +219,26 @@ impl Timeline {
             return;
         }
         if self.log.len() >= self.log_max {
-            self.last_lost = self.last_lost.max(second);
-            return;
+            // The newest changes are the most useful, because late versions and requests refer to them.
+            self.last_lost = self.last_lost.max(self.log.drop_oldest().unwrap_or(0));
         }
-        self.log.insert(key_hash, second, change);
+        self.log.push(key_hash, second, change);
     }
 
-    fn add_to_sum(&mut self, second: u32, after: u128, before: u128) {
-        self.undo.take_if(|(settled, _)| second > settled.0);
+    fn record_change(&mut self, key_hash: u64, second: u32, before: Option<KeyState>, after: KeyState) {
+        self.add_to_sum(key_hash, second, after.sum(), sum_of(before.as_ref()));
+        if !after.is_counted() {
+            self.last_removal = self.last_removal.max(second);
+        }
+    }
+
+    fn add_to_sum(&mut self, key_hash: u64, second: u32, after: u128, before: u128) {
+        if second > self.horizon {
+            let delta = self.deltas.entry(second).or_default();
+            self.delta_bytes -= delta.heap_bytes();
+            delta.add(RecordHasher::bucket(key_hash), after.wrapping_sub(before));
+            self.delta_bytes += delta.heap_bytes();
+        }
         let sum = match self.sums.last_entry() {
             Some(last) if *last.key() == second => last.into_mut(),
             _ => self.sums.entry(second).or_default(),
@@ -234,44 +251,50 @@ impl Timeline {
         self.sums.range(settled.0.saturating_add(1)..).fold(0, |sum, (_, s)| sum.wrapping_add(*s))
     }
 
-    /// Whether the log has every change after the second `settled`.
-    pub fn has_all_since(&self, settled: Second) -> bool {
-        settled.0 >= self.horizon && settled.0 >= self.last_lost
+    /// Whether [`Timeline::added_to_children`] knows every change after the second `settled`.
+    pub fn reaches_back_to(&self, settled: Second) -> bool {
+        settled.0 >= self.horizon
     }
 
-    /// The changes after the second `settled`, by place and then by second.
-    fn changes_after(&self, settled: Second) -> Vec<(u64, &Logged)> {
-        let later = self.log.within(settled.0.saturating_add(1)..=u32::MAX);
-        let mut all: Vec<_> = later.map(|logged| (logged.key_hash, logged)).collect();
-        all.sort_unstable_by(|(a, of_a), (b, of_b)| a.cmp(b).then_with(|| of_a.second.cmp(&of_b.second)));
-        all
-    }
-
-    /// What a view of the second `settled` has to undo.
-    pub fn undo_after(&mut self, settled: Second) -> Arc<Undo> {
-        if let Some((_, undo)) = self.undo.as_ref().filter(|(of, _)| *of == settled) {
-            return undo.clone();
+    /// What the changes after the second `settled` added to each child of a node of the Merkle tree.
+    pub fn added_to_children(&self, settled: Second, level: u8, index: u16) -> [u128; FANOUT] {
+        let mut sums = [0; FANOUT];
+        for (_, delta) in self.deltas.range(settled.0.saturating_add(1)..) {
+            delta.add_children(level, index, &mut sums);
         }
-        let after = self.changes_after(settled);
-        let mut earlier = Vec::with_capacity(after.len());
-        let delta = Delta::new(after.into_iter().map(|(key_hash, logged)| {
-            let before = self.log.change(logged).before.filter(KeyState::is_counted);
-            earlier.push((key_hash, before));
-            let added = logged.after.is_counted().then(|| logged.after.sum());
-            (RecordHasher::bucket(key_hash), before.as_ref().map(KeyState::sum), added)
-        }));
-        earlier.dedup_by_key(|(key_hash, _)| *key_hash);
-        let undo = Arc::new(Undo { delta, earlier });
-        self.undo = Some((settled, undo.clone()));
-        undo
+        sums
+    }
+
+    /// The keys with hashes from `first` to `last` that changed after the second `settled`, in order. Each has the tag of its version in
+    /// that second, or None if it had no entry. The result is empty if the log lacks some changes since then.
+    pub fn earlier_tags(&self, settled: Second, first: u64, last: u64) -> Vec<(u64, Option<u32>)> {
+        if settled.0 < self.last_lost {
+            return Vec::new();
+        }
+        let mut later: Vec<_> =
+            self.log.range(first, last).filter(|logged| logged.second > settled.0).collect();
+        later.sort_unstable_by_key(|logged| (logged.key_hash, logged.second));
+        later.dedup_by_key(|logged| logged.key_hash);
+        let tag = |change: Change| change.before.filter(KeyState::is_counted).map(|state| state.tag);
+        later.iter().map(|logged| (logged.key_hash, tag(logged.change()))).collect()
+    }
+
+    fn changes_in(&self, bucket: u16) -> impl Iterator<Item = (u64, Change)> {
+        let (first, last) = span(bucket, bucket);
+        self.log.range(first, last).map(|logged| (logged.key_hash, logged.change()))
     }
 
     /// The hash of a key of which the log knows this version.
     pub fn find(&self, id: RumorId) -> Option<u64> {
-        let knows = |logged: &&Logged| {
-            let c = self.log.change(logged);
+        let knows = |c: &Change| {
             c.after.tag == id.tag || c.replaced_tag == id.tag || c.before.is_some_and(|f| f.tag == id.tag)
         };
-        self.log.in_bucket(id.bucket).filter(knows).map(|logged| logged.key_hash).min()
+        self.changes_in(id.bucket).filter(|(_, change)| knows(change)).map(|(key_hash, _)| key_hash).min()
+    }
+
+    /// The hashes of the keys in a bucket that had several versions within one second. The log may have forgotten some of these versions.
+    pub fn rewritten_in(&self, bucket: u16) -> BTreeSet<u64> {
+        let rewritten = self.changes_in(bucket).filter(|(_, change)| change.replaced_tag != change.after.tag);
+        rewritten.map(|(key_hash, _)| key_hash).collect()
     }
 }

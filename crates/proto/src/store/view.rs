@@ -1,38 +1,34 @@
-//! The entries as they were at the end of an earlier second, for an anti-entropy session. The tree and the changed keys are corrected by
-//! the changes made since.
-
-use std::sync::Arc;
+//! The entries as they were at the end of an earlier second, for an anti-entropy session. Nothing is computed in advance, so a request
+//! costs time only for the nodes and buckets that it names.
+//!
+//! Digests are exact at any write rate. Lists are exact while the change log reaches back to that second, and otherwise show the present
+//! versions. Sessions list only ranges whose digests differ, so the present versions add few writes that are still in flight.
 
 use super::pages::{Pages, Row};
-use super::timeline::{KeyState, Undo};
+use super::timeline::Timeline;
 use crate::merkle::{FANOUT, HashKey, MerkleTree};
 use crate::record::RumorId;
-use crate::replica::{Offer, Replica};
+use crate::replica::{Offer, Replica, WRITTEN_SINCE};
+use crate::time::Second;
 use crate::wire::ListTag;
 
 /// The entries as of the end of a settled second.
 pub(super) struct View<'a> {
     pub pages: &'a Pages,
     pub tree: &'a MerkleTree,
+    pub timeline: &'a Timeline,
     pub key: &'a HashKey,
-    pub undo: Arc<Undo>,
+    pub settled: Second,
     /// Most bytes of key and value with which a RECORD surely fits a datagram.
     pub small_bytes_max: usize,
 }
 
-fn span(first: u16, last: u16) -> (u64, u64) {
+/// The first and last key hash of a range of buckets.
+pub(super) fn span(first: u16, last: u16) -> (u64, u64) {
     (u64::from(first) << 48, u64::from(last) << 48 | u64::MAX >> 16)
 }
 
 impl View<'_> {
-    /// The keys changed since whose key hashes are from `first` to `last`, both included.
-    fn changed(&self, first: u64, last: u64) -> &[(u64, Option<KeyState>)] {
-        let from = self.undo.earlier.partition_point(|(key_hash, _)| *key_hash < first);
-        let rest = self.undo.earlier.get(from..).unwrap_or_default();
-        let until = rest.partition_point(|(key_hash, _)| *key_hash <= last);
-        rest.get(..until).unwrap_or_default()
-    }
-
     fn rows(&self, bucket: u16, tag: u16) -> impl Iterator<Item = Row<'_>> {
         let first = u64::from(bucket) << 48 | u64::from(tag) << 32;
         self.pages.range(first, first | u64::from(u32::MAX))
@@ -41,33 +37,33 @@ impl View<'_> {
 
 impl Replica for View<'_> {
     fn count(&self) -> usize {
-        self.tree.len().saturating_add_signed(self.undo.delta.count.saturating_neg())
+        self.tree.len()
     }
 
     fn digests(&self, salt: u32, level: u8, index: u16) -> Option<[u32; FANOUT]> {
-        self.tree.digests(self.key, salt, level, index, &|level, index| self.undo.delta.sum(level, index))
+        let added = self.timeline.added_to_children(self.settled, level, index);
+        self.tree.digests(self.key, salt, level, index, &|_, child| added[usize::from(child) % FANOUT])
     }
 
     fn list(&self, first: u16, last: u16) -> Vec<ListTag> {
         let (first, last) = span(first, last);
-        let mut tags: Vec<ListTag> = self
-            .pages
-            .range(first, last)
-            .filter(|row| self.changed(row.key_hash, row.key_hash).is_empty())
-            .map(|row| ListTag::new(row.key_hash, row.tag))
-            .collect();
-        tags.extend(
-            self.changed(first, last)
-                .iter()
-                .filter_map(|(key_hash, state)| state.as_ref().map(|f| ListTag::new(*key_hash, f.tag))),
-        );
+        let earlier = self.timeline.earlier_tags(self.settled, first, last);
+        let mut tags: Vec<ListTag> =
+            earlier.iter().filter_map(|&(key_hash, tag)| Some(ListTag::new(key_hash, tag?))).collect();
+        for row in self.pages.range(first, last) {
+            if earlier.binary_search_by_key(&row.key_hash, |(key_hash, _)| *key_hash).is_err() {
+                tags.push(ListTag::new(row.key_hash, row.tag));
+            }
+            if row.version.stamp.second() > self.settled {
+                tags.push(ListTag::new(row.key_hash, WRITTEN_SINCE));
+            }
+        }
         tags.sort_unstable();
         tags
     }
 
-    fn came_since(&self, bucket: u16, tag: u16) -> bool {
-        let first = u64::from(bucket) << 48 | u64::from(tag) << 32;
-        self.changed(first, first | u64::from(u32::MAX)).iter().any(|(_, earlier)| earlier.is_none())
+    fn is_ambiguous(&self, tag: &ListTag) -> bool {
+        self.rows(tag.bucket, tag.tag).nth(1).is_some()
     }
 
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer)) {
@@ -75,8 +71,8 @@ impl Replica for View<'_> {
         let same = self.rows(tag.bucket, tag.tag).find(|row| row.tag == tag.version);
         // The version that has replaced it is offered instead, because the other member may have missed both.
         let has_replaced = |row: &Row<'_>| {
-            let earlier = self.changed(row.key_hash, row.key_hash).first().and_then(|(_, state)| *state);
-            earlier.is_some_and(|state| state.tag == tag.version)
+            let earlier = self.timeline.earlier_tags(self.settled, row.key_hash, row.key_hash);
+            earlier == [(row.key_hash, Some(tag.version))]
         };
         let Some(row) = same.or_else(|| self.rows(tag.bucket, tag.tag).find(has_replaced)) else { return };
         let id = RumorId { bucket: tag.bucket, tag: row.tag };

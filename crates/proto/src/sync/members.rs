@@ -120,10 +120,6 @@ impl Replica for MemberView<'_> {
         self.index.range(first, last).iter().map(Living::tag).collect()
     }
 
-    fn came_since(&self, _bucket: u16, _tag: u16) -> bool {
-        false
-    }
-
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer)) {
         let same = self.index.range(tag.bucket, tag.bucket).iter().filter(|living| living.tag() == *tag);
         same.filter_map(|living| living.offer(self.roster)).for_each(take);

@@ -1,6 +1,7 @@
 //! Anti-entropy (`S1` to `S6`, `S9`): compares the Merkle roots of two members, finds the records that differ, and moves them.
 
 mod fetch;
+mod lag;
 mod lanes;
 mod outgoing;
 mod reannounce;
@@ -14,6 +15,7 @@ mod tests;
 
 pub mod members;
 
+pub use lag::Lag;
 pub use unequal::Unequal;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -25,7 +27,7 @@ use self::outgoing::Outgoing;
 use self::reannounce::Reannouncements;
 pub use self::schedule::Comparison;
 use self::schedule::{Plan, Schedule};
-use self::session::Session;
+use self::session::{Findings, Session};
 
 use crate::budget::Budget;
 use crate::config::Config;
@@ -57,6 +59,8 @@ pub enum SyncAction {
         settled: Second,
         /// All differences found were exchanged, so the two members now count as synchronised (`S7`).
         complete: bool,
+        /// The session explains why the roots differed, and this member accepted everything that it requested (`S11`).
+        caught_up: bool,
     },
 }
 
@@ -95,6 +99,8 @@ pub fn compare(theirs: Option<&Roots>, mine: Option<&Mine>) -> (Compared, Compar
 pub enum Found {
     /// The record, to be sent with hop 255.
     Record(Record),
+    /// The entry that has replaced the requested version, or probably has.
+    Successor(Record),
     /// What to say of a member that was asked for by its version in a LIST: its id and a claim (`S6`).
     Offer(Offer),
 }
@@ -105,6 +111,26 @@ pub struct RepairSource<'a> {
     pub find: &'a mut dyn FnMut(RumorId) -> Vec<Found>,
     /// Most bytes of messages in a datagram to this member.
     pub room: &'a mut dyn FnMut(MemberId) -> usize,
+}
+
+/// What became of a record that arrived.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fate {
+    /// It changed the member list or the store.
+    Stored,
+    /// This member had it, or has no use for it.
+    Known,
+    /// This member lacks it and does not accept it.
+    Rejected,
+    /// This member lacks it and has no room for it.
+    NoRoom,
+}
+
+impl Fate {
+    /// The fate of a record that was not rejected.
+    pub fn of(is_new: bool) -> Fate {
+        if is_new { Fate::Stored } else { Fate::Known }
+    }
 }
 
 /// What anti-entropy says of a record that arrived.
@@ -130,6 +156,8 @@ pub struct Sync {
     /// How long to wait for the answer to a datagram.
     datagram_wait: Duration,
     schedule: Schedule,
+    /// For how long this member has been behind. The engine records comparisons and matches in it.
+    pub lag: Lag,
     session: Option<Session>,
     fetches: FetchQueue,
     /// What waits to be sent by datagram.
@@ -157,6 +185,7 @@ impl Sync {
             room: config.base_room(),
             datagram_wait: answer_wait(config.rtt_initial),
             schedule: Schedule::new(config.anti_entropy),
+            lag: Lag::default(),
             session: None,
             fetches: FetchQueue::new(config.limits.wants_max, config.limits.needs_max),
             outgoing: Outgoing::new(config),
@@ -236,7 +265,9 @@ impl Sync {
         replicas: &mut dyn Replicas,
     ) {
         let (seq, tree, settled, is_list) = match *message {
-            Message::Diff { seq, ref items, .. } => return self.handle_diff(now, from, seq, items, replicas),
+            Message::Diff { seq, settled, ref items, .. } => {
+                return self.handle_diff(now, from, seq, settled, items, replicas);
+            }
             Message::Walk { seq, tree, settled, .. } => (seq, tree, settled, false),
             Message::List { seq, tree, settled, .. } => (seq, tree, settled, true),
             _ => return,
@@ -278,18 +309,26 @@ impl Sync {
         now: Now,
         from: MemberId,
         seq: u32,
+        settled: Second,
         items: &[DiffItem],
         replicas: &mut dyn Replicas,
     ) {
+        self.advance(now);
         let (crowded, wait) = (self.is_crowded(), self.wait());
         let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) else { return };
-        let Some(view) = replicas.view(now, session.plan.tree, session.plan.settled) else {
-            return self.end(now, false);
-        };
-        if !session.handle_diff(now.mono, wait, seq, items, &*view) {
+        // A late answer to an earlier session can name any second.
+        if !session.awaits(seq) {
             return;
         }
-        if !crowded {
+        let tree = session.plan.tree;
+        let handled = replicas
+            .view(now, tree, settled)
+            .map(|view| session.handle_diff(now.mono, wait, seq, items, &*view));
+        if handled.is_none() {
+            return self.end(now, false);
+        }
+        if !crowded && !session.is_found() {
+            let Some(view) = replicas.view(now, tree, session.settled) else { return self.end(now, false) };
             let requests = session.pump(now.mono, wait, &*view);
             self.send_requests(requests);
         }
@@ -389,13 +428,19 @@ impl Sync {
         self.request(asks);
     }
 
-    /// A RECORD with this id arrived, whoever asked for it. `news`: it changed the member list or the store.
-    pub fn handle_arrived(&mut self, now: Now, id: RumorId, news: bool) -> Arrived {
+    /// A RECORD with this id arrived, whoever asked for it.
+    pub fn handle_arrived(&mut self, now: Now, id: RumorId, fate: Fate) -> Arrived {
         let Some(peer) = self.fetches.arrived(now.mono, id) else { return Arrived::default() };
+        let news = fate == Fate::Stored;
         self.metrics.records_received += 1;
         self.handle_reply(now, peer);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == peer) {
             session.moved += u64::from(news);
+        }
+        // The request may have gone to another peer that announced the record too.
+        if let Some(session) = &mut self.session {
+            session.findings.has_rejected |= matches!(fate, Fate::Rejected | Fate::NoRoom);
+            session.findings.lacks_room |= fate == Fate::NoRoom;
         }
         self.pump_needs(now);
         self.check_finished(now);
@@ -429,6 +474,13 @@ impl Sync {
         self.schedule.differences.record_progress(tree);
     }
 
+    /// This member had no room for an entry that a session found. That explains why its entries differ, so no full session follows, and
+    /// no hold-off delays the repair when room returns.
+    pub fn handle_no_room(&mut self) {
+        self.schedule.release(Tree::Entries);
+        self.schedule.differences.record_progress(Tree::Entries);
+    }
+
     /// A member fetches a large record that a session has found, so its repair goes on.
     pub fn handle_fetched(&mut self) {
         self.schedule.differences.record_progress(Tree::Entries);
@@ -443,6 +495,7 @@ impl Sync {
     /// A member died, left or was retired: ends the session with it, and forgets what it was to send.
     pub fn handle_gone(&mut self, now: Now, id: MemberId) {
         self.schedule.forget(id);
+        self.lag.forget(id);
         self.fetches.forget(id);
         self.reannounced.forget(id);
         self.outgoing.forget(id);
@@ -479,13 +532,21 @@ impl Sync {
         self.start(now, replicas, rng);
     }
 
+    /// Lets the session compare a later second. If the member lists wait for a session, it keeps its second, and so ends within seconds.
+    fn advance(&mut self, now: Now) {
+        if let Some(session) = self.session.as_mut().filter(|_| !self.schedule.has_plan(Tree::Members)) {
+            session.advance(now.mono);
+        }
+    }
+
     fn repeat(&mut self, now: Now, replicas: &mut dyn Replicas) {
+        self.advance(now);
         let (crowded, wait) = (self.is_crowded(), self.wait());
         let Some(session) = self.session.as_mut() else { return };
         if session.deadline(crowded) > now.mono || session.is_found() {
             return;
         }
-        let Some(view) = replicas.view(now, session.plan.tree, session.plan.settled) else {
+        let Some(view) = replicas.view(now, session.plan.tree, session.settled) else {
             return self.end(now, false);
         };
         let repeated = session.handle_timeout(now.mono, wait, &*view);
@@ -507,11 +568,18 @@ impl Sync {
                 self.schedule.postpone(plan, at + PEER_SESSION_TTL);
                 continue;
             }
-            if replicas.root(now, plan.tree, plan.settled) != Some(plan.root) {
+            // Defaults and renewals have old stamps, so a steady stream of them changes every root, and must not put off repair for ever.
+            let has_changed = replicas.root(now, plan.tree, plan.settled) != Some(plan.root);
+            let is_overdue = plan.tree == Tree::Entries
+                && self.fetches.is_empty()
+                && self.schedule.differences.is_old(now.mono, plan.peer, plan.tree);
+            if has_changed && !is_overdue {
                 continue;
             }
             let Some(view) = replicas.view(now, plan.tree, plan.settled) else { continue };
             let mut session = Session::new(now.mono, plan, rng.u32(), self.seq, self.room, &*view);
+            session.findings =
+                Findings { is_busy: has_changed, is_unsettled: has_changed, ..Findings::default() };
             let requests = session.pump(now.mono, self.wait(), &*view);
             self.schedule.last_start_at = Some(now.mono);
             self.metrics.sessions += 1;
@@ -533,17 +601,28 @@ impl Sync {
 
     fn end(&mut self, now: Now, whole: bool) {
         let Some(session) = self.session.take() else { return };
+        let Findings { is_busy, has_rejected, lacks_room, .. } = session.findings;
         let complete = whole
+            && !lacks_room
             && session.is_found()
             && session.served >= session.promised
             && self.fetches.open(session.plan.peer) == 0;
-        let Session { plan, moved, seq, .. } = session;
+        let Session { plan, moved, seq, findings, .. } = session;
         self.seq = seq;
         self.metrics.sessions_failed += u64::from(!whole);
         self.metrics.sessions_useless += u64::from(whole && moved == 0);
-        self.schedule.ended(now.mono, &plan, moved, whole);
+        self.schedule.ended(now.mono, &plan, moved, whole, &findings);
+        let caught_up = complete && !plan.full && !has_rejected && (moved > 0 || is_busy);
         let Plan { tree, peer, settled, .. } = plan;
-        self.actions.push_back(SyncAction::SessionEnded { tree, peer, moved, whole, settled, complete });
+        self.actions.push_back(SyncAction::SessionEnded {
+            tree,
+            peer,
+            moved,
+            whole,
+            settled,
+            complete,
+            caught_up,
+        });
     }
 
     /// The next action for the engine. Call this after each datagram received, not after each of its messages: then the answers

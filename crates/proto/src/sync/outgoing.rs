@@ -7,7 +7,7 @@ use super::{Found, RepairSource, Sync, SyncAction};
 use crate::budget::{Budget, Class, DATAGRAM_OVERHEAD};
 use crate::config::Config;
 use crate::member::MemberId;
-use crate::record::RumorId;
+use crate::record::{Record, RumorId};
 use crate::time::{Mono, Now};
 use crate::wire::{HEADER_BYTES, HOP_COLD, Message, message_bytes};
 
@@ -214,6 +214,11 @@ impl Sync {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == to) {
             session.moved += moved;
             session.served += served;
+            let written = messages.iter().filter_map(|message| match message {
+                Message::Record { record: Record::Entry(entry), .. } => Some(entry.version.stamp.second()),
+                _ => None,
+            });
+            session.findings.oldest_sent = written.chain(session.findings.oldest_sent).min();
         }
         self.check_finished(now);
         messages
@@ -231,13 +236,16 @@ fn large_offer(ids: Vec<RumorId>) -> Message {
 /// and asked for over a stream.
 fn answers(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Message>> {
     let found = (source.find)(id);
+    let busy = || Message::Busy { tree: None, id: Some(id) };
     if found.is_empty() {
         // The record was replaced so long ago that the change log no longer knows its successor. Without an answer the peer would go on
         // asking.
-        return vec![vec![Message::Busy { tree: None, id: Some(id) }]];
+        return vec![vec![busy()]];
     }
     let answer = |found| match found {
         Found::Record(record) => vec![Message::Record { hop: HOP_COLD, record }],
+        // The successor has another id, so it does not end the peer's request.
+        Found::Successor(record) => vec![Message::Record { hop: HOP_COLD, record }, busy()],
         Found::Offer(offer) => {
             let ihave = Message::IHave { repair: true, large: offer.large, ids: vec![offer.id] };
             let claims = offer.claim.map(|claim| Message::Claims(vec![claim]));

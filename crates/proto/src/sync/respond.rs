@@ -8,12 +8,14 @@ use crate::config::{AntiEntropy, RepairRule};
 use crate::member::Claim;
 use crate::merkle::{LEVEL_MAX, differing, list_level};
 use crate::record::{RumorId, Tree};
-use crate::replica::{Offer, Replica};
+use crate::replica::{Offer, Replica, WRITTEN_SINCE};
 use crate::time::Second;
 use crate::wire::{CLAIMS_MAX, DiffItem, ListRange, ListTag, Message, WalkItem, claim_bytes};
 
 /// Most datagrams in answer to one request.
 pub(super) const ANSWERS_MAX: usize = 8;
+/// Most nodes for whose children one answer has digests. It bounds the time for a request on a lane; the requester walks the other nodes.
+const DIGESTED_MAX: usize = 512;
 const DIFF_HEAD: usize = 12;
 const DIFF_ITEM: usize = 6;
 const IDS_HEAD: usize = 4;
@@ -45,7 +47,8 @@ pub(super) fn walk(
     room: usize,
 ) -> Vec<Vec<Message>> {
     let deepest = list_level(view.count()).min(LEVEL_MAX);
-    let mut spare = (ANSWERS_MAX * room).saturating_sub(items.len() * (DIFF_ITEM + 80));
+    let mut spare =
+        (ANSWERS_MAX * room).saturating_sub(items.len() * (DIFF_ITEM + 80)).min(64 * DIGESTED_MAX);
     let mut parcels: Vec<Vec<Message>> = Vec::new();
     let mut items_now: Vec<DiffItem> = Vec::new();
     let mut bytes = DIFF_HEAD;
@@ -141,8 +144,14 @@ fn compare(head: &Head, view: &dyn Replica, mine: &[ListTag], theirs: &[ListTag]
     };
     // A record that both have says nothing about another one that shares its tag, so only those that differ are looked at.
     let (all, all_theirs) = (mine, theirs);
-    let (mut mine, theirs) = (only_in(mine, theirs), only_in(theirs, mine));
+    let (mut mine, mut theirs) = (only_in(mine, theirs), only_in(theirs, mine));
     mine.dedup();
+    // A member needs no version of a key that it has in a version from after the compared second.
+    let is_recent = |list: &[ListTag], tag: &ListTag| {
+        head.tree == Tree::Entries && list.binary_search(&ListTag { version: WRITTEN_SINCE, ..*tag }).is_ok()
+    };
+    mine.retain(|tag| !is_recent(all_theirs, tag) || view.is_ambiguous(tag));
+    theirs.retain(|tag| !is_recent(all, tag) && (head.tree != Tree::Entries || tag.version != WRITTEN_SINCE));
     let has = |these: &[ListTag], all: &[ListTag], tag: u16| {
         let these = if head.options.lacks(RepairRule::Lists) { all } else { these };
         these.iter().any(|t| t.tag == tag)
@@ -166,7 +175,7 @@ fn compare(head: &Head, view: &dyn Replica, mine: &[ListTag], theirs: &[ListTag]
     for tag in &theirs {
         let is_offered =
             head.tree == Tree::Entries && !requested.contains(&tag.tag) && has(&mine, all, tag.tag);
-        if !is_offered && !view.came_since(tag.bucket, tag.tag) {
+        if !is_offered {
             found.wants.push(RumorId { bucket: tag.bucket, tag: tag.version });
         }
     }

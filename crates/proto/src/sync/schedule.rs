@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::session::Findings;
 use super::unequal::Differences;
 use crate::config::{AntiEntropy, RepairRule};
 use crate::member::MemberId;
@@ -48,7 +49,7 @@ pub(super) struct Plan {
     pub tree: Tree,
     pub peer: MemberId,
     pub settled: Second,
-    /// This member's root when it was compared. If it has changed since, the plan is void.
+    /// This member's root when it was compared. If it has changed since, records were in flight, and a young plan is void.
     pub root: u32,
     pub quick: bool,
     /// The numbers of living members lie far apart, so the session lists all members at once.
@@ -100,7 +101,12 @@ impl Schedule {
         for (tree, result, root, settled) in [of_members, of_entries] {
             let key = (c.peer, tree);
             match result {
-                Compared::Not => continue,
+                Compared::Not => {
+                    if tree == Tree::Entries {
+                        self.differences.record_uncompared(c.peer);
+                    }
+                    continue;
+                }
                 Compared::Equal => {
                     if self.differences.record_equal(c.peer, tree) {
                         self.release(tree);
@@ -182,20 +188,26 @@ impl Schedule {
         None
     }
 
+    pub fn has_plan(&self, tree: Tree) -> bool {
+        self.plans[tree as usize].is_some()
+    }
+
     /// Puts a plan back, to be taken at `at`.
     pub fn postpone(&mut self, plan: Plan, at: Mono) {
         self.plans[plan.tree as usize] = Some(Plan { at, ..plan });
     }
 
     /// A session has ended.
-    pub fn ended(&mut self, now: Mono, plan: &Plan, moved: u64, whole: bool) {
+    pub fn ended(&mut self, now: Mono, plan: &Plan, moved: u64, whole: bool, findings: &Findings) {
         let Plan { tree, peer, quick, full, .. } = *plan;
-        if whole || full {
-            self.differences.record_session(peer, tree, moved, full);
+        // The engine paces the sessions of a member without room, and reports its difference.
+        if findings.lacks_room {
+            return;
         }
+        let is_transient = (whole || full) && self.differences.record_session(now, plan, moved, findings);
         let hold = &mut self.holds[tree as usize];
         // A full session always moves something. Whether that was of use, the next comparison tells.
-        if full || moved == 0 && whole && !quick {
+        if !is_transient && (full || moved == 0 && whole && !quick) {
             hold.length = (hold.length * 2).clamp(HOLD_MIN, HOLD_MAX);
             hold.until = now + hold.length;
         } else if moved > 0 {

@@ -8,8 +8,8 @@ use super::lanes::{FRAME_ROOM, Route};
 use super::schedule::Plan;
 use crate::merkle::{LEVEL_MAX, bucket_range, differing, list_level};
 use crate::record::{RumorId, Tree};
-use crate::replica::Replica;
-use crate::time::Mono;
+use crate::replica::{Replica, WRITTEN_SINCE};
+use crate::time::{Mono, Second};
 use crate::wire::{DiffItem, ListRange, Message, WalkItem, message_bytes};
 
 /// Most requests under way.
@@ -37,6 +37,24 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
 /// 1, 2 and 4 W; by then other members have answered it.
 const UNASKED_WAITS: u32 = 8;
 
+/// After this many seconds, a session's requests compare later and later seconds. Members can only reconstruct recent trees.
+const ADVANCE_AFTER_SECS: u64 = 3;
+
+/// What a session has found out about its difference.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Findings {
+    /// Entries changed where the roots differ. Members skip versions of such keys, so the roots can differ although nothing is missing.
+    pub is_busy: bool,
+    /// Entries with old stamps, such as defaults, were in flight, so the age of a record does not show that it was missed.
+    pub is_unsettled: bool,
+    /// This member rejected a record that it had requested.
+    pub has_rejected: bool,
+    /// The reason was a lack of room.
+    pub lacks_room: bool,
+    /// When the oldest entry was written that the peer requested.
+    pub oldest_sent: Option<Second>,
+}
+
 enum RequestKind {
     Walk(Vec<(u8, u16)>),
     /// What is left of each range, in the order of the LIST.
@@ -54,6 +72,10 @@ struct Request {
 pub(super) struct Session {
     pub plan: Plan,
     pub route: Route,
+    pub findings: Findings,
+    /// The second that new requests compare. A peer's entries of a later second include or replace those of `plan.settled`.
+    pub settled: Second,
+    started_at: Mono,
     /// Records to send to the peer although it has not asked for them, because the session is full.
     pub unasked: Vec<RumorId>,
     /// How many buckets may still be exchanged in a full session.
@@ -91,6 +113,9 @@ impl Session {
         let mut session = Session {
             plan,
             route: Route::Datagrams,
+            findings: Findings::default(),
+            settled: plan.settled,
+            started_at: now,
             unasked: Vec::new(),
             buckets_left: FULL_BUCKETS_MAX,
             moved: 0,
@@ -109,6 +134,14 @@ impl Session {
         };
         session.expand_node(0, 0);
         session
+    }
+
+    /// Moves the compared second on, so that a long session reaches the last bucket.
+    pub fn advance(&mut self, now: Mono) {
+        if self.plan.tree == Tree::Entries {
+            let passed = now.since(self.started_at).as_secs().saturating_sub(ADVANCE_AFTER_SECS);
+            self.settled = self.plan.settled.plus(passed as u32);
+        }
     }
 
     /// Whether the session has found so many differences that a lane is worth its connection (`S9`).
@@ -183,18 +216,17 @@ impl Session {
             return Some((self.walk(items), RequestKind::Walk(positions)));
         }
         let ranges = self.ranges(view);
+        self.findings.is_busy |= ranges.iter().flat_map(|r| &r.tags).any(|t| t.version == WRITTEN_SINCE);
         let left: Vec<Vec<(u16, u16)>> = ranges.iter().map(|r| vec![(r.first, r.last)]).collect();
         (!ranges.is_empty()).then(|| (self.list(ranges), RequestKind::List(left)))
     }
 
     fn walk(&self, items: Vec<WalkItem>) -> Message {
-        let Plan { tree, settled, .. } = self.plan;
-        Message::Walk { seq: self.seq, tree, settled, salt: self.salt, items }
+        Message::Walk { seq: self.seq, tree: self.plan.tree, settled: self.settled, salt: self.salt, items }
     }
 
     fn list(&self, ranges: Vec<ListRange>) -> Message {
-        let Plan { tree, settled, .. } = self.plan;
-        Message::List { seq: self.seq, tree, settled, ranges }
+        Message::List { seq: self.seq, tree: self.plan.tree, settled: self.settled, ranges }
     }
 
     /// The next bucket of a full session: any of those that differ, since a bucket that stays different must not keep others waiting.
@@ -259,7 +291,12 @@ impl Session {
         ranges
     }
 
-    /// Handles a DIFF. False if it answers no request of this session.
+    /// Whether a request with this number is unanswered.
+    pub fn awaits(&self, seq: u32) -> bool {
+        self.requests.contains_key(&seq)
+    }
+
+    /// Handles a DIFF. `view` is of the second that its request compared.
     pub fn handle_diff(
         &mut self,
         now: Mono,
@@ -267,8 +304,8 @@ impl Session {
         seq: u32,
         items: &[DiffItem],
         view: &dyn Replica,
-    ) -> bool {
-        let Some(mut request) = self.requests.remove(&seq) else { return false };
+    ) {
+        let Some(mut request) = self.requests.remove(&seq) else { return };
         self.received_at = now;
         request.deadline = now + wait;
         request.since = now;
@@ -314,7 +351,6 @@ impl Session {
         if !done {
             self.requests.insert(seq, request);
         }
-        true
     }
 
     fn descend(&mut self, item: &DiffItem, view: &dyn Replica) {

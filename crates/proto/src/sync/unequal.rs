@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::schedule::Plan;
+use super::session::Findings;
 use crate::member::MemberId;
 use crate::record::Tree;
 use crate::tables::{make_room, take_out};
-use crate::time::Mono;
+use crate::time::{Mono, Second};
 
 const PEERS_MAX: usize = 64;
 /// A difference of which nothing was heard for this long is forgotten: the two members compare no longer.
@@ -16,9 +18,11 @@ const DIFFERENCE_TTL: Duration = Duration::from_secs(60);
 const FULL_SESSION_DELAY: Duration = Duration::from_secs(5);
 /// After this many sessions that found something, and left the two members unequal all the same, the next one is full.
 const SESSIONS_MAX: u32 = 5;
+/// While sessions only find differences that writes explain, one session in this time is full, because those could hide a lasting one.
+const BUSY_FULL_INTERVAL: Duration = Duration::from_secs(60);
 /// A member that only answers the heartbeats of another one compares by itself once their difference is this old, and again after each
 /// [`COMPARE_INTERVAL`]. It may be the one that lacks something, so its users must be told as well.
-const COMPARE_DELAY: Duration = Duration::from_secs(20);
+const COMPARE_DELAY: Duration = Duration::from_secs(5);
 const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 /// Users are told of a difference that is this old.
 const REPORT_DELAY: Duration = Duration::from_secs(60);
@@ -45,6 +49,16 @@ struct Difference {
     sessions: u32,
     useless: u32,
     full_sessions: u32,
+    /// The second that the last normal session compared.
+    repaired_until: Option<Second>,
+    /// When the next full session is due, if the last normal session found only a transient difference.
+    busy_full_at: Option<Mono>,
+}
+
+impl Difference {
+    fn restart(&mut self) {
+        *self = Difference { since: self.seen_at, sessions: 0, useless: 0, full_sessions: 0, ..*self };
+    }
 }
 
 #[derive(Default)]
@@ -73,8 +87,16 @@ impl Differences {
         self.all.retain(|_, known| known.seen_at + DIFFERENCE_TTL > now);
         make_room(&mut self.all, &key, PEERS_MAX, |known| known.seen_at);
         let compare_at = now + COMPARE_DELAY;
-        let new =
-            Difference { since: now, seen_at: now, compare_at, sessions: 0, useless: 0, full_sessions: 0 };
+        let new = Difference {
+            since: now,
+            seen_at: now,
+            compare_at,
+            sessions: 0,
+            useless: 0,
+            full_sessions: 0,
+            repaired_until: None,
+            busy_full_at: None,
+        };
         let known = self.all.entry(key).or_insert(new);
         known.seen_at = now;
         known
@@ -85,30 +107,56 @@ impl Differences {
         take_out(&mut self.all, &(peer, tree)).is_some_and(|known| known.full_sessions > 0)
     }
 
-    /// A session with this peer has ended and has found all differences that it could find.
-    pub fn record_session(&mut self, peer: MemberId, tree: Tree, moved: u64, full: bool) {
-        let Some(known) = self.all.get_mut(&(peer, tree)) else { return };
-        if full {
+    /// A session has ended and has found all differences that it could find. Returns whether the difference was transient: under load
+    /// the roots may never be equal, although each session repairs everything that it finds.
+    pub fn record_session(&mut self, now: Mono, plan: &Plan, moved: u64, findings: &Findings) -> bool {
+        let Some(known) = self.all.get_mut(&(plan.peer, plan.tree)) else { return findings.is_busy };
+        if plan.full {
             (known.sessions, known.useless) = (0, 0);
             known.full_sessions += 1;
+            known.busy_full_at = known.busy_full_at.map(|_| now + BUSY_FULL_INTERVAL);
+            return known.busy_full_at.is_some();
+        }
+        let previous = known.repaired_until.replace(plan.settled);
+        let is_repeated = !findings.is_unsettled
+            && findings.oldest_sent.zip(previous).is_some_and(|(sent, until)| sent <= until);
+        let is_explained = findings.is_busy || previous.is_some() && moved > 0;
+        let is_transient =
+            plan.tree == Tree::Entries && is_explained && !is_repeated && !findings.has_rejected;
+        if is_transient {
+            known.restart();
+            known.busy_full_at.get_or_insert(now + BUSY_FULL_INTERVAL);
         } else {
+            known.busy_full_at = None;
             known.sessions += 1;
             known.useless += u32::from(moved == 0);
         }
+        is_transient
+    }
+
+    /// Whether the roots have differed for so long that waiting for writes in flight does not help.
+    pub fn is_old(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
+        self.all.get(&(peer, tree)).is_some_and(|known| known.since + FULL_SESSION_DELAY <= now)
     }
 
     /// A session's findings are still arriving, over a stream, so that repairs go on.
     pub fn record_progress(&mut self, tree: Tree) {
         for (_, known) in self.all.iter_mut().filter(|((_, of), _)| *of == tree) {
-            *known = Difference { since: known.seen_at, sessions: 0, useless: 0, full_sessions: 0, ..*known };
+            known.restart();
         }
     }
 
     /// Whether the next session with this peer is to be full.
     pub fn needs_full(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         self.all.get(&(peer, tree)).is_some_and(|known| {
-            known.since + FULL_SESSION_DELAY <= now && (known.useless > 0 || known.sessions >= SESSIONS_MAX)
+            let stays = known.useless > 0 || known.sessions >= SESSIONS_MAX;
+            stays && known.since + FULL_SESSION_DELAY <= now || known.busy_full_at.is_some_and(|at| at <= now)
         })
+    }
+
+    /// The peer's entries were not compared, for a reason that its own health reports, such as a full store.
+    pub fn record_uncompared(&mut self, peer: MemberId) {
+        take_out(&mut self.all, &(peer, Tree::Entries));
     }
 
     pub fn forget(&mut self, peer: MemberId) {

@@ -29,6 +29,8 @@ pub const CLAIMS_MAX: usize = 255;
 pub const PEERS_MAX: usize = 6;
 /// Most queries that a LEAVING names.
 pub const LEAVING_MAX: usize = 64;
+/// Most keys in a POLL_KEYS, so that it fits the smallest datagram.
+pub const POLLED_KEYS_MAX: usize = 40;
 /// The deepest level of the Merkle tree that a WALK or DIFF may name. The children of its nodes are the buckets.
 pub const WALK_LEVEL_MAX: u8 = 3;
 
@@ -175,6 +177,23 @@ impl ListTag {
     /// Describes the record with this hash of its key or name, and with this hash of its version.
     pub fn new(key_hash: u64, version: u32) -> ListTag {
         ListTag { bucket: RecordHasher::bucket(key_hash), tag: RecordHasher::tag(key_hash), version }
+    }
+}
+
+/// A version of a key that the receiver is to confirm if it has this version or a newer one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PolledKey {
+    /// Hash of the key.
+    pub key_hash: u64,
+    pub version: Version,
+    /// The tag of the version's [`RumorId`].
+    pub tag: u32,
+}
+
+impl PolledKey {
+    /// The id with which SEEN confirms it.
+    pub fn id(&self) -> RumorId {
+        RumorId { bucket: RecordHasher::bucket(self.key_hash), tag: self.tag }
     }
 }
 
@@ -485,6 +504,8 @@ messages! {
         55 "repair" Repair,
         /// Tells a writer that the sender has no room for its entries. Repeated every 5 s while that lasts. 3 B.
         58 "store_full" StoreFull,
+        /// Accompanies a POLL for keys that were overwritten, whose ids the receiver may never see; answered by SEEN. 3 B, and 28 B for each key.
+        63 "poll_keys" PollKeys(keys: Vec<PolledKey> as Rest<POLLED_KEYS_MAX>),
     }
 }
 

@@ -26,6 +26,7 @@ layout! {
     struct RumorId { bucket: u16, tag: u32 };
     struct Accuser { id: MemberId, phi64: u16 };
     struct Version { stamp: Stamp, writer: MemberId };
+    struct PolledKey { key_hash: u64, version: Version, tag: u32 };
     struct Profile {
         name: Arc<str> as U8,
         generation: Generation,

@@ -3,7 +3,9 @@
 
 mod budget;
 mod bulk;
+mod busy;
 mod ephemeral;
+mod full;
 mod identity;
 mod killed;
 mod leaves;

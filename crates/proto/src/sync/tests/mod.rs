@@ -237,27 +237,27 @@ impl Net {
             Message::Record { record: Record::Entry(entry), .. } => {
                 let id = self.hasher.entry_rumor(&entry);
                 if self.refuse {
-                    p.sync.handle_arrived(now, id, false);
+                    p.sync.handle_arrived(now, id, Fate::Rejected);
                     return;
                 }
                 match p.store.merge(now, &entry) {
                     MergedEntry::Accepted { .. } => {
-                        p.sync.handle_arrived(now, id, true);
+                        p.sync.handle_arrived(now, id, Fate::Stored);
                     }
                     MergedEntry::Stale { newer } => {
-                        if p.sync.handle_arrived(now, id, false).wanted {
+                        if p.sync.handle_arrived(now, id, Fate::Known).wanted {
                             p.sync.handle_stale(now, from_id, newer);
                         }
                     }
                     MergedEntry::Known | MergedEntry::Refused(_) => {
-                        p.sync.handle_arrived(now, id, false);
+                        p.sync.handle_arrived(now, id, Fate::Known);
                     }
                 }
             }
             Message::Record { record: Record::Member(member), .. } => {
                 let id = self.hasher.member_rumor(&member.profile);
                 let news = p.roster.merge(now, &member) != Merged::Unchanged;
-                p.sync.handle_arrived(now, id, news);
+                p.sync.handle_arrived(now, id, Fate::of(news));
             }
             Message::Claims(claims) => {
                 for claim in claims {

@@ -89,7 +89,7 @@ fn useless_sessions_are_held_off_longer_and_longer() {
     let mut gaps = Vec::new();
     for _ in 0..6 {
         let ended = at;
-        holds.ended(at, &session, 0, true);
+        holds.ended(at, &session, 0, true, &Findings::default());
         let plan = loop {
             at = at + Duration::from_millis(100);
             let roots = Roots { members: 0, entries: 1, living: 2 };
@@ -113,11 +113,11 @@ fn useless_sessions_are_held_off_longer_and_longer() {
     for (gap, hold) in gaps.iter().zip([10, 20, 40, 60, 60, 60]) {
         assert!((hold..=hold + 2).contains(gap), "{gaps:?}");
     }
-    holds.ended(at, &session, 0, true);
+    holds.ended(at, &session, 0, true, &Findings::default());
     assert!(holds.is_held(at, Tree::Entries));
     holds.release(Tree::Entries);
     assert!(!holds.is_held(at, Tree::Entries), "what it had found came over a stream");
-    holds.ended(at, &session, 3, true);
+    holds.ended(at, &session, 3, true, &Findings::default());
     assert_eq!(holds.due_beats(at + Duration::from_secs(1)), [MemberId(1)], "useful: a BEAT 1 s later");
 }
 

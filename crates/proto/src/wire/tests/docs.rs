@@ -109,6 +109,7 @@ fn the_documentation_has_all_messages() {
         part::<RumorId>(),
         part::<Accuser>(),
         part::<Version>(),
+        part::<PolledKey>(),
         part::<Profile>(),
         part::<Member>(),
         part::<Entry>(),

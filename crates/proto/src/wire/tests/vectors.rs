@@ -153,6 +153,11 @@ fn messages() -> Vec<Message> {
         Message::BatchAck { refused: true },
         Message::Repair,
         Message::StoreFull,
+        Message::PollKeys(vec![PolledKey {
+            key_hash: 7,
+            version: Version { stamp: Stamp(9 << 16), writer: id },
+            tag: 5,
+        }]),
     ];
     messages.extend(
         lock_bodies()

@@ -1,0 +1,147 @@
+//! The net effect of some changes on the sums of a Merkle tree.
+
+use super::tree::{FANOUT, LEVEL_MAX, node_exists};
+
+/// The level whose nodes group the changes.
+const GROUP_LEVEL: u8 = 2;
+/// The number of groups, and of buckets in each.
+const WIDTH: usize = 256;
+/// Most changes in a list. A longer list would take more memory than a sum for each bucket of a group.
+const LISTED_MAX: usize = if cfg!(test) { 4 } else { 128 };
+
+/// A bucket and the amount added to it. The amount is split so that a change takes 24 bytes instead of 32.
+#[derive(Clone, Copy, Debug)]
+struct Change(u16, [u64; 2]);
+
+impl Change {
+    fn amount(self) -> u128 {
+        u128::from(self.1[0]) | u128::from(self.1[1]) << 64
+    }
+}
+
+/// The changes below one node of [`GROUP_LEVEL`]: a list while they are few, and then a sum for each bucket.
+#[derive(Clone, Debug, Default)]
+struct Group {
+    total: u128,
+    listed: Vec<Change>,
+    buckets: Vec<u128>,
+}
+
+impl Group {
+    fn add(&mut self, change: Change) {
+        self.total = self.total.wrapping_add(change.amount());
+        if self.buckets.is_empty() {
+            if self.listed.len() < LISTED_MAX {
+                return self.listed.push(change);
+            }
+            self.buckets = vec![0; WIDTH];
+            std::mem::take(&mut self.listed).into_iter().for_each(|change| self.add_to_bucket(change));
+        }
+        self.add_to_bucket(change);
+    }
+
+    fn add_to_bucket(&mut self, change: Change) {
+        if let Some(sum) = self.buckets.get_mut(usize::from(change.0) % WIDTH) {
+            *sum = sum.wrapping_add(change.amount());
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.listed.capacity() * size_of::<Change>() + self.buckets.len() * size_of::<u128>()
+    }
+}
+
+/// What some changes added to each node of a tree. Subtracting it from the tree's sums gives the sums from before the changes.
+///
+/// However many changes there are, it takes at most 1.1 MB, and [`Delta::add_children`] reads at most 256 sums.
+#[derive(Clone, Debug, Default)]
+pub struct Delta {
+    /// The changes while they are too few for `groups`.
+    listed: Vec<Change>,
+    groups: Vec<Group>,
+    group_bytes: usize,
+}
+
+impl Delta {
+    /// Records that a change added `amount` to a bucket, modulo 2^128.
+    pub fn add(&mut self, bucket: u16, amount: u128) {
+        let change = Change(bucket, [amount as u64, (amount >> 64) as u64]);
+        if self.groups.is_empty() {
+            if self.listed.len() < 2 * LISTED_MAX {
+                return self.listed.push(change);
+            }
+            self.groups = vec![Group::default(); WIDTH];
+            std::mem::take(&mut self.listed).into_iter().for_each(|change| self.add_to_group(change));
+        }
+        self.add_to_group(change);
+    }
+
+    fn add_to_group(&mut self, change: Change) {
+        let Some(group) = self.groups.get_mut(usize::from(change.0) / WIDTH) else { return };
+        self.group_bytes -= group.heap_bytes();
+        group.add(change);
+        self.group_bytes += group.heap_bytes();
+    }
+
+    /// Adds to `sums` what the changes added to each child of a node. Does nothing for a bucket, or a node that does not exist.
+    pub fn add_children(&self, level: u8, index: u16, sums: &mut [u128; FANOUT]) {
+        if level >= LEVEL_MAX || !node_exists(level, index) {
+            return;
+        }
+        let child_shift = 4 * u32::from(LEVEL_MAX - level - 1);
+        let mut add = |bucket: usize, amount: u128| {
+            let child = bucket >> child_shift;
+            if child / FANOUT == usize::from(index) {
+                sums[child % FANOUT] = sums[child % FANOUT].wrapping_add(amount);
+            }
+        };
+        self.listed.iter().for_each(|change| add(change.0.into(), change.amount()));
+        let width = FANOUT << child_shift;
+        let first = usize::from(index) * width;
+        for (number, group) in self.groups.iter().enumerate().skip(first / WIDTH).take(width.div_ceil(WIDTH))
+        {
+            if level < GROUP_LEVEL {
+                add(number * WIDTH, group.total);
+                continue;
+            }
+            group.listed.iter().for_each(|change| add(change.0.into(), change.amount()));
+            for (offset, sum) in group.buckets.iter().enumerate().skip(first % WIDTH).take(width) {
+                add(number * WIDTH + offset, *sum);
+            }
+        }
+    }
+
+    /// Approximate bytes of memory.
+    #[must_use]
+    pub fn heap_bytes(&self) -> usize {
+        self.listed.capacity() * size_of::<Change>()
+            + self.groups.len() * size_of::<Group>()
+            + self.group_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::merkle::MerkleTree;
+    use crate::rng::Rng;
+
+    #[test]
+    fn sums_equal_those_of_a_tree_and_memory_is_bounded() {
+        let mut rng = Rng::from_number(1);
+        let (mut delta, mut tree) = (Delta::default(), MerkleTree::new());
+        for count in 1..=20_000u32 {
+            let (bucket, amount) = (rng.u32() as u16, u128::from(rng.u64()) << 64 | u128::from(rng.u64()));
+            delta.add(bucket, amount);
+            tree.add(bucket, amount);
+            for level in (0..LEVEL_MAX).filter(|_| count < 20 || count % 250 == 0) {
+                let index = (u32::from(bucket) >> (4 * (LEVEL_MAX - level))) as u16;
+                let mut sums = [0; FANOUT];
+                delta.add_children(level, index, &mut sums);
+                let expected = std::array::from_fn(|child| tree.sum(level + 1, index << 4 | child as u16));
+                assert_eq!(sums, expected, "level {level} after {count} changes");
+            }
+        }
+        assert!((1 << 20..1_100_000).contains(&delta.heap_bytes()), "{}", delta.heap_bytes());
+    }
+}

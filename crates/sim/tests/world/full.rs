@@ -1,0 +1,104 @@
+//! Tests anti-entropy on members whose state is at a limit. Times are virtual.
+
+#![allow(clippy::unwrap_used)]
+
+use std::time::Duration;
+
+use hearsay_proto::Config;
+use hearsay_sim::world::World;
+
+const SECOND: Duration = Duration::from_secs(1);
+const KEYS: usize = 1_000;
+/// Bytes of each key and its value.
+const ENTRY_BYTES: usize = 8 + 100;
+
+fn key(number: usize) -> String {
+    format!("key/{number:04}")
+}
+
+/// Limits that [`KEYS`] entries just fit.
+fn limited(is_by_bytes: bool) -> Config {
+    let mut config = Config::lan();
+    if is_by_bytes {
+        config.limits.store_bytes_max = KEYS * ENTRY_BYTES;
+    } else {
+        config.limits.entries_max = KEYS;
+    }
+    config
+}
+
+/// Three members with [`KEYS`] keys. `full` has the configuration `small`.
+fn filled(others: Config, full: usize, small: Config) -> World {
+    let mut world = World::new(3, 3, others);
+    world.checker.audit_every_steps(20_000);
+    world.configure(full, small);
+    world.start_all(SECOND);
+    (0..KEYS).for_each(|n| world.write((full + 1) % 3, &key(n), [1; 100]));
+    world.run(SECOND * 10);
+    world
+}
+
+/// Deletes every second key and overwrites the first one, while `absent` is partitioned for 12 s.
+fn miss_changes(world: &mut World, absent: usize) {
+    let writer = (absent + 1) % 3;
+    world.network.partition(|host| u32::from(host == absent));
+    for n in (1..KEYS).step_by(2) {
+        world.command(writer, |gossip, now| gossip.delete(now, key(n).as_bytes()).unwrap());
+    }
+    world.write(writer, &key(0), [2; 100]);
+    world.run(SECOND * 12);
+    assert!(!has_changes(world, absent));
+    world.network.heal();
+}
+
+fn has_changes(world: &World, host: usize) -> bool {
+    let is_overwritten = world.get(host, &key(0)).is_some_and(|entry| entry.value[0] == 2);
+    is_overwritten && (1..KEYS).step_by(2).all(|n| world.get(host, &key(n)).is_none())
+}
+
+#[test]
+fn members_with_the_same_limits_repair_deletes_and_overwrites_while_all_are_full() {
+    for (is_by_bytes, absent) in [false, true].into_iter().flat_map(|by| (0..3).map(move |host| (by, host))) {
+        let mut world = filled(limited(is_by_bytes), absent, limited(is_by_bytes));
+        miss_changes(&mut world, absent);
+        let took = world.run_until(SECOND * 10, SECOND / 10, |w| has_changes(w, absent) && w.roots_equal());
+        assert!(took.is_some(), "host {absent}, by bytes: {is_by_bytes}");
+    }
+}
+
+#[test]
+fn a_member_that_lacks_keys_repairs_the_ones_it_holds_and_fetches_the_rest_when_room_returns() {
+    const EXTRA: usize = 300;
+    for (is_by_bytes, full) in [false, true].into_iter().flat_map(|by| (0..3).map(move |host| (by, host))) {
+        let what = format!("host {full}, by bytes: {is_by_bytes}");
+        let mut world = filled(Config::lan(), full, limited(is_by_bytes));
+        (KEYS..KEYS + EXTRA).for_each(|n| world.write((full + 1) % 3, &key(n), [1; 100]));
+        world.run(SECOND * 600);
+        let fetched = world.gossip(full).unwrap().metrics(world.clock(full)).sync.records_received;
+        assert!(fetched <= 20 * EXTRA as u64, "{what}: {fetched} records fetched in vain");
+        for (host, gossip) in world.members() {
+            assert_eq!(gossip.unequal(world.clock(host)), [], "{what}: a full store explains the difference");
+            assert_eq!(gossip.behind(world.clock(host)) > SECOND * 30, host == full, "{what}: {host}");
+        }
+        miss_changes(&mut world, full);
+        assert!(world.run_until(SECOND * 10, SECOND / 10, |w| has_changes(w, full)).is_some(), "{what}");
+        // Deletes free bytes, but their tombstones count as entries.
+        assert_eq!(world.run_until(SECOND * 15, SECOND, World::roots_equal).is_some(), is_by_bytes, "{what}");
+    }
+}
+
+#[test]
+fn slow_a_session_that_takes_minutes_reaches_the_last_keys_of_a_full_member() {
+    let mut slow = Config::lan();
+    slow.bytes_per_second_max = 100_000;
+    let mut small = slow.clone();
+    small.limits.entries_max = KEYS;
+    let mut world = filled(slow, 2, small);
+    // The keys for which host 2 has no room differ in every session, so a session that began anew would never get past them.
+    for n in 0..80_000 {
+        world.write(n % 2, &format!("more/{n}"), [1; 8]);
+        world.run(SECOND / 500);
+    }
+    miss_changes(&mut world, 2);
+    assert!(world.run_until(SECOND * 120, SECOND, |w| has_changes(w, 2)).is_some());
+}
