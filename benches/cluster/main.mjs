@@ -1,7 +1,8 @@
 // `npm run bench:cluster`: measures members on loopback in a few processes, beside the simulator, and prints tables. `-- --json` prints one
 // object per row and nothing else, `-- --small` is a quick run, `-- --members 8,32` picks the sizes, `-- --keys 1000000` sets the keys of
-// `state`, `scattered` and `bulk`, `-- --only spread,state,scattered,bulk,cost,crash,waits` runs these parts, `-- --library DIR` measures
-// `waits` with another built version. Other libraries: `npm run bench:peers`.
+// `state`, `scattered` and `bulk`, `-- --rates 2000` sets the writes a second of `busy`, `-- --only spread,state,scattered,busy,bulk,cost,crash,waits`
+// runs these parts, `-- --library DIR` measures `waits` with another built version.
+// Other libraries: `npm run bench:peers`.
 import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { setup } from '../../scripts/build/setup.mjs'
@@ -9,7 +10,7 @@ import { choose, machine, printTable, ROOT } from '../../scripts/build/tools.mjs
 
 const text = { type: 'string' }
 const flag = { type: 'boolean', default: false }
-const options = { json: flag, small: flag, members: text, only: text, keys: text, library: text }
+const options = { json: flag, small: flag, members: text, only: text, keys: text, rates: text, library: text }
 const { values } = parseArgs({ options })
 const { small, json } = values
 const sizes = (values.members ?? (small ? '8,32' : '8,32,100')).split(',').map(Number)
@@ -105,6 +106,14 @@ const PARTS = {
     const scattered = await measure('scattered', { keys: keys * 5, say })
     const title = `Repair of every tenth of ${scattered.keys} keys after a partition (two members, values of 100 B)`
     print({ row: 'scattered', ...scattered }, title, scattered.repairs)
+  },
+
+  async busy() {
+    const rates = (values.rates ?? (small ? '2000' : '2000,15000,60000')).split(',').map(Number)
+    const repairs = []
+    for (const rate of rates) repairs.push(await measure('busy', { rate, steadyMs: small ? 5_000 : 20_000, say }))
+    const title = 'Repair of 100 deletes after a partition of 12 s, while one of two members writes keys with a TTL'
+    print({ row: 'busy', repairs }, title, repairs)
   },
 
   async bulk() {

@@ -69,6 +69,9 @@ function sample() {
   }
 }
 
+/** The writes of `churn` since the last call of `churned`. */
+let period = { from: 0, writes: 0, longestMs: 0 }
+
 /** The calls that `fleet.mjs` has for all libraries. */
 const common = {
   hello() {},
@@ -192,6 +195,39 @@ const own = {
   complete: async ({ count, timeoutMs }) => ({
     at: await until(() => members.every(({ state }) => state.size >= count), timeoutMs),
   }),
+
+  /** From now on writes new keys with a TTL of a second, at this rate a second, and times each `set`. */
+  churn({ rate }) {
+    const [from, value] = [now(), padded(UPDATE_BYTES)]
+    let written = 0
+    period = { from, writes: 0, longestMs: 0 }
+    setInterval(() => {
+      // A writer that has fallen behind still answers calls.
+      const due = Math.min(written + 1_000, ((now() - from) * rate) / 1_000)
+      for (; written < due; written++, period.writes++) {
+        const before = performance.now()
+        members[0].state.set(`load/${written}`, value, { ttlMs: 1_000 })
+        period.longestMs = Math.max(period.longestMs, performance.now() - before)
+      }
+    }, 2)
+  },
+
+  /** The rate of `churn` and its longest `set` since the last call. */
+  churned() {
+    const { from, writes, longestMs } = period
+    period = { from: now(), writes: 0, longestMs: 0 }
+    return { rate: (writes * 1_000) / (period.from - from), longestMs }
+  },
+
+  remove({ prefix }) {
+    for (const key of members[0].state.keys({ prefix })) members[0].state.delete(key)
+  },
+
+  /** Waits until no key has this prefix. */
+  async removed({ prefix, timeoutMs }) {
+    const left = () => members[0].state.keys({ prefix }).length
+    return { at: await until(() => left() === 0, timeoutMs), left: left() }
+  },
 
   roots: () => members.map((member) => member.root()),
 
