@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
+use hearsay_sim::network::Loss;
 use hearsay_sim::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -153,7 +154,7 @@ fn slow_a_busy_cluster_without_faults_wastes_little_and_reports_nothing() {
         Writes::Defaults,
     ] {
         let mut busy = Busy::start(3, small_log(), &[0, 1, 2], writes, 2_400);
-        // Writes overtake each other, so members skip versions and their roots of past seconds differ.
+        // Writes overtake each other, so members insert late versions into their past.
         (busy.world.network.reorder, busy.world.network.reorder_by) = (0.3, STEP * 10);
         let mut most_behind = Duration::ZERO;
         busy.run_until(SECOND * 100, |world| {
@@ -172,9 +173,19 @@ fn slow_a_busy_cluster_without_faults_wastes_little_and_reports_nothing() {
 
 #[test]
 fn slow_roots_that_differ_under_load_do_not_delay_a_repair() {
-    let mut busy = Busy::start(3, Config::lan(), &[0, 1], Writes::Overwrites(3), 2_000);
-    (busy.world.network.reorder, busy.world.network.reorder_by) = (0.3, STEP * 10);
-    busy.run(SECOND * 90);
+    let mut busy = Busy::start(3, Config::lan(), &[0, 1], Writes::Overwrites(20), 800);
+    // A lost version is replaced before it is sent again, so the members' roots of past seconds differ.
+    busy.world.network.loss = Loss::Independent(0.1);
+    busy.run_until(SECOND * 90, |world| {
+        for (host, gossip) in world.members() {
+            assert_eq!(gossip.unequal(world.clock(host)), []);
+            assert!(gossip.behind(world.clock(host)) < SECOND * 15);
+        }
+        false
+    });
+    let (repair, all) = (busy.world.sum(|metrics| metrics.sync.bytes_sent), busy.world.bytes_sent());
+    println!("{repair} of {all} bytes for repair, {} useless sessions", busy.world.useless_sessions());
+    assert!(busy.world.useless_sessions() > 5 && repair * 50 < all, "{repair} of {all} bytes");
     // Host 2 rejects what it cannot store, so it misses the key without a partition, which would make sessions start immediately.
     busy.world.command(2, |gossip, _| gossip.set_memory_exhausted(true));
     busy.world.write(0, "missed", *b"1");

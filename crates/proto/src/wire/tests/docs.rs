@@ -33,6 +33,7 @@ fn fields(row: &Row) -> String {
         ("BATCH_BYTES_MAX", BATCH_BYTES_MAX),
         ("CLAIMS_MAX", CLAIMS_MAX),
         ("PEERS_MAX", PEERS_MAX),
+        ("POLLED_KEYS_MAX", POLLED_KEYS_MAX),
         ("LEAVING_MAX", LEAVING_MAX),
         ("TOPIC_BYTES_MAX", TOPIC_BYTES_MAX),
         ("CLUSTER_IDS_MAX", CLUSTER_IDS_MAX),
