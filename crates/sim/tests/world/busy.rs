@@ -166,7 +166,9 @@ fn slow_a_busy_cluster_without_faults_wastes_little_and_reports_nothing() {
         });
         let (repair, all) = (busy.world.sum(|metrics| metrics.sync.bytes_sent), busy.world.bytes_sent());
         println!("{writes:?}: {repair} of {all} bytes for repair, at most {most_behind:?} behind");
-        assert!(repair * 50 < all, "{writes:?}: {repair} of {all} bytes");
+        // Defaults that are in flight count as differences, because their stamps are old.
+        let share = if matches!(writes, Writes::Defaults) { 30 } else { 1_000 };
+        assert!(repair * share < all, "{writes:?}: {repair} of {all} bytes");
         assert!(most_behind < SECOND * 15, "{writes:?}: {most_behind:?}");
     }
 }
