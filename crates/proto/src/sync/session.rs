@@ -136,7 +136,7 @@ impl Session {
         session
     }
 
-    /// Moves the compared second on, so that a long session reaches the last bucket.
+    /// Moves the compared second on, so that a long session does not outlast the trees that members can reconstruct.
     pub fn advance(&mut self, now: Mono) {
         if self.plan.tree == Tree::Entries {
             let passed = now.since(self.started_at).as_secs().saturating_sub(ADVANCE_AFTER_SECS);

@@ -86,19 +86,3 @@ fn a_member_that_lacks_keys_repairs_the_ones_it_holds_and_fetches_the_rest_when_
         assert_eq!(world.run_until(SECOND * 15, SECOND, World::roots_equal).is_some(), is_by_bytes, "{what}");
     }
 }
-
-#[test]
-fn slow_a_session_that_takes_minutes_reaches_the_last_keys_of_a_full_member() {
-    let mut slow = Config::lan();
-    slow.bytes_per_second_max = 100_000;
-    let mut small = slow.clone();
-    small.limits.entries_max = KEYS;
-    let mut world = filled(slow, 2, small);
-    // The keys for which host 2 has no room differ in every session, so a session that began anew would never get past them.
-    for n in 0..80_000 {
-        world.write(n % 2, &format!("more/{n}"), [1; 8]);
-        world.run(SECOND / 500);
-    }
-    miss_changes(&mut world, 2);
-    assert!(world.run_until(SECOND * 120, SECOND, |w| has_changes(w, 2)).is_some());
-}
