@@ -1,5 +1,6 @@
 import test from 'ava'
 import { DropLog } from '../../ts/cache/drops.js'
+import { Memory } from '../../ts/cache/memory.js'
 import { Store } from '../../ts/cache/store.js'
 import { BoundedMap } from '../../ts/common/bounded.js'
 import { Stream } from '../../ts/common/stream.js'
@@ -76,12 +77,23 @@ test('a full cache evicts without iterating', (t) => {
 
 test('a full log of deletes evicts without iterating', (t) => {
   const log = new DropLog()
-  const keys = Array.from({ length: 101_000 }, (_, n) => `k${n}`)
+  const keys = Array.from({ length: 120_000 }, (_, n) => `k${n}`)
   t.is(
     iterators(() => log.record({ keys, tags: [], all: false }, 5)),
     0,
   )
   t.true(log.isAfter(4, 'never deleted', []))
+})
+
+test('the log of deletes follows the memory limit of its cache, and the length of the keys', (t) => {
+  const overflows = (maxBytes: number, count: number, length: number): boolean => {
+    const { drops } = new Memory(maxBytes, 0)
+    const keys = Array.from({ length: count }, (_, n) => `${n}`.padEnd(length))
+    drops.record({ keys, tags: [], all: false }, 5)
+    return drops.since(5).all
+  }
+  t.deepEqual([overflows(1e6, 10_000, 16), overflows(1e6, 11_000, 16)], [false, true])
+  t.deepEqual([overflows(64e6, 20_000, 16), overflows(64e6, 20_000, 1_000)], [false, true])
 })
 
 test('a watcher that is far behind reads without iterating', async (t) => {

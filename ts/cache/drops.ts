@@ -1,8 +1,14 @@
 import { BoundedMap } from '../common/bounded.js'
 import type { Drop, Put, Stamp } from './wire.js'
 
-/** Keys and tags remembered at most. */
-const DROPS_MAX = 100_000
+/**
+ * The log takes half as much memory as the cache's values, within these bounds. A log that overflows stays correct, but the cache then
+ * loses more values when members join, leave or reconnect.
+ */
+const LOG_BYTES_MIN = 4_000_000
+const LOG_BYTES_MAX = 40_000_000
+/** What a remembered key or tag takes on the heap besides its text. */
+const DROP_OVERHEAD_BYTES = 350
 /**
  * Upper bound on the time that a delete takes to reach all members. A copy of a value that was deleted within this window is not shared.
  */
@@ -23,16 +29,22 @@ const NONE: readonly SeenDrop[] = []
 /** What this member has been told to forget, and when. */
 export class DropLog {
   /** `k` and a key, `t` and a tag, or `ALL`, with the time; the latest last. */
-  readonly #at = new BoundedMap<string, number>(DROPS_MAX, {
+  readonly #at = new BoundedMap<string, number>(LOG_BYTES_MAX, {
+    weigh: (_, what) => DROP_OVERHEAD_BYTES + 2 * what.length,
     evicted: (at, what) => {
       this.#seen.delete(what)
       this.#completeFrom = at
     },
   })
-  /** For everything deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of arrival. */
-  readonly #seen = new BoundedMap<string, readonly SeenDrop[]>(DROPS_MAX)
+  /** For everything deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of arrival. `#at` bounds it. */
+  readonly #seen = new BoundedMap<string, readonly SeenDrop[]>(Number.POSITIVE_INFINITY)
   /** Deletes up to this time may be missing here, as there were too many. */
   #completeFrom = Number.NEGATIVE_INFINITY
+
+  /** `cacheBytesMax` is the `maxBytes` of the cache. */
+  constructor(cacheBytesMax: number = Number.POSITIVE_INFINITY) {
+    this.#at.max = Math.min(Math.max(cacheBytesMax / 2, LOG_BYTES_MIN), LOG_BYTES_MAX)
+  }
 
   /** `by` identifies the delete, if its sender stamped it. */
   record({ keys, tags, all }: Drop, now: number, by?: Stamp): void {

@@ -32,7 +32,7 @@ export class Memory {
   readonly running: Flights<Flight> = new Flights()
   /** Loads, wherever they run, of keys that this member owns. */
   readonly loads: Flights<OwnedLoad> = new Flights()
-  readonly drops: DropLog = new DropLog()
+  readonly drops: DropLog
   /** Whether values are kept: not before all others tell this member of deletes. */
   isOpen = false
   /** Until then a partition heals, and owners may not have heard of deletes that this member knows of. So it keeps no copies of those values. */
@@ -43,6 +43,7 @@ export class Memory {
     const copies = Math.floor(bytesMax * near)
     this.own = new Store(bytesMax - copies)
     this.copies = new Store(copies)
+    this.drops = new DropLog(bytesMax)
   }
 
   /** From now on values are kept; not those that are on their way already. */

@@ -50,7 +50,7 @@ export interface CacheOptions {
   staleMs?: number | undefined
   /** Negative caching: how long a missing value is remembered, in milliseconds. Default 0. */
   missingMs?: number | undefined
-  /** Memory limit for values in each process, in bytes including overhead. Beyond it, values are evicted. Default 64,000,000. */
+  /** Memory limit for values in each process, in bytes including overhead. Beyond it, values are evicted. Default 64,000,000. A log of invalidated keys takes up to half as much again, between 4 and 40 MB. */
   maxBytes?: number | undefined
   /** The fraction of `maxBytes` for local copies of values that other members own; 0 disables them. Default 0.25. */
   near?: number | undefined
