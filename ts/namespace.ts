@@ -1,5 +1,5 @@
 import { types } from 'node:util'
-import { type Check, integer, object, show } from './common/check.js'
+import { boolean, type Check, integer, object, show } from './common/check.js'
 import { type Codec, codec, decode, encodeBytes } from './common/codec.js'
 import { attempt, callAddon, HearsayError } from './common/errors.js'
 import { countMalformed, malformedIn } from './common/malformed.js'
@@ -18,7 +18,7 @@ export const quota: Check<Quota> = object({
   entriesMax: integer(1, Number.MAX_SAFE_INTEGER),
   bytesMax: integer(1, Number.MAX_SAFE_INTEGER),
 })
-const namespaceOptions = object({ codec, quota })
+const namespaceOptions = object({ codec, quota, shortTombstones: boolean })
 
 /** Longest name of a namespace in bytes. */
 const NAME_BYTES_MAX = 64
@@ -28,18 +28,18 @@ const RESERVED = 'hearsay/'
 const NAMESPACES_MAX = 1_024
 
 /**
- * Limits the state of a namespace. A local write that would exceed it throws `ERR_HEARSAY_QUOTA`.
+ * Limits the state and the claims of a namespace. A local write or claim that would exceed it throws `ERR_HEARSAY_QUOTA`.
  *
  * Deletes, writes that do not grow the namespace, and entries from other members or from disk are always accepted. Set the same quota on
  * all members.
  */
 export interface Quota {
-  /** Maximum number of keys that have a value. Default: no limit. */
+  /** Maximum number of keys that have a value, plus unexpired claims. Default: no limit. */
   entriesMax?: number | undefined
   /**
    * Maximum stored size of keys and values, in bytes. Default: no limit.
    *
-   * A deleted or expired key counts, without its value, for another day.
+   * A deleted or expired key counts, without its value, until its tombstone expires: after a day, or sooner with `shortTombstones`.
    */
   bytesMax?: number | undefined
 }
@@ -50,6 +50,20 @@ export interface NamespaceOptions {
   codec?: Codec | undefined
   /** Replaces the namespace's quota on this member; `{}` removes it. Default: unchanged, and initially no quota. */
   quota?: Quota | undefined
+  /**
+   * Forgets a key that was `set` with `ttlMs` soon after it expires, instead of keeping its tombstone for a day. Use it for many
+   * short-lived keys, such as nonces, and set it on all members. It cannot be turned off again. Default: unchanged, and initially `false`.
+   *
+   * Give a key the same TTL on every write. If a partition outlasts the newest write of a key, an older write with a longer TTL from the
+   * other side survives. `update` and writes without a TTL still leave tombstones for a day.
+   *
+   * @example
+   * ```ts
+   * const nonces = cluster.namespace('nonces', { shortTombstones: true }).state
+   * nonces.set('4f9c', true, { ttlMs: 1_800_000 })
+   * ```
+   */
+  shortTombstones?: boolean | undefined
 }
 
 /**
@@ -72,7 +86,11 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
     this.#cluster = cluster
   }
 
-  /** Claims the right to run a job once, like `cluster.claim`, with a key in this namespace. */
+  /**
+   * Claims the right to run a job once, like `cluster.claim`, with a key in this namespace.
+   *
+   * @throws The errors of `cluster.claim`, and `ERR_HEARSAY_QUOTA`: a claim counts towards the namespace's quota until it expires.
+   */
   claim(key: string, options?: ClaimOptions): Promise<boolean> {
     return this.#cluster.claim(this.name, key, options)
   }
@@ -109,6 +127,8 @@ export class Namespaces {
   readonly #router: MessageRouter
   readonly #cluster: Coordination
   readonly #opened = new Map<string, { codec: Codec; namespace: Namespace }>()
+  /** The namespaces that were opened with `shortTombstones`. */
+  readonly #shortened = new Set<string>()
   /** The state of the application. */
   readonly root: State
 
@@ -126,8 +146,15 @@ export class Namespaces {
       const message = `namespaces that begin with '${RESERVED}' are reserved for hearsay`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
     }
-    const { codec, quota } = namespaceOptions(options ?? {}, 'namespace')
+    const { codec, quota, shortTombstones } = namespaceOptions(options ?? {}, 'namespace')
+    if (shortTombstones === false && this.#shortened.has(name)) {
+      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has short tombstones`)
+    }
     const namespace = this.#open(name, codec)
+    if (shortTombstones === true && !this.#shortened.has(name)) {
+      callAddon(this.#host.native(), (native) => native.shortenTombstones(name))
+      this.#shortened.add(name)
+    }
     if (quota !== undefined) {
       const { entriesMax = Number.POSITIVE_INFINITY, bytesMax = Number.POSITIVE_INFINITY } = quota
       callAddon(this.#host.native(), (native) => native.setQuota(name, entriesMax, bytesMax))

@@ -7,10 +7,11 @@
 import { isRunning, nativeOf } from './addon/natives.js'
 import { Cluster } from './cluster.js'
 import { argument, integer, show, wrongArgument } from './common/check.js'
-import { callAddon, codeOf, HearsayError, throwIfAborted } from './common/errors.js'
+import { callAddon, codeOf, HearsayError, messageOf, throwIfAborted } from './common/errors.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
 import { performance, sleep } from './common/timers.js'
 import { checkWait } from './common/wait.js'
+import { type WriteBuffer, writeBuffersOf } from './common/write-buffers.js'
 import type { NativeCluster } from './native.js'
 import type { ClusterOptions } from './options/options.js'
 
@@ -67,6 +68,11 @@ export function faults<S extends SchemaShape>(cluster: Cluster<S>): Faults {
   }
 }
 
+/** The `bind` option of a restarted member: a port that the system would choose becomes that of its previous address. */
+function withPortOf(address: string, bind = '127.0.0.1:0'): string {
+  return bind.replace(/:0$/, address.slice(address.lastIndexOf(':')))
+}
+
 /** The `Cluster.start` options for every test member, or a function from a member's index to its options. */
 export type TestOptions = ClusterOptions | ((index: number) => ClusterOptions)
 
@@ -76,6 +82,8 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   readonly clusters: Cluster<S>[] = []
   readonly #options: (index: number) => ClusterOptions
   readonly #stopped = new Set<number>()
+  /** The options with which each member was last started, without the default seed. */
+  readonly #startedWith: ClusterOptions[] = []
 
   /** Use {@link createTestCluster}. */
   constructor(options?: TestOptions) {
@@ -97,20 +105,58 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
 
   async #launch(count: number, options?: ClusterOptions): Promise<Cluster<S>[]> {
     const from = this.clusters.length
-    const seed = this.running[0]?.self.address
-    const starts = Array.from({ length: count }, (_, i) =>
-      Cluster.start<S>({
+    const starts = Array.from({ length: count }, async (_, i) => {
+      const all: ClusterOptions = {
         name: `m${from + i}`,
         profile: 'local',
-        ...(seed === undefined ? {} : { seeds: [seed] }),
         ...this.#options(from + i),
         ...options,
-      }),
-    )
+      }
+      return { all, cluster: await this.#start(all) }
+    })
     const settled = await Promise.allSettled(starts)
-    for (const start of settled) if (start.status === 'fulfilled') this.clusters.push(start.value)
+    for (const start of settled) {
+      if (start.status === 'rejected') continue
+      this.clusters.push(start.value.cluster)
+      this.#startedWith.push(start.value.all)
+    }
     for (const start of settled) if (start.status === 'rejected') throw start.reason
     return this.clusters.slice(from)
+  }
+
+  #start(options: ClusterOptions): Promise<Cluster<S>> {
+    const seed = this.running[0]?.self.address
+    return Cluster.start<S>({ ...(seed === undefined ? {} : { seeds: [seed] }), ...options })
+  }
+
+  /**
+   * Replaces a member with a new process instance that has the same index, name, address and options. `options` override the latter.
+   *
+   * A member that is still running is killed first. For a graceful restart, await its `leave()` before. The new member has no faults of its
+   * own, and gets another port if its previous one has been taken.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` for an unknown index, or the errors of `Cluster.start`. The member then stays stopped.
+   * @example
+   * ```ts
+   * import { createTestCluster } from 'hearsay/testing'
+   *
+   * await using members = await createTestCluster(3)
+   * const restarted = await members.restart(1)
+   * await restarted.ready()
+   * ```
+   */
+  async restart(index: number, options?: ClusterOptions): Promise<Cluster<S>> {
+    const { address } = this.#at(index).self
+    const all = { ...this.#startedWith[index], ...options }
+    await this.kill(index)
+    const cluster = await this.#start({ ...all, bind: withPortOf(address, all.bind) }).catch((error) => {
+      if (codeOf(error) !== 'ERR_HEARSAY_BIND') throw error
+      return this.#start(all)
+    })
+    this.clusters[index] = cluster
+    this.#startedWith[index] = all
+    this.#stopped.delete(index)
+    return cluster
   }
 
   /** The running members, in start order. */
@@ -158,15 +204,21 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   /**
    * Waits until all running members see exactly each other as alive, and have equal replicas.
    *
+   * The replicas include all additions to counters that were made before the call.
+   *
    * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 10,000). The message names a member that differs.
    */
   async converged(options?: { timeoutMs?: number; signal?: AbortSignal }): Promise<void> {
     const { timeoutMs = 10_000, signal } = checkWait(options, 'converged')
     const until = performance.now() + timeoutMs
+    const flushed = new Set<WriteBuffer>()
     for (;;) {
       throwIfAborted(signal)
-      const differs = this.#differs()
-      if (differs === undefined) return
+      const differs = this.#flush(flushed) ?? this.#differs()
+      if (differs === undefined) {
+        for (const buffer of flushed) buffer.dropCache()
+        return
+      }
       if (performance.now() >= until) {
         throw new HearsayError('ERR_HEARSAY_TIMEOUT', `not converged after ${timeoutMs} ms: ${differs}`)
       }
@@ -208,6 +260,21 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
         if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
       }
     }
+  }
+
+  /** Flushes each buffer once, because flushing at every poll could keep the replicas different. Describes a failure. */
+  #flush(flushed: Set<WriteBuffer>): string | undefined {
+    for (const cluster of this.running) {
+      try {
+        for (const buffer of writeBuffersOf(cluster)) {
+          if (!flushed.has(buffer)) buffer.flush()
+          flushed.add(buffer)
+        }
+      } catch (error) {
+        return `${cluster.self.name} cannot write its additions to counters: ${messageOf(error)}`
+      }
+    }
+    return undefined
   }
 
   #differs(): string | undefined {

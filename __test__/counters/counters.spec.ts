@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -7,6 +7,7 @@ import { ClusterCounters } from '../../ts/counters/counters.js'
 import { type Counters, counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { child } from '../support/child.js'
 import { seeded } from '../support/seeded.js'
 import { until } from '../support/until.js'
 import { DAY } from './model.js'
@@ -121,7 +122,7 @@ test('a member that is joining, or whose store has rejected entries, does not fo
   t.deepEqual([state.keys(), set.entries()], [['\0', 'hits\0'], [['hits', 11]]])
 })
 
-test('at its quota, a set folds the counters that have a base, which makes room for the others', async (t) => {
+test('at its quota, a set folds all counters', async (t) => {
   await using cluster = await Cluster.start({ logger: {} })
   let now = Date.now()
   const set = new ClusterCounters(cluster, 'views', undefined, () => now)
@@ -138,8 +139,120 @@ test('at its quota, a set folds the counters that have a base, which makes room 
   await addTo('new')
   cluster.namespace('counters/views', { quota: { entriesMax: state.size } })
   now += 2 * DAY
-  for (let i = 0; i < 3; i++) await set.foldIfDue()
+  await set.foldIfDue()
   t.deepEqual([state.size, set.get('new/0'), set.get('old/0')], [81, 1, 2])
+})
+
+test('counters that fill their quota before their first fold can be deleted, and expire', async (t) => {
+  await using cluster = await Cluster.start({ logger: {} })
+  let now = Date.now()
+  const set = new ClusterCounters(cluster, 'views', DAY, () => now)
+  const { state } = cluster.namespace('counters/views', { quota: { entriesMax: 5 } })
+  for (let i = 0; i < 6; i++) set.add(`${i}`, 10 + i)
+  t.throws(() => set.flush(), { code: 'ERR_HEARSAY_QUOTA' })
+  t.deepEqual([await set.delete('0', { timeoutMs }), await set.delete('5', { timeoutMs })], [10, 15])
+  t.deepEqual([set.get('0'), set.get('1'), set.get('5')], [0, 11, 0])
+  t.throws(() => state.set('1\0', 1), { code: 'ERR_HEARSAY_QUOTA' }, 'no waiver is left open')
+  for (let i = 0; i < 2; i++) {
+    now += 2 * DAY
+    await set.foldIfDue()
+  }
+  t.deepEqual(state.keys(), ['\0'])
+  set.add('new')
+  t.notThrows(() => set.flush())
+})
+
+test('counters that fill the store before their first fold expire, but not early', async (t) => {
+  await using cluster = await Cluster.start({ limits: { entriesMax: 5 }, logger: {} })
+  let now = Date.now()
+  const set = new ClusterCounters(cluster, 'views', 3 * DAY, () => now)
+  for (let i = 0; i < 5; i++) set.add(`${i}`)
+  set.flush()
+  for (const left of [5, 0]) {
+    now += 2 * DAY
+    await set.foldIfDue()
+    t.is(set.entries().length, left)
+  }
+})
+
+test('delete returns what it subtracts, so concurrent readers lose no addition', async (t) => {
+  await using members = await createTestCluster(3, defaults)
+  const sets = members.clusters.map((cluster) => counters(cluster, 'usage'))
+  let [added, saved] = [0, 0]
+  const add = (): void => {
+    for (const set of sets) set.add('acme', 2)
+    added += 6
+  }
+  const adding = setInterval(add, 5)
+  t.teardown(() => clearInterval(adding))
+  for (let round = 0; round < 10; round++) {
+    const taken = sets.slice(1).map((set) => set.delete('acme', { timeoutMs }))
+    add()
+    for (const set of sets) set.flush()
+    for (const amount of await Promise.all(taken)) saved += amount
+  }
+  clearInterval(adding)
+  await members.converged({ timeoutMs })
+  t.true(saved > 0)
+  for (const set of sets) t.is(saved + set.get('acme'), added)
+})
+
+test('flush writes pending additions, and converged waits for them', async (t) => {
+  await using members = await createTestCluster(3, { logger: {} })
+  const [first] = members.clusters as [Cluster]
+  const sets = members.clusters.map((cluster) => counters(cluster, 'usage'))
+  const [a] = sets as [Counters]
+  a.add('flushed')
+  a.flush()
+  t.is(first.namespace('counters/usage').state.size, 1)
+  for (let round = 1; round <= 5; round++) {
+    for (const [index, set] of sets.entries()) set.add('acme', index + 1)
+    await members.converged({ timeoutMs })
+    for (const set of sets) t.is(set.get('acme'), 6 * round)
+  }
+  first.namespace('counters/usage', { quota: { entriesMax: 1 } })
+  a.add('beyond')
+  await t.throwsAsync(members.converged({ timeoutMs: 50 }), {
+    message: /m0 cannot write its additions .*quota/,
+  })
+  await members.kill(0)
+  t.throws(() => a.flush(), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('a member that leaves during process.exit writes its last additions', async (t) => {
+  await using cluster = await Cluster.start(defaults)
+  const url = (file: string) => JSON.stringify(new URL(`../../ts/${file}`, import.meta.url).href)
+  const ended = await child(
+    `
+    import { counters } from ${url('counters/index.ts')}
+    import { leaveNow } from ${url('operation/leave-now.ts')}
+    const cluster = await Cluster.start({ seeds: ['${cluster.self.address}'] })
+    await cluster.ready({ members: 2, timeoutMs: ${timeoutMs} })
+    process.once('exit', () => leaveNow(cluster))
+    counters(cluster, 'views').add('page', 5)
+    process.exit()`,
+    { withinMs: timeoutMs },
+  )
+  t.like(ended, { code: 0, stderr: '' })
+  await allHave([counters(cluster, 'views')], 'page', 5)
+})
+
+test('the usage quota of the guide is shared, and each side of a partition can use what is left', async (t) => {
+  const guide = readFileSync(new URL('../../docs/counters.md', import.meta.url), 'utf8')
+  const listing = /## Usage quotas.*?```js\s+import [^\n]*(.*?)```/s.exec(guide)?.[1]
+  const load = new Function('counters', 'cluster', `return (async () => { ${listing}; return consume })()`)
+  type Consume = (tenant: string, limit: number) => boolean
+  await using members = await createTestCluster(3, defaults)
+  const servers: Consume[] = await Promise.all(members.clusters.map((cluster) => load(counters, cluster)))
+  const allowed = (server: number, tenant: string, calls: number) =>
+    Array.from({ length: calls }).filter(() => servers[server]?.(tenant, 10)).length
+  t.is(allowed(0, 'acme', 6), 6)
+  await members.converged({ timeoutMs })
+  members.isolate(2)
+  t.deepEqual([allowed(1, 'acme', 20), allowed(2, 'acme', 20)], [4, 4])
+  members.heal()
+  await members.converged({ timeoutMs })
+  t.deepEqual([allowed(0, 'acme', 20), allowed(0, 'other', 20)], [0, 10])
 })
 
 test('get does not read the parts again, and sums stay exact beyond 2^53', async (t) => {

@@ -99,7 +99,7 @@ export class Member {
     }
     const inbound = { get, entries: (prefix: string) => keys({ prefix }).map((key) => [key, get(key)]) }
     const [now, run] = [() => world.now + this.skewMs, `run${++world.order}`]
-    this.ledger = new Ledger({ state, inbound, now, run, ttlMs: world.ttlMs } as never)
+    this.ledger = new Ledger({ state, update: state.update, inbound, now, run, ttlMs: world.ttlMs } as never)
   }
 
   sum(key = 'views'): number {

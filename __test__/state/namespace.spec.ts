@@ -4,6 +4,7 @@ import { beyondQuota } from '../../ts/addon/natives.js'
 import { Cluster, type Codec, type StateChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { until } from '../support/until.js'
 
 test('its keys are its own, in lists, counts and watchers', async (t) => {
   await using tc = await createTestCluster(2)
@@ -195,6 +196,78 @@ test('a quota stops only its own namespace from growing, and health says so', as
   a.namespace('drafts', { quota: {} })
   state.set('3', 'x'.repeat(1_000))
   t.throws(() => a.namespace('drafts', { quota: { entriesMax: 0 } }), { code: 'ERR_HEARSAY_OPTION' })
+})
+
+test('claims count towards the quota of their namespace until they expire', async (t) => {
+  await using tc = await createTestCluster(2, { profile: 'lan' })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const jobs = a.namespace('jobs', { quota: { entriesMax: 3 } })
+  jobs.state.set('key', 1)
+  t.deepEqual([await jobs.claim('1'), await jobs.claim('2')], [true, true])
+  await t.throwsAsync(jobs.claim('3'), { ...QUOTA, message: /namespace 'jobs'/ })
+  t.throws(() => jobs.state.set('more', 1), QUOTA)
+  t.like(problems(a, 'quota-reached'), [{ evidence: { detail: 'jobs', entries: 3 } }])
+  t.deepEqual(
+    [await jobs.claim('1'), await a.claim('3'), await a.namespace('other').claim('3')],
+    [false, true, true],
+  )
+  t.true(await b.namespace('jobs').claim('3'), 'a rejected claim leaves its key free')
+
+  const brief = a.namespace('brief', { quota: { entriesMax: 1 } })
+  t.true(await brief.claim('1', { ttlMs: 50 }))
+  await until(() => brief.claim('2').catch(() => false))
+})
+
+test('a quota that tombstones fill gets no advice to delete keys', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const { state } = cluster.namespace('drafts', { quota: { bytesMax: 1_000 } })
+  const churn = (): void => {
+    for (let n = 0; n < 100; n++) {
+      state.set(`${n}`, 1)
+      state.delete(`${n}`)
+    }
+  }
+  t.throws(churn, { ...QUOTA, message: /until their tombstones expire, so wait or raise the quota$/ })
+  t.regex(problems(cluster, 'quota-reached')[0]?.remedy ?? '', /^Tombstones .* wait until they expire/)
+})
+
+test('with shortTombstones, expired and deleted keys leave the state soon after their TTL', async (t) => {
+  await using tc = await createTestCluster(2, { profile: 'lan' })
+  const [a] = tc.clusters as [Cluster]
+  const { state } = a.namespace('nonces', { shortTombstones: true })
+  for (let n = 0; n < 20; n++) state.set(`${n}`, true, { ttlMs: 1_000 })
+  state.delete('0')
+  state.set('lasting', true)
+  state.delete('lasting')
+  a.namespace('ordinary', { shortTombstones: false }).state.set('0', true, { ttlMs: 1 })
+  const counts = () => tc.clusters.map((cluster) => cluster.metrics().store)
+  await until(() => counts().every(({ keys, tombstones }) => keys === 0 && tombstones === 2))
+  await tc.converged({ timeoutMs: 60_000 })
+  t.is(a.namespace('nonces').state, state)
+  t.throws(() => a.namespace('nonces', { shortTombstones: false }), { code: 'ERR_HEARSAY_ARGUMENT' })
+  t.throws(() => a.namespace('nonces', { shortTombstones: 1 as never }), { code: 'ERR_HEARSAY_OPTION' })
+})
+
+test('health warns before the store is full, with a remedy that fits what fills it', async (t) => {
+  await using tc = await createTestCluster(1, { limits: { entriesMax: 10 }, logger: {} })
+  const [cluster] = tc.clusters as [Cluster]
+  const codes = Array.from({ length: 8 }, (_, n) => {
+    cluster.state.set(`${n}`, 1)
+    return cluster.health().problems.map(({ code }) => code)
+  })
+  t.deepEqual(codes.slice(6), [[], ['store-filling']])
+  t.like(problems(cluster, 'store-filling'), [
+    { severity: 'warning', evidence: { detail: 'limits.entriesMax', used: 8, max: 10, byTombstones: 0 } },
+  ])
+  t.regex(problems(cluster, 'store-filling')[0]?.remedy ?? '', /^Delete keys/)
+  for (const key of cluster.state.keys()) cluster.state.delete(key)
+  t.regex(problems(cluster, 'store-filling')[0]?.remedy ?? '', /shortTombstones: true/)
+  for (const key of ['8', '9']) cluster.state.set(key, 1)
+  t.deepEqual(
+    cluster.health().problems.map(({ code }) => code),
+    ['store-full'],
+  )
 })
 
 test('without a quota a namespace can fill the store, and health names it', async (t) => {

@@ -50,6 +50,7 @@ onLinux('deleting keys returns their memory to the system', async (t) => {
   // Large values are allocated one by one, and small ones lie in pages.
   for (const [count, bytes] of [
     [4_000, 20_000],
+    [25_000, 2_000],
     [50_000, 900],
   ] as const) {
     const member = await Process.start(t, SCRIPT)

@@ -1,4 +1,8 @@
 import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
@@ -39,6 +43,40 @@ test('options for each member by its index, and for one added', async (t) => {
   t.is(added.self.name, 'late')
   t.is(added.self.tags.n, '2')
   await tc.converged()
+})
+
+test('a restarted member keeps its index, name, address and options, and gets the state', async (t) => {
+  await using tc = await createTestCluster(2)
+  await tc.add({ name: 'late', tags: { role: 'api' } })
+  tc.clusters[0]?.state.set('k', 'v')
+  for (const index of [0, 2]) {
+    await tc.converged({ timeoutMs: 60_000 })
+    const before = tc.clusters[index] as Cluster
+    const { name, address, tags } = before.self
+    if (index === 2) await before.leave()
+    const restarted = await tc.restart(index)
+    t.throws(() => before.state.get('k'), { code: 'ERR_HEARSAY_STOPPED' })
+    t.is(tc.running[index], restarted)
+    await tc.converged({ timeoutMs: 60_000 })
+    t.deepEqual([restarted.self.name, restarted.self.address, restarted.self.tags], [name, address, tags])
+    t.deepEqual([restarted.state.get('k'), restarted.size, tc.clusters.length], ['v', 3, 3])
+  }
+  await t.throwsAsync(tc.restart(3), { code: 'ERR_HEARSAY_ARGUMENT' })
+})
+
+test('a member restarts from its disk, with other options, and on another port if its own is taken', async (t) => {
+  const path = mkdtempSync(join(tmpdir(), 'hearsay-restart-'))
+  const tc = await createTestCluster(1, { storage: { path } })
+  t.teardown(() => tc.stopAll().then(() => rmSync(path, { recursive: true })))
+  const [before] = tc.clusters as [Cluster]
+  before.state.set('k', 'v')
+  await tc.kill(0)
+  const squatter = createServer((socket) => socket.destroy())
+  t.teardown(() => void squatter.close())
+  await once(squatter.listen(Number(before.self.address.split(':')[1]), '127.0.0.1'), 'listening')
+  const restarted = await tc.restart(0, { tags: { release: '2' } })
+  t.deepEqual([restarted.state.get('k'), restarted.self.tags.release], ['v', '2'])
+  t.not(restarted.self.address, before.self.address)
 })
 
 test('a partition divides the views, a heal unites them and their keys', async (t) => {

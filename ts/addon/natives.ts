@@ -17,12 +17,31 @@ export function packedMembers(cluster: object): Buffer | undefined {
 
 /** Runs synchronous writes that no quota may reject, such as the record of a logout. They still count towards the quota. */
 export function beyondQuota<T>(cluster: object, write: () => T): T {
-  const native = natives.get(cluster)
+  return withoutQuotas(natives.get(cluster), write)
+}
+
+/** As {@link beyondQuota}, for a caller that has the addon's object. */
+export function withoutQuotas<T>(native: NativeCluster | undefined, write: () => T): T {
   attempt(() => native?.waiveQuotas(true))
   try {
     return write()
   } finally {
     attempt(() => native?.waiveQuotas(false))
+  }
+}
+
+/** As {@link beyondQuota}, for an asynchronous write of one key. `fullKey` includes the prefix of its namespace. */
+export async function keyBeyondQuota<T>(
+  cluster: object,
+  fullKey: string,
+  write: () => Promise<T>,
+): Promise<T> {
+  const native = natives.get(cluster)
+  attempt(() => native?.waiveQuotaOf(fullKey, true))
+  try {
+    return await write()
+  } finally {
+    attempt(() => native?.waiveQuotaOf(fullKey, false))
   }
 }
 

@@ -1,3 +1,4 @@
+import { withoutQuotas } from '../addon/natives.js'
 import { readMember, readMembers } from '../addon/packed.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { integer, object } from '../common/check.js'
@@ -163,7 +164,11 @@ function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): Cla
       // A record of an unknown shape still means that the key is taken.
       return held === undefined || inbound.accepts(held, isString) ? held : ''
     },
-    write: (key, id, ttlMs) => void namespace.state.set(key, id, { ttlMs }),
+    write(key, id, ttlMs, isBackup) {
+      const write = (): void => void namespace.state.set(key, id, { ttlMs })
+      if (isBackup) withoutQuotas(parts.native(), write)
+      else write()
+    },
   }
 }
 

@@ -95,8 +95,8 @@ export interface ClaimsHost {
   doubt(member: string): void
   /** The claim that the shared state holds for a key. */
   read(key: string): string | undefined
-  /** Writes a claim to the shared state. Throws if there is no room. */
-  write(key: string, id: string, ttlMs: number): void
+  /** Writes a claim to the shared state. Throws if there is no room. No quota rejects the backup of another member's claim. */
+  write(key: string, id: string, ttlMs: number, isBackup?: boolean): void
 }
 
 /** One attempt of a call. The id is the name of the claiming member, a space, the call, a slash and the number of the attempt. */
@@ -307,7 +307,7 @@ export class Claims {
         return 'yes'
       case 'keep':
         if (this.#host.read(request.key) === undefined)
-          this.#host.write(request.key, request.id, request.ttlMs)
+          this.#host.write(request.key, request.id, request.ttlMs, true)
         this.#forget(request.key, request.id)
         return 'yes'
       case 'wants':

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import { keyBeyondQuota } from '../addon/natives.js'
 import type { Cluster } from '../cluster.js'
 import { beforeLeaving } from '../common/attached.js'
 import { argument, fitsUtf8, integer, object, only, show } from '../common/check.js'
@@ -6,10 +7,12 @@ import { attempt, codeOf, HearsayError, messageOf } from '../common/errors.js'
 import { isAnything } from '../common/shapes.js'
 import { after, performance, type Timer } from '../common/timers.js'
 import { signal, type WaitOptions } from '../common/wait.js'
+import { addWriteBuffer } from '../common/write-buffers.js'
 import { addProbe } from '../health/probes.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { Ledger } from './ledger.js'
+import { SPACES } from '../state/watchers.js'
+import { Ledger, type LedgerHost } from './ledger.js'
 import { Sums } from './sums.js'
 import type { Counters, CountersCluster } from './types.js'
 
@@ -55,12 +58,16 @@ export class ClusterCounters implements Counters {
     this.#space = cluster.namespace(`counters/${name}`, { codec: 'json' })
     const inbound = new Inbound(this.#space)
     const run = randomBytes(8).toString('base64url')
-    this.#ledger = new Ledger({ state: this.#space.state, inbound, now, run, ttlMs })
+    const { state, name: space } = this.#space
+    const update: LedgerHost['update'] = (stateKey, change, options) =>
+      keyBeyondQuota(cluster, `${SPACES}${space}\0${stateKey}`, () => state.update(stateKey, change, options))
+    this.#ledger = new Ledger({ state, update, inbound, now, run, ttlMs })
     this.#sums = new Sums(this.#ledger, inbound)
     const refresh = (stateKey: string): void => attempt(() => this.#sums.refresh(stateKey))
     const stopped = (): void => this.#stopped()
     inbound.watch('', isAnything, refresh).then(stopped, stopped)
     beforeLeaving(cluster, async () => this.#close())
+    addWriteBuffer(cluster, { flush: () => this.flush(), dropCache: () => this.#sums.clear() })
     addProbe(cluster, () => {
       const error = this.#flushError ?? this.#foldError
       if (error === undefined) return undefined
@@ -71,13 +78,16 @@ export class ClusterCounters implements Counters {
   }
 
   add(key: string, amount: number = 1): void {
-    const pending = this.#pending.get(key)
-    if (pending === undefined) checkKey(key)
-    const added = BigInt(argument(amountCheck, amount, 'amount'))
+    if (!this.#pending.has(key)) checkKey(key)
+    this.#buffer(key, BigInt(argument(amountCheck, amount, 'amount')))
+  }
+
+  #buffer(key: string, added: bigint): void {
     if (this.#isClosing) {
       this.#sums.refresh(this.#ledger.write(key, added))
       return
     }
+    const pending = this.#pending.get(key)
     if (pending === undefined) this.#makeRoom()
     this.#pending.set(key, (pending ?? 0n) + added)
     this.#flushTimer ??= after(FLUSH_INTERVAL_MS, () => this.#flush())
@@ -97,16 +107,28 @@ export class ClusterCounters implements Counters {
     return entries.filter(([, sum]) => sum !== 0)
   }
 
-  async delete(key: string, options?: WaitOptions): Promise<void> {
+  async delete(key: string, options?: WaitOptions): Promise<number> {
     checkKey(key)
     const { timeoutMs = DELETE_TIMEOUT_MS, signal } = argument(deleteOptions, options ?? {}, 'delete')
     const deadline = performance.now() + timeoutMs
-    this.#write(key)
-    await this.#ledger.reset(key, () => ({
-      signal,
-      timeoutMs: Math.max(1, Math.ceil(deadline - performance.now())),
-    }))
-    this.#sums.refresh(`${key}\0`)
+    const unwritten = this.#writeOrTake(key)
+    try {
+      const subtracted = await this.#ledger.reset(key, () => ({
+        signal,
+        timeoutMs: Math.max(1, Math.ceil(deadline - performance.now())),
+      }))
+      this.#sums.refresh(`${key}\0`)
+      return Number(subtracted + unwritten)
+    } catch (error) {
+      if (unwritten !== 0n) attempt(() => this.#buffer(key, unwritten))
+      throw error
+    }
+  }
+
+  flush(): void {
+    this.#checkRunning()
+    this.#flush(Number.POSITIVE_INFINITY)
+    if (this.#flushError !== undefined) throw this.#flushError
   }
 
   /** Folds the periods that are due, unless another member has done so. A failure is reported in `health()`, and retried later. */
@@ -145,9 +167,13 @@ export class ClusterCounters implements Counters {
     this.#foldTimer.unref()
   }
 
+  /** Throws if the member has stopped, which the watcher reports only a turn later. */
+  #checkRunning(): void {
+    this.#space.state.has('\0')
+  }
+
   #makeRoom(): void {
-    // Throws if the member has stopped, which the watcher reports only a turn later.
-    if (this.#flushTimer === undefined) this.#space.state.has('\0')
+    if (this.#flushTimer === undefined) this.#checkRunning()
     if (this.#pending.size < PENDING_MAX) return
     if (this.#flushError === undefined) this.#flush()
     if (this.#pending.size < PENDING_MAX) return
@@ -162,7 +188,20 @@ export class ClusterCounters implements Counters {
     if (partKey !== undefined) this.#sums.refresh(partKey)
   }
 
-  #flush(): void {
+  /** Writes the pending additions of a counter. If they do not fit, removes them from the buffer and returns their sum. */
+  #writeOrTake(key: string): bigint {
+    try {
+      this.#write(key)
+      return 0n
+    } catch (error) {
+      if (codeOf(error) !== 'ERR_HEARSAY_QUOTA' && codeOf(error) !== 'ERR_HEARSAY_STORE_FULL') throw error
+      const amount = this.#pending.get(key) ?? 0n
+      this.#pending.delete(key)
+      return amount
+    }
+  }
+
+  #flush(failuresMax: number = FLUSH_FAILURES_MAX): void {
     this.#flushTimer?.cancel()
     this.#flushTimer = undefined
     this.#flushError = undefined
@@ -175,7 +214,7 @@ export class ClusterCounters implements Counters {
         // A full state still accepts the counters whose parts exist, so the others come first next time.
         this.#pending.delete(key)
         this.#pending.set(key, amount)
-        if (++failures === FLUSH_FAILURES_MAX && !this.#isClosing) break
+        if (++failures === failuresMax) break
       }
     }
     if (this.#flushError === undefined || this.#isClosing) return
@@ -186,7 +225,7 @@ export class ClusterCounters implements Counters {
   #close(): void {
     this.#isClosing = true
     this.#foldTimer?.cancel()
-    this.#flush()
+    this.#flush(Number.POSITIVE_INFINITY)
     if (this.#pending.size === 0) return
     const text = `additions to ${this.#pending.size} counters were not written before the member left: ${messageOf(this.#flushError)}`
     process.emitWarning(text, 'HearsayWarning')

@@ -43,7 +43,9 @@ export interface Reading {
 
 /** What a ledger needs of its namespace. */
 export interface LedgerHost {
-  state: Pick<State, 'delete' | 'keys' | 'set' | 'spread' | 'update'>
+  state: Pick<State, 'delete' | 'keys' | 'set' | 'spread'>
+  /** `state.update` without the quota: bases and the floor must be written before any room is freed (N8). */
+  update(stateKey: string, change: (old: unknown) => unknown, options?: WaitOptions): Promise<unknown>
   inbound: Pick<Inbound, 'entries' | 'get'>
   /** Milliseconds since 1970. */
   now(): number
@@ -85,17 +87,20 @@ export class Ledger {
     return keys
   }
 
-  /** Sets the base so that it cancels all parts known here (N6). `wait` returns the time that is left. */
-  async reset(key: string, wait: () => WaitOptions): Promise<void> {
-    const { state } = this.#host
+  /** Sets the base so that it cancels all parts known here, and returns the amount subtracted (N6). `wait` returns the time that is left. */
+  async reset(key: string, wait: () => WaitOptions): Promise<bigint> {
+    const { state, update } = this.#host
     // A part that only this member has could be lost in a crash after it was subtracted.
     await Promise.all([...this.read(key).parts.keys()].map((partKey) => state.spread(partKey, wait())))
+    let subtracted = 0n
     const cancel = (old: unknown): Base | undefined => {
-      const [upTo] = this.#baseOr(old)
+      const [upTo, before] = this.#baseOr(old)
       const sum = -total(this.#parts(key, upTo, Number.POSITIVE_INFINITY))
+      subtracted = BigInt(before) - sum
       return old === undefined && sum === 0n ? undefined : [upTo, String(sum)]
     }
-    await state.update(`${key}\0`, cancel, wait())
+    await update(`${key}\0`, cancel, wait())
+    return subtracted
   }
 
   /** Whether a period has become old enough to be folded. */
@@ -108,25 +113,28 @@ export class Ledger {
     const due = this.#duePeriod
     const keys = [...this.keys()]
     let noRoom: unknown
-    // Folding the counters that have a base makes room for the bases of the others.
-    const skipIfFull = (error: unknown): void => {
-      if (codeOf(error) !== 'ERR_HEARSAY_QUOTA' && codeOf(error) !== 'ERR_HEARSAY_STORE_FULL') throw error
+    // Folding the counters that have a base, and removing expired ones, makes room for the bases of the others.
+    const skipIfFull = (key: string, error: unknown): void => {
+      if (codeOf(error) !== 'ERR_HEARSAY_STORE_FULL') throw error
+      this.#removeIfExpired(key, due)
       noRoom = error
     }
     for (let at = 0; at < keys.length; at += FOLD_BATCH) {
       const batch = keys.slice(at, at + FOLD_BATCH)
-      await Promise.all(batch.map((key) => this.#foldCounter(key, due).catch(skipIfFull)))
+      await Promise.all(
+        batch.map((key) => this.#foldCounter(key, due).catch((error) => skipIfFull(key, error))),
+      )
     }
     if (noRoom !== undefined) throw noRoom
-    await this.#host.state.update(FLOOR_KEY, (old) => Math.max(isPeriod(old) ? old : due, due))
+    await this.#host.update(FLOOR_KEY, (old) => Math.max(isPeriod(old) ? old : due, due))
   }
 
   async #foldCounter(key: string, due: number): Promise<void> {
-    const { state } = this.#host
+    const { state, update } = this.#host
     const hasOldParts = this.#partKeys(key).some((partKey) => periodOf(partKey) <= due)
     if (!hasOldParts && !this.#isRemovable(key, this.#base(key))) return
     let covered = -1
-    await state.update(`${key}\0`, (old): Base | undefined => {
+    await update(`${key}\0`, (old): Base | undefined => {
       const base = this.#baseOr(old)
       const parts = this.#parts(key, base[0], due)
       if (parts.length === 0 && this.#isRemovable(key, base)) return undefined
@@ -137,11 +145,24 @@ export class Ledger {
     for (const partKey of this.#partKeys(key)) if (periodOf(partKey) <= covered) state.delete(partKey)
   }
 
+  /** Deletes the parts of an expired counter that has no base, which needs no room (N8). */
+  #removeIfExpired(key: string, due: number): void {
+    const { state, inbound } = this.#host
+    const partKeys = this.#partKeys(key)
+    const isOver = (period: number): boolean => period <= due && this.#hasExpired(period)
+    if (inbound.get(`${key}\0`, isBase) !== undefined || !partKeys.map(periodOf).every(isOver)) return
+    for (const partKey of partKeys) state.delete(partKey)
+  }
+
+  /** Whether the TTL of a counter has passed, if its last addition was in this period. */
+  #hasExpired(period: number): boolean {
+    const { now, ttlMs = Number.POSITIVE_INFINITY } = this.#host
+    return (period + 1) * PERIOD_MS + ttlMs <= now()
+  }
+
   /** Whether a base has no use any more, and the floor keeps its parts from counting again. */
   #isRemovable(key: string, [upTo, sum]: Base): boolean {
-    const { now, ttlMs = Number.POSITIVE_INFINITY } = this.#host
-    const hasExpired = (upTo + 1) * PERIOD_MS + ttlMs <= now()
-    return (sum === '0' || hasExpired) && upTo <= this.#floor && this.#partKeys(key).length === 0
+    return (sum === '0' || this.#hasExpired(upTo)) && upTo <= this.#floor && this.#partKeys(key).length === 0
   }
 
   get #duePeriod(): number {

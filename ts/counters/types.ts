@@ -38,11 +38,26 @@ export interface Counters {
    */
   entries(options?: { prefix?: string | undefined }): [key: string, sum: number][]
   /**
-   * Resets a counter by subtracting all additions that this member knows of.
+   * Resets a counter by subtracting all additions that this member knows of, and resolves with the amount that it subtracted.
    *
-   * It needs a quorum. `timeoutMs` is 30,000 by default.
+   * Every addition is either in that amount or stays in the counter, also if several members call `delete` concurrently. It needs a
+   * quorum. `timeoutMs` is 30,000 by default.
    *
-   * @throws The errors of `state.update`. A retry is safe.
+   * @throws The errors of `state.update`. A retry is safe, but if `mayHaveRun` is true, the failed call may have subtracted an amount
+   * that no call returns.
+   * @example
+   * ```ts
+   * const viewsSinceLastReport = await views.delete('page/42')
+   * ```
    */
-  delete(key: string, options?: WaitOptions): Promise<void>
+  delete(key: string, options?: WaitOptions): Promise<number>
+  /**
+   * Writes this member's pending additions to the shared state immediately, instead of within 100 ms.
+   *
+   * It does not wait for replication. To wait for the disk, then await `cluster.state.flush()`.
+   *
+   * @throws `ERR_HEARSAY_QUOTA` or `ERR_HEARSAY_STORE_FULL` if some additions do not fit. They stay buffered and are retried, so do not
+   * add them again. Also `ERR_HEARSAY_STOPPED`.
+   */
+  flush(): void
 }

@@ -6,6 +6,7 @@ import { shellWord, utc } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
+import { quotaRemedy, storeFilling } from './limits.js'
 import { probed } from './probes.js'
 import { type UnprotectedHandlers, unprotectedOf } from './unprotected.js'
 
@@ -54,6 +55,7 @@ export type ProblemCode =
   | 'memory-low'
   | 'overload'
   | 'state-differs'
+  | 'store-filling'
   | 'store-full'
   | 'writes-refused'
   | 'quota-reached'
@@ -261,8 +263,9 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
   'quota-reached': (found) => [
     `a quota rejects writes: ${usage(found)}`,
-    'Delete keys of the namespace, or raise its `quota` on all members. Other namespaces and the state of the application are not affected.',
+    `${quotaRemedy(found)} Other namespaces and the state of the application are not affected.`,
   ],
+  'store-filling': storeFilling,
   'store-full': (found) => [
     (found.facts.refused === 0
       ? 'the store is full: new keys are rejected'

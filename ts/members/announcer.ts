@@ -23,6 +23,7 @@ const PRINTED: ReadonlySet<ProblemCode> = new Set([
   'no-keys',
   'http-unprotected',
   'memory-low',
+  'store-filling',
   'writes-refused',
   'work-failing',
 ])

@@ -1,5 +1,7 @@
 import { nativeOf } from '../addon/natives.js'
 import { attachedTo } from '../common/attached.js'
+import { attempt } from '../common/errors.js'
+import { writeBuffersOf } from '../common/write-buffers.js'
 
 /** How long an exiting process waits for its member to leave, and before that for caches to hand over. */
 const LEAVE_TIMEOUT_MS = 500
@@ -9,6 +11,7 @@ export function leaveNow(cluster: object): void {
   const nothing = new Int32Array(new SharedArrayBuffer(4))
   try {
     const native = nativeOf(cluster)
+    for (const buffer of writeBuffersOf(cluster)) attempt(() => buffer.flush())
     for (const part of attachedTo(cluster)) part.handOverNow?.(LEAVE_TIMEOUT_MS)
     native.flushMessages()
     native.leave(LEAVE_TIMEOUT_MS)

@@ -28,6 +28,10 @@ pub use convert::{JsError, PhiSettings, StartOptions};
 pub use simulate::{NativeSimulation, SimulationSettings};
 pub use tools::{NativeMerkle, NativePhi, NativeRing, RingEntry, RingTable};
 
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: hearsay_runtime::allocator::Discarding = hearsay_runtime::allocator::Discarding::new();
+
 /// Version of this addon. The TypeScript layer refuses an addon of another version than its own.
 #[napi]
 pub fn native_version() -> &'static str {

@@ -26,4 +26,10 @@ impl NativeCluster {
     pub fn waive_quotas(&self, are_waived: bool) -> Result<(), JsError> {
         self.update(|gossip, _| gossip.waive_quotas(are_waived))
     }
+
+    /// Begins or ends a waiver of the quota for one key.
+    #[napi]
+    pub fn waive_quota_of(&self, key: String, is_waived: bool) -> Result<(), JsError> {
+        self.update(|gossip, _| gossip.waive_quota_of(key.as_bytes(), is_waived))
+    }
 }

@@ -326,8 +326,8 @@ pub enum CallError {
     Name,
     /// The store has reached the limit of this name.
     StoreFull { limit: &'static str },
-    /// The write would take a namespace beyond the limit of this name in its quota.
-    Quota { namespace: String, limit: &'static str, max: usize },
+    /// The write would take a namespace beyond the limit of this name in its quota. `is_due_to_tombstones`: they take over half of it.
+    Quota { namespace: String, limit: &'static str, max: usize, is_due_to_tombstones: bool },
     /// No member has this name.
     UnknownMember,
     /// The member was heard a moment ago.
@@ -365,10 +365,14 @@ impl std::fmt::Display for CallError {
             }
             CallError::Name => f.write_str("name must be 1..128 bytes of printable UTF-8"),
             CallError::StoreFull { limit } => write!(f, "the store is full: it has reached {limit}"),
-            CallError::Quota { namespace, limit, max } => write!(
+            CallError::Quota { namespace, limit, max, is_due_to_tombstones } => write!(
                 f,
-                "the write would exceed quota.{limit} ({max}) of the namespace '{namespace}' and was not applied: \
-                 delete keys or raise the quota"
+                "the write would exceed quota.{limit} ({max}) of the namespace '{namespace}' and was not applied: {}",
+                if *is_due_to_tombstones {
+                    "deleted and expired keys take most of it until their tombstones expire, so wait or raise the quota"
+                } else {
+                    "delete keys or raise the quota"
+                }
             ),
             CallError::UnknownMember => f.write_str("no such member"),
             CallError::StillLives => {

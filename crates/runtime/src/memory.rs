@@ -27,6 +27,10 @@ const LIMIT_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// Reading costs as much as a second of idling. So these times are longer by this factor while the store stays as it is and at least half of
 /// the memory is free.
 const IDLE_FACTOR: u32 = 6;
+/// A defragmentation copies this many bytes under the engine's mutex, then pauses. One tick takes at most so many steps.
+const DEFRAGMENT_STEP_BYTES: usize = 512 << 10;
+const DEFRAGMENT_PAUSE: Duration = Duration::from_millis(1);
+const DEFRAGMENT_STEPS_MAX: usize = 128;
 /// A limit above this is none. Version 1 of cgroups writes such a number.
 const NO_LIMIT: u64 = 1 << 60;
 
@@ -196,10 +200,24 @@ pub(crate) async fn tick(shared: &Shared, trims: &mut TrimSchedule) {
         gossip.set_memory_exhausted(is_exhausted);
         gossip.take_heap_use()
     });
-    if heap.is_ok_and(|heap| trims.is_due(heap) || is_exhausted)
+    let heap = heap.ok();
+    if heap.is_some_and(|heap| trims.is_due(heap) || is_exhausted)
         && tokio::task::spawn_blocking(trim).await.unwrap_or(false)
     {
         trims.record_trim();
+    }
+    if let Some(heap) = heap.filter(|_| cfg!(target_env = "musl")) {
+        trims.plan_defragmentation(heap);
+        defragment(shared, &mut trims.defragment_from).await;
+    }
+}
+
+/// Continues a defragmentation, if one is in progress.
+async fn defragment(shared: &Shared, position: &mut Option<u64>) {
+    for _ in 0..DEFRAGMENT_STEPS_MAX {
+        let Some(from) = *position else { return };
+        *position = shared.with(|gossip, _| gossip.defragment(from, DEFRAGMENT_STEP_BYTES)).ok().flatten();
+        tokio::time::sleep(DEFRAGMENT_PAUSE).await;
     }
 }
 

@@ -1,4 +1,6 @@
-//! Returns freed memory to the system. glibc keeps what the store has freed, and a container counts it as used.
+//! Returns freed memory to the system. glibc and musl keep what the store has freed, and a container counts it as used.
+//!
+//! glibc needs a trim. musl has none: `allocator.rs` returns the pages of large blocks, and a defragmentation empties groups of small ones.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -13,6 +15,8 @@ const CHANGE_BYTES_MIN: usize = 1 << 20;
 const SHRUNK_SHARE: usize = 64;
 /// A store has grown when it has gained one part in this many. Growth leaves freed indexes and queues behind.
 const GROWN_SHARE: usize = 4;
+/// A store that gains fewer bytes between two samples has stopped growing.
+const GROWING_BYTES_MIN: usize = 256 << 10;
 /// A trim blocks allocations of other threads, so the pause after it is this many times as long, and at least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -27,7 +31,6 @@ pub(crate) fn trim() -> bool {
     if next.is_some_and(|next| began < next) {
         return false;
     }
-    // Other allocators return free pages by themselves.
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     #[allow(unsafe_code)]
     // SAFETY: the function has no preconditions and is thread-safe.
@@ -45,16 +48,27 @@ pub(crate) struct TrimSchedule {
     trimmed: usize,
     peak: usize,
     latest: usize,
+    /// The most bytes since the last defragmentation began, and the position of one that is in progress.
+    fragmented_peak: usize,
+    pub(crate) defragment_from: Option<u64>,
 }
 
 impl TrimSchedule {
     /// Takes a sample. Returns whether the store has shrunk since the last trim, or has grown and stopped growing.
     pub(crate) fn is_due(&mut self, heap: HeapUse) -> bool {
-        let is_growing = heap.bytes > std::mem::replace(&mut self.latest, heap.bytes);
+        let is_growing = heap.bytes >= std::mem::replace(&mut self.latest, heap.bytes) + GROWING_BYTES_MIN;
         self.peak = self.peak.max(heap.peak_bytes);
         let has_shrunk = self.peak - heap.bytes >= CHANGE_BYTES_MIN.max(self.peak / SHRUNK_SHARE);
         let has_grown = heap.bytes >= self.trimmed + CHANGE_BYTES_MIN.max(self.trimmed / GROWN_SHARE);
         !is_growing && (has_shrunk || has_grown)
+    }
+
+    /// Takes a sample, and begins a defragmentation once the store has halved. Copying the rest then costs less than the deletes did.
+    pub(crate) fn plan_defragmentation(&mut self, heap: HeapUse) {
+        self.fragmented_peak = self.fragmented_peak.max(heap.peak_bytes);
+        if self.fragmented_peak - heap.bytes >= CHANGE_BYTES_MIN.max(heap.bytes) {
+            (self.fragmented_peak, self.defragment_from) = (heap.bytes, Some(0));
+        }
     }
 
     pub(crate) fn record_trim(&mut self) {
@@ -80,5 +94,23 @@ mod tests {
         assert_eq!([402, 399, 403, 400].map(|mib| sample(mib, mib)), [false; 4]);
         assert_eq!([40, 40].map(|mib| sample(mib, mib)), [true, false]);
         assert!(sample(40, 90), "written and deleted between two samples");
+    }
+
+    #[test]
+    fn a_few_writes_a_second_do_not_postpone_a_trim() {
+        let mut schedule = TrimSchedule::default();
+        let mut sample = |bytes| schedule.is_due(HeapUse { bytes, peak_bytes: bytes });
+        assert_eq!([0, 1_000].map(|more| sample((200 << 20) + more)), [false, true]);
+        assert_eq!([0, 1_000].map(|more| sample((1 << 20) + more)), [true, true], "due until it is recorded");
+    }
+
+    #[test]
+    fn a_defragmentation_begins_each_time_that_the_store_has_halved() {
+        let mut schedule = TrimSchedule::default();
+        let begun = [0, 400, 300, 201, 200, 200, 101, 100].map(|mib: usize| {
+            schedule.plan_defragmentation(HeapUse { bytes: mib << 20, peak_bytes: mib << 20 });
+            schedule.defragment_from.take().is_some()
+        });
+        assert_eq!(begun, [false, false, false, false, true, false, false, true]);
     }
 }

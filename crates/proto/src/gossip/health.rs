@@ -10,7 +10,7 @@ use super::clock::ClockOff;
 use crate::budget::Class;
 use crate::member::{Liveness, Member, MemberId};
 use crate::output::StreamId;
-use crate::store::{Quota, Usage};
+use crate::store::{Filling, Quota, Usage};
 use crate::tables::Recent;
 use crate::time::{Mono, Now};
 use crate::wire::{self, Cluster, Framing, Header, Message};
@@ -69,6 +69,8 @@ pub struct HealthSignals {
     pub backlog: Duration,
     /// Whether the store is full and takes no new keys.
     pub store_full: bool,
+    /// The limit that the store is about to reach.
+    pub filling: Option<Filling>,
     /// The namespace that fills the store, if one does.
     pub filled_by: Option<(String, Usage)>,
     /// The namespaces whose quotas reject writes.
@@ -187,6 +189,7 @@ impl Gossip {
                 .collect(),
             backlog: self.backlog_age(now),
             store_full: self.store.refuses(),
+            filling: self.store.filling(now.mono),
             filled_by: self.store.filled_by(),
             quotas_reached: self.store.quotas_reached(),
             store_bytes: self.store.bytes(),

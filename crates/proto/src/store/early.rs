@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::life::EntryMeta;
 use super::pages::Row;
-use super::{ENDED_BY_TIMER_MAX, Store};
+use super::{ENDED_BY_TIMER_MAX, EXPIRY_BATCH_INTERVAL, Store};
 use crate::entry::{Entry, Version};
 use crate::record::RecordHasher;
 use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, millis};
@@ -49,6 +49,8 @@ pub(super) struct EarlyEnds {
     /// How far this member's clock is ahead of the other members', in milliseconds, if that is more than clocks may differ.
     pub ahead_ms: u64,
     doubt_until: Mono,
+    /// When to look for values to forget. It does not depend on the last call, or every write would postpone it.
+    check_at: Mono,
     /// Whether ephemeral values came back, of which the store does not know whether their writers live.
     has_revived_ephemerals: bool,
 }
@@ -85,8 +87,9 @@ impl EarlyEnds {
         self.retained.get(key_hash).map(|ended| (*key_hash, ended))
     }
 
-    /// Forgets up to `most` values whose lifetime is certainly over.
+    /// Forgets up to `most` values whose lifetime is certainly over, and schedules the next check.
     fn forget_ended(&mut self, now: Now, most: usize) {
+        self.check_at = now.mono + CHECK_INTERVAL;
         for _ in 0..most {
             let is_over = |ended: &Ended| {
                 ended.end.saturating_add(self.ahead_ms) <= now.wall.0 && ended.at + RETAINED_TTL <= now.mono
@@ -94,11 +97,12 @@ impl EarlyEnds {
             let Some((key_hash, _)) = self.first().filter(|(_, first)| is_over(first)) else { return };
             self.take(key_hash);
         }
+        self.check_at = now.mono + EXPIRY_BATCH_INTERVAL;
     }
 
     /// When to look again whether a value comes back or may be forgotten. `last`: the time of the last call.
     pub fn deadline(&self, last: Now) -> Mono {
-        if self.retained.is_empty() { Mono::FAR } else { last.mono + CHECK_INTERVAL }
+        if self.retained.is_empty() { Mono::FAR } else { self.check_at.max(last.mono) }
     }
 
     /// Whether a value that was ended has some of its lifetime left by the clock as it is now.

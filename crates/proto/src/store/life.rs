@@ -175,6 +175,7 @@ impl Store {
             self.bytes -= bytes;
             self.tombstones -= one;
         }
+        self.count_lasting(meta, bytes, added);
         self.refused &= added;
         self.refuses_own &= added;
     }

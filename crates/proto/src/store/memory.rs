@@ -45,6 +45,12 @@ impl Store {
         HeapUse { bytes, peak_bytes: std::mem::take(&mut self.memory.peak_bytes).max(bytes) }
     }
 
+    /// Moves values into the gaps that deletes have left in the heap, so that an allocator without a trim can release the rest. One call
+    /// copies about `bytes_max` bytes. Pass 0 for `from`, and then the last result until it is None.
+    pub fn defragment(&mut self, from: u64, bytes_max: usize) -> Option<u64> {
+        self.pages.move_large_values(from, bytes_max)
+    }
+
     /// What merges have stored since the previous call.
     pub fn take_intake(&mut self) -> Intake {
         std::mem::take(&mut self.memory.intake)

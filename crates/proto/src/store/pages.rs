@@ -269,6 +269,19 @@ impl Pages {
         self.tidy(index);
     }
 
+    /// Copies about `bytes_max` bytes of large values to new allocations, from a key hash on. Returns the next key hash, or None at the end.
+    pub fn move_large_values(&mut self, from: u64, bytes_max: usize) -> Option<u64> {
+        let mut bytes = 0;
+        for (key_hash, value) in self.large_values.range_mut(from..) {
+            if bytes >= bytes_max {
+                return Some(*key_hash);
+            }
+            bytes += value.len();
+            *value = Arc::from(&**value);
+        }
+        None
+    }
+
     /// Splits a page that is too large. Rewrites one with too many outdated bytes, together with the page before it if both are small.
     fn tidy(&mut self, index: usize) {
         let page = &self.pages[index];

@@ -25,7 +25,7 @@ fn store(entries_max: usize, bytes_max: usize) -> Store {
 }
 
 fn rejected(limit: &'static str, max: usize) -> Option<CallError> {
-    Some(CallError::Quota { namespace: "a".into(), limit, max })
+    Some(CallError::Quota { namespace: "a".into(), limit, max, is_due_to_tombstones: false })
 }
 
 #[test]
@@ -63,7 +63,8 @@ fn deleted_keys_count_as_bytes_until_they_are_forgotten() {
     s.handle_timeout(at(20));
     s.set(at(20), &key("a", "2"), bytes(10), None, ME).unwrap();
     s.delete(at(20), &key("a", "2"), ME).unwrap();
-    assert_eq!(s.set(at(20), &key("a", "3"), bytes(0), None, ME).err(), rejected("bytesMax", max));
+    let error = s.set(at(20), &key("a", "3"), bytes(0), None, ME).unwrap_err();
+    assert!(matches!(error, CallError::Quota { limit: "bytesMax", is_due_to_tombstones: true, .. }));
     s.audit().unwrap();
     let later = at(2 * 86_400_000);
     s.handle_timeout(later);
@@ -79,4 +80,30 @@ fn a_quota_outlasts_the_dropping_of_stale_entries() {
     s.set(at(1), &key("a", "2"), bytes(1), None, ME).unwrap();
     assert_eq!(s.set(at(1), &key("a", "3"), bytes(1), None, ME).err(), rejected("entriesMax", 1));
     s.audit().unwrap();
+}
+
+#[test]
+fn a_claim_counts_for_the_namespace_that_made_it() {
+    let mut s = store(1, usize::MAX);
+    for claim in ["a\0job", "b\0job", "\0a\0job"] {
+        s.set(at(0), &key("hearsay/claims", claim), bytes(1), Some(10), ME).unwrap();
+    }
+    for second in [key("a", "1"), key("hearsay/claims", "a\0other")] {
+        assert_eq!(s.set(at(0), &second, bytes(1), None, ME).err(), rejected("entriesMax", 1));
+    }
+    s.handle_timeout(at(10));
+    s.set(at(10), &key("a", "1"), bytes(1), None, ME).unwrap();
+    s.audit().unwrap();
+}
+
+#[test]
+fn a_waiver_covers_one_key_until_the_last_overlapping_one_ends() {
+    let mut s = store(usize::MAX, 1);
+    let accepted = [true, true, false, false].map(|is_waived| {
+        s.waive_quota_of(&key("a", "1"), is_waived);
+        assert_eq!(s.set(at(0), &key("a", "2"), bytes(1), None, ME).err(), rejected("bytesMax", 1));
+        let longer = bytes(s.bytes() + 1);
+        s.set(at(0), &key("a", "1"), longer, None, ME).is_ok()
+    });
+    assert_eq!(accepted, [true, true, true, false]);
 }

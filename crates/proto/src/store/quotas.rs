@@ -1,6 +1,7 @@
 //! Counts what each namespace holds, and checks local writes against its quota.
 //!
 //! Quotas are local settings. Merges, loads from disk and deletes are counted but never checked, so replicas converge whatever the quotas are.
+//! A claim counts for the namespace that made it.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,8 @@ use crate::output::CallError;
 
 /// Longest name of a namespace in bytes.
 const NAME_BYTES_MAX: usize = 64;
+/// The namespace that stores all claims, each under the name of the claiming namespace, a zero byte and the key of the claim.
+const CLAIMS: &[u8] = b"hearsay/claims";
 /// A quota that has rejected a write is reported until usage falls below this share, so that the report does not flap as keys expire.
 const RELIEVED_PERCENT: usize = 90;
 /// A namespace is named as the cause of a full store if it takes at least this share of a limit.
@@ -33,6 +36,8 @@ pub struct Usage {
     pub tombstones: usize,
     /// Bytes of keys and values, tombstones included.
     pub bytes: usize,
+    /// The part of `bytes` that tombstones take.
+    pub tombstone_bytes: usize,
 }
 
 #[derive(Default)]
@@ -47,11 +52,23 @@ struct Account {
 pub(super) struct Quotas {
     accounts: BTreeMap<Box<[u8]>, Account>,
     pub are_waived: bool,
+    /// The number of open waivers of each key.
+    waived_keys: BTreeMap<Box<[u8]>, usize>,
 }
 
 pub(super) fn namespace_of(key: &[u8]) -> Option<&[u8]> {
-    let rest = key.strip_prefix(NAMESPACED)?;
-    rest.get(..rest.iter().take(NAME_BYTES_MAX + 1).position(|&byte| byte == 0)?)
+    leading_name(key.strip_prefix(NAMESPACED)?)
+}
+
+fn leading_name(bytes: &[u8]) -> Option<&[u8]> {
+    bytes.get(..bytes.iter().take(NAME_BYTES_MAX + 1).position(|&byte| byte == 0)?)
+}
+
+/// The namespace for which a key counts.
+fn account_of(key: &[u8]) -> Option<&[u8]> {
+    let name = namespace_of(key)?;
+    let claim = key.get(NAMESPACED.len() + name.len() + 1..).filter(|_| name == CLAIMS);
+    Some(claim.and_then(leading_name).filter(|claimant| !claimant.is_empty()).unwrap_or(name))
 }
 
 fn percent(part: usize, whole: usize) -> usize {
@@ -66,11 +83,14 @@ impl Account {
     fn count(&mut self, tombstone: bool, bytes: usize, added: bool) {
         let usage = &mut self.usage;
         let rows = if tombstone { &mut usage.tombstones } else { &mut usage.entries };
+        let tombstone_bytes = if tombstone { bytes } else { 0 };
         if added {
             *rows += 1;
+            usage.tombstone_bytes += tombstone_bytes;
             usage.bytes += bytes;
         } else {
             *rows -= 1;
+            usage.tombstone_bytes -= tombstone_bytes;
             usage.bytes -= bytes;
         }
         // A value is only ever removed to be replaced, so usage is final after the addition that follows.
@@ -88,9 +108,17 @@ impl Quotas {
         account.quota = Some(quota);
     }
 
+    pub fn waive_key(&mut self, key: &[u8], is_waived: bool) {
+        let open = self.waived_keys.remove(key).unwrap_or(0);
+        let open = if is_waived { open + 1 } else { open.saturating_sub(1) };
+        if open > 0 {
+            self.waived_keys.insert(key.into(), open);
+        }
+    }
+
     /// Counts an entry that is added to the store or removed from it.
     pub fn count(&mut self, key: &[u8], tombstone: bool, bytes: usize, added: bool) {
-        let Some(name) = namespace_of(key) else { return };
+        let Some(name) = account_of(key) else { return };
         let Some(account) = self.accounts.get_mut(name) else {
             return self.accounts.entry(name.into()).or_default().count(tombstone, bytes, added);
         };
@@ -115,7 +143,8 @@ impl Quotas {
         bytes: usize,
         held: impl FnOnce() -> (bool, usize),
     ) -> Result<(), CallError> {
-        let Some(name) = namespace_of(key).filter(|_| !self.are_waived) else { return Ok(()) };
+        let is_waived = self.are_waived || self.waived_keys.contains_key(key);
+        let Some(name) = account_of(key).filter(|_| !is_waived) else { return Ok(()) };
         let Some(Account { usage, quota: Some(quota), is_reached }) = self.accounts.get_mut(name) else {
             return Ok(());
         };
@@ -128,7 +157,8 @@ impl Quotas {
             return Ok(());
         };
         *is_reached = true;
-        Err(CallError::Quota { namespace: text(name), limit, max })
+        let is_due_to_tombstones = limit == "bytesMax" && usage.tombstone_bytes > max / 2;
+        Err(CallError::Quota { namespace: text(name), limit, max, is_due_to_tombstones })
     }
 
     /// The namespaces whose quotas reject writes.

@@ -14,3 +14,4 @@ mod returning;
 mod scenarios;
 mod sessions;
 mod starts;
+mod ttl_keys;

@@ -1,0 +1,119 @@
+//! Warns before the store is full: when it is close to a limit, and when tombstones accumulate fast enough to reach one.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::Store;
+use super::life::EntryMeta;
+use crate::time::{Mono, millis};
+
+/// The store is close to a limit from the first share of it, until it falls below the second. The gap keeps the warning from flapping.
+const CLOSE_PERCENT: u128 = 80;
+const RELIEVED_PERCENT: u128 = 75;
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(300);
+/// The slowest growth between this many samples decides whether to warn, so a burst or an initial state transfer does not count.
+const SAMPLES: usize = 4;
+
+/// A limit that the store is about to reach.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Filling {
+    /// The name of the option.
+    pub limit: &'static str,
+    /// The limit, in entries or bytes.
+    pub max: usize,
+    /// What the store holds, in the same unit.
+    pub used: usize,
+    /// The part of `used` that is tombstones of the full grace period.
+    pub by_tombstones: usize,
+    /// When these tombstones will have filled the store, if they accumulate fast enough for that.
+    pub full_in: Option<Duration>,
+}
+
+/// Entries or bytes.
+#[derive(Clone, Copy)]
+struct Level {
+    used: usize,
+    by_tombstones: usize,
+}
+
+/// The recent levels of a store. Each array has entries first, then bytes.
+#[derive(Default)]
+pub(super) struct FillWatch {
+    /// Tombstones of the full grace period. Short ones level off by themselves.
+    lasting: [usize; 2],
+    samples: VecDeque<(Mono, [Level; 2])>,
+    next_sample_at: Mono,
+    is_close: [Cell<bool>; 2],
+}
+
+impl FillWatch {
+    /// The slowest and the latest growth that tombstones caused, per millisecond. Deletes of old keys add tombstones, but no growth.
+    fn growth(&self, now: Mono, unit: usize) -> (f64, f64) {
+        if self.samples.len() < SAMPLES || now > self.next_sample_at + SAMPLE_INTERVAL {
+            return (0.0, 0.0);
+        }
+        let rates = self.samples.iter().zip(self.samples.iter().skip(1)).map(|((from, old), (to, new))| {
+            let grown = new[unit].used.saturating_sub(old[unit].used);
+            let buried = new[unit].by_tombstones.saturating_sub(old[unit].by_tombstones);
+            grown.min(buried) as f64 / millis(to.since(*from)) as f64
+        });
+        rates.fold((f64::MAX, 0.0), |(slowest, _), rate| (slowest.min(rate), rate))
+    }
+}
+
+impl Store {
+    /// Counts an entry that is added or removed, if it is a tombstone of the full grace period.
+    pub(super) fn count_lasting(&mut self, meta: EntryMeta, bytes: usize, added: bool) {
+        if meta.tombstone && self.retention_ms(meta) == self.tombstone_lifetime_ms {
+            for (total, amount) in self.fill.lasting.iter_mut().zip([1, bytes]) {
+                *total = if added { *total + amount } else { *total - amount };
+            }
+        }
+    }
+
+    fn levels(&self) -> [Level; 2] {
+        let [entries, bytes] = self.fill.lasting;
+        [
+            Level { used: self.pages.rows, by_tombstones: entries },
+            Level { used: self.bytes, by_tombstones: bytes },
+        ]
+    }
+
+    /// Takes a sample for the forecast, if one is due.
+    pub(super) fn sample_levels(&mut self, now: Mono) {
+        if now < self.fill.next_sample_at {
+            return;
+        }
+        if self.fill.samples.len() == SAMPLES {
+            self.fill.samples.pop_front();
+        }
+        self.fill.samples.push_back((now, self.levels()));
+        self.fill.next_sample_at = now + SAMPLE_INTERVAL;
+    }
+
+    /// The limit that the store is close to, or that tombstones will reach before the first of them are removed.
+    pub fn filling(&self, now: Mono) -> Option<Filling> {
+        let limits = [
+            ("limits.entriesMax", self.limits.entries_max),
+            ("limits.storeBytesMax", self.limits.store_bytes_max),
+        ];
+        limits.into_iter().zip(self.levels()).enumerate().find_map(|(unit, ((limit, max), level))| {
+            let Level { used, by_tombstones } = level;
+            let is_close = &self.fill.is_close[unit];
+            let percent = if is_close.get() { RELIEVED_PERCENT } else { CLOSE_PERCENT };
+            is_close.set(used as u128 * 100 >= max as u128 * percent);
+            let (slowest, latest) = self.fill.growth(now, unit);
+            let plateau = (used - by_tombstones) as f64 + slowest * self.tombstone_lifetime_ms as f64;
+            let full_in = (slowest > 0.0 && plateau >= max as f64)
+                .then(|| Duration::from_millis((max.saturating_sub(used) as f64 / latest) as u64));
+            (is_close.get() || full_in.is_some()).then_some(Filling {
+                limit,
+                max,
+                used,
+                by_tombstones,
+                full_in,
+            })
+        })
+    }
+}
