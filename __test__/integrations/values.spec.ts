@@ -48,3 +48,13 @@ test('what is cut off or made up is refused', (t) => {
     t.throws(() => values.decode(made(`"\\u0000${mark}"`)), undefined, mark)
   }
 })
+
+test('a value is decoded whatever its depth, and a field named __proto__ stays a field', (t) => {
+  const depth = 50_000
+  const json = Buffer.from(`${'['.repeat(depth)}{"__proto__":"\\u0000n7"}${']'.repeat(depth)}`)
+  const head = Buffer.alloc(5)
+  head.writeUInt32LE(json.length, 1)
+  let inner: unknown = values.decode(Buffer.concat([head, json]))
+  for (let level = 0; level < depth; level++) [inner] = inner as unknown[]
+  t.deepEqual(Object.entries(inner as object), [['__proto__', 7n]])
+})

@@ -65,28 +65,39 @@ function encodeMarked(value: unknown): Uint8Array {
   return Buffer.concat([head, json, ...parts])
 }
 
+/** The value for which a marked string stands. `rest` has the bytes. */
+function unmarked(value: string, rest: Buffer): unknown {
+  const text = value.slice(2)
+  switch (value[1]) {
+    case MARK:
+      return value.slice(1)
+    case 'b': {
+      const [from = Number.NaN, length = Number.NaN] = text.split(' ').map(Number)
+      if (!(from >= 0 && length >= 0 && from + length <= rest.length)) throw new Error('bytes are missing')
+      return rest.subarray(from, from + length)
+    }
+    case 'd':
+      return new Date(Number(text))
+    case 'n':
+      return BigInt(text)
+    default:
+      throw new Error('unknown mark')
+  }
+}
+
 function decodeMarked(bytes: Buffer): unknown {
   const end = HEAD + bytes.readUInt32LE(1)
   const rest = bytes.subarray(end)
-  return JSON.parse(bytes.toString('utf8', HEAD, end), (_key, value: unknown) => {
-    if (typeof value !== 'string' || !value.startsWith(MARK)) return value
-    const text = value.slice(2)
-    switch (value[1]) {
-      case MARK:
-        return value.slice(1)
-      case 'b': {
-        const [from = Number.NaN, length = Number.NaN] = text.split(' ').map(Number)
-        if (!(from >= 0 && length >= 0 && from + length <= rest.length)) throw new Error('bytes are missing')
-        return rest.subarray(from, from + length)
-      }
-      case 'd':
-        return new Date(Number(text))
-      case 'n':
-        return BigInt(text)
-      default:
-        throw new Error('unknown mark')
+  const root: Record<string, unknown> = { value: JSON.parse(bytes.toString('utf8', HEAD, end)) }
+  // A reviver is recursive, and can overflow the stack at a depth that the sender could still encode.
+  const holders = [root]
+  for (let holder = holders.pop(); holder !== undefined; holder = holders.pop()) {
+    for (const [key, value] of Object.entries(holder)) {
+      if (typeof value === 'object' && value !== null) holders.push(value as Record<string, unknown>)
+      else if (typeof value === 'string' && value.startsWith(MARK)) holder[key] = unmarked(value, rest)
     }
-  })
+  }
+  return root.value
 }
 
 /** JSON in which `Buffer`s (and whatever else holds bytes, which arrives as a `Buffer`), dates and big integers survive. */
