@@ -11,6 +11,9 @@ import type { State } from './state/state.js'
 export type AnyCluster = Pick<Cluster, 'member' | 'members' | 'namespace' | 'ring' | 'self'> &
   Pick<EventEmitter<ClusterEvents>, 'on' | 'off'>
 
+/** A running cluster, or a function that an integration calls at its first use to get one, such as the result of `lazyCluster`. */
+export type ClusterSource<C = AnyCluster> = C | (() => C | Promise<C>)
+
 /** Maximum wait of {@link spreadToAll}. */
 const SPREAD_TIMEOUT_MS = 500
 

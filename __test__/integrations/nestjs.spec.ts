@@ -212,7 +212,11 @@ test('a server that closes takes no more messages, and lets handlers finish', as
   await t.throwsAsync(ended, { any: true })
 })
 
-test('a hook of the client adds metadata that handlers see', async (t) => {
+// Early versions of NestJS lack these hooks.
+const withDispatchHook = 'setOnDispatchHook' in HearsayClient.prototype ? test : test.skip
+const withProcessingHooks = 'setOnProcessingStartHook' in HearsayServer.prototype ? test : test.skip
+
+withDispatchHook('a hook of the client adds metadata that handlers see', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   await serve(cluster, { trace: async (_: unknown, context: HearsayContext) => context.getMetadata() })
@@ -221,7 +225,7 @@ test('a hook of the client adds metadata that handlers see', async (t) => {
   t.deepEqual(await firstValueFrom(client.send('trace', {})), { trace: '7' })
 })
 
-test('the processing hooks of NestJS run around the handler of a message', async (t) => {
+withProcessingHooks('the processing hooks of NestJS run around the handler of a message', async (t) => {
   await using tc = await createTestCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const calls: string[] = []

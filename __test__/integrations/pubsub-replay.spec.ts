@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { createPubSub } from 'graphql-yoga'
 import { createResumableStreamContext } from 'resumable-stream/generic'
+import { versionFrom } from '../../ts/common/supported.js'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
@@ -251,7 +252,12 @@ test('resumable-stream resumes a stream on another server', async (t) => {
   t.is(await c.resumableStream('s', make), null)
 })
 
-test('a resumable stream ends with its process, and can then begin anew', async (t) => {
+// Readers detect a crashed writer from 2.2.13.
+const withCrashDetection = /^2\.2\.1[0-2]$/.test(versionFrom(import.meta.url, 'resumable-stream') ?? '')
+  ? test.skip
+  : test
+
+withCrashDetection('a resumable stream ends with its process, and can then begin anew', async (t) => {
   await using tc = await createTestCluster(3)
   const { a, b, c, text, make } = streams(tc)
   await a.createNewResumableStream('s', make)

@@ -1,8 +1,10 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { judge, versionFrom } from '../../ts/common/supported.js'
+import { explainBundled } from '../../ts/addon/platform.js'
+import { HOSTS, judge, versionFrom } from '../../ts/common/supported.js'
+import { HOST_TESTS } from '../package/host-tests.mjs'
 
 const range = ['4.4.0', '6.0.0'] as const
 
@@ -34,4 +36,19 @@ test('the version is found beside a file, whatever the library exports', (t) => 
   t.is(versionFrom(join(folder, 'program.js'), '@some/library'), '1.2.3')
   t.is(versionFrom(join(folder, 'program.js'), '@some/other'), undefined)
   t.is(versionFrom('', '@some/library'), undefined)
+})
+
+test('the manual lists the versions that the run-time check accepts, and each library has tests', (t) => {
+  const page = readFileSync(new URL('../../docs/toolchains.md', import.meta.url), 'utf8')
+  t.deepEqual(
+    page.split('\n').filter((line) => line.startsWith('| `hearsay/')),
+    Object.entries(HOSTS).map(
+      ([library, { entry, versions }]) => `| \`hearsay/${entry}\` | ${library} | ${versions.join(' | ')} |`,
+    ),
+  )
+  t.deepEqual(Object.keys(HOST_TESTS), Object.keys(HOSTS))
+})
+
+test('the error in a bundle names the setting for Nitro 3', (t) => {
+  t.regex(explainBundled('.output/server/index.mjs'), /Nitro 3 traceDeps: \['hearsay'\]/)
 })

@@ -176,7 +176,10 @@ if (code === 0) {
     // This code never runs. Tools that collect the files of a deployment read it, and find the binary through the loader.
     const root = posix.relative(posix.dirname(`dist/${name}`), '.')
     const files = ['package.json', 'native/hearsay.cjs'].map((file) => `require('${root}/${file}')`)
-    appendFileSync(join(DIST, `${name}.cjs`), `0 && (${files.join(', ')})\n`)
+    // Next.js bundles its cache handler into a `proxy.js`, where Turbopack fails on a binary. That entry requires the package by its name
+    // instead, which `serverExternalPackages` keeps out of the bundle.
+    const traced = name === 'integrations/next' ? "require('hearsay')" : files.join(', ')
+    appendFileSync(join(DIST, `${name}.cjs`), `0 && (${traced})\n`)
     // Nitro resolves the package as a bundler does, but only copies what that file refers to, and Node.js then loads the other one. Bundlers
     // do not follow a computed path.
     appendFileSync(

@@ -1,9 +1,10 @@
 import { show } from '../common/check.js'
 import { attempt, HearsayError } from '../common/errors.js'
+import { perProcess } from '../common/per-process.js'
 import type { NativeCluster } from '../native.js'
 
 /** The addon's object of each `Cluster` that has started and not ended. */
-export const natives: WeakMap<object, NativeCluster> = new WeakMap()
+export const natives: WeakMap<object, NativeCluster> = perProcess('natives', () => new WeakMap())
 
 /** Whether this cluster has started and not ended. */
 export function isRunning(cluster: object): boolean {

@@ -92,5 +92,5 @@ export function explain(platform: Platform, error: unknown): string {
 /** Why code that a bundler copied into `bundle` has no addon, and what helps. */
 export function explainBundled(bundle: string | undefined): string {
   const where = bundle === undefined ? 'a bundle' : bundle
-  return `the native addon cannot be loaded: hearsay was bundled into ${where}, and a bundle cannot hold a native addon. Leave hearsay out of the bundle (esbuild --external:hearsay; webpack externals: { hearsay: 'commonjs hearsay' }; Rollup and Vite external: ['hearsay']; Next.js serverExternalPackages: ['hearsay']) and install it where the program runs`
+  return `the native addon cannot be loaded: hearsay was bundled into ${where}, and a bundle cannot hold a native addon. Leave hearsay out of the bundle (esbuild --external:hearsay; webpack externals: { hearsay: 'commonjs hearsay' }; Rollup and Vite external: ['hearsay']; Next.js serverExternalPackages: ['hearsay']; Nitro 3 traceDeps: ['hearsay']) and install it where the program runs`
 }

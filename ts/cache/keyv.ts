@@ -37,7 +37,7 @@ export interface KeyvEntry {
 export class KeyvStore extends EventEmitter {
   /** Declares a dialect that keyv 5 knows, because it otherwise disables iteration. */
   opts: Record<string, unknown> = { dialect: 'redis' }
-  readonly #cache: Cache<unknown>
+  readonly #source: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)
   #namespace: string | undefined
   /** Whether the namespace is set already by the Keyv that uses this store. */
   #isNamed = false
@@ -46,9 +46,14 @@ export class KeyvStore extends EventEmitter {
   /** Whether keyv leaves it to this store to put the namespace before each key, as keyv 6 does. */
   #namesKeys = false
 
-  constructor(cache: Cache<unknown>) {
+  /** Creates a store on a cache, or on a function that opens one. The function is called at each use. */
+  constructor(cache: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)) {
     super()
-    this.#cache = cache
+    this.#source = cache
+  }
+
+  async #use<T>(work: (cache: Cache<unknown>) => T): Promise<Awaited<T>> {
+    return await work(typeof this.#source === 'function' ? await this.#source() : this.#source)
   }
 
   /** The namespace, set by keyv. `clear` deletes only its values. */
@@ -91,7 +96,7 @@ export class KeyvStore extends EventEmitter {
   /** Resolves with the stored value, or `undefined` if there is none. */
   // biome-ignore lint/suspicious/noExplicitAny: keyv asks for a value of whatever type the caller names.
   get(key: string): Promise<any> {
-    return this.#cache.get(this.#full(key))
+    return this.#use((cache) => cache.get(this.#full(key)))
   }
 
   /** Resolves with the values, in the order of the keys. */
@@ -115,10 +120,12 @@ export class KeyvStore extends EventEmitter {
     const left = time === undefined ? DEFAULT_TTL_MS : time > DATE_FROM ? time - epochMs() : time
     const full = this.#full(key)
     // The value has ended already.
-    if (left <= 0) await this.#cache.delete(full)
+    if (left <= 0) await this.#use((cache) => cache.delete(full))
     else {
       const tags = this.namespace ? [nameOf(this.namespace)] : []
-      await this.#cache.set(full, value, { ttlMs: Math.min(Math.ceil(left), DEFAULT_TTL_MS), tags })
+      await this.#use((cache) =>
+        cache.set(full, value, { ttlMs: Math.min(Math.ceil(left), DEFAULT_TTL_MS), tags }),
+      )
     }
     return true
   }
@@ -132,7 +139,7 @@ export class KeyvStore extends EventEmitter {
   async delete(key: string): Promise<boolean> {
     const held = this.has(key)
     // Begins in this turn, so that a read right after this call does not give the value any more.
-    await Promise.all([held, this.#cache.delete(this.#full(key))])
+    await Promise.all([held, this.#use((cache) => cache.delete(this.#full(key)))])
     return held
   }
 
@@ -140,20 +147,20 @@ export class KeyvStore extends EventEmitter {
   // biome-ignore lint/suspicious/noExplicitAny: the two versions of keyv ask for different types.
   async deleteMany(keys: string[]): Promise<any> {
     const held = this.hasMany(keys)
-    await Promise.all([held, this.#cache.delete(keys.map((key) => this.#full(key)))])
+    await Promise.all([held, this.#use((cache) => cache.delete(keys.map((key) => this.#full(key))))])
     return this.#namesKeys ? held : (await held).includes(true)
   }
 
   /** Deletes all values of the namespace; without a namespace, all values of the cache. */
   clear(): Promise<void> {
-    return this.namespace ? this.#cache.deleteTag(nameOf(this.namespace)) : this.#cache.clear()
+    return this.#use((cache) => (this.namespace ? cache.deleteTag(nameOf(this.namespace)) : cache.clear()))
   }
 
   /** Iterates over the entries of the namespace, by scanning the whole cache. Keys over 256 bytes are skipped. */
   // biome-ignore lint/suspicious/noExplicitAny: as `get`.
   async *iterator(namespace: string | undefined = this.namespace): AsyncGenerator<any, void> {
     const prefix = namespace ? `${namespace}:` : ''
-    for await (const [key, value] of this.#cache.entries({ prefix })) {
+    for await (const [key, value] of await this.#use((cache) => cache.entries({ prefix }))) {
       if (!isHash(key)) yield [this.#namesKeys ? key.slice(prefix.length) : key, value]
     }
   }

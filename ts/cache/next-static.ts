@@ -1,11 +1,12 @@
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { Cluster } from '../cluster.js'
+import type { Cluster } from '../cluster.js'
 import { BoundedMap } from '../common/bounded.js'
 import { HearsayError, messageOf } from '../common/errors.js'
-import { checkVersion } from '../common/supported.js'
+import { checkVersion, HOSTS } from '../common/supported.js'
 import { performance } from '../common/timers.js'
-import { environmentOptions, nameVariable } from '../options/environment.js'
+import { isBuild } from '../first-use.js'
+import { adoptMember, configuredOptions, runningMember, whenMemberStarted } from '../lazy-cluster.js'
 import { type Durations, SharedTags } from './next-tags.js'
 
 /** The `cacheHandler` interface of Next.js. */
@@ -38,7 +39,6 @@ export type OwnCacheHandlerClass = new (context: object) => Partial<NextCacheHan
 // global object.
 const SHARED = Symbol.for('hearsay.next')
 
-const NEXT = ['16.0.0', '17.0.0'] as const
 /** Tags and entries of which is remembered when they were revalidated and asked for. */
 const REMEMBERED_MAX = 100_000
 const DIRECTORY = 'next/dist/server/lib/incremental-cache'
@@ -60,15 +60,16 @@ export function sharedTags(Handler: OwnCacheHandlerClass, context: object): Shar
 /** The tags that this process shares with others, if it has a cluster. */
 export function tagsOfProcess(): SharedTags {
   if (globals[SHARED] !== undefined) return globals[SHARED]
-  checkVersion('next', 'next', NEXT)
+  checkVersion('next')
   const tags = madeTags()
-  const options = isBuild() ? undefined : environmentOptions()
-  if (options === undefined) tags.settle()
-  else tags.keep(() => Cluster.start(options).catch(nameVariable))
+  if (!isBuild() && configuredOptions() !== undefined) tags.keep(runningMember)
+  else {
+    tags.settle()
+    // A module that Next.js loads later may still configure a member.
+    whenMemberStarted(follow)
+  }
   return tags
 }
-
-const isBuild = (): boolean => process.env.NEXT_PHASE === 'phase-production-build'
 
 /**
  * Shares the tags of static pages over the cluster of a handler of `'use cache'`, unless this process has another one for them. Returns the
@@ -83,16 +84,22 @@ export function shareStatic(
     const lasting = new Handler({ revalidatedTags: [] })
     tags.applyBy((tag, durations, at) => lasting.revalidateTag([tag], durations, at))
   }
-  if (!tags.ownsMember && tags.cluster === undefined) setCluster(cluster)
+  if (!tags.ownsMember && tags.cluster === undefined) follow(cluster)
   // The cache handler of hearsay tells the others by itself.
   return async (names, durations) => {
     if (!tags.isPublishing) await tags.publish(names, durations)
   }
 }
 
-/** Shares tags over this cluster. */
+/** Shares tags over this cluster, and makes it the member that `lazyCluster` returns. */
 export function setCluster(cluster: Cluster): void {
+  follow(cluster)
+  adoptMember(cluster)
+}
+
+function follow(cluster: Cluster): void {
   const tags = madeTags()
+  if (tags.cluster === cluster) return
   tags.follow(cluster).catch((error) => {
     process.emitWarning(`revalidated tags are no longer shared: ${messageOf(error)}`, 'HearsayWarning')
   })
@@ -105,7 +112,7 @@ export function getCluster(): Cluster | undefined {
 
 /** The cache that Next.js uses if none is configured: memory and the files of the build. */
 export function fileSystemCache(): NextCacheHandlerClass {
-  checkVersion('next', 'next', NEXT)
+  checkVersion('next')
   const path = `${DIRECTORY}/file-system-cache`
   let cause: unknown
   // Where packages are linked, as in a workspace, only the application's folder leads to Next.js.
@@ -119,9 +126,9 @@ export function fileSystemCache(): NextCacheHandlerClass {
       cause ??= error
     }
   }
-  throw new HearsayError('ERR_HEARSAY_VERSION', `hearsay/next supports next >=16 <17, which has ${path}`, {
-    cause,
-  })
+  const [from, below] = HOSTS.next.versions
+  const text = `hearsay/next supports next >=${from} <${below}, which has ${path}`
+  throw new HearsayError('ERR_HEARSAY_VERSION', text, { cause })
 }
 
 /** When the entries with a tag became stale, and when they expire, in milliseconds since 1970. */

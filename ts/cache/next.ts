@@ -3,6 +3,7 @@ import type { Cluster } from '../cluster.js'
 import { attempt, codeOf } from '../common/errors.js'
 import { isAnything, isNumber, optional, recordOf } from '../common/shapes.js'
 import { epochMs, setImmediate } from '../common/timers.js'
+import { isBuild } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { leaveNow } from '../operation/leave-now.js'
@@ -122,8 +123,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       if (opened === before) opened = undefined
       else if (opened !== undefined) return opened
     }
-    const isBuild = process.env.NEXT_PHASE === 'phase-production-build'
-    const opening = isBuild ? Promise.resolve(undefined) : open().then(openedOf)
+    const opening = isBuild() ? Promise.resolve(undefined) : open().then(openedOf)
     opened = opening
     // The next request tries again.
     opening.catch(() => {

@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { getOrMake } from './maps.js'
+import { perProcess } from './per-process.js'
 
 /** Counters and gauges of one cache in this process. */
 export interface CacheMetrics {
@@ -45,7 +46,7 @@ export interface Attached {
   close(): void
 }
 
-const attached = new WeakMap<object, Map<string, Attached>>()
+const attached = perProcess('attached', () => new WeakMap<object, Map<string, Attached>>())
 
 /** @internal Adds a cache to a cluster until the returned function is called. Names are unique in a cluster. */
 export function attach(cluster: object, part: Attached): () => void {
@@ -71,7 +72,7 @@ export const attachedTo = (cluster: object): Attached[] => [...(attached.get(clu
 /** Hands something over to other members before this one leaves, for `timeoutMs` at most. Never rejects. */
 type HandOver = (timeoutMs: number) => Promise<void>
 
-const leavers = new WeakMap<object, HandOver[]>()
+const leavers = perProcess('leavers', () => new WeakMap<object, HandOver[]>())
 
 /** @internal Has `leave` call a function first. */
 export function beforeLeaving(cluster: object, handOver: HandOver): void {

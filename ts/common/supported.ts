@@ -6,6 +6,38 @@ import { HearsayError } from './errors.js'
 /** The versions of a library that an entry works with: from the first, below the second. */
 export type Supported = readonly [from: string, below: string]
 
+/** A library that an entry of hearsay is for. */
+export interface Host {
+  /** The import path, without `hearsay/`. */
+  readonly entry: string
+  readonly versions: Supported
+}
+
+const TABLE = {
+  next: { entry: 'next', versions: ['16.0.0', '17.0.0'] },
+  // NestJS 10.0 depends on this version.
+  'socket.io': { entry: 'socket.io', versions: ['4.6.2', '5.0.0'] },
+  'socket.io-adapter': { entry: 'socket.io', versions: ['2.5.4', '3.0.0'] },
+  '@nestjs/core': { entry: 'nestjs', versions: ['10.0.0', '13.0.0'] },
+  '@nestjs/microservices': { entry: 'nestjs-microservices', versions: ['10.0.0', '13.0.0'] },
+  '@nestjs/platform-socket.io': { entry: 'nestjs-websockets', versions: ['10.0.0', '13.0.0'] },
+  'express-session': { entry: 'express-session', versions: ['1.10.0', '2.0.0'] },
+  'better-auth': { entry: 'better-auth', versions: ['1.7.0', '2.0.0'] },
+  'express-rate-limit': { entry: 'rate-limit', versions: ['7.0.0', '9.0.0'] },
+  '@fastify/rate-limit': { entry: 'rate-limit', versions: ['10.0.0', '12.0.0'] },
+  '@nestjs/throttler': { entry: 'rate-limit', versions: ['6.0.0', '7.0.0'] },
+  'rate-limiter-flexible': { entry: 'rate-limiter-flexible', versions: ['3.0.0', '12.0.0'] },
+  'node-cron': { entry: 'node-cron', versions: ['4.4.0', '5.0.0'] },
+  'graphql-subscriptions': { entry: 'graphql-subscriptions', versions: ['2.0.0', '4.0.0'] },
+  'resumable-stream': { entry: 'pubsub', versions: ['2.2.10', '3.0.0'] },
+  mqemitter: { entry: 'mqemitter', versions: ['6.0.0', '8.0.0'] },
+  '@hocuspocus/server': { entry: 'hocuspocus', versions: ['3.0.0', '5.0.0'] },
+  '@opentelemetry/api': { entry: 'opentelemetry', versions: ['1.9.0', '2.0.0'] },
+} as const
+
+/** The supported versions of all hosts. The run-time check, the table in docs/toolchains.md and `test:package -- hosts` follow it. */
+export const HOSTS: Readonly<Record<keyof typeof TABLE, Host>> = TABLE
+
 /** The version of an installed library as `require` finds it from a file; undefined if it is not there, or inside a bundle. */
 export function versionFrom(file: string, library: string): string | undefined {
   try {
@@ -39,12 +71,13 @@ const isBelow = (version: string, other: string): boolean =>
  * Checks the version of the library that an entry serves. npm lets every version in, so that the rest of hearsay installs beside it. Throws
  * `ERR_HEARSAY_VERSION` for one that is too old, and warns of one that is newer than those known to work.
  */
-export function checkVersion(entry: string, library: string, supported: Supported): void {
+export function checkVersion(library: keyof typeof HOSTS): void {
   if (checked.has(library)) return
+  const { entry, versions } = HOSTS[library]
   // The application may use another copy of the library than hearsay finds from its own folder: one supported copy is enough.
   const origins = [import.meta.url, join(process.cwd(), 'package.json')]
   const found = origins.map((file) => versionFrom(file, library)).filter((version) => version !== undefined)
-  const warning = judge(entry, library, supported, found)
+  const warning = judge(entry, library, versions, found)
   checked.add(library)
   if (warning !== undefined)
     process.emitWarning(warning, { type: 'HearsayWarning', code: 'ERR_HEARSAY_VERSION' })

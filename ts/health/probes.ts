@@ -1,12 +1,13 @@
 import { natives } from '../addon/natives.js'
 import type { Finding } from '../addon/reader.js'
 import { getOrMake } from '../common/maps.js'
+import { perProcess } from '../common/per-process.js'
 
 /** Returns the current problem of an integration, if it has one. */
 type Probe = () => Pick<Finding, 'code' | 'detail' | 'facts'> | undefined
 
 /** By the addon's object of a member. */
-const probes = new WeakMap<object, Probe[]>()
+const probes = perProcess('probes', () => new WeakMap<object, Probe[]>())
 
 /** Lets an integration add a warning to the health of a running cluster. */
 export function addProbe(cluster: object, probe: Probe): void {

@@ -4,16 +4,18 @@
  * @packageDocumentation
  */
 
-import { createHash } from 'node:crypto'
 import { beyondQuota } from '../addon/natives.js'
-import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../any-cluster.js'
+import { type AnyCluster, type ClusterSource, spreadToAll, untilWhole } from '../any-cluster.js'
 import { integer, object, text, wrongArgument } from '../common/check.js'
 import { attempt } from '../common/errors.js'
 import { isString } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { epochMs } from '../common/timers.js'
+import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
+import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
+import { fieldsOf, hashOf, VALUE } from './better-auth/values.js'
 import { type Content, sessionsOf } from './common/sessions.js'
 import { countersOf } from './rate-limit/counters.js'
 
@@ -36,10 +38,11 @@ export interface AuthStorage {
   /**
    * Writes a value, and resolves when all servers have it or after half a second.
    *
-   * @throws `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_STOPPED`.
+   * @throws `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_STOPPED`. Changing a verification needs a
+   * quorum, and can throw the errors of `state.update`.
    */
   set(key: string, value: string, ttl?: number): Promise<void>
-  /** Deletes a value, and resolves when all servers have done so or after half a second. A deleted session cannot be written again. */
+  /** Deletes a value, and resolves when all servers have done so or after half a second. A deleted session or API key cannot be written again. */
   delete(key: string): Promise<void>
   /**
    * Atomically reads and deletes a value, so that at most one caller in the cluster gets it. Needs a quorum.
@@ -51,8 +54,7 @@ export interface AuthStorage {
   increment(key: string, ttl: number): Promise<number>
 }
 
-/** Prefix of the state keys of values other than sessions. */
-const VALUE = '='
+const VERIFICATION = 'verification:'
 /** better-auth writes keys with this prefix to sign a user out everywhere. */
 const REVOCATION = 'revoked-sessions-before-'
 /** better-auth accepts a DPoP proof if `increment` returns 1 for a key with this prefix, so that count must be exact. */
@@ -68,14 +70,18 @@ interface Session extends Content {
   text?: string
 }
 
-/** Keys contain what clients send, of any length. */
-const hashOf = (key: string): string => createHash('sha256').update(key, 'utf16le').digest('base64url')
-
 const toMs = (ttl: number): number => Math.min(Math.ceil(ttl * 1_000), TTL_MAX_MS)
 
 /** better-auth stores a session under its token. */
 const isSession = (key: string, value: string): boolean =>
   attempt(() => JSON.parse(value).session.token === key) === true
+
+/** Whether `value` is a changed copy of the stored verification, and not a new one with the same identifier. */
+function isChangeOf(stored: string | undefined, value: string): boolean {
+  const [before, after] = [fieldsOf(stored), fieldsOf(value)]
+  if ((before?.id ?? before?.createdAt) === undefined) return false
+  return before?.id === after?.id && before?.createdAt === after?.createdAt
+}
 
 /**
  * Creates the `secondaryStorage` for `betterAuth()`, which shares sessions, verifications and rate limits between servers.
@@ -89,13 +95,27 @@ const isSession = (key: string, value: string): boolean =>
  * const auth = betterAuth({ secondaryStorage: hearsayStorage(cluster, { quota: { bytesMax: 200_000_000 } }) })
  * ```
  */
-export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions = {}): AuthStorage {
-  checkVersion('better-auth', 'better-auth', ['1.7.0', '2.0.0'])
-  const { name = 'better-auth', quota, timeoutMs = 250, keysMax = 100_000 } = check(options, '')
-  const space = checkedCluster(cluster).namespace(name, { codec: 'json', quota })
+export function hearsayStorage(cluster: ClusterSource, options: AuthStorageOptions = {}): AuthStorage {
+  checkVersion('better-auth')
+  const checked = check(options, '')
+  const storage = new FirstUse(cluster, (started) => storageOf(started, checked))
+  // No method uses `this`: the rate limiter of better-auth calls `increment` unbound.
+  return {
+    get: (key) => storage.use(({ get }) => get(key)),
+    set: (key, value, ttl) => storage.use(({ set }) => set(key, value, ttl)),
+    delete: (key) => storage.use((opened) => opened.delete(key)),
+    getAndDelete: (key) => storage.use(({ getAndDelete }) => getAndDelete(key)),
+    increment: (key, ttl) => storage.use(({ increment }) => increment(key, ttl)),
+  }
+}
+
+function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorage {
+  const { name = 'better-auth', quota, timeoutMs = 250, keysMax = 100_000 } = options
+  const space = cluster.namespace(name, { codec: 'json', quota })
   const { state } = space
   const inbound = new Inbound(space)
   const sessions = sessionsOf(cluster, name)
+  const apiKeys = apiKeysOf(cluster, name)
   const counters = countersOf(cluster, keysMax, name)
 
   async function setSession(id: string, value: string, ttlMs: number): Promise<void> {
@@ -109,10 +129,10 @@ export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions 
     }
   }
 
-  // No method uses `this`: the rate limiter of better-auth calls `increment` unbound.
   return {
     async get(key) {
       await untilWhole(cluster)
+      if (isApiKey(key)) return apiKeys.get(key)
       const id = hashOf(key)
       return (sessions.get(id) as Session | undefined)?.text ?? inbound.get(VALUE + id, isString) ?? null
     },
@@ -122,9 +142,17 @@ export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions 
       const id = hashOf(key)
       // As with Redis, a value without a positive TTL does not expire.
       const ttlMs = ttl !== undefined && ttl > 0 ? toMs(ttl) : undefined
+      if (isApiKey(key)) return apiKeys.set(key, value, ttlMs)
       if (isSession(key, value)) {
         // The TTL is rounded down, so it is 0 in the last second of a session.
         return setSession(id, value, ttlMs ?? (ttl === undefined ? TTL_MAX_MS : 1_000))
+      }
+      if (key.startsWith(VERIFICATION) && isChangeOf(inbound.get(VALUE + id, isString), value)) {
+        // A plain write would restore a verification that another server has consumed.
+        await state.update(VALUE + id, (stored) => (isChangeOf(stored as string, value) ? value : stored), {
+          ttlMs,
+        })
+        return
       }
       const write = (): string => state.set(VALUE + id, value, { ttlMs }).version
       await spreadToAll(
@@ -137,6 +165,7 @@ export function hearsayStorage(cluster: AnyCluster, options: AuthStorageOptions 
 
     async delete(key) {
       await untilWhole(cluster)
+      if (isApiKey(key)) return apiKeys.delete(key)
       const id = hashOf(key)
       if (state.delete(VALUE + id)) await spreadToAll(cluster, state, VALUE + id)
       // The key may be that of a session which has not replicated yet. This does not keep other values from being written again.

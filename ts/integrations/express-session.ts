@@ -6,15 +6,16 @@
 import type { EventEmitter } from 'node:events'
 // @ts-expect-error: its types are a package of their own
 import session from 'express-session'
-import { type AnyCluster, untilWhole } from '../any-cluster.js'
+import { type AnyCluster, type ClusterSource, untilWhole } from '../any-cluster.js'
 import { integer, object, text } from '../common/check.js'
 import { messageOf } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import { nextTick } from '../common/timers.js'
+import { FirstUse } from '../first-use.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
-import { sessionsOf } from './common/sessions.js'
+import { type Sessions, sessionsOf } from './common/sessions.js'
 
-checkVersion('express-session', 'express-session', ['1.10.0', '2.0.0'])
+checkVersion('express-session')
 
 /** Options of {@link HearsaySessions}. */
 export interface SessionsOptions {
@@ -74,8 +75,7 @@ function warn(error: unknown): void {
  * ```
  */
 export class HearsaySessions extends Store {
-  readonly #cluster: AnyCluster
-  readonly #sessions: ReturnType<typeof sessionsOf>
+  readonly #store: FirstUse<{ cluster: AnyCluster; sessions: Sessions }>
   readonly #ttlMs: number
   readonly #timeoutMs: number
 
@@ -84,42 +84,44 @@ export class HearsaySessions extends Store {
    *
    * @throws `ERR_HEARSAY_OPTION`.
    */
-  constructor(cluster: AnyCluster, options: SessionsOptions = {}) {
+  constructor(cluster: ClusterSource, options: SessionsOptions = {}) {
     super()
     const { name = 'express-session', ttlMs = 86_400_000, timeoutMs = 500, quota } = check(options, '')
-    this.#cluster = cluster
-    this.#sessions = sessionsOf(cluster, name)
-    this.#sessions.ttlMs = Math.max(this.#sessions.ttlMs, ttlMs)
-    cluster.namespace(name, { quota })
+    this.#store = new FirstUse(cluster, (started) => {
+      const sessions = sessionsOf(started, name)
+      sessions.ttlMs = Math.max(sessions.ttlMs, ttlMs)
+      started.namespace(name, { quota })
+      return { cluster: started, sessions }
+    })
     this.#ttlMs = ttlMs
     this.#timeoutMs = timeoutMs
   }
 
   /** Reads a session; `null` if there is none. */
   get(sid: string, callback: (error: unknown, session?: SessionData | null) => void): void {
-    this.#answer(() => this.#sessions.get(sid) ?? null, callback)
+    this.#answer((sessions) => sessions.get(sid) ?? null, callback)
   }
 
   /** Writes a session. Calls back when all servers have it, or after `timeoutMs`. A session that was destroyed stays destroyed. */
   set(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#answer(() => this.#sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
+    this.#answer((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
   }
 
   /** Extends a session's TTL. It writes only if that adds at least a tenth of the TTL. */
   touch(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#answer(() => this.#sessions.touch(sid, session, this.#ttlMs), callback)
+    this.#answer((sessions) => sessions.touch(sid, session, this.#ttlMs), callback)
   }
 
   /** Destroys a session. Calls back when all servers have removed it, or after `timeoutMs`. */
   destroy(sid: string, callback?: SessionCallback): void {
-    this.#answer(() => this.#sessions.destroy(sid, this.#timeoutMs), callback)
+    this.#answer((sessions) => sessions.destroy(sid, this.#timeoutMs), callback)
   }
 
   /** Lists all sessions, each with its ID in `id`. */
   all(callback: (error: unknown, sessions?: SessionData[]) => void): void {
-    this.#answer(() => {
-      return this.#sessions.ids().flatMap((id) => {
-        const found = this.#sessions.get(id)
+    this.#answer((sessions) => {
+      return sessions.ids().flatMap((id) => {
+        const found = sessions.get(id)
         return found === undefined ? [] : [{ ...found, id }]
       })
     }, callback)
@@ -127,27 +129,32 @@ export class HearsaySessions extends Store {
 
   /** Lists the IDs of all sessions. */
   ids(callback: (error: unknown, ids?: string[]) => void): void {
-    this.#answer(() => this.#sessions.ids(), callback)
+    this.#answer((sessions) => sessions.ids(), callback)
   }
 
   /** Counts the sessions. */
   length(callback: (error: unknown, length?: number) => void): void {
-    this.#answer(() => this.#sessions.ids().length, callback)
+    this.#answer((sessions) => sessions.ids().length, callback)
   }
 
   /** Destroys all sessions. */
   clear(callback?: SessionCallback): void {
-    this.#answer(() => this.#sessions.clear(this.#timeoutMs), callback)
+    this.#answer((sessions) => sessions.clear(this.#timeoutMs), callback)
   }
 
   /**
    * Calls back with the result or the error of `work`, outside of the promise: what the callback throws is thrown to the application. A server
    * that joins waits until it has the sessions of the others, because a missing one ends the login of its user.
    */
-  #answer<T>(work: () => T | Promise<T>, callback?: (error: unknown, result?: T) => void): void {
+  #answer<T>(
+    work: (sessions: Sessions) => T | Promise<T>,
+    callback?: (error: unknown, result?: T) => void,
+  ): void {
     const done = callback ?? warn
-    const wait = untilWhole(this.#cluster)
-    const begun = wait === undefined ? new Promise<T>((resolve) => resolve(work())) : wait.then(work)
+    const begun = this.#store.use(({ cluster, sessions }) => {
+      const wait = untilWhole(cluster)
+      return wait === undefined ? work(sessions) : wait.then(() => work(sessions))
+    })
     begun.then(
       (result) => nextTick(done, null, result),
       (error) => nextTick(done, error),

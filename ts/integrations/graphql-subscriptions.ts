@@ -5,17 +5,16 @@
  */
 
 import { PubSubEngine } from 'graphql-subscriptions'
-import { type AnyCluster, checkedCluster } from '../any-cluster.js'
+import type { ClusterSource } from '../any-cluster.js'
 import { show } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { isAnything } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
-import { Inbound } from '../messages/inbound.js'
-import type { Namespace } from '../namespace.js'
+import type { FirstUse } from '../first-use.js'
+import { type Channel, channelOn } from './common/channel.js'
 import { topicOf } from './common/topic.js'
-import { values } from './common/values.js'
 
-checkVersion('graphql-subscriptions', 'graphql-subscriptions', ['2.0.0', '4.0.0'])
+checkVersion('graphql-subscriptions')
 
 /** Options of a {@link HearsayPubSub}. */
 export interface PubSubOptions {
@@ -55,18 +54,14 @@ export type PayloadOfTrigger<Events, K extends keyof Events> = [Events[K]] exten
 export class HearsayPubSub<
   Events extends { [event: string]: unknown } = Record<string, never>,
 > extends PubSubEngine {
-  readonly #space: Namespace
-  readonly #inbound: Inbound
+  readonly #channel: FirstUse<Channel>
   readonly #subscriptions = new Map<number, () => void>()
   #last = 0
 
   /** Creates an engine that works until the member stops. */
-  constructor(cluster: AnyCluster, options: PubSubOptions = {}) {
+  constructor(cluster: ClusterSource, options: PubSubOptions = {}) {
     super()
-    this.#space = checkedCluster(cluster).namespace(options.name ?? 'graphql-subscriptions', {
-      codec: values,
-    })
-    this.#inbound = new Inbound(this.#space)
+    this.#channel = channelOn(cluster, options.name ?? 'graphql-subscriptions')
   }
 
   /**
@@ -78,8 +73,10 @@ export class HearsayPubSub<
     triggerName: K & string,
     payload: PayloadOfTrigger<Events, K>,
   ): Promise<void> {
-    const sent = this.#space.broadcast(topicOf(this.#space, triggerName), payload)
-    if (sent.backlogged) await sent.drained()
+    await this.#channel.use(({ space }) => {
+      const sent = space.broadcast(topicOf(space, triggerName), payload)
+      return sent.backlogged ? sent.drained() : undefined
+    })
   }
 
   /**
@@ -94,8 +91,8 @@ export class HearsayPubSub<
   ): Promise<number> {
     refusePattern(triggerName, options)
     const handler = onMessage as (payload: unknown) => unknown
-    const end = this.#inbound.subscribe(topicOf(this.#space, triggerName), isAnything, (payload) =>
-      handler(payload),
+    const end = this.#channel.listen(({ space, inbound }) =>
+      inbound.subscribe(topicOf(space, triggerName), isAnything, (payload) => handler(payload)),
     )
     this.#subscriptions.set(++this.#last, end)
     return this.#last

@@ -17,7 +17,7 @@ import type {
   onLoadDocumentPayload,
   onStoreDocumentPayload,
 } from '@hocuspocus/server'
-import { type AnyCluster, checkedCluster } from '../any-cluster.js'
+import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { nameOf } from '../cache/names.js'
 import { show } from '../common/check.js'
 import { attempt, HearsayError } from '../common/errors.js'
@@ -25,6 +25,7 @@ import { either, isBuffer, isRecord } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { after, performance, type Timer } from '../common/timers.js'
 import type { Held } from '../coordination/lock.js'
+import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { broadcastParts, isPart, isTooLarge, Parts, sendParts } from './common/parts.js'
@@ -32,7 +33,7 @@ import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
 import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspocus/wire.js'
 
-checkVersion('hocuspocus', '@hocuspocus/server', ['3.0.0', '5.0.0'])
+checkVersion('@hocuspocus/server')
 
 /** Prefix of the topic by which a server asks the others for what it lacks of a document. */
 const STATE = 'state '
@@ -114,11 +115,14 @@ function withoutPending<T>({ store }: Document, call: () => T): T {
 export class HearsayDocuments implements Extension {
   /** Runs before the extensions that store documents. */
   priority = 1_000
-  readonly #cluster: AnyCluster
+  readonly #member: FirstUse<AnyCluster>
+  /** Set when the member has started. Hocuspocus calls `onLoadDocument`, which waits for that, before the other hooks of a document. */
+  #cluster!: AnyCluster
+  #space!: Namespace
+  #inbound!: Inbound
+  readonly #detach: () => void
   readonly #module: HocuspocusModule
   readonly #isVersion3: boolean
-  readonly #space: Namespace
-  readonly #inbound: Inbound
   readonly #timeoutMs: number
   readonly #open = new Map<string, Open>()
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
@@ -138,19 +142,25 @@ export class HearsayDocuments implements Extension {
    *
    * Pass `@hocuspocus/server` as your application imported it, because `import` and `require` load incompatible copies of Yjs.
    */
-  constructor(cluster: AnyCluster, module: HocuspocusModule, options: DocumentsOptions = {}) {
+  constructor(cluster: ClusterSource, module: HocuspocusModule, options: DocumentsOptions = {}) {
     const { name = 'hocuspocus', timeoutMs = 1_000 } = options
-    this.#cluster = checkedCluster(cluster)
+    this.#member = new FirstUse(cluster, (started) => started)
     if (typeof module?.MessageReceiver !== 'function') {
       const text = `the second argument must be the module: import * as hocuspocus from '@hocuspocus/server', got ${show(module)}`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
     }
     this.#module = module
     this.#isVersion3 = !('isTransactionOrigin' in module)
+    this.#timeoutMs = timeoutMs
+    this.#detach = this.#member.listen((started) => this.#attach(started, name), false)
+  }
+
+  #attach(cluster: AnyCluster, name: string): () => void {
+    this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: values })
     this.#inbound = new Inbound(this.#space)
-    this.#timeoutMs = timeoutMs
     cluster.on('memberRevived', this.#renew).on('lagged', this.#renew)
+    return () => cluster.off('memberRevived', this.#renew).off('lagged', this.#renew)
   }
 
   /**
@@ -159,6 +169,7 @@ export class HearsayDocuments implements Extension {
    * A server that no longer has the document has finished storing it by then, and later changes arrive by subscription.
    */
   async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
+    if (this.#member.opened === undefined) await this.#member.use(() => {})
     this.#close(this.#open.get(name))
     const open: Open = {
       name,
@@ -195,10 +206,13 @@ export class HearsayDocuments implements Extension {
   }
 
   /** Hocuspocus hook: applies the changes received during the load, and starts publishing local changes. */
-  async afterLoadDocument({ documentName: name, document }: afterLoadDocumentPayload): Promise<void> {
+  async afterLoadDocument(payload: afterLoadDocumentPayload): Promise<void> {
+    const { documentName: name, document, instance } = payload
     const open = this.#open.get(name)
     if (open?.document !== document) return
+    let hasReceived = false
     const changed = (update: Uint8Array, origin: unknown): void => {
+      hasReceived ||= origin === ORIGIN
       if (isForeign(origin)) return
       const context = contextOf(origin)
       open.context = context ?? open.context
@@ -220,6 +234,10 @@ export class HearsayDocuments implements Extension {
       document.awareness.off('update', moved)
     })
     await this.#flush(open)
+    if (!this.#isVersion3 || !hasReceived) return
+    // Early releases of version 3 listen for changes only after this hook, and would never store these.
+    const store = { ...payload, context: {}, clientsCount: 0, transactionOrigin: ORIGIN }
+    void instance.storeDocumentHooks(document, store as never)
   }
 
   /** Applies the queued messages. Hocuspocus stores only changes that are applied after the load. */
@@ -414,7 +432,7 @@ export class HearsayDocuments implements Extension {
   /** Hocuspocus hook: unsubscribes from all documents. */
   async onDestroy(): Promise<void> {
     for (const open of [...this.#open.values()]) this.#close(open)
-    this.#cluster.off('memberRevived', this.#renew).off('lagged', this.#renew)
+    this.#detach()
   }
 
   #message(name: string): OutgoingMessage {

@@ -6,20 +6,21 @@
 
 import { randomUUID } from 'node:crypto'
 import mqemitter, { type Message, type MQEmitter } from 'mqemitter'
-import { type AnyCluster, checkedCluster } from '../any-cluster.js'
+import type { ClusterSource } from '../any-cluster.js'
 import { attempt } from '../common/errors.js'
 import { isBuffer, isRecord, isString, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
-import { Inbound } from '../messages/inbound.js'
+import type { FirstUse } from '../first-use.js'
 import type { Sent } from '../messages/publisher.js'
 import type { Namespace } from '../namespace.js'
+import { type Channel, channelOn } from './common/channel.js'
 import { broadcastParts, isPart, isTooLarge, Parts } from './common/parts.js'
 import { values } from './common/values.js'
 import { copied, retainedListeners } from './mqtt/persistence.js'
 
 export { HearsayPersistence, type PersistenceOptions } from './mqtt/persistence.js'
 
-checkVersion('mqemitter', 'mqemitter', ['6.0.0', '8.0.0'])
+checkVersion('mqemitter')
 
 const TOPIC = 'messages'
 /** Topic of messages that are too large for one broadcast and are sent in parts. */
@@ -70,19 +71,29 @@ const Local: new (options?: object) => MQEmitter & { closed: boolean } = mqemitt
  * ```
  */
 export class HearsayEmitter extends Local {
-  readonly #space: Namespace
+  readonly #channel: FirstUse<Channel>
   readonly #ends: (() => void)[]
   /** Goes with each message, so that this emitter leaves out its own when they come back. */
   readonly #id: string = randomUUID()
   readonly #separator: string
 
   /** Creates an emitter that works until `close`, or until the member stops. */
-  constructor(cluster: AnyCluster, options: EmitterOptions = {}) {
+  constructor(cluster: ClusterSource, options: EmitterOptions = {}) {
     const { name = 'mqemitter', ...own } = options
     super(own)
     this.#separator = own.separator ?? '/'
-    this.#space = checkedCluster(cluster).namespace(name, { codec: values })
-    const inbound = new Inbound(this.#space)
+    this.#channel = channelOn(cluster, name)
+    this.#ends = [this.#channel.listen((channel) => this.#subscribe(channel), false)]
+  }
+
+  /** Adds a listener. The first one starts a cluster that starts on first use. */
+  override on(...given: Parameters<MQEmitter['on']>): this {
+    if (this.#ends.length === 1 && !this.closed) this.#ends.push(this.#channel.listen(() => () => {}))
+    super.on(...given)
+    return this
+  }
+
+  #subscribe({ inbound }: Channel): () => void {
     const parts = new Parts()
     const receive = (message: Message): void => {
       if (this.#isDeep(message)) return
@@ -90,7 +101,7 @@ export class HearsayEmitter extends Local {
         retainedListeners.get(this)?.(message as never)
       super.emit(message)
     }
-    this.#ends = [
+    const ends = [
       inbound.subscribe(TOPIC, tupleOf<[string, Message]>(isString, isMessage), ([from, message]) => {
         if (from !== this.#id) receive(message)
       }),
@@ -101,6 +112,9 @@ export class HearsayEmitter extends Local {
         if (inbound.accepts(message, isMessage)) receive(message)
       }),
     ]
+    return () => {
+      for (const end of ends) end()
+    }
   }
 
   /**
@@ -117,9 +131,15 @@ export class HearsayEmitter extends Local {
       super.emit(message, callback)
       return
     }
+    const { running } = this.#channel
+    if (running !== undefined) this.#emit(running.space, message, callback)
+    else this.#channel.use(({ space }) => this.#emit(space, message, callback)).catch(callback)
+  }
+
+  #emit(space: Namespace, message: Message, callback: (error?: Error) => void): void {
     let sent: Sent
     try {
-      sent = this.#send(message)
+      sent = this.#send(space, message)
     } catch (error) {
       callback(error as Error)
       return
@@ -131,12 +151,12 @@ export class HearsayEmitter extends Local {
     })
   }
 
-  #send(message: Message): Sent {
+  #send(space: Namespace, message: Message): Sent {
     try {
-      return this.#space.broadcast(TOPIC, [this.#id, message])
+      return space.broadcast(TOPIC, [this.#id, message])
     } catch (error) {
       if (!isTooLarge(error)) throw error
-      return broadcastParts(this.#space, PARTS, this.#id, Buffer.from(values.encode(message)), error)
+      return broadcastParts(space, PARTS, this.#id, Buffer.from(values.encode(message)), error)
     }
   }
 

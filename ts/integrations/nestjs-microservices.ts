@@ -13,18 +13,17 @@ import {
   Server,
   type WritePacket,
 } from '@nestjs/microservices'
-import { type AnyCluster, checkedCluster } from '../any-cluster.js'
+import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { after, performance, setImmediate, sleep, type Timer } from '../common/timers.js'
+import type { FirstUse } from '../first-use.js'
 import type { AnyOptions } from '../messages/balancer.js'
-import { Inbound } from '../messages/inbound.js'
 import type { RespondOptions } from '../messages/responders.js'
-import type { Namespace } from '../namespace.js'
+import { type Channel, channelOn } from './common/channel.js'
 import { topicOf } from './common/topic.js'
-import { values } from './common/values.js'
 
-checkVersion('nestjs-microservices', '@nestjs/microservices', ['10.0.0', '13.0.0'])
+checkVersion('@nestjs/microservices')
 
 /** Prefixes of topics; the pattern of a handler follows. */
 const MESSAGE = 'message '
@@ -143,9 +142,7 @@ class Outbox {
  * ```
  */
 export class HearsayServer extends Server implements CustomTransportStrategy {
-  readonly #cluster: AnyCluster
-  readonly #space: Namespace
-  readonly #inbound: Inbound
+  readonly #channel: FirstUse<Channel>
   readonly #options: RespondOptions
   readonly #gracePeriod: number
   /** Stops taking messages and events. */
@@ -160,26 +157,30 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   #endStreams: () => void = () => {}
 
   /** Creates a server that works until `close`, or until the member stops. */
-  constructor(cluster: AnyCluster, options: ServerOptions = {}) {
+  constructor(cluster: ClusterSource, options: ServerOptions = {}) {
     super()
     const { name = 'nestjs', gracePeriod = 10_000, ...rest } = options
-    this.#cluster = cluster
-    this.#space = checkedCluster(cluster).namespace(name, { codec: values })
-    this.#inbound = new Inbound(this.#space)
+    this.#channel = channelOn(cluster, name)
     this.#gracePeriod = gracePeriod
     this.#options = rest
   }
 
   /** Starts handling messages and events. Called by NestJS. */
   override listen(callback: (error?: unknown) => unknown): void {
+    const { running } = this.#channel
+    if (running !== undefined) this.#listen(running, callback)
+    else this.#channel.use((channel) => this.#listen(channel, callback)).catch(callback)
+  }
+
+  #listen(channel: Channel, callback: (error?: unknown) => unknown): void {
     try {
       for (const [pattern, { isEventHandler }] of this.messageHandlers) {
-        if (isEventHandler) this.#subscribe(pattern)
-        else this.#respond(pattern)
+        if (isEventHandler) this.#subscribe(channel, pattern)
+        else this.#respond(channel, pattern)
       }
       const ends = [
-        this.#inbound.respond(NEXT, isCount, (stream) => this.#next(stream, LONG_POLL_MS)),
-        this.#inbound.subscribe(END, isCount, (stream) => this.#forget(stream)),
+        channel.inbound.respond(NEXT, isCount, (stream) => this.#next(channel.cluster, stream, LONG_POLL_MS)),
+        channel.inbound.subscribe(END, isCount, (stream) => this.#forget(stream)),
       ]
       this.#endStreams = () => {
         for (const end of ends) end()
@@ -208,12 +209,12 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     throw new Error('use the events of the cluster')
   }
 
-  /** Returns the cluster. */
+  /** Returns the cluster; `undefined` if it starts on first use and has not started yet. */
   override unwrap<T = AnyCluster>(): T {
-    return this.#cluster as T
+    return this.#channel.opened?.cluster as T
   }
 
-  #subscribe(pattern: string): void {
+  #subscribe({ space, inbound }: Channel, pattern: string): void {
     const receive = async ({ data, metadata }: Call, { from }: { from: string }): Promise<void> => {
       this.#active++
       try {
@@ -224,10 +225,10 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
         this.#settle()
       }
     }
-    this.#ends.push(this.#inbound.subscribe(topicOf(this.#space, EVENT + pattern), isCall, receive))
+    this.#ends.push(inbound.subscribe(topicOf(space, EVENT + pattern), isCall, receive))
   }
 
-  #respond(pattern: string): void {
+  #respond({ cluster, space, inbound }: Channel, pattern: string): void {
     const answer = async ({ data, metadata }: Call, { from }: { from: string }): Promise<Reply> => {
       const outbox = new Outbox()
       this.#active++
@@ -238,11 +239,9 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
         throw error
       }
       this.#streams.set(++this.#last, outbox)
-      return this.#next(this.#last, FIRST_POLL_MS)
+      return this.#next(cluster, this.#last, FIRST_POLL_MS)
     }
-    this.#ends.push(
-      this.#inbound.respond(topicOf(this.#space, MESSAGE + pattern), isCall, answer, this.#options),
-    )
+    this.#ends.push(inbound.respond(topicOf(space, MESSAGE + pattern), isCall, answer, this.#options))
   }
 
   /** Runs a handler between the processing hooks, which tracing libraries set. NestJS 10 has none. */
@@ -264,7 +263,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     await (this.onProcessingStartHook ? this.onProcessingStartHook(transport, context, run) : run())
   }
 
-  async #next(stream: number, holdMs: number): Promise<Reply> {
+  async #next(cluster: AnyCluster, stream: number, holdMs: number): Promise<Reply> {
     const outbox = this.#streams.get(stream)
     if (outbox === undefined) return { packet: failure(GONE) }
     outbox.timer?.cancel()
@@ -274,7 +273,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       return { packet }
     }
     outbox.timer = after(IDLE_TIMEOUT_MS, () => this.#forget(stream)).unref()
-    return { packet, more: [this.#cluster.self.name, stream] }
+    return { packet, more: [cluster.self.name, stream] }
   }
 
   #forget(stream: number): void {
@@ -302,25 +301,23 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
  * ```
  */
 export class HearsayClient extends ClientProxy {
-  readonly #cluster: AnyCluster
-  readonly #space: Namespace
-  readonly #inbound: Inbound
+  readonly #channel: FirstUse<Channel>
   readonly #tags: Readonly<Record<string, string>>
   readonly #options: AnyOptions & { timeoutMs: number }
 
   /** Creates a client that works until the member stops. */
-  constructor(cluster: AnyCluster, options: ClientOptions = {}) {
+  constructor(cluster: ClusterSource, options: ClientOptions = {}) {
     super()
     const { name = 'nestjs', tags = {}, timeoutMs = 30_000, ...rest } = options
-    this.#cluster = cluster
-    this.#space = checkedCluster(cluster).namespace(name, { codec: values })
-    this.#inbound = new Inbound(this.#space)
+    this.#channel = channelOn(cluster, name)
     this.#tags = tags
     this.#options = { ...rest, timeoutMs }
   }
 
-  /** Does nothing, because the cluster is already connected. */
-  override async connect(): Promise<void> {}
+  /** Starts a cluster that starts on first use. NestJS calls it before each message and event. */
+  override async connect(): Promise<void> {
+    if (this.#channel.running === undefined) await this.#channel.use(() => {})
+  }
 
   /** Does nothing, because the application owns the cluster. */
   override close(): void {}
@@ -330,30 +327,33 @@ export class HearsayClient extends ClientProxy {
     throw new Error('use the events of the cluster')
   }
 
-  /** Returns the cluster. */
+  /** Returns the cluster; `undefined` if it starts on first use and has not started yet. */
   override unwrap<T = AnyCluster>(): T {
-    return this.#cluster as T
+    return this.#channel.opened?.cluster as T
   }
 
   /** Sends a message to one service. Called by NestJS. */
   protected override publish(call: ReadPacket, callback: (packet: WritePacket) => void): () => void {
     const ending = new AbortController()
-    this.#request(call, callback, ending.signal).catch((err) => {
-      if (!ending.signal.aborted) callback({ err, isDisposed: true })
-    })
+    this.#channel
+      .use((channel) => this.#request(channel, call, callback, ending.signal))
+      .catch((err) => {
+        if (!ending.signal.aborted) callback({ err, isDisposed: true })
+      })
     return () => ending.abort()
   }
 
   async #request(
+    { space, inbound }: Channel,
     { pattern, data, metadata }: ReadPacket,
     callback: (packet: WritePacket) => void,
     signal: AbortSignal,
   ): Promise<void> {
-    const topic = topicOf(this.#space, MESSAGE + this.normalizePattern(pattern))
+    const topic = topicOf(space, MESSAGE + this.normalizePattern(pattern))
     const call: Call = { data, ...(metadata && { metadata }) }
     /** The end of the time for the first value. */
     let until = performance.now() + this.#options.timeoutMs
-    let reply = await this.#inbound.request({ tags: this.#tags }, topic, call, isReply, {
+    let reply = await inbound.request({ tags: this.#tags }, topic, call, isReply, {
       ...this.#options,
       signal,
     })
@@ -367,13 +367,13 @@ export class HearsayClient extends ClientProxy {
       const leftMs = Math.max(1, Math.ceil(until - performance.now()))
       try {
         signal.throwIfAborted()
-        reply = await this.#inbound.request(server, NEXT, stream, isReply, {
+        reply = await inbound.request(server, NEXT, stream, isReply, {
           timeoutMs: Math.min(leftMs, 2 * LONG_POLL_MS),
           signal,
         })
       } catch (error) {
         // The caller wants no further values, or they are lost: the server need not keep them.
-        this.#space.send(server, END, stream).catch(() => {})
+        space.send(server, END, stream).catch(() => {})
         throw error
       }
     }
@@ -383,8 +383,12 @@ export class HearsayClient extends ClientProxy {
   protected override async dispatchEvent<T>(packet: ReadPacket): Promise<T> {
     // Not in the declaration of this method: before version 12 the type of a packet has no metadata.
     const { pattern, data, metadata } = packet
-    const topic = topicOf(this.#space, EVENT + this.normalizePattern(pattern))
-    const sent = this.#space.broadcast(topic, { data, ...(metadata && { metadata }) })
+    const sent = await this.#channel.use(({ space }) =>
+      space.broadcast(topicOf(space, EVENT + this.normalizePattern(pattern)), {
+        data,
+        ...(metadata && { metadata }),
+      }),
+    )
     if (sent.backlogged) await sent.drained()
     // A controller may return this observable, and NestJS subscribes to it a little later: it must not end before that.
     await new Promise((resolve) => setImmediate(resolve))

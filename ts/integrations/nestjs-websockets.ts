@@ -5,11 +5,11 @@
  */
 import type { INestApplicationContext } from '@nestjs/common'
 import { IoAdapter } from '@nestjs/platform-socket.io'
-import type { AnyCluster } from '../any-cluster.js'
+import type { ClusterSource } from '../any-cluster.js'
 import { checkVersion } from '../common/supported.js'
 import { type AdapterOptions, createAdapter } from './socket-io.js'
 
-checkVersion('nestjs-websockets', '@nestjs/platform-socket.io', ['10.0.0', '13.0.0'])
+checkVersion('@nestjs/platform-socket.io')
 
 type Options = Parameters<IoAdapter['createIOServer']>[1]
 
@@ -29,7 +29,7 @@ export class HearsayIoAdapter extends IoAdapter {
   readonly #adapter: ReturnType<typeof createAdapter>
 
   /** Creates the adapter, with the options of `createAdapter` from `hearsay/socket.io`. */
-  constructor(app: INestApplicationContext, cluster: AnyCluster, options: AdapterOptions = {}) {
+  constructor(app: INestApplicationContext, cluster: ClusterSource, options: AdapterOptions = {}) {
     super(app)
     this.#adapter = createAdapter(cluster, options)
   }

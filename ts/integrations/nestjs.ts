@@ -6,8 +6,12 @@
 import type { DynamicModule, FactoryProvider, ModuleMetadata } from '@nestjs/common'
 import { HttpAdapterHost } from '@nestjs/core'
 import { Cluster } from '../cluster.js'
+import { checkVersion } from '../common/supported.js'
+import type { LazyCluster } from '../lazy-cluster.js'
 import type { ClosableServer } from '../operation/shutdown.js'
 import type { ClusterOptions } from '../options/options.js'
+
+checkVersion('@nestjs/core')
 
 /** The longest time that an application takes to close its servers. */
 const CLOSE_TIMEOUT_MS = 3_600_000
@@ -26,10 +30,10 @@ export interface HearsayModuleOptions {
 export interface ClusterOptionsFactory
   extends HearsayModuleOptions,
     Pick<ModuleMetadata, 'imports'>,
-    Pick<FactoryProvider<ClusterOptions>, 'inject' | 'useFactory'> {}
+    Pick<FactoryProvider<ClusterOptions | LazyCluster>, 'inject' | 'useFactory'> {}
 
 /** Ends the member with the application. NestJS calls the hooks before and after it closes the servers. */
-function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost): object {
+function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost, lazy?: LazyCluster): object {
   let ended: Promise<void> | undefined
   let endClose = (): void => {}
   return {
@@ -55,6 +59,8 @@ function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost): obj
       endClose()
       await ended
       await cluster.leave()
+      // After a hot reload, the next application needs a new member.
+      await lazy?.leave?.()
     },
   }
 }
@@ -77,8 +83,8 @@ function leaving(cluster: Cluster, delayMs: number, host?: HttpAdapterHost): obj
  */
 // biome-ignore lint/complexity/noStaticOnlyClass: NestJS knows modules by their classes
 export class HearsayModule {
-  /** Starts a member with the application, and leaves the cluster when the application has closed. */
-  static forRoot(options: ClusterOptions = {}, own: HearsayModuleOptions = {}): DynamicModule {
+  /** Starts a member with the application, and leaves the cluster when the application has closed. Pass a `lazyCluster` to share its member. */
+  static forRoot(options: ClusterOptions | LazyCluster = {}, own: HearsayModuleOptions = {}): DynamicModule {
     return HearsayModule.forRootAsync({ useFactory: () => options, ...own })
   }
 
@@ -89,9 +95,14 @@ export class HearsayModule {
     useFactory,
     delayMs = 5_000,
   }: ClusterOptionsFactory): DynamicModule {
-    const start = async (...injected: unknown[]): Promise<Cluster> =>
-      Cluster.start(await useFactory(...injected))
-    const leave = (cluster: Cluster, host?: HttpAdapterHost): object => leaving(cluster, delayMs, host)
+    let lazy: LazyCluster | undefined
+    const start = async (...injected: unknown[]): Promise<Cluster> => {
+      const given = await useFactory(...injected)
+      if (typeof given !== 'function') return Cluster.start(given)
+      lazy = given
+      return given()
+    }
+    const leave = (cluster: Cluster, host?: HttpAdapterHost): object => leaving(cluster, delayMs, host, lazy)
     const host = { token: HttpAdapterHost, optional: true }
     return {
       module: HearsayModule,

@@ -3,6 +3,7 @@
  *
  * @packageDocumentation
  */
+import type { ClusterSource } from '../any-cluster.js'
 import type { NextEntry, NextUseCacheHandler } from '../cache/next.js'
 import type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next-static.js'
 import type { SharedTags } from '../cache/next-tags.js'
@@ -20,10 +21,13 @@ const onNode = (): Promise<typeof import('./next/node-runtime.js')> | undefined 
 /**
  * Shares revalidations over your own cluster, instead of one configured by environment variables.
  *
- * Call it before the first request, in `register` of `instrumentation.js`.
+ * Call it before the first request, in `register` of `instrumentation.js`. A function, such as a `lazyCluster`, is called
+ * immediately, except during a build.
  */
-export async function setCluster(cluster: Cluster): Promise<void> {
-  ;(await onNode())?.setCluster(cluster)
+export async function setCluster(cluster: ClusterSource<Cluster>): Promise<void> {
+  const node = await onNode()
+  if (typeof cluster !== 'function') node?.setCluster(cluster)
+  else if (node?.isBuild() === false) node.setCluster(await cluster())
 }
 
 /** Resolves with the cluster that shares revalidations, or `undefined` if none has started. */

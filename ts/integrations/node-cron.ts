@@ -5,12 +5,13 @@
  */
 
 import { isRunning } from '../addon/natives.js'
-import { checkedCluster } from '../any-cluster.js'
+import type { ClusterSource } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { codeOf } from '../common/errors.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
 import type { Held } from '../coordination/lock.js'
+import { FirstUse } from '../first-use.js'
 
 /** How long a run is remembered at least, so that a server whose clock is behind by less does not run the task again. */
 const CLAIM_TTL_MS = 3_600_000
@@ -50,11 +51,22 @@ export interface RunCoordinatorOptions {
  * ```
  */
 export function runCoordinator<S extends SchemaShape>(
-  cluster: Cluster<S>,
-  { noOverlap = false, ...options }: RunCoordinatorOptions = {},
+  cluster: ClusterSource<Cluster<S>>,
+  options: RunCoordinatorOptions = {},
 ): RunCoordinator {
-  checkVersion('node-cron', 'node-cron', ['4.4.0', '5.0.0'])
-  const runs = checkedCluster(cluster).namespace('node-cron')
+  checkVersion('node-cron')
+  const coordinator = new FirstUse(cluster, (started: Cluster<S>) => coordinatorOf(started, options))
+  return {
+    shouldRun: (key, ttlMs) => coordinator.use(({ shouldRun }) => shouldRun(key, ttlMs)),
+    onComplete: async (key) => coordinator.opened?.onComplete(key),
+  }
+}
+
+function coordinatorOf<S extends SchemaShape>(
+  cluster: Cluster<S>,
+  { noOverlap = false, ...options }: RunCoordinatorOptions,
+): RunCoordinator {
+  const runs = cluster.namespace('node-cron')
   /** Locks of the tasks that run here, by the keys of their runs. */
   const locks = new Map<string, Held>()
 

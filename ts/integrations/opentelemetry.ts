@@ -5,7 +5,7 @@
  */
 
 import { metrics, trace } from '@opentelemetry/api'
-import { checkedCluster } from '../any-cluster.js'
+import { type ClusterSource, checkedCluster } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { callable, object } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
@@ -13,6 +13,7 @@ import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
 import { telemetryOf } from '../common/telemetry.js'
 import { version } from '../common/version.js'
+import { FirstUse } from '../first-use.js'
 import { exportMetrics } from './opentelemetry/metrics.js'
 import { SpanTracer } from './opentelemetry/spans.js'
 
@@ -43,10 +44,17 @@ export interface InstrumentOptions {
  * ```
  */
 export function instrument<S extends SchemaShape>(
-  cluster: Cluster<S>,
+  cluster: ClusterSource<Cluster<S>>,
   options?: InstrumentOptions,
 ): () => void {
-  checkVersion('opentelemetry', '@opentelemetry/api', ['1.9.0', '2.0.0'])
+  checkVersion('@opentelemetry/api')
+  if (typeof cluster === 'function') {
+    instrumentOptions(options ?? {}, 'instrument')
+    return new FirstUse(cluster, (started: Cluster<S>) => started).listen(
+      (started) => instrument(started, options),
+      false,
+    )
+  }
   const telemetry = telemetryOf.get(checkedCluster(cluster))
   instrumentOptions(options ?? {}, 'instrument')
   if (telemetry === undefined) {

@@ -4,12 +4,11 @@
  * @packageDocumentation
  */
 
-import { type AnyCluster, checkedCluster } from '../any-cluster.js'
+import type { ClusterSource } from '../any-cluster.js'
 import { offAbort, onAbort } from '../common/abort.js'
 import { isAnything } from '../common/shapes.js'
-import { Inbound } from '../messages/inbound.js'
+import { channelOn } from './common/channel.js'
 import { topicOf } from './common/topic.js'
-import { values } from './common/values.js'
 
 export { type EventsOptions, HearsayEvents, type SubscribeOptions } from './pubsub/events.js'
 export { resumableStream, type StreamPublisher, type StreamSubscriber } from './pubsub/resumable-stream.js'
@@ -56,11 +55,10 @@ interface ListenerOptions {
  * ```
  */
 export function eventTarget(
-  cluster: AnyCluster,
+  cluster: ClusterSource,
   { name = 'graphql-yoga' }: TargetOptions = {},
 ): ClusterEventTarget {
-  const space = checkedCluster(cluster).namespace(name, { codec: values })
-  const inbound = new Inbound(space)
+  const channel = channelOn(cluster, name)
   const types = new Map<string, Map<Listener, () => void>>()
   const remove = (type: string, listener: Listener): void => {
     const listeners = types.get(type)
@@ -73,12 +71,15 @@ export function eventTarget(
       const listeners = types.get(type) ?? new Map<Listener, () => void>()
       if (listener === null || listeners.has(listener) || signal?.aborted) return
       const stop = (): void => remove(type, listener)
-      const unsubscribe = inbound.subscribe(topicOf(space, type), isAnything, (detail) => {
+      const receive = (detail: unknown): void => {
         if (once) stop()
         const event = new CustomEvent(type, { detail })
         if (typeof listener === 'function') listener(event)
         else listener.handleEvent(event)
-      })
+      }
+      const unsubscribe = channel.listen(({ space, inbound }) =>
+        inbound.subscribe(topicOf(space, type), isAnything, receive),
+      )
       const end = (): void => {
         unsubscribe()
         offAbort(signal, stop)
@@ -88,7 +89,7 @@ export function eventTarget(
     },
     removeEventListener: remove,
     dispatchEvent({ type, detail }: { type: string; detail: unknown }) {
-      space.broadcast(topicOf(space, type), detail)
+      channel.send(({ space }) => space.broadcast(topicOf(space, type), detail))
       return true
     },
   }

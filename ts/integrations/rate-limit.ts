@@ -4,10 +4,10 @@
  * @packageDocumentation
  */
 
-import type { AnyCluster } from '../any-cluster.js'
+import type { ClusterSource } from '../any-cluster.js'
 import { checkVersion } from '../common/supported.js'
 import { epochMs } from '../common/timers.js'
-import { type Counters, countersOf, type RateLimitOptions } from './rate-limit/counters.js'
+import { type Counting, countingOn, type RateLimitOptions } from './rate-limit/counters.js'
 import type { Act, Count, Over } from './rate-limit/counts.js'
 
 export type { RateLimitOptions } from './rate-limit/counters.js'
@@ -37,18 +37,18 @@ export class HearsayStore {
   readonly prefix: string
   /** Declares to express-rate-limit that keys are shared between servers. */
   readonly localKeys: boolean = false
-  readonly #counters: Counters
+  readonly #counters: Counting
   readonly #timeoutMs: number
   #windowMs = 60_000
   #limit: number | undefined
 
   /** Creates a store. After the member stops, this process counts locally. */
-  constructor(cluster: AnyCluster, options: RateLimitOptions = {}) {
-    checkVersion('rate-limit', 'express-rate-limit', ['7.0.0', '9.0.0'])
+  constructor(cluster: ClusterSource, options: RateLimitOptions = {}) {
+    checkVersion('express-rate-limit')
     const { prefix = '', timeoutMs = 250, keysMax = 100_000 } = options
     this.prefix = prefix
     this.#timeoutMs = timeoutMs
-    this.#counters = countersOf(cluster, keysMax)
+    this.#counters = countingOn(cluster, keysMax)
   }
 
   /** Receives the limiter's options. Called by express-rate-limit. */
@@ -136,14 +136,14 @@ export interface FastifyStore {
  * ```
  */
 export function fastifyStore(
-  cluster: AnyCluster,
+  cluster: ClusterSource,
   options: RateLimitOptions = {},
 ): new (
   limiter: FastifyLimiter,
 ) => FastifyStore {
-  checkVersion('rate-limit', '@fastify/rate-limit', ['10.0.0', '12.0.0'])
+  checkVersion('@fastify/rate-limit')
   const { prefix = '', timeoutMs = 250, keysMax = 100_000 } = options
-  const counters = countersOf(cluster, keysMax)
+  const counters = countingOn(cluster, keysMax)
 
   return class Store implements FastifyStore {
     readonly #over: Over

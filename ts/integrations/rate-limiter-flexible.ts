@@ -9,18 +9,18 @@ import {
   RateLimiterRes,
   type RateLimiterStoreAbstract,
 } from 'rate-limiter-flexible'
-import type { AnyCluster } from '../any-cluster.js'
+import type { ClusterSource } from '../any-cluster.js'
 import { wrongArgument } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
-import { type Counters, countersOf } from './rate-limit/counters.js'
+import { type Counting, countingOn } from './rate-limit/counters.js'
 import { type Act, type Count, FOREVER_MS } from './rate-limit/counts.js'
 
-checkVersion('rate-limiter-flexible', 'rate-limiter-flexible', ['3.0.0', '12.0.0'])
+checkVersion('rate-limiter-flexible')
 
 /** Options of {@link RateLimiterHearsay}: those of any store-based limiter, plus `timeoutMs` and `keysMax`. */
 export interface LimiterOptions extends Omit<IRateLimiterStoreOptions, 'storeClient'> {
   /** The cluster. */
-  storeClient: AnyCluster
+  storeClient: ClusterSource
   /** How long to wait for the server that owns a key, in milliseconds. Default 250. */
   timeoutMs?: number | undefined
   /**
@@ -52,7 +52,7 @@ const Limiter: new (
  * ```
  */
 export class RateLimiterHearsay extends Limiter {
-  readonly #counters: Counters
+  readonly #counters: Counting
   readonly #timeoutMs: number
 
   /**
@@ -63,7 +63,7 @@ export class RateLimiterHearsay extends Limiter {
   constructor(options: LimiterOptions) {
     const { storeClient, timeoutMs = 250, keysMax = 100_000 } = options
     super(options)
-    this.#counters = countersOf(storeClient, keysMax, 'rate-limiter-flexible')
+    this.#counters = countingOn(storeClient, keysMax, 'rate-limiter-flexible')
     this.#timeoutMs = timeoutMs
   }
 

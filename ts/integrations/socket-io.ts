@@ -15,18 +15,20 @@ import {
   type Room,
   type Session,
 } from 'socket.io-adapter'
-import type { AnyCluster } from '../any-cluster.js'
+import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { nameOf } from '../cache/names.js'
 import { BoundedMap } from '../common/bounded.js'
 import { codeOf } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { either, isList, oneOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
-import { clearInterval, performance, setInterval } from '../common/timers.js'
+import { clearInterval, performance, queueMicrotask, setInterval } from '../common/timers.js'
+import { FirstUse } from '../first-use.js'
 import type { Sent } from '../messages/publisher.js'
 import { isTooLarge } from './common/parts.js'
 import { shared } from './common/shared.js'
 import { Answers } from './socket-io/answers.js'
+import { type ClosableIo, closeWith } from './socket-io/closing.js'
 import { ANSWERS, Hub, type HubAdapter, SESSIONS } from './socket-io/hub.js'
 import { type Broken, type Estate, Recovery, type Wanted, wantedOf } from './socket-io/recovery.js'
 import { Rooms } from './socket-io/rooms.js'
@@ -42,7 +44,8 @@ import {
   type Takes,
 } from './socket-io/wire.js'
 
-checkVersion('socket.io', 'socket.io-adapter', ['2.5.4', '3.0.0'])
+checkVersion('socket.io')
+checkVersion('socket.io-adapter')
 
 /** Longest name of a Socket.IO namespace, in bytes, that is a topic as it stands. A longer one goes by its hash. */
 const TOPIC_MAX = 128
@@ -60,6 +63,7 @@ const SILENCE_CHECK_INTERVAL_MS = 1_000
 const SOCKETS_EACH = 200
 
 const NOT_SENT = 'other servers did not get a message'
+const NOT_STARTED = 'the cluster failed to start, so other servers get no messages'
 const NOT_ENCODED = 'a broadcast could not be encoded and was dropped'
 const NOT_WHOLE =
   'fetchSockets on another server got a socket without its auth or data, which could not be sent'
@@ -113,12 +117,12 @@ interface Packet {
 
 const isFound = either(isBroken, oneOf(null))
 
-const hubOf = shared((cluster: AnyCluster, name) => new Hub(cluster, name))
+const hubOf = shared('socket.io', (cluster: AnyCluster, name) => new Hub(cluster, name))
 
 /** A namespace of a Socket.IO server, as far as its adapter needs it. */
 interface SocketNamespace {
   name: string
-  server: { opts: { connectionStateRecovery?: { maxDisconnectionDuration: number } } }
+  server: ClosableIo & { opts: { connectionStateRecovery?: { maxDisconnectionDuration: number } } }
 }
 
 /** The clients of a namespace, with the id by which each recovers its session. */
@@ -131,7 +135,17 @@ interface Connected {
 
 /** The adapter of one Socket.IO namespace on one server. */
 class HearsayAdapter extends ClusterAdapter implements HubAdapter {
-  readonly #hub: Hub
+  readonly #hubs: FirstUse<Hub>
+  /** These two are set when the cluster runs. */
+  #hub!: Hub
+  #rooms!: Rooms
+  /** False until a cluster that starts on first use runs, and its other servers are known. */
+  #isJoined: boolean
+  #joining: Promise<void> | undefined
+  #hasHadClient = false
+  #closing: Promise<void> | undefined
+  /** Whether Socket.IO has called `init`, as it does from 4.8.2. */
+  #isInitialised = false
   readonly #topic: string
   readonly #ends: (() => void)[]
   /** Other servers by their uid. */
@@ -143,19 +157,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #warned = new Set<string>()
   /** Only with the option `connectionStateRecovery` of the Socket.IO server. */
   readonly #recovery: Recovery | undefined
-  readonly #rooms: Rooms
   /** Which packets for rooms this server needs: all if it recovers clients, or has too many rooms. */
-  #takes: Takes
+  #takes: Takes = 'rooms'
   #unknownUntil = 0
   #copies = 0
   /** Without recovery here: how many packets this server has sent that clients of other servers get when they recover. */
   #sent = 0
 
-  constructor(namespace: SocketNamespace, hub: Hub, options: AdapterOptions) {
+  constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, options: AdapterOptions) {
     const { heartbeatInterval = 5_000, heartbeatTimeout = 10_000, requestsTimeout = 5_000 } = options
     const { recoveryBytesMax = 16_000_000 } = options
     super(namespace)
-    this.#hub = hub
+    this.#hubs = hubs
+    this.#isJoined = hubs.running !== undefined
     this.#requestsMs = requestsTimeout
     this.#silentMs = heartbeatTimeout
     const recovery = namespace.server.opts.connectionStateRecovery
@@ -163,34 +177,80 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#recovery = new Recovery(this.uid, recovery.maxDisconnectionDuration, recoveryBytesMax)
     }
     this.#topic = nameOf(namespace.name, TOPIC_MAX)
+    this.#ends = [hubs.listen((hub) => this.#attach(hub, heartbeatInterval), false)]
+    queueMicrotask(() => {
+      if (!this.#isInitialised && this.#closing === undefined)
+        this.#ends.push(closeWith(namespace.server, this))
+    })
+  }
+
+  /** Connects this adapter to the other servers. Returns the function that disconnects it. */
+  #attach(hub: Hub, heartbeatMs: number): () => void {
     const receive = (message: Numbered, { from }: { from: string }): void => this.#receive(message, from)
-    this.#ends = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
+    const rooms = new Rooms(hub.space, hub.inbound, this.#topic, receive)
+    const enter = (room: unknown): void => this.#enter(room)
+    const leave = (room: unknown): void => rooms.leave(room)
+    this.#hub = hub
+    this.#rooms = rooms
+    const ends = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
     if (this.#recovery) {
+      this.#takes = 'all'
       const inherit = (estate: Estate): void => this.#recovery?.inherit(estate)
-      this.#ends.push(hub.inbound.subscribe(ESTATE + this.#topic, isEstate, inherit))
-    }
+      ends.push(hub.inbound.subscribe(ESTATE + this.#topic, isEstate, inherit))
+    } else this.on('create-room', enter).on('delete-room', leave)
+    for (const room of this.rooms.keys()) enter(room)
     this.expect()
-    this.#rooms = new Rooms(hub.space, hub.inbound, this.#topic, receive)
-    this.#takes = this.#recovery ? 'all' : 'rooms'
-    if (!this.#recovery) {
-      this.on('create-room', (room) => this.#enter(room))
-      this.on('delete-room', (room) => this.#rooms.leave(room))
+    hub.add(this, heartbeatMs)
+    // Not in `init`, which Socket.IO calls only from 4.8.2.
+    this.publish({ type: MessageType.INITIAL_HEARTBEAT })
+    return () => {
+      for (const end of ends) end()
+      this.off('create-room', enter).off('delete-room', leave)
+      rooms.close()
+      hub.remove(this)
     }
-    hub.add(this, heartbeatInterval)
+  }
+
+  /** Starts a cluster that starts on first use, and meets its servers. Without them, the first `fetchSockets` would find nobody. */
+  #join(): Promise<void> {
+    this.#joining ??= this.#hubs
+      .use((hub) => hub.introduceToAll(this, this.#requestsMs))
+      .then(
+        () => {
+          this.#isJoined = true
+        },
+        (error) => {
+          this.#joining = undefined
+          this.#failed(error, NOT_STARTED)
+          throw error
+        },
+      )
+    return this.#joining
   }
 
   /** Called by Socket.IO. */
   override init(): void {
-    this.publish({ type: MessageType.INITIAL_HEARTBEAT })
+    this.#isInitialised = true
   }
 
-  override async close(): Promise<void> {
-    const left = this.#leave()
-    this.publish({ type: MessageType.ADAPTER_CLOSE })
+  /** The first client starts the cluster, and keeps retrying if that fails: it may only ever receive. */
+  override addAll(id: string, rooms: Set<Room>): void {
+    if (!this.#isJoined && !this.#hasHadClient) this.#ends.push(this.#hubs.listen(() => () => {}))
+    this.#hasHadClient = true
+    super.addAll(id, rooms)
+  }
+
+  override close(): Promise<void> {
+    this.#closing ??= this.#close()
+    return this.#closing
+  }
+
+  async #close(): Promise<void> {
+    const isAttached = this.#hubs.opened !== undefined
+    const left = isAttached && this.#leave()
+    if (isAttached) this.publish({ type: MessageType.ADAPTER_CLOSE })
     clearInterval(this.#looking)
     for (const end of this.#ends) end()
-    this.#rooms.close()
-    this.#hub.remove(this)
     await left
     this.#recovery?.close()
   }
@@ -245,10 +305,12 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   override async serverCount(): Promise<number> {
+    if (!this.#isJoined) await this.#join().catch(() => {})
     return 1 + this.#others().length
   }
 
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
+    if (!this.#isJoined && !opts.flags?.local) await this.#join()
     const own = await super.fetchSockets(locally(opts))
     const others = opts.flags?.local ? [] : this.#others()
     if (others.length === 0) return own
@@ -278,6 +340,12 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { packet } })
       return
     }
+    try {
+      if (!this.#isJoined) await this.#join()
+    } catch (error) {
+      ack(error, [])
+      return
+    }
     const others = this.#others()
     if (others.length === 0) {
       ack(null, [])
@@ -304,6 +372,21 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   override broadcastWithAck(
+    packet: unknown,
+    opts: BroadcastOptions,
+    count: (clients: number) => void,
+    ack: (answer: unknown) => void,
+  ): void {
+    const send = (): void => this.#broadcastWithAck(packet, opts, count, ack)
+    if (this.#isJoined) send()
+    // If the start fails, the local clients still get the packet.
+    else
+      this.#join()
+        .then(send, send)
+        .catch((error) => this.#failed(error, NOT_ENCODED))
+  }
+
+  #broadcastWithAck(
     packet: unknown,
     opts: BroadcastOptions,
     count: (clients: number) => void,
@@ -371,9 +454,13 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const none = null as never
     const wanted = wantedOf(pid, offset)
     if (wanted === undefined) return none
+    if (!this.#isJoined) await this.#join()
     const broken = this.handOver(wanted) ?? (await this.#fetch(wanted))
+    if (broken !== undefined && wanted.server !== this.uid) this.#recovery?.arrive(wanted, broken)
+    // Socket.IO runs the application's connection handlers next. Hundreds of them in one turn of the event loop would block it for so long
+    // that other servers' requests for sessions time out.
+    await this.#hub.turns.next()
     if (broken === undefined) return none
-    if (wanted.server !== this.uid) this.#recovery?.arrive(wanted, broken)
     return this.#recovery?.restore(broken) ?? none
   }
 
@@ -414,8 +501,21 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return (await this.#hub.inbound.request(at, SESSIONS, wanted, isFound, options)) ?? undefined
   }
 
-  /** Resolves when the message is on its way, with the offset that its packet has for clients. */
+  /**
+   * Resolves when the message is on its way, with the offset that its packet has for clients. Never rejects, because early versions of
+   * socket.io-adapter would then skip the local clients too.
+   */
   protected override async doPublish(message: ClusterMessage): Promise<string> {
+    try {
+      if (!this.#isJoined) await this.#join()
+      return this.#send(message)
+    } catch (error) {
+      if (this.#isJoined) this.#failed(error)
+      return this.#recovery?.offset ?? ''
+    }
+  }
+
+  #send(message: ClusterMessage): string {
     const packet = recoverable(message)
     // Numbered also without recovery here: other servers may recover their clients.
     const number = packet && (this.#recovery?.next ?? ++this.#sent)
@@ -429,12 +529,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       ...(isHeartbeat && { takes: this.#takes }),
       ...(topics.length > 1 && { copy: ++this.#copies }),
     }
-    try {
-      for (const topic of topics) this.#hub.space.broadcast(topic, sent)
-    } catch (error) {
-      this.#failed(error)
-      throw error
-    }
+    for (const topic of topics) this.#hub.space.broadcast(topic, sent)
     return this.#keep(this.uid, number, packet)
   }
 
@@ -617,13 +712,13 @@ export interface ClusterWideAdapter extends Adapter {
  * ```
  */
 export function createAdapter(
-  cluster: AnyCluster,
+  cluster: ClusterSource,
   options: AdapterOptions = {},
   // biome-ignore lint/suspicious/noExplicitAny: as Socket.IO declares it
 ): (namespace: any) => ClusterWideAdapter {
-  const hub = hubOf(cluster, options.name ?? 'socket.io')
+  const hubs = new FirstUse(cluster, (started) => hubOf(started, options.name ?? 'socket.io'))
   // Socket.IO calls it with `new`, which an arrow function refuses.
   return function hearsayAdapter(namespace: SocketNamespace): ClusterWideAdapter {
-    return new HearsayAdapter(namespace, hub, options)
+    return new HearsayAdapter(namespace, hubs, options)
   }
 }

@@ -5,18 +5,24 @@
  */
 
 import { shortenTombstones } from '../addon/natives.js'
-import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../any-cluster.js'
+import {
+  type AnyCluster,
+  type ClusterSource,
+  checkedCluster,
+  spreadToAll,
+  untilWhole,
+} from '../any-cluster.js'
 import type { Cache } from '../cache/types.js'
-import { Cluster } from '../cluster.js'
 import { fitsUtf8 } from '../common/check.js'
 import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
+import { FirstUse, isBuild } from '../first-use.js'
+import { processMember } from '../lazy-cluster.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Quota } from '../namespace.js'
-import { leaveNow } from '../operation/leave-now.js'
-import { environmentOptions, nameVariable } from '../options/environment.js'
 import type { State } from '../state/state.js'
 import { SPACES } from '../state/watchers.js'
+import { inMemory } from './unstorage/in-memory.js'
 import {
   headOf,
   isShortened,
@@ -43,12 +49,12 @@ const TOGETHER = 200
 
 /** Options of {@link hearsayDriver}. */
 export interface DriverOptions {
-  /** The cluster, or a promise of it. Default: a member configured by `HEARSAY_SEEDS` and the other environment variables. */
-  cluster?: AnyCluster | Promise<AnyCluster> | undefined
+  /** The cluster, a promise of it, or a function that starts it. Default: the member of `lazyCluster`. */
+  cluster?: ClusterSource | Promise<AnyCluster> | undefined
   /** Storages with the same name share their items. Default `unstorage`. */
   name?: string | undefined
-  /** Stores the items in this `hearsay/cache` instead of the shared state. Use it for many items that may be evicted. */
-  cache?: Cache<unknown> | undefined
+  /** Stores the items in this `hearsay/cache` instead of the shared state. Use it for many items that may be evicted. A function is called at each use. */
+  cache?: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>) | undefined
   /** Limits what the items add to the shared state; a cache has `maxBytes` instead. Default: no limit. */
   quota?: Quota | undefined
   /** TTL in seconds of items that are stored without one. Default: none. */
@@ -87,21 +93,6 @@ export interface HearsayDriver {
   dispose(): void
 }
 
-let own: Promise<Cluster> | undefined
-
-/** The member that this process runs for all storages that were given no cluster. */
-function ownCluster(): Promise<Cluster> {
-  own ??= Cluster.start(environmentOptions() ?? { bind: '127.0.0.1:0' }).then((cluster) => {
-    process.once('exit', () => leaveNow(cluster))
-    return cluster.unref()
-  }, nameVariable)
-  // The next call tries again.
-  own.catch(() => {
-    own = undefined
-  })
-  return own
-}
-
 /**
  * Creates an unstorage driver that shares items between all servers.
  *
@@ -115,10 +106,11 @@ function ownCluster(): Promise<Cluster> {
  * ```
  */
 export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
-  return {
-    name: 'hearsay',
-    ...(options.cache === undefined ? overState(options) : overCache(options.cache, options)),
-  }
+  const { cache, cluster } = options
+  const given = cache ?? cluster
+  if (isBuild() && (given === undefined || typeof given === 'function'))
+    return { name: 'hearsay', ...inMemory() }
+  return { name: 'hearsay', ...(cache === undefined ? overState(options) : overCache(cache, options)) }
 }
 
 /** The items in the shared state. Values are read through `inbound`. */
@@ -135,7 +127,10 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const nameOf = (key: string): string => (fitsUtf8(key, keyBytesMax) ? key : shortened(key))
   const watchers = new Set<AbortController>()
   let limited: AnyCluster | undefined
-  const cluster = async (): Promise<AnyCluster> => checkedCluster(await (provided ?? ownCluster()))
+  const lazy = typeof provided === 'function' ? new FirstUse(provided, (started) => started) : undefined
+  const cluster = async (): Promise<AnyCluster> =>
+    lazy?.use((started) => started) ??
+    checkedCluster(await ((provided as AnyCluster | undefined) ?? processMember()))
   const open = async (): Promise<Items> => {
     const member = await cluster()
     await untilWhole(member)
@@ -221,16 +216,20 @@ async function reportChanges(
   await inbound.watch('', isStored, report, { signal })
 }
 
-function overCache(cache: Cache<unknown>, options: DriverOptions): Omit<HearsayDriver, 'name'> {
+function overCache(
+  source: NonNullable<DriverOptions['cache']>,
+  options: DriverOptions,
+): Omit<HearsayDriver, 'name'> {
+  const cache = async (): Promise<Cache<unknown>> => (typeof source === 'function' ? source() : source)
   const nameOf = (key: string): string =>
     key.length <= CACHE_KEY_MAX && key.isWellFormed() ? key : shortened(key)
   const getItem = async (key: string): Promise<string | null> => {
     const stored = nameOf(key)
-    return textOf(stored, await cache.get(stored))
+    return textOf(stored, await (await cache()).get(stored))
   }
   const getKeys = async (base = ''): Promise<string[]> => {
     const keys: string[] = []
-    for await (const [stored, value] of cache.entries({ prefix: headOf(base) }))
+    for await (const [stored, value] of (await cache()).entries({ prefix: headOf(base) }))
       keys.push(keyOf(stored, value))
     return keys.filter((key) => key.startsWith(base))
   }
@@ -238,14 +237,14 @@ function overCache(cache: Cache<unknown>, options: DriverOptions): Omit<HearsayD
     getItem,
     getKeys,
     hasItem: async (key) => (await getItem(key)) !== null,
-    setItem(key, value, { ttl = options.ttl } = {}) {
+    async setItem(key, value, { ttl = options.ttl } = {}) {
       const stored = nameOf(key)
-      return cache.set(stored, toStored(stored, key, value), {
+      return (await cache()).set(stored, toStored(stored, key, value), {
         ttlMs: ttl ? toMs(ttl, DEFAULT_TTL_MS) : DEFAULT_TTL_MS,
       })
     },
-    removeItem: (key) => cache.delete(nameOf(key)),
-    clear: async (base) => cache.delete((await getKeys(base)).map(nameOf)),
+    removeItem: async (key) => (await cache()).delete(nameOf(key)),
+    clear: async (base) => (await cache()).delete((await getKeys(base)).map(nameOf)),
     watch: async () => () => {},
     dispose() {},
   }

@@ -60,6 +60,9 @@ declare const mercurius: import('fastify').FastifyPluginAsync<{
   subscription: object
 }>
 declare const CacheModule: { register(options: { stores: import('keyv').Keyv[] }): unknown }
+interface ImportMeta {
+  prerender: boolean
+}
 declare function defineNitroPlugin(
   plugin: (nitro: { hooks: { hook(name: string, run: () => unknown): void } }) => void,
 ): unknown

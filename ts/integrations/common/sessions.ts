@@ -308,5 +308,6 @@ const sizeOf = (sid: string, { text = '' }: RecentWrite): number => sid.length +
 
 /** The sessions of this name: stores of one process share them. */
 export const sessionsOf: (cluster: AnyCluster, name: string) => Sessions = shared(
+  'sessions',
   (cluster, name) => new Sessions(cluster, name),
 )

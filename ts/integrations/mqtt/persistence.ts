@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { isDeepStrictEqual } from 'node:util'
 import { shortenTombstones } from '../../addon/natives.js'
-import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../../any-cluster.js'
+import { type AnyCluster, type ClusterSource, spreadToAll, untilWhole } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { type Check, integer, object } from '../../common/check.js'
 import { countDropped } from '../../common/dropped.js'
@@ -21,6 +21,7 @@ import {
   type Shape,
 } from '../../common/shapes.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
+import { FirstUse } from '../../first-use.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Quota } from '../../namespace.js'
 import type { State } from '../../state/state.js'
@@ -187,9 +188,10 @@ const isSession = recordOf<Session>({
  * ```
  */
 export class HearsayPersistence {
-  readonly #cluster: AnyCluster
-  readonly #state: State
-  readonly #inbound: Inbound
+  readonly #member: FirstUse<object>
+  #cluster!: AnyCluster
+  #state!: State
+  #inbound!: Inbound
   readonly #keepMs: number
   readonly #sessionMs: number
   readonly #subscriptionsMax: number
@@ -221,25 +223,29 @@ export class HearsayPersistence {
    *
    * @throws `ERR_HEARSAY_OPTION`.
    */
-  constructor(cluster: AnyCluster, options: PersistenceOptions = {}) {
+  constructor(source: ClusterSource, options: PersistenceOptions = {}) {
     const { name = 'mqtt', keepMs = 86_400_000, sessionMs = 30 * 86_400_000 } = options
     const { queueMax = 10_000, queueBytesMax = 4_000_000, subscriptionsMax = 1_000 } = options
     checkLimits({ sessionMs, queueMax, queueBytesMax, subscriptionsMax }, '')
-    this.#cluster = cluster
-    const space = checkedCluster(cluster).namespace(name, { codec: values, quota: options.quota })
-    shortenTombstones(cluster, name)
-    this.#state = space.state
-    this.#inbound = new Inbound(space)
+    this.#member = new FirstUse(source, (cluster) => {
+      this.#cluster = cluster
+      const space = cluster.namespace(name, { codec: values, quota: options.quota })
+      shortenTombstones(cluster, name)
+      this.#state = space.state
+      this.#inbound = new Inbound(space)
+      for (const cause of Object.keys(DROPS)) countDropped(cluster, cause, 0)
+      return space
+    })
     this.#keepMs = keepMs
     this.#sessionMs = sessionMs
     this.#subscriptionsMax = subscriptionsMax
     this.#queues = new QueueSizes(queueMax, queueBytesMax)
-    for (const cause of Object.keys(DROPS)) countDropped(cluster, cause, 0)
   }
 
   /** Loads the cluster's sessions. aedes calls it when the broker starts. */
   async setup(broker: Broker): Promise<void> {
     this.broker = broker
+    if (this.#member.running === undefined) await this.#member.use(() => {})
     this.#follow(SESSION, isSession, (key, session) => this.#learn(key, session))
     this.#follow(OUTGOING, isQueued, (key, queued) => {
       if (queued === undefined) {

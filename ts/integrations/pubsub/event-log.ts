@@ -498,5 +498,6 @@ function inOrder(events: RetainedEvent[]): RetainedEvent[] {
 
 /** The event log of this name, which every `HearsayEvents` of the process shares. */
 export const eventLogOf: (cluster: AnyCluster, name: string) => EventLog = shared(
+  'event-log',
   (cluster, name) => new EventLog(cluster, name),
 )

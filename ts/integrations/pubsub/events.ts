@@ -1,4 +1,5 @@
-import type { AnyCluster } from '../../any-cluster.js'
+import type { ClusterSource } from '../../any-cluster.js'
+import { FirstUse } from '../../first-use.js'
 import { type EventLog, eventLogOf } from './event-log.js'
 
 /** Options of {@link HearsayEvents}. */
@@ -37,13 +38,16 @@ export interface SubscribeOptions {
  * ```
  */
 export class HearsayEvents<Events extends object = Record<string, unknown>> {
-  readonly #log: EventLog
+  readonly #log: FirstUse<EventLog>
 
   /** Creates an instance that works until the member stops. */
-  constructor(cluster: AnyCluster, options: EventsOptions = {}) {
+  constructor(cluster: ClusterSource, options: EventsOptions = {}) {
     const { name = 'events', keepMs = 60_000, keepBytesMax = 64_000_000 } = options
-    this.#log = eventLogOf(cluster, name)
-    this.#log.keep(keepMs, keepBytesMax)
+    this.#log = new FirstUse(cluster, (started) => {
+      const log = eventLogOf(started, name)
+      log.keep(keepMs, keepBytesMax)
+      return log
+    })
   }
 
   /**
@@ -52,8 +56,10 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
    * @throws `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC` or `ERR_HEARSAY_STOPPED`.
    */
   async publish<K extends keyof Events & string>(topic: K, data: Events[K]): Promise<void> {
-    const sent = this.#log.publish(topic, data)
-    if (sent.backlogged) await sent.drained()
+    await this.#log.use((log) => {
+      const sent = log.publish(topic, data)
+      return sent.backlogged ? sent.drained() : undefined
+    })
   }
 
   /**
@@ -66,7 +72,26 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
     topic: K,
     { lastEventId, signal }: SubscribeOptions = {},
   ): AsyncIterableIterator<[id: string, data: Events[K]]> {
-    const events = this.#log.subscribe(topic, lastEventId ?? undefined, signal)
+    const subscribe = (log: EventLog): AsyncIterableIterator<unknown> =>
+      log.subscribe(topic, lastEventId ?? undefined, signal)
+    const { running } = this.#log
+    const events = running === undefined ? delegateTo(this.#log.use(subscribe)) : subscribe(running)
     return events as AsyncIterableIterator<[string, never]>
+  }
+}
+
+/** An iterator that stands in for one that does not exist yet. */
+function delegateTo<T>(coming: Promise<AsyncIterableIterator<T>>): AsyncIterableIterator<T> {
+  // The loop gets the error, if there is a loop.
+  coming.catch(() => {})
+  return {
+    next: async () => (await coming).next(),
+    async return(value) {
+      await (await coming.catch(() => undefined))?.return?.()
+      return { done: true, value }
+    },
+    [Symbol.asyncIterator]() {
+      return this
+    },
   }
 }

@@ -1,7 +1,9 @@
 import { randomUUID } from 'node:crypto'
-import { type AnyCluster, checkedCluster, spreadToAll, untilWhole } from '../../any-cluster.js'
+import { type AnyCluster, type ClusterSource, spreadToAll, untilWhole } from '../../any-cluster.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { either, isRecord, isString } from '../../common/shapes.js'
+import { checkVersion } from '../../common/supported.js'
+import { FirstUse } from '../../first-use.js'
 import { Inbound } from '../../messages/inbound.js'
 import { broadcastParts, isPart, isTooLarge, Parts } from '../common/parts.js'
 import { topicOf } from '../common/topic.js'
@@ -31,7 +33,7 @@ function unlessStopped(error: unknown): void {
 
 /** The `publisher` option of `createResumableStreamContext`. */
 export interface StreamPublisher {
-  /** Does nothing, because the cluster is already connected. */
+  /** Does nothing, because there is no connection to open. */
   connect(): Promise<void>
   /** Sends a message to the subscribers on all servers. Does nothing after the member has stopped. */
   publish(channel: string, message: string): Promise<void>
@@ -49,7 +51,7 @@ export interface StreamPublisher {
 
 /** The `subscriber` option of `createResumableStreamContext`. */
 export interface StreamSubscriber {
-  /** Does nothing, because the cluster is already connected. */
+  /** Does nothing, because there is no connection to open. */
   connect(): Promise<void>
   /** Subscribes to future messages on a channel. */
   subscribe(channel: string, callback: (message: string) => void): Promise<void>
@@ -71,10 +73,36 @@ export interface StreamSubscriber {
  * ```
  */
 export function resumableStream(
-  cluster: AnyCluster,
+  cluster: ClusterSource,
   { name = 'resumable-stream' }: { name?: string | undefined } = {},
 ): { publisher: StreamPublisher; subscriber: StreamSubscriber } {
-  const space = checkedCluster(cluster).namespace(name, { codec: values })
+  checkVersion('resumable-stream')
+  const clients = new FirstUse(cluster, (started) => clientsOf(started, name))
+  // resumable-stream connects when its context is created, which can be during a build.
+  const connect = async (): Promise<void> => {}
+  return {
+    publisher: {
+      connect,
+      publish: (...given) => clients.use(({ publisher }) => publisher.publish(...given)),
+      set: (...given) => clients.use(({ publisher }) => publisher.set(...given)),
+      get: (key) => clients.use(({ publisher }) => publisher.get(key)),
+      incr: (key) => clients.use(({ publisher }) => publisher.incr(key)),
+    },
+    subscriber: {
+      connect,
+      subscribe: (...given) => clients.use(({ subscriber }) => subscriber.subscribe(...given)),
+      unsubscribe: (channel) => clients.use(({ subscriber }) => subscriber.unsubscribe(channel)),
+    },
+  }
+}
+
+interface Clients {
+  publisher: Omit<StreamPublisher, 'connect'>
+  subscriber: Omit<StreamSubscriber, 'connect'>
+}
+
+function clientsOf(cluster: AnyCluster, name: string): Clients {
+  const space = cluster.namespace(name, { codec: values })
   const inbound = new Inbound(space)
   const sender = randomUUID()
   const ends = new Map<string, (() => void)[]>()
@@ -107,8 +135,7 @@ export function resumableStream(
     }
   }
 
-  const publisher: StreamPublisher = {
-    async connect() {},
+  const publisher: Clients['publisher'] = {
     async publish(channel, message) {
       await send(channel, message).catch(unlessStopped)
     },
@@ -135,8 +162,7 @@ export function resumableStream(
     },
   }
 
-  const subscriber: StreamSubscriber = {
-    async connect() {},
+  const subscriber: Clients['subscriber'] = {
     async subscribe(channel, callback) {
       const parts = new Parts()
       const end = inbound.subscribe(topic(channel), isMessage, (payload) => {

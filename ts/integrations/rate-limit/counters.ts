@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import type { AnyCluster } from '../../any-cluster.js'
+import type { AnyCluster, ClusterSource } from '../../any-cluster.js'
 import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
@@ -7,6 +7,7 @@ import { getOrMake } from '../../common/maps.js'
 import { isAnything, isString, recordOf } from '../../common/shapes.js'
 import { performance, setImmediate, sleep } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
+import { FirstUse } from '../../first-use.js'
 import { addProbe } from '../../health/probes.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
@@ -391,11 +392,24 @@ function checkTransferred(batch: unknown): TransferredCount[] {
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed rate limit counts')
 }
 
-const countersIn = shared((cluster: AnyCluster, space) => new Counters(cluster, space))
+const countersIn = shared('rate-limit', (cluster: AnyCluster, space) => new Counters(cluster, space))
 
 /** The counters of a cluster: one for all limiters of a process that count in the same namespace. */
 export function countersOf(cluster: AnyCluster, keysMax: number, space = 'rate-limit'): Counters {
   const found = countersIn(cluster, space)
   found.keysMax = Math.max(found.keysMax, keysMax)
   return found
+}
+
+/** What a limiter needs of {@link Counters}. */
+export type Counting = Pick<Counters, 'count' | 'clear'>
+
+/** As {@link countersOf}, but also for a cluster that starts on first use. Calls reject if that start fails. */
+export function countingOn(cluster: ClusterSource, keysMax: number, space?: string): Counting {
+  if (typeof cluster !== 'function') return countersOf(cluster, keysMax, space)
+  const counters = new FirstUse(cluster, (started) => countersOf(started, keysMax, space))
+  return {
+    count: (...hit) => counters.use((opened) => opened.count(...hit)),
+    clear: (prefix) => counters.use((opened) => opened.clear(prefix)),
+  }
 }

@@ -1,6 +1,6 @@
-import type { AnyCluster } from '../../any-cluster.js'
+import type { ClusterSource } from '../../any-cluster.js'
 import { checkVersion } from '../../common/supported.js'
-import { type Counters, countersOf, type RateLimitOptions } from './counters.js'
+import { type Counting, countingOn, type RateLimitOptions } from './counters.js'
 
 /** The result that `@nestjs/throttler` receives for each request. Durations are in seconds. */
 export interface ThrottlerRecord {
@@ -26,17 +26,17 @@ export interface ThrottlerRecord {
  * ```
  */
 export class HearsayThrottlerStorage {
-  readonly #counters: Counters
+  readonly #counters: Counting
   readonly #prefix: string
   readonly #timeoutMs: number
 
   /** Creates a storage. After the member stops, this process counts locally. */
-  constructor(cluster: AnyCluster, options: RateLimitOptions = {}) {
-    checkVersion('rate-limit', '@nestjs/throttler', ['6.0.0', '7.0.0'])
+  constructor(cluster: ClusterSource, options: RateLimitOptions = {}) {
+    checkVersion('@nestjs/throttler')
     const { prefix = '', timeoutMs = 250, keysMax = 100_000 } = options
     this.#prefix = prefix
     this.#timeoutMs = timeoutMs
-    this.#counters = countersOf(cluster, keysMax, 'nestjs-throttler')
+    this.#counters = countingOn(cluster, keysMax, 'nestjs-throttler')
   }
 
   /** Counts a request. `ttl` and `blockDuration` are milliseconds. */

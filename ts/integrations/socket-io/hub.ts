@@ -1,5 +1,5 @@
 import type { AnyCluster } from '../../any-cluster.js'
-import { attempt, codeOf } from '../../common/errors.js'
+import { attempt, codeOf, within } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
 import { either, isAnything, oneOf } from '../../common/shapes.js'
@@ -8,6 +8,7 @@ import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
 import type { Broken, Wanted } from './recovery.js'
+import { Turns } from './turns.js'
 import { type Answer, type Introduced, isAnswer, isIntroductions, isWanted, type Takes } from './wire.js'
 
 /** Topic of the answers to requests of Socket.IO servers. */
@@ -52,6 +53,8 @@ export class Hub {
   readonly #cluster: AnyCluster
   readonly space: Namespace
   readonly inbound: Inbound
+  /** Paces the clients that recover their sessions. */
+  readonly turns: Turns = new Turns()
   /** By Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
   /** When each member last sent something. */
@@ -111,6 +114,12 @@ export class Hub {
     }).unref()
   }
 
+  /** Introduces an adapter to all members. Resolves when it knows their servers, or after `timeoutMs`. */
+  async introduceToAll(adapter: HubAdapter, timeoutMs: number): Promise<void> {
+    const sent = this.#cluster.members({ liveness: 'alive' }).map(({ name }) => this.#send(name, [adapter]))
+    await within(Promise.all(sent), timeoutMs, 'a member has not answered').catch(() => {})
+  }
+
   *#all(): Generator<HubAdapter> {
     for (const adapters of this.#adapters.values()) yield* adapters
   }
@@ -118,7 +127,7 @@ export class Hub {
   async #send(member: string, adapters: HubAdapter[]): Promise<void> {
     const introductions = adapters.map(({ introduction }) => introduction)
     if (member === this.#cluster.self.name) {
-      this.#meet(introductions, member)
+      this.#meet([...introductions, ...this.#beside(introductions)], member)
       return
     }
     for (let sent = 0; sent < introductions.length; ) {

@@ -150,6 +150,11 @@ export class Recovery {
     this.bytes += bytes
     this.#prune(now)
     this.#sweepLater()
+    return this.offset
+  }
+
+  /** The offset of the last packet that was kept. */
+  get offset(): string {
     return `${this.#server} ${this.#end - 1}`
   }
 

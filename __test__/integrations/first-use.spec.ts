@@ -1,0 +1,248 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { once } from 'node:events'
+import { promisify } from 'node:util'
+import * as hocuspocus from '@hocuspocus/server'
+import { Aedes } from 'aedes'
+import test from 'ava'
+import { createResumableStreamContext } from 'resumable-stream/generic'
+import { firstValueFrom } from 'rxjs'
+import { Server } from 'socket.io'
+import { cache, KeyvStore } from '../../ts/cache/index.js'
+import { FirstUse } from '../../ts/first-use.js'
+import type { Cluster } from '../../ts/index.js'
+import { hearsayStorage } from '../../ts/integrations/better-auth.js'
+import { HearsaySessions } from '../../ts/integrations/express-session.js'
+import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
+import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
+import { HearsayEmitter, HearsayPersistence } from '../../ts/integrations/mqemitter.js'
+import { HearsayClient, HearsayServer } from '../../ts/integrations/nestjs-microservices.js'
+import { runCoordinator } from '../../ts/integrations/node-cron.js'
+import { instrument } from '../../ts/integrations/opentelemetry.js'
+import { eventTarget, HearsayEvents, resumableStream } from '../../ts/integrations/pubsub.js'
+import { fastifyStore, HearsayStore, HearsayThrottlerStorage } from '../../ts/integrations/rate-limit.js'
+import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
+import { createAdapter } from '../../ts/integrations/socket-io.js'
+import { hearsayDriver } from '../../ts/integrations/unstorage.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { until } from '../support/until.js'
+
+type Source = () => Promise<Cluster>
+
+/** Each sets an integration up, as a module does when it is loaded, and returns its first use with the expected result. */
+const CASES: Readonly<Record<string, (cluster: Source) => [use: () => Promise<unknown>, expected: unknown]>> =
+  {
+    'better-auth'(cluster) {
+      const storage = hearsayStorage(cluster)
+      return [() => storage.set('a', '1').then(() => storage.get('a')), '1']
+    },
+    'express-session'(cluster) {
+      const store = new HearsaySessions(cluster)
+      const set = () => new Promise((done) => store.set('a', { n: 1 }, done))
+      return [() => set().then(() => promisify(store.get).call(store, 'a')), { n: 1 }]
+    },
+    'express-rate-limit'(cluster) {
+      const store = new HearsayStore(cluster)
+      store.init({ windowMs: 600_000 })
+      return [() => Promise.all([1, 2].map(async () => (await store.increment('a')).totalHits)), [1, 2]]
+    },
+    '@fastify/rate-limit'(cluster) {
+      const store = new (fastifyStore(cluster))({})
+      return [() => new Promise((done) => store.incr('a', (_, count) => done(count?.current), 600_000, 5)), 1]
+    },
+    '@nestjs/throttler'(cluster) {
+      const storage = new HearsayThrottlerStorage(cluster)
+      return [async () => (await storage.increment('a', 600_000, 5, 0, 'default')).totalHits, 1]
+    },
+    'rate-limiter-flexible'(cluster) {
+      const limiter = new RateLimiterHearsay({ storeClient: cluster, points: 5, duration: 600 })
+      return [async () => (await limiter.consume('a')).remainingPoints, 4]
+    },
+    'node-cron'(cluster) {
+      const { shouldRun } = runCoordinator(cluster)
+      const key = 'backup:2026-01-31T00:00:00.000Z'
+      return [async () => [await shouldRun(key, 1_000), await shouldRun(key, 1_000)], [true, false]]
+    },
+    unstorage(cluster) {
+      const driver = hearsayDriver({ cluster })
+      return [() => driver.setItem('a', '1').then(() => driver.getItem('a')), '1']
+    },
+    'unstorage on a cache'(cluster) {
+      const driver = hearsayDriver({ cache: () => cluster().then((started) => cache(started, 'items')) })
+      return [() => driver.setItem('a', '1').then(() => driver.getItem('a')), '1']
+    },
+    keyv(cluster) {
+      const store = new KeyvStore(async () => cache(await cluster(), 'items'))
+      return [() => store.set('a', '1').then(() => store.get('a')), '1']
+    },
+    'graphql-subscriptions'(cluster) {
+      const pubsub = new HearsayPubSub(cluster)
+      const use = () =>
+        new Promise((done) => void pubsub.subscribe('a', done).then(() => pubsub.publish('a', 1)))
+      return [use, 1]
+    },
+    'GraphQL Yoga'(cluster) {
+      const target = eventTarget(cluster)
+      const use = async (): Promise<unknown> => {
+        const heard: unknown[] = []
+        target.addEventListener('a', ({ detail }: { detail: unknown }) => heard.push(detail))
+        for (const detail of [1, 2, 3]) target.dispatchEvent({ type: 'a', detail })
+        await until(() => heard.length === 3)
+        return heard
+      }
+      return [use, [1, 2, 3]]
+    },
+    tRPC(cluster) {
+      const events = new HearsayEvents(cluster)
+      const use = async (): Promise<unknown> => {
+        const loop = events.subscribe('a')
+        await events.publish('a', 1)
+        for await (const [, data] of loop) return data
+        return undefined
+      }
+      return [use, 1]
+    },
+    'resumable-stream'(cluster) {
+      const context = createResumableStreamContext({ waitUntil: null, ...resumableStream(cluster) })
+      const source = () => new ReadableStream<string>({ start: (stream) => stream.enqueue('text') })
+      return [
+        async () => (await (await context.resumableStream('a', source))?.getReader().read())?.value,
+        'text',
+      ]
+    },
+    mqemitter(cluster) {
+      const [one, other] = [new HearsayEmitter(cluster), new HearsayEmitter(cluster)]
+      const use = () =>
+        new Promise((done) => {
+          other.on('a/+', ({ topic }, next) => {
+            done(topic)
+            next()
+          })
+          one.emit({ topic: 'a/b' })
+        })
+      return [use, 'a/b']
+    },
+    aedes(cluster) {
+      const persistence = new HearsayPersistence(cluster)
+      const use = async (): Promise<unknown> => {
+        const broker = await Aedes.createBroker({ persistence })
+        await persistence.storeRetained({ topic: 'a', payload: Buffer.from('1'), retain: true } as never)
+        const retained: unknown[] = []
+        for await (const { topic } of persistence.createRetainedStream('a')) retained.push(topic)
+        await promisify(broker.close).call(broker)
+        return retained
+      }
+      return [use, ['a']]
+    },
+    'NestJS microservices'(cluster) {
+      const [server, client] = [new HearsayServer(cluster), new HearsayClient(cluster)]
+      server.addHandler('next', async (given: unknown) => Number(given) + 1)
+      const use = () =>
+        new Promise((done) => server.listen(done)).then(() => firstValueFrom(client.send('next', 1)))
+      return [use, 2]
+    },
+    Hocuspocus(cluster) {
+      const create = () =>
+        new hocuspocus.Hocuspocus({ quiet: true, extensions: [new HearsayDocuments(cluster, hocuspocus)] })
+      const server = create()
+      const use = async (): Promise<unknown> => {
+        const connection = await server.openDirectConnection('a')
+        await connection.transact((document) => document.getText('t').insert(0, 'text'))
+        const text = connection.document?.getText('t').toString()
+        await connection.disconnect()
+        return text
+      }
+      return [use, 'text']
+    },
+    'Socket.IO'(cluster) {
+      const [one, other] = [1, 2].map(() => new Server({ adapter: createAdapter(cluster) })) as [
+        Server,
+        Server,
+      ]
+      other.on('double', (n: number, answer: (n: number) => void) => answer(2 * n))
+      return [() => one.serverSideEmitWithAck('double', 2), [4]]
+    },
+  }
+
+for (const [name, setUp] of Object.entries(CASES)) {
+  test.serial(`${name} starts its cluster at the first use, and not before`, async (t) => {
+    await using tc = await createPatientCluster(1)
+    let calls = 0
+    const [use, expected] = setUp(async () => {
+      calls++
+      await new Promise(setImmediate)
+      return tc.clusters[0] as Cluster
+    })
+    await new Promise(setImmediate)
+    t.is(calls, 0)
+    t.deepEqual(await use(), expected)
+    // A function that returns a cache is called at each use.
+    t.is(calls, /cache|keyv/.test(name) ? 2 : 1)
+  })
+}
+
+test('when one integration starts the cluster, the others with the same function attach to it', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const source = async (): Promise<Cluster> => b
+  const stop = instrument(source)
+  new HearsayStore(source)
+  const idle = new Server({ adapter: createAdapter(source) })
+  await hearsayStorage(source).get('a')
+  t.throws(() => instrument(b), { message: /already instrumented/ })
+  stop()
+  instrument(b)()
+  const emitter = new Server({ adapter: createAdapter(async () => a, { requestsTimeout: 60_000 }) })
+  idle.on('ping', (answer: (text: string) => void) => answer('pong'))
+  t.deepEqual(await emitter.serverSideEmitWithAck('ping'), ['pong'])
+})
+
+test.serial('a failed start rejects the waiting calls, warns for subscribers, and is retried', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const failures = [new Error('no port')]
+  const pubsub = new HearsayPubSub(async () => {
+    const failure = failures.pop()
+    if (failure) throw failure
+    return tc.clusters[0] as Cluster
+  })
+  const heard: unknown[] = []
+  const warned = once(process, 'warning')
+  void pubsub.subscribe('a', (payload) => heard.push(payload))
+  await t.throwsAsync(pubsub.publish('a', 1), { message: 'no port' })
+  t.regex((await warned)[0].message, /subscribers get no messages .* no port/)
+  await pubsub.publish('a', 2)
+  await until(() => heard.length > 0)
+  t.deepEqual(heard, [2])
+  await t.throwsAsync(hearsayStorage((() => 'cluster') as never).get('a'), { code: 'ERR_HEARSAY_ARGUMENT' })
+})
+
+test('10,000 calls wait for the start in order, and further ones are rejected', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const order: number[] = []
+  const part = new FirstUse(
+    async () => tc.clusters[0] as Cluster,
+    () => order,
+  )
+  const numbers = Array.from({ length: 10_000 }, (_, n) => n)
+  const calls = numbers.map((n) => part.use((list) => list.push(n)))
+  await t.throwsAsync(
+    part.use(() => {}),
+    { code: 'ERR_HEARSAY_BUSY' },
+  )
+  await Promise.all(calls)
+  t.deepEqual(order, numbers)
+})
+
+test('calls that wait for the start keep the context of their own request', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const request = new AsyncLocalStorage<string>()
+  const part = new FirstUse(
+    async () => tc.clusters[0] as Cluster,
+    () => ({ openedIn: request.getStore() }),
+  )
+  const call = (id: string) =>
+    request.run(id, () => part.use(({ openedIn }) => [openedIn, request.getStore()]))
+  t.deepEqual(await Promise.all([call('first'), call('second')]), [
+    [undefined, 'first'],
+    [undefined, 'second'],
+  ])
+})

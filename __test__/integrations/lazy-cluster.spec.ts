@@ -1,0 +1,92 @@
+import { once } from 'node:events'
+import { createRequire } from 'node:module'
+import test from 'ava'
+import { Cluster, lazyCluster } from '../../ts/index.js'
+import { hearsayStorage } from '../../ts/integrations/better-auth.js'
+import { CacheHandler, getCluster, setCluster } from '../../ts/integrations/next.js'
+import { hearsayDriver } from '../../ts/integrations/unstorage.js'
+import { processMember } from '../../ts/lazy-cluster.js'
+import { until } from '../support/until.js'
+
+// The member belongs to the process, so these tests run in order.
+const OPTIONS = { bind: '127.0.0.1:0', name: 'configured' }
+test.afterEach.always(() => lazyCluster().leave())
+
+test.serial('next build starts no member, whatever it uses', async (t) => {
+  process.env.NEXT_PHASE = 'phase-production-build'
+  t.teardown(() => delete process.env.NEXT_PHASE)
+  const cluster = lazyCluster()
+  await setCluster(cluster)
+  await t.throwsAsync(cluster(), { code: 'ERR_HEARSAY_STOPPED', message: /during next build/ })
+  await t.throwsAsync(hearsayStorage(cluster).get('a'), { code: 'ERR_HEARSAY_STOPPED' })
+  for (const driver of [hearsayDriver(), hearsayDriver({ cluster })]) {
+    await driver.setItem('a:b', '1')
+    t.deepEqual([await driver.getItem('a:b'), await driver.getKeys('a')], ['1', ['a:b']])
+  }
+  t.is(await getCluster(), undefined)
+})
+
+test.serial('a configured member replaces the standalone one of Next.js and unstorage', async (t) => {
+  await CacheHandler.getExpiration(['a'])
+  const standalone = await processMember()
+  await hearsayDriver().setItem('a', '1')
+  t.deepEqual(standalone.namespace('unstorage').state.keys(), ['a'])
+
+  const member = await lazyCluster(OPTIONS)()
+  t.is(member.self.name, 'configured')
+  t.throws(() => standalone.size, { code: 'ERR_HEARSAY_STOPPED' })
+  await CacheHandler.updateTags(['a'])
+  await hearsayDriver().setItem('b', '1')
+  t.deepEqual(member.namespace('next-use-cache').state.keys(), ['a'])
+  t.deepEqual(member.namespace('unstorage').state.keys(), ['b'])
+})
+
+test.serial('all calls share one member, also from another copy of the library', async (t) => {
+  const copy: typeof import('../../ts/index.js') = createRequire(import.meta.url)('../../dist/index.cjs')
+  t.not(copy.lazyCluster, lazyCluster)
+  const all = await Promise.all([lazyCluster(OPTIONS)(), copy.lazyCluster({ ...OPTIONS })(), lazyCluster()()])
+  t.is(new Set(all).size, 1)
+
+  // Each copy would otherwise register its own responders for the sessions.
+  const other: typeof import('../../ts/integrations/better-auth.js') = createRequire(import.meta.url)(
+    '../../dist/integrations/better-auth.cjs',
+  )
+  await hearsayStorage(lazyCluster()).set('a', '1')
+  t.is(await other.hearsayStorage(copy.lazyCluster()).get('a'), '1')
+
+  const warned = once(process, 'warning')
+  t.is(await lazyCluster({ ...OPTIONS, cluster: 'other' })(), all[0])
+  t.regex((await warned)[0].message, /ignores its options.*: cluster\./)
+})
+
+test.serial('options are checked at the start, and a failed start is tried again', async (t) => {
+  const cluster = lazyCluster({ ...OPTIONS, keys: [''] })
+  await cluster.leave()
+  await t.throwsAsync(cluster(), { code: 'ERR_HEARSAY_OPTION', message: /^keys/ })
+  lazyCluster(OPTIONS)
+  t.is((await cluster()).self.name, 'configured')
+})
+
+test.serial('after leave an integration uses a new member, and after a shutdown none starts', async (t) => {
+  await using seed = await Cluster.start({ bind: '127.0.0.1:0' })
+  const cluster = lazyCluster({ bind: '127.0.0.1:0', seeds: [seed.self.address] })
+  const storage = hearsayStorage(cluster)
+  await storage.set('a', '1')
+  const first = await cluster()
+  const { name } = first.self
+  await cluster.leave()
+  await until(() => seed.member(name)?.liveness === 'left')
+  t.is(await storage.get('a'), '1')
+  const second = await cluster()
+  t.not(second, first)
+
+  await second.shutdown({ delayMs: 0 })
+  await t.throwsAsync(storage.set('a', '2'), { code: 'ERR_HEARSAY_STOPPED' })
+  t.is(await cluster(), second)
+})
+
+test.serial('a cluster that is passed to setCluster becomes the member of the process', async (t) => {
+  await using own = await Cluster.start({ bind: '127.0.0.1:0' })
+  await setCluster(own)
+  t.is(await lazyCluster()(), own)
+})

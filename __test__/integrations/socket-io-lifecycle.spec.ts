@@ -1,0 +1,106 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import test, { type ExecutionContext } from 'ava'
+import { Server } from 'socket.io'
+import { io as connect, type Socket } from 'socket.io-client'
+import type { Cluster } from '../../ts/index.js'
+import { createAdapter } from '../../ts/integrations/socket-io.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { until } from '../support/until.js'
+
+const PATIENT = { heartbeatInterval: 600_000, heartbeatTimeout: 3_600_000, requestsTimeout: 60_000 }
+
+type Factory = ReturnType<typeof createAdapter>
+
+async function server(t: ExecutionContext, adapter: Factory): Promise<{ io: Server; url: string }> {
+  const http = createServer().listen(0, '127.0.0.1')
+  const io = new Server(http, { adapter, connectionStateRecovery: {} })
+  await once(http, 'listening')
+  t.teardown(() => io.close())
+  return { io, url: `http://127.0.0.1:${(http.address() as AddressInfo).port}` }
+}
+
+async function client(t: ExecutionContext, url: string): Promise<Socket> {
+  const socket = connect(url, { transports: ['websocket'], forceNew: true })
+  t.teardown(() => socket.disconnect())
+  await once(socket as never, 'connect')
+  return socket
+}
+
+const countOf = (io: Server): Promise<number> => io.of('/').adapter.serverCount()
+
+/** As Socket.IO up to 4.8.1, which never calls `init`. */
+const withoutInit = (create: Factory): Factory =>
+  function adapter(namespace) {
+    return Object.assign(create(namespace), { init() {} })
+  }
+
+test('a server that is created after its member has joined finds the others without a call of init', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const first = await server(t, withoutInit(createAdapter(a, PATIENT)))
+  const { id } = await client(t, first.url)
+  const { io } = await server(t, withoutInit(createAdapter(b, PATIENT)))
+  await until(async () => (await countOf(io)) === 2 && (await countOf(first.io)) === 2)
+  t.deepEqual(
+    (await io.fetchSockets()).map((socket) => socket.id),
+    [id],
+  )
+  await new Promise((closed) => io.close(closed))
+  await until(async () => (await countOf(first.io)) === 1)
+})
+
+test('the first client starts a cluster that starts on first use, and gets broadcasts to its room', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const emitter = new Server({ adapter: createAdapter(a, PATIENT) })
+  const http = createServer().listen(0, '127.0.0.1')
+  const io = new Server(http, { adapter: createAdapter(async () => b, PATIENT) })
+  t.teardown(() => io.close())
+  io.on('connection', (socket) => socket.join('room'))
+  await once(http, 'listening')
+  const socket = await client(t, `http://127.0.0.1:${(http.address() as AddressInfo).port}`)
+  await until(async () => (await countOf(emitter)) === 2)
+  const heard = once(socket as never, 'say')
+  emitter.to('room').emit('say', 1)
+  t.deepEqual(await heard, [1])
+})
+
+test.serial(
+  'clients that reconnect together are all recovered, one in each turn of the event loop',
+  async (t) => {
+    await using tc = await createPatientCluster(2)
+    const [a, b] = tc.clusters as [Cluster, Cluster]
+    const [from, to] = [
+      await server(t, createAdapter(a, PATIENT)),
+      await server(t, createAdapter(b, PATIENT)),
+    ]
+    await until(async () => (await countOf(from.io)) === 2 && (await countOf(to.io)) === 2)
+    const clients = await Promise.all(Array.from({ length: 40 }, () => client(t, from.url)))
+    const heard = clients.map((socket) => once(socket as never, 'say'))
+    from.io.emit('say')
+    await Promise.all(heard)
+
+    // While handlers run in one turn, this server cannot answer the requests of others for their clients' sessions.
+    const turns = new Set<number>()
+    let turn = 0
+    const count = (): void => {
+      turn++
+      counting = setImmediate(count)
+    }
+    let counting = setImmediate(count)
+    t.teardown(() => clearImmediate(counting))
+    to.io.on('connection', () => turns.add(turn))
+    const back = clients.map((socket) => once(socket as never, 'connect'))
+    for (const socket of clients) {
+      Object.assign(socket.io, { uri: to.url })
+      socket.io.reconnection(false).engine.close()
+    }
+    await until(() => clients.every(({ connected }) => !connected))
+    for (const socket of clients) socket.connect()
+    await Promise.all(back)
+    t.is(clients.filter(({ recovered }) => recovered).length, clients.length)
+    t.is(turns.size, clients.length)
+  },
+)

@@ -1,0 +1,1 @@
+export const HOST_TESTS: Record<string, Record<string, string[] | undefined>>

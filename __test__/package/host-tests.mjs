@@ -1,0 +1,46 @@
+/**
+ * The tests of each library in `HOSTS`: files in __test__/integrations, and scenarios in __test__/system/deployed. `companions` have the
+ * same version numbers as the library, and are installed with it. `users` keep the repository's version, but must import the same
+ * copy of the library.
+ *
+ * @type {Record<string, { specs?: string[], scenarios?: string[], companions?: string[], users?: string[] }>}
+ */
+export const HOST_TESTS = {
+  next: { scenarios: ['next', 'next-auth'] },
+  'socket.io': {
+    specs: ['socket-io', 'socket-io-input', 'socket-io-lifecycle'],
+    scenarios: ['socket.io', 'socket.io-recovery'],
+  },
+  'socket.io-adapter': { specs: ['socket-io', 'socket-io-input', 'socket-io-lifecycle'] },
+  '@nestjs/core': {
+    specs: ['nestjs'],
+    scenarios: ['nestjs'],
+    companions: ['@nestjs/common', '@nestjs/platform-express'],
+  },
+  '@nestjs/microservices': { specs: ['nestjs'], scenarios: ['nestjs'] },
+  '@nestjs/platform-socket.io': { scenarios: ['nestjs'], companions: ['@nestjs/websockets'] },
+  'express-session': { specs: ['express-session'], scenarios: ['sessions'] },
+  'better-auth': {
+    specs: ['better-auth', 'better-auth-plugins'],
+    scenarios: ['better-auth'],
+    companions: ['@better-auth/api-key'],
+  },
+  'express-rate-limit': { specs: ['rate-limit'], scenarios: ['rate-limit'] },
+  '@fastify/rate-limit': { specs: ['rate-limit'], scenarios: ['rate-limit'] },
+  '@nestjs/throttler': { scenarios: ['nestjs'] },
+  'rate-limiter-flexible': { specs: ['limiters'], scenarios: ['rate-limit'] },
+  'node-cron': { specs: ['node-cron'], scenarios: ['node-cron'] },
+  'graphql-subscriptions': { specs: ['pubsub'], scenarios: ['graphql-subscriptions'] },
+  'resumable-stream': { specs: ['pubsub-replay'] },
+  mqemitter: { specs: ['pubsub', 'mqtt-persistence'], scenarios: ['mercurius'] },
+  '@hocuspocus/server': {
+    specs: ['hocuspocus'],
+    scenarios: ['hocuspocus'],
+    companions: ['@hocuspocus/extension-database', '@hocuspocus/provider'],
+  },
+  '@opentelemetry/api': {
+    specs: ['opentelemetry'],
+    scenarios: ['opentelemetry'],
+    users: ['@opentelemetry/sdk-metrics', '@opentelemetry/sdk-trace-node'],
+  },
+}

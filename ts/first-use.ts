@@ -1,0 +1,174 @@
+import { isRunning } from './addon/natives.js'
+import { type AnyCluster, type ClusterSource, checkedCluster } from './any-cluster.js'
+import type { Cluster } from './cluster.js'
+import { warnOnce } from './common/check.js'
+import { bound } from './common/context.js'
+import { attempt, HearsayError, messageOf } from './common/errors.js'
+import { getOrMake } from './common/maps.js'
+import { perProcess } from './common/per-process.js'
+import { after, type Timer } from './common/timers.js'
+
+/** Calls that can wait for a start, for each integration. Further calls reject with `ERR_HEARSAY_BUSY`. */
+const WAITING_MAX = 10_000
+/** Delay before a failed start is retried for the sake of subscribers, which make no further calls. */
+const RETRY_DELAY_MS = 5_000
+
+/** Whether this process belongs to `next build`, which loads the application's modules and renders its static pages. */
+export const isBuild = (): boolean => process.env.NEXT_PHASE === 'phase-production-build'
+
+/** Starts the cluster of a function, for all integrations that got that function. */
+export interface Starter<C> {
+  start(): Promise<C>
+  /** Calls `listener` once, as soon as the cluster runs. Does not start it. */
+  whenStarted(listener: (cluster: C) => void): void
+}
+
+export const starters: WeakMap<object, Starter<unknown>> = perProcess('starters', () => new WeakMap())
+
+/** Calls an application's function once, and again only after it has failed. */
+function starterOf<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promise<C>): Starter<C> {
+  const listeners: ((cluster: C) => void)[] = []
+  let starting: Promise<C> | undefined
+  let started: C | undefined
+  const start = async (): Promise<C> => {
+    started = checkedCluster(await source())
+    for (const listener of listeners.splice(0)) listener(started)
+    return started
+  }
+  return {
+    start() {
+      starting ??= start().catch((error) => {
+        starting = undefined
+        throw error
+      })
+      return starting
+    },
+    whenStarted: (listener) => void (started === undefined ? listeners.push(listener) : listener(started)),
+  }
+}
+
+interface Listener<T> {
+  attach(opened: T): () => void
+  detach?: (() => void) | undefined
+  /** Whether the cluster is started for this listener. */
+  starts: boolean
+}
+
+/**
+ * The part of an integration that needs a running cluster. With a cluster it is opened immediately. With a function it is opened at the
+ * first call that needs it, or as soon as the cluster starts for another reason: other servers then expect this one to answer.
+ */
+export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = AnyCluster> {
+  readonly #open: (cluster: C) => T
+  readonly #starter: Starter<C> | undefined
+  readonly #waiting: { run(opened: T): void; reject(error: unknown): void }[] = []
+  readonly #listeners = new Set<Listener<T>>()
+  #current: { cluster: C; opened: T } | undefined
+  #isStarting = false
+  #retry: Timer | undefined
+
+  /** Throws `ERR_HEARSAY_ARGUMENT` if `source` is neither a cluster nor a function. */
+  constructor(source: ClusterSource<C>, open: (cluster: C) => T) {
+    // The start runs in the context of the request that happens to be first. Nothing else may inherit its trace or its storage.
+    this.#open = bound(open)
+    if (typeof source !== 'function') {
+      this.#adopt(checkedCluster(source))
+      return
+    }
+    this.#starter = getOrMake(starters, source, () => starterOf(source)) as Starter<C>
+    // If opening fails, the first call tries again and gets the error.
+    this.#starter.whenStarted((cluster) => attempt(() => this.#adopt(cluster)))
+  }
+
+  /** The opened part, or undefined before the start. */
+  get opened(): T | undefined {
+    return this.#current?.opened
+  }
+
+  /** The opened part, unless a call has to wait. `lazyCluster` can replace a member that has stopped. */
+  get running(): T | undefined {
+    return this.#isOpen && this.#waiting.length === 0 ? this.opened : undefined
+  }
+
+  get #isOpen(): boolean {
+    return this.#current !== undefined && (this.#starter === undefined || isRunning(this.#current.cluster))
+  }
+
+  /** Runs `work` synchronously if the cluster runs, and otherwise after its start, in the order of the calls. Rejects if the start fails. */
+  use<R>(work: (opened: T) => R | PromiseLike<R>): Promise<R> {
+    return new Promise((resolve, reject) => {
+      const { running } = this
+      if (running !== undefined) return resolve(work(running))
+      if (this.#waiting.length >= WAITING_MAX) {
+        const text = `the call was rejected, because ${WAITING_MAX} calls are already waiting for the cluster to start`
+        throw new HearsayError('ERR_HEARSAY_BUSY', text)
+      }
+      this.#waiting.push({ run: bound((opened: T) => resolve(work(opened))), reject })
+      void this.#start()
+    })
+  }
+
+  /** As {@link use}, for a caller that cannot wait. `work` throws if the cluster runs; a later failure is a process warning. */
+  send(work: (opened: T) => void): void {
+    const { running } = this
+    if (running !== undefined) work(running)
+    else this.use(work).catch((error) => warn('a message was not sent to other servers', error))
+  }
+
+  /** Calls `attach` when the cluster runs, and starts the cluster unless `starts` is false. The returned function detaches or cancels. */
+  listen(attach: (opened: T) => () => void, starts = true): () => void {
+    const listener: Listener<T> = { attach: this.#starter === undefined ? attach : bound(attach), starts }
+    const isOpen = this.#isOpen
+    if (isOpen) listener.detach = attach(this.opened as T)
+    this.#listeners.add(listener)
+    if (!isOpen && starts) void this.#start()
+    return () => {
+      if (this.#listeners.delete(listener)) listener.detach?.()
+    }
+  }
+
+  async #start(): Promise<void> {
+    if (this.#isStarting || this.#starter === undefined) return
+    this.#isStarting = true
+    this.#retry?.cancel()
+    try {
+      const opened = this.#adopt(await this.#starter.start())
+      // Calls that are made meanwhile queue up behind the others.
+      for (const { run, reject } of this.#waiting) {
+        try {
+          run(opened)
+        } catch (error) {
+          reject(error)
+        }
+      }
+    } catch (error) {
+      for (const { reject } of this.#waiting) reject(error)
+      if (!isBuild() && [...this.#listeners].some(({ starts }) => starts)) {
+        warn('subscribers get no messages until the cluster starts', error)
+        this.#retry = after(RETRY_DELAY_MS, () => void this.#start()).unref()
+      }
+    }
+    this.#waiting.length = 0
+    this.#isStarting = false
+  }
+
+  #adopt(cluster: C): T {
+    if (this.#current?.cluster === cluster) return this.#current.opened
+    const opened = this.#open(cluster)
+    this.#current = { cluster, opened }
+    for (const listener of [...this.#listeners]) {
+      attempt(() => listener.detach?.())
+      listener.detach = undefined
+      try {
+        listener.detach = listener.attach(opened)
+      } catch (error) {
+        warn('a subscription failed', error)
+      }
+    }
+    return opened
+  }
+}
+
+function warn(what: string, error: unknown): void {
+  warnOnce(what, () => `${what}: ${messageOf(error)}`)
+}

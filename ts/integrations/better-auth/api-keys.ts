@@ -1,0 +1,113 @@
+import { isDeepStrictEqual } from 'node:util'
+import { beyondQuota } from '../../addon/natives.js'
+import { type AnyCluster, spreadToAll } from '../../any-cluster.js'
+import { isRecord, isString, recordOf } from '../../common/shapes.js'
+import { Inbound } from '../../messages/inbound.js'
+import type { State } from '../../state/state.js'
+import { shared } from '../common/shared.js'
+import { fieldsOf, hashOf, VALUE } from './values.js'
+
+/** The plugin stores each API key twice under this prefix, by its hash and by its ID, and a list of IDs for each owner. */
+const PLUGIN = 'api-key:'
+const LIST = 'api-key:by-ref:'
+/** Prefixes of the state keys for the usage of an API key, and for the mark that it was deleted. */
+const USAGE = '#'
+const DELETED = '!'
+/** A server deletes its copy of an API key when it gets the mark, so the mark only has to outlast a partition or a downtime. */
+const DELETED_TTL_MS = 30 * 86_400_000
+/** The fields that the plugin changes at each use. */
+const USAGE_FIELDS = new Set(['lastRequest', 'requestCount', 'remaining', 'lastRefillAt', 'updatedAt'])
+
+interface Usage {
+  /** The hash of the record that was used. A record that was written later has its own counts. */
+  of: string
+  fields: Record<string, unknown>
+}
+
+const isUsage = recordOf<Usage>({ of: isString, fields: isRecord })
+
+const pick = (fields: Record<string, unknown>, isUsageField: boolean): Record<string, unknown> =>
+  Object.fromEntries(Object.entries(fields).filter(([name]) => USAGE_FIELDS.has(name) === isUsageField))
+
+/** Whether a key of the storage belongs to `@better-auth/api-key`. */
+export const isApiKey = (key: string): boolean => key.startsWith(PLUGIN)
+
+/**
+ * The values of `@better-auth/api-key`. The plugin writes the whole record at each use, and the last write wins. A server that has missed a
+ * delete or a change of permissions would therefore undo it everywhere, so the usage is stored apart from the record.
+ */
+export class ApiKeys {
+  readonly #cluster: AnyCluster
+  readonly #state: State
+  readonly #inbound: Inbound
+
+  constructor(cluster: AnyCluster, name: string) {
+    const space = cluster.namespace(name, { codec: 'json' })
+    this.#cluster = cluster
+    this.#state = space.state
+    this.#inbound = new Inbound(space)
+    // Rejects when the cluster stops.
+    this.#inbound.watch(DELETED, isString, (key) => this.#purge(key)).catch(() => {})
+    for (const key of this.#state.keys({ prefix: DELETED })) this.#purge(key)
+  }
+
+  get(key: string): string | null {
+    const id = hashOf(key)
+    const record = this.#inbound.get(VALUE + id, isString)
+    if (record === undefined || this.#isDeleted(id, record)) return null
+    const usage = this.#inbound.get(USAGE + id, isUsage)
+    return usage?.of === hashOf(record) ? JSON.stringify({ ...fieldsOf(record), ...usage.fields }) : record
+  }
+
+  async set(key: string, value: string, ttlMs: number | undefined): Promise<void> {
+    const id = hashOf(key)
+    if (this.#isDeleted(id, value)) return
+    const record = this.#inbound.get(VALUE + id, isString)
+    // Each use also writes the unchanged list, which could lack a key that another server has just added.
+    if (key.startsWith(LIST) && record === value) return
+    const [before, after] = [fieldsOf(record), fieldsOf(value)]
+    const isUse = before && after && isDeepStrictEqual(pick(before, false), pick(after, false))
+    const [name, stored] = isUse
+      ? [USAGE + id, { of: hashOf(record ?? ''), fields: pick(after, true) }]
+      : [VALUE + id, value]
+    const { version } = this.#state.set(name, stored, { ttlMs })
+    await spreadToAll(this.#cluster, this.#state, name, version)
+  }
+
+  async delete(key: string): Promise<void> {
+    const id = hashOf(key)
+    const changed: string[] = []
+    const isMarked = this.#isDeleted(id, this.#inbound.get(VALUE + id, isString))
+    if (!key.startsWith(LIST) && !isMarked) changed.push(this.#mark(id))
+    if (this.#state.delete(VALUE + id)) changed.push(VALUE + id)
+    this.#state.delete(USAGE + id)
+    await Promise.all(changed.map((name) => spreadToAll(this.#cluster, this.#state, name)))
+  }
+
+  /** The mark has the ID of the deleted record, so that a custom generator can issue the same key again. It is empty for an unknown record. */
+  #mark(id: string): string {
+    const deleted = String(fieldsOf(this.#inbound.get(VALUE + id, isString))?.id ?? '')
+    beyondQuota(this.#cluster, () => this.#state.set(DELETED + id, deleted, { ttlMs: DELETED_TTL_MS }))
+    return DELETED + id
+  }
+
+  #isDeleted(id: string, record: string | undefined): boolean {
+    const deleted = this.#inbound.get(DELETED + id, isString)
+    if (deleted === undefined) return false
+    return deleted === '' || record === undefined || deleted === String(fieldsOf(record)?.id)
+  }
+
+  /** Deletes what this server wrote before it got the mark. */
+  #purge(mark: string): void {
+    const id = mark.slice(DELETED.length)
+    if (!this.#isDeleted(id, this.#inbound.get(VALUE + id, isString))) return
+    this.#state.delete(VALUE + id)
+    this.#state.delete(USAGE + id)
+  }
+}
+
+/** The API keys of this name: storages of one process share them. */
+export const apiKeysOf: (cluster: AnyCluster, name: string) => ApiKeys = shared(
+  'api-keys',
+  (cluster, name) => new ApiKeys(cluster, name),
+)

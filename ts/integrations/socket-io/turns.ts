@@ -1,0 +1,11 @@
+import { setImmediate } from '../../common/timers.js'
+
+/** Lets callers continue one at a time, each in its own turn of the event loop. */
+export class Turns {
+  #last: Promise<void> = Promise.resolve()
+
+  next(): Promise<void> {
+    this.#last = this.#last.then(() => new Promise((resolve) => setImmediate(resolve)))
+    return this.#last
+  }
+}

@@ -1,0 +1,171 @@
+import { isDeepStrictEqual } from 'node:util'
+import { isRunning } from './addon/natives.js'
+import { Cluster } from './cluster.js'
+import { warnOnce } from './common/check.js'
+import { HearsayError } from './common/errors.js'
+import { perProcess } from './common/per-process.js'
+import type { NoSchema, SchemaShape } from './common/schema.js'
+import { isBuild, starters } from './first-use.js'
+import { leaveNow } from './operation/leave-now.js'
+import { environmentOptions, nameVariable } from './options/environment.js'
+import type { ClusterOptions } from './options/options.js'
+
+/** A function that resolves with this process's member, and starts it at the first call. Every integration accepts it as its cluster. */
+export interface LazyCluster<S extends SchemaShape = NoSchema> {
+  /**
+   * Resolves with the member. After a failed start, the next call tries again.
+   *
+   * @throws The errors of `Cluster.start`, or `ERR_HEARSAY_STOPPED` during `next build`.
+   */
+  (): Promise<Cluster<S>>
+  /** Leaves the cluster if the member has started. The next use starts a new member. */
+  leave(): Promise<void>
+}
+
+interface Start {
+  started: Promise<Cluster>
+  /** Undefined for a cluster that the application started itself. */
+  options: ClusterOptions | undefined
+  /** A standalone member that only integrations without a configured cluster use. A configured member replaces it. */
+  isProvisional: boolean
+  cluster?: Cluster
+}
+
+interface Slot {
+  /** The options that `lazyCluster` got last. */
+  options?: ClusterOptions
+  start?: Start | undefined
+  /** The leave of the previous member, which still has the port and the name. */
+  leaving?: Promise<unknown>
+  listeners: ((cluster: Cluster) => void)[]
+}
+
+const slot = perProcess<Slot>('member', () => ({ listeners: [] }))
+
+/** The options that decide which cluster a member joins. */
+const IDENTITY = ['bind', 'advertise', 'seeds', 'keys', 'cluster', 'name'] as const
+
+/** @internal The options of this process's member, from `lazyCluster` or the environment; undefined if there are none. */
+export const configuredOptions = (): ClusterOptions | undefined => slot.options ?? environmentOptions()
+
+function announce(): void {
+  const { cluster, isProvisional } = slot.start ?? {}
+  if (cluster === undefined || isProvisional || !isRunning(cluster)) return
+  for (const listener of slot.listeners.splice(0)) listener(cluster)
+}
+
+/** @internal Calls `listener` once, as soon as this process's member runs. Does not start it. */
+export function whenMemberStarted(listener: (cluster: Cluster) => void): void {
+  slot.listeners.push(listener)
+  announce()
+}
+
+function begin(configured: ClusterOptions | undefined): Start {
+  const options = configured ?? { bind: '127.0.0.1:0' }
+  const isOwn = options === slot.options
+  const run = async (): Promise<Cluster> => {
+    await slot.leaving
+    try {
+      start.cluster = (await Cluster.start(options)).unref()
+    } catch (error) {
+      if (slot.start === start) slot.start = undefined
+      throw isOwn ? error : nameVariable(error)
+    }
+    if (!process.listeners('exit').includes(leaveAtExit)) process.once('exit', leaveAtExit)
+    announce()
+    return start.cluster
+  }
+  const start: Start = { started: run(), options, isProvisional: configured === undefined }
+  return start
+}
+
+function leaveAtExit(): void {
+  if (slot.start?.cluster !== undefined) leaveNow(slot.start.cluster)
+}
+
+async function leave(): Promise<void> {
+  const { start, leaving } = slot
+  slot.start = undefined
+  const left = start?.started.then(
+    (cluster) => cluster.leave(),
+    () => {},
+  )
+  slot.leaving = Promise.allSettled([leaving, left])
+  await (left ?? leaving)
+}
+
+/** @internal This process's member. Without any configuration it is standalone, until a configured one replaces it. */
+export function processMember(): Promise<Cluster> {
+  if (isBuild()) {
+    const text = `no member starts during next build: render this page at request time, for example with await connection() from next/server`
+    return Promise.reject(new HearsayError('ERR_HEARSAY_STOPPED', text))
+  }
+  if (slot.start?.isProvisional && slot.options !== undefined) leave().catch(() => {})
+  slot.start ??= begin(configuredOptions())
+  return slot.start.started
+}
+
+/** @internal As {@link processMember}, but replaces a member that has stopped. */
+export function runningMember(): Promise<Cluster> {
+  if (slot.start?.cluster !== undefined && !isRunning(slot.start.cluster)) slot.start = undefined
+  return processMember()
+}
+
+/** @internal Makes a cluster that the application started this process's member, unless another one is running. */
+export function adoptMember(cluster: Cluster): void {
+  const { start } = slot
+  if (start?.cluster === cluster) return
+  if (start?.isProvisional) leave().catch(() => {})
+  else if (start !== undefined && (start.cluster === undefined || isRunning(start.cluster))) return
+  slot.start = { started: Promise.resolve(cluster), options: undefined, isProvisional: false, cluster }
+  announce()
+}
+
+function warnIfIgnored(options: ClusterOptions): void {
+  const running = slot.start?.isProvisional ? undefined : slot.start?.options
+  if (running === undefined) return
+  // A hot reload creates new functions, so these cannot be compared.
+  const differing = IDENTITY.filter(
+    (name) => typeof options[name] !== 'function' && !isDeepStrictEqual(options[name], running[name]),
+  ).join(', ')
+  if (differing === '') return
+  const text = `lazyCluster ignores its options, because this process's member has already started with other values of: ${differing}. Configure the member in one place, and restart the process after a change`
+  warnOnce(`lazyCluster ${differing}`, () => text)
+}
+
+/**
+ * Describes this process's member without starting it, for frameworks that load your modules during a build or more than once.
+ *
+ * All calls in a process share one member, also across bundles and hot reloads. Without `options` it is configured by `HEARSAY_SEEDS` and
+ * the other environment variables. It does not keep the process alive, and leaves the cluster when the process exits.
+ *
+ * @example
+ * ```ts
+ * import { lazyCluster } from 'hearsay'
+ *
+ * const keys = (process.env.HEARSAY_KEYS ?? '').split(',')
+ * const cluster = lazyCluster({ bind: '0.0.0.0:7946', seeds: ['web.internal:7946'], keys })
+ *
+ * async function isBeta() {
+ *   return (await cluster()).state.get('flags/beta') === true
+ * }
+ * ```
+ */
+export function lazyCluster<S extends SchemaShape = NoSchema>(options?: ClusterOptions): LazyCluster<S> {
+  if (options !== undefined) {
+    warnIfIgnored(options)
+    slot.options = options
+  }
+  const start = (): Promise<Cluster> => {
+    const started = processMember()
+    if (slot.start?.isProvisional) {
+      // The caller may keep this member, so it must not be replaced.
+      slot.start.isProvisional = false
+      announce()
+    }
+    return started
+  }
+  const lazy = Object.assign(start, { leave })
+  starters.set(lazy, { start, whenStarted: whenMemberStarted })
+  return lazy as unknown as LazyCluster<S>
+}
