@@ -228,6 +228,24 @@ jobs:
           package-manager-cache: false
       - uses: ./.github/actions/rust
       - run: npm run test:package -- toolchains
+  hosts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        versions: [oldest, newest]
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          package-manager-cache: false
+      - uses: ./.github/actions/rust
+      - run: npm run setup
+      - run: npm run test:package -- hosts ${{ matrix.versions }}
   bench:
     runs-on: ubuntu-24.04
     timeout-minutes: 120

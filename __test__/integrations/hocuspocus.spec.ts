@@ -57,8 +57,8 @@ const write = (connection: DirectConnection, text: string): Promise<void> =>
 /** In version 3, only the changes of a WebSocket connection have an origin with a context. */
 async function writeWithContext(connection: DirectConnection, text: string): Promise<void> {
   if (!IS_VERSION_3) return write(connection, text)
-  const { document, context } = connection
-  document?.transact(() => document.getText('t').insert(0, text), { context })
+  const { document, context } = connection as unknown as { document: Doc; context: unknown }
+  document.transact(() => document.getText('t').insert(0, text), { context })
 }
 const textOf = (connection: DirectConnection): string => {
   const { document } = connection as unknown as { document: Doc | null }

@@ -5,5 +5,6 @@ await dispatch('test:package', import.meta.url, {
   packed: ['./packed.mjs', 'installs it from a registry on loopback and runs it'],
   matrix: ['./matrix.mjs', 'runs it on every supported version of Node.js'],
   toolchains: ['./toolchains/main.mjs', 'runs it in test runners, compilers and bundlers'],
+  hosts: ['./hosts.mjs', 'runs the tests of each integration on the oldest and newest version of its host'],
   beside: ['./beside.mjs', 'installs it with npm, pnpm and Yarn beside old and new versions of its peers'],
 })

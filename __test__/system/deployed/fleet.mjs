@@ -2,15 +2,19 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
+import { basename, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, isDeepStrictEqual } from 'node:util'
 import { MemberProcess } from '../../support/member-process.mjs'
 import { until } from '../../support/until.mjs'
 import { Database } from './database.mjs'
+import { NO_TELEMETRY } from './project.mjs'
+import { countStarts } from './starts.mjs'
 
 const WAIT_MS = 60_000
-const SCENARIO_MS = 300_000
+const SCENARIO_MS = 600_000
 /** Just under the 500 ms for which a write waits for the other servers. */
 const SLOW_WRITE_MS = 450
 
@@ -35,8 +39,8 @@ async function freePort() {
 }
 
 /**
- * A scenario has `checks` (its summary), `files`, and `run(fleet)`. Optional: `packages` to install, `build` (arguments of node),
- * `database` (its operations), `launch(directory, name)` for another command than `server.mjs`, `status(server)` for a server without
+ * A scenario has `checks` (its summary), `files`, and `run(fleet)`. Optional: `packages` to install with `installFlags`, `node` (the
+ * oldest major version), `build` (arguments of node), `database` (its operations), `launch(directory, name)` for another command than `server.mjs`, `status(server)` for a server without
  * agent.mjs, and `exitCode` after SIGTERM.
  */
 export class Fleet {
@@ -70,6 +74,8 @@ export class Fleet {
       await Promise.all([this.#add(), this.#add()])
       await this.#converged()
       await this.scenario.run(this)
+      for (const { name, starts } of this.#all.filter(({ isDevelopment }) => !isDevelopment))
+        assert.equal(starts.count(), 1, `members that ${name} started`)
       if (this.database) assert.ok(this.database.failures > 0, 'the database never failed')
     }
     await Promise.race([work(), failed]).finally(() => clearTimeout(timer))
@@ -112,6 +118,22 @@ export class Fleet {
     for (const _ of this.servers) await during('after the rolling update')
   }
 
+  /**
+   * Adds a development server, and changes `file` to `text(edition)` twice. Its status must report each edition, and after each the cluster
+   * must have one member for it.
+   */
+  async hotReload({ line, file, text }) {
+    this.#phase = 'hot reload'
+    const server = await this.#add(line)
+    for (const edition of [1, 2]) {
+      writeFileSync(join(this.directory, file), text(edition))
+      const status = async () => (await this.#status(server)) ?? {}
+      await eventually(`edition ${edition}`, async () => (await status()).edition, edition)
+      server.address = (await status()).address
+      await this.#converged()
+    }
+  }
+
   /** Runs a write that is guaranteed to be visible everywhere when it resolves, provided that all servers answer within 500 ms. */
   async write(work) {
     const start = performance.now()
@@ -144,6 +166,11 @@ export class Fleet {
   async close() {
     this.#closed = true
     await Promise.allSettled(this.#cleanups.map(async (cleanup) => cleanup()))
+    // A development server has child processes.
+    for (const { child } of this.#all.filter(
+      ({ isDevelopment, child }) => isDevelopment && child.exitCode === null,
+    ))
+      process.kill(-child.pid, 'SIGKILL')
     await Promise.all(this.#all.map((server) => server.kill()))
   }
 
@@ -157,24 +184,36 @@ export class Fleet {
     await this.each((server) => eventually(`members of ${server.name}`, () => members(server), expected))
   }
 
-  /** Starts a server, and routes requests to it once it is ready and the others know it. */
-  async #add() {
+  /** Starts a server, and routes requests to it once it is ready and the others know it. `development(port)` replaces its command. */
+  async #add(development) {
     const port = await freePort()
     assert.ok(!this.#closed)
     const name = `server-${this.#all.length + 1}`
-    const { line = ['server.mjs'], cwd = this.directory } = this.scenario.launch?.(this.directory, name) ?? {}
+    const { line = ['server.mjs'], cwd = this.directory } = development
+      ? { line: development(String(port)) }
+      : (this.scenario.launch?.(this.directory, name) ?? {})
+    const starts = countStarts(this.directory, `${basename(this.directory)}-${name}`)
     const env = {
       ...this.#secrets,
-      NODE_ENV: 'production',
-      NEXT_TELEMETRY_DISABLED: '1',
+      ...NO_TELEMETRY,
+      ...starts.env,
+      NODE_ENV: development ? 'development' : 'production',
       HOST: '127.0.0.1',
+      HOSTNAME: '127.0.0.1',
       PORT: port,
       HEARSAY_BIND: '127.0.0.1:0',
       HEARSAY_SEEDS: this.servers.map(({ address }) => address).join() || undefined,
     }
-    const stdio = ['ignore', 'pipe', 'pipe', 'ipc']
-    const server = new MemberProcess(name, [process.execPath, ...line], env, { cwd, stdio })
-    this.#all.push(Object.assign(server, { port, url: `http://127.0.0.1:${port}`, log: '' }))
+    const isDevelopment = development !== undefined
+    const stdio = ['ignore', 'pipe', 'pipe', ...(isDevelopment ? [] : ['ipc'])]
+    const server = new MemberProcess(name, [this.scenario.execPath, ...line], env, {
+      cwd,
+      stdio,
+      detached: isDevelopment,
+    })
+    this.#all.push(
+      Object.assign(server, { port, url: `http://127.0.0.1:${port}`, log: '', starts, isDevelopment }),
+    )
     for (const stream of [server.child.stdout, server.child.stderr])
       stream.on('data', (text) => (server.log = (server.log + text).slice(-1_500)))
     server.child.on('message', (message) => message.query && this.#query(server, message))
@@ -188,6 +227,7 @@ export class Fleet {
       other.stopping || (await this.#status(other))?.members.includes(server.address)
     await this.each((other) => eventually(`${other.name} knows ${name}`, () => knows(other)))
     this.servers = [...this.servers, server]
+    return server
   }
 
   async #stop(server, signal) {

@@ -1,30 +1,41 @@
 // `npm run test:system -- deployed [NAME...]`: runs the listings of the integrations' pages over the packed library, on several processes, through
 // a crash and a rolling update. `--package FILE` tests that tarball; otherwise it needs `npm run build` first.
+// `--directory DIRECTORY` keeps the installed packages for the next run. `--hosts PROJECT` uses the versions that this project depends on.
 // Downloads host libraries that are not devDependencies from npm. One line per scenario; the last is `N passed, N failed`.
-import { readdirSync } from 'node:fs'
+import { mkdirSync, readdirSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { choose, must, ROOT, tally, temporary } from '../../../scripts/build/tools.mjs'
 import { Fleet } from './fleet.mjs'
-import { createProject, linkDevDependencies } from './project.mjs'
+import { createProject, linkDevDependencies, nodeFor, versionsIn } from './project.mjs'
 
 const { values, positionals } = parseArgs({
-  options: { package: { type: 'string' } },
+  options: { package: { type: 'string' }, directory: { type: 'string' }, hosts: { type: 'string' } },
   allowPositionals: true,
 })
 const all = readdirSync(new URL('./scenarios', import.meta.url)).map((file) => file.replace(/\.mjs$/, ''))
 const names = choose(positionals.join() || undefined, all)
 
-const root = temporary('deployed')
+const root = values.directory ? resolve(values.directory) : temporary('deployed')
+mkdirSync(root, { recursive: true })
 const pack = async () => (await must([process.execPath, join(ROOT, 'scripts/release/pack.mjs'), root])).trim()
 const tarball = values.package ? resolve(values.package) : join(root, await pack())
-linkDevDependencies(root)
+const hosts = values.hosts && resolve(values.hosts)
+linkDevDependencies(root, hosts)
+const versions = hosts ? versionsIn(hosts) : new Map()
+const withVersion = (wanted) =>
+  wanted.replace(/^(.+)@.+$/, (_, name) => (versions.has(name) ? `${name}@${versions.get(name)}` : wanted))
 
 const { say, end } = tally()
 for (const name of names) {
   let fleet
   try {
-    const { default: scenario } = await import(`./scenarios/${name}.mjs`)
+    const { default: given } = await import(`./scenarios/${name}.mjs`)
+    const scenario = {
+      ...given,
+      packages: given.packages?.map(withVersion),
+      execPath: await nodeFor(root, given.node),
+    }
     const directory = join(root, name)
     await createProject(directory, tarball, scenario)
     fleet = new Fleet(directory, scenario)

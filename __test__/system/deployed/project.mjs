@@ -1,20 +1,99 @@
 // Installs and builds the application of a scenario.
-import { cpSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { basename, dirname, join } from 'node:path'
 import { installPackages, must, ROOT } from '../../../scripts/build/tools.mjs'
+import { countStarts } from './starts.mjs'
 
-/** Makes the repository's packages resolvable from all projects below `root`. */
-export function linkDevDependencies(root) {
-  mkdirSync(join(root, 'node_modules'))
-  for (const name of readdirSync(join(ROOT, 'node_modules')).filter((one) => !one.startsWith('.')))
-    symlinkSync(join(ROOT, 'node_modules', name), join(root, 'node_modules', name), 'junction')
+export const NO_TELEMETRY = { NEXT_TELEMETRY_DISABLED: '1', NUXT_TELEMETRY_DISABLED: '1' }
+
+/**
+ * The names of the packages that are installed in a project.
+ *
+ * @param {string} project
+ */
+function packagesIn(project) {
+  const list = (path = '') =>
+    readdirSync(join(project, 'node_modules', path)).filter((one) => !one.startsWith('.'))
+  return list().flatMap((name) => (name.startsWith('@') ? list(name).map((one) => `${name}/${one}`) : [name]))
 }
 
-export async function createProject(directory, tarball, { packages = [], files, build }) {
+/**
+ * The versions of the packages that a project depends on directly.
+ *
+ * @param {string} project
+ * @returns {Map<string, string>}
+ */
+export function versionsIn(project) {
+  const manifest = (...path) => JSON.parse(readFileSync(join(project, ...path, 'package.json'), 'utf8'))
+  return new Map(
+    Object.keys(manifest().dependencies).map((name) => [name, manifest('node_modules', name).version]),
+  )
+}
+
+/**
+ * Makes the repository's packages resolvable from all projects below `root`. The dependencies of the project `hosts` take their place.
+ *
+ * @param {string} root
+ * @param {string} [hosts]
+ */
+export function linkDevDependencies(root, hosts) {
+  const owners = new Map(packagesIn(ROOT).map((name) => [name, ROOT]))
+  if (hosts !== undefined) for (const name of versionsIn(hosts).keys()) owners.set(name, hosts)
+  rmSync(join(root, 'node_modules'), { recursive: true, force: true })
+  for (const [name, owner] of owners) {
+    const link = join(root, 'node_modules', name)
+    mkdirSync(dirname(link), { recursive: true })
+    symlinkSync(join(owner, 'node_modules', name), link, 'junction')
+  }
+}
+
+/**
+ * Installs packages, unless an earlier run has installed the same ones in this directory.
+ *
+ * @param {string} directory
+ * @param {string[]} packages
+ * @param {string[]} flags of npm
+ */
+export async function installOnce(directory, packages, flags) {
+  const [record, wanted] = [join(directory, 'node_modules/.installed'), [...packages, ...flags].join('\n')]
+  if (existsSync(record) && readFileSync(record, 'utf8') === wanted) return
+  rmSync(directory, { recursive: true, force: true })
+  await installPackages(directory, packages, ...flags, '--ignore-scripts')
+  writeFileSync(record, wanted)
+}
+
+/**
+ * The path of a Node.js of at least this major version, which is installed below `root` if the running one is older.
+ *
+ * @param {string} root
+ * @param {number} [major]
+ */
+export async function nodeFor(root, major = 0) {
+  if (Number.parseInt(process.versions.node, 10) >= major) return process.execPath
+  const [directory, name] = [join(root, `.node-${major}`), `node-${process.platform}-${process.arch}`]
+  await installOnce(directory, [`${name}@${major}`], [])
+  return join(directory, 'node_modules', name, 'bin/node')
+}
+
+export async function createProject(directory, tarball, scenario) {
   // Peers come from the linked packages: a second copy of yjs or graphql would break their hosts.
-  if (packages.length > 0)
-    await installPackages(directory, packages, '--legacy-peer-deps', '--ignore-scripts', '--prefer-offline')
+  const { packages = [], installFlags = ['--legacy-peer-deps'], files, build, execPath } = scenario
+  if (packages.length > 0) await installOnce(directory, packages, [...installFlags, '--prefer-offline'])
   const library = join(directory, 'node_modules/hearsay')
+  rmSync(library, { recursive: true, force: true })
+  for (const name of existsSync(directory) ? readdirSync(directory) : [])
+    if (!/^(node_modules|package.*json)$/.test(name)) rmSync(join(directory, name), { recursive: true })
   mkdirSync(library, { recursive: true })
   await must(['tar', '-xzf', tarball, '--strip-components=1'], { cwd: library })
   cpSync(new URL('./agent.mjs', import.meta.url), join(directory, 'agent.mjs'))
@@ -23,8 +102,14 @@ export async function createProject(directory, tarball, { packages = [], files, 
     mkdirSync(dirname(join(directory, name)), { recursive: true })
     writeFileSync(join(directory, name), text)
   }
-  if (build)
-    await must([process.execPath, ...build], { cwd: directory, env: { NEXT_TELEMETRY_DISABLED: '1' } })
+  if (build === undefined) return
+  // First as in a Dockerfile, and then as on a server, where a member of the build would join the running cluster.
+  const server = { HEARSAY_KEYS: randomBytes(32).toString('base64'), HEARSAY_BIND: '127.0.0.1:0' }
+  for (const secrets of [{ HEARSAY_KEYS: undefined }, server]) {
+    const starts = countStarts(directory, `${basename(directory)}-build`)
+    await must([execPath, ...build], { cwd: directory, env: { ...NO_TELEMETRY, ...secrets, ...starts.env } })
+    assert.equal(starts.count(), 0, 'the build started members')
+  }
 }
 
 /** Compiles a TypeScript listing as a NestJS project does, with decorator metadata. */

@@ -13,10 +13,14 @@ const METHODS = Object.keys(adapter).filter((name) => typeof adapter[name] === '
 const isTransient = (error) => isDatabaseFailure(error) || /Failed to (create|get)/i.test(error.message)
 
 export default {
-  checks: 'a reset link works once, and role changes, revocations and rate limits reach every server',
+  checks:
+    'a reset link works once, and role changes, revocations, deleted API keys and rate limits reach every server',
+  packages: ['@better-auth/api-key@1.7.29', 'better-auth@1.7.30'],
   database: adapter,
   files: {
-    'server.mjs': `import { admin } from 'better-auth/plugins'
+    'server.mjs': `import { apiKey } from '@better-auth/api-key'
+import { admin } from 'better-auth/plugins'
+import { faults } from 'hearsay/testing'
 import { query, serve } from './agent.mjs'
 const remote = Object.fromEntries(${JSON.stringify(METHODS)}.map((method) => [method, (...args) => query(method, ...args)]))
 const adapter = { ...remote, id: 'remote', transaction: (work) => work(adapter) }
@@ -26,7 +30,7 @@ const application = {
   baseURL: 'http://127.0.0.1',
   secret: process.env.SESSION_SECRET,
   telemetry: { enabled: false },
-  plugins: [admin({ defaultRole: 'admin' })],
+  plugins: [admin({ defaultRole: 'admin' }), apiKey({ storage: 'secondary-storage', rateLimit: { enabled: false } })],
   emailAndPassword: {
     enabled: true,
     sendResetPassword: async ({ token }) => { mailed = token },
@@ -34,7 +38,12 @@ const application = {
   },
 }
 ${listing('integrations/better-auth.md', 'betterAuth(', { 'betterAuth({': 'betterAuth({ ...application,' })}
-serve(cluster, {
+const member = await cluster()
+serve(member, {
+  cut: (addresses) => void faults(member).cut(addresses),
+  heal: () => void faults(member).heal(),
+  root: () => member.root(),
+  works: async (key) => (await auth.api.verifyApiKey({ body: { key } })).valid,
   api: (name, cookie, body) => auth.api[name]({ headers: new Headers({ cookie }), body }),
   async signUp(email) {
     const body = { name: email, email, password: 'first password' }
@@ -87,7 +96,29 @@ serve(cluster, {
       return statuses.map((status) => status === 429)
     }
 
+    /** A server that is cut off uses two API keys after one was deleted and the other disabled. */
+    async function revokeKeys({ cookie }) {
+      const [first, second, last] = fleet.servers
+      const api = (name, body) => retry(() => first.call('api', name, cookie, body), isTransient)
+      const keys = [
+        await api('createApiKey', {}),
+        await api('createApiKey', {}),
+        await api('createApiKey', {}),
+      ]
+      const workOn = (server) => Promise.all(keys.map(({ key }) => server.call('works', key)))
+      const inSync = async () => new Set(await fleet.each((server) => server.call('root'))).size === 1
+      await eventually('replicated API keys', inSync)
+      await last.call('cut', [first.address, second.address])
+      await api('deleteApiKey', { keyId: keys[0].id })
+      await api('updateApiKey', { keyId: keys[1].id, enabled: false })
+      assert.deepEqual(await workOn(last), [true, true, true])
+      await last.call('heal')
+      await eventually('a healed partition', inSync)
+      for (const server of fleet.servers) assert.deepEqual(await workOn(server), [false, false, true])
+    }
+
     const boss = await signUp()
+    await revokeKeys(boss)
     // Made one round before they are used, so that they cross the crash and each replacement.
     let pending = await prepare()
     await fleet.disrupt(async () => {

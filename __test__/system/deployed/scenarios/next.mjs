@@ -14,6 +14,7 @@ export default {
   packages: ['next@16.5.2', 'react@19.3.1', 'react-dom@19.3.1'],
   files: {
     'next.config.mjs': listing('integrations/next.md', 'withHearsay'),
+    'proxy.js': 'export function proxy() {}',
     ...Object.fromEntries(['app/page.js', 'app/layout.js', 'app/revalidate/route.js'].map(example)),
     'app/status/route.js': `import { getCluster } from 'hearsay/next'
 export async function POST() {

@@ -1,0 +1,20 @@
+import { listing } from '../listing.mjs'
+import { nitroScenario } from '../nitro.mjs'
+
+const PAGE = 'integrations/unstorage.md'
+const STORAGE = "import { useStorage } from 'nitro/storage'\n"
+const base = nitroScenario(
+  'nitro3',
+  `import { definePlugin } from 'nitro'\n${STORAGE}${listing(PAGE, 'defineNitroPlugin', { defineNitroPlugin: 'definePlugin' })}`,
+  `import { defineEventHandler, readBody } from 'nitro/h3'\n${STORAGE}`,
+)
+
+export default {
+  ...base,
+  checks: 'the output of Nitro 3 has the binary, and every server has each write',
+  node: 24,
+  packages: ['nitro@3.0.261103-rc', 'rolldown@1'],
+  installFlags: [],
+  files: { ...base.files, 'nitro.config.mjs': listing(PAGE, 'traceDeps') },
+  build: ['node_modules/.bin/nitro', 'build'],
+}
