@@ -16,6 +16,7 @@ mod messaging;
 mod metrics;
 mod quotas;
 mod simulate;
+mod snapshots;
 mod text;
 mod tools;
 mod updates;

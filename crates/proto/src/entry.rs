@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::member::MemberId;
-use crate::time::Stamp;
+use crate::time::{Stamp, Wall};
 
 /// Longest key in bytes.
 pub const KEY_BYTES_MAX: usize = 512;
@@ -109,6 +109,11 @@ impl Entry {
     /// Whether the entry lives as long as its writer.
     pub fn is_ephemeral(&self) -> bool {
         !self.tombstone && is_ephemeral_ttl(self.ttl_ms)
+    }
+    /// When the TTL expires. None for an entry without a TTL, and for an ephemeral value.
+    pub fn expires_at(&self) -> Option<Wall> {
+        let ttl = self.ttl_ms.filter(|_| !self.is_ephemeral())?;
+        Some(Wall(self.version.stamp.wall().0.saturating_add(ttl)))
     }
 }
 

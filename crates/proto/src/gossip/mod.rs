@@ -44,6 +44,7 @@ mod records;
 mod replaced;
 mod retention;
 mod seed_check;
+mod snapshot;
 mod staleness;
 #[cfg(test)]
 mod tests;

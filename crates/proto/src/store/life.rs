@@ -101,6 +101,7 @@ impl Store {
 
     /// Stores an entry that wins over the one held, and updates tree, list of keys, counts and change log.
     pub(super) fn accept(&mut self, hash: &EntryHash, entry: &Arc<Entry>) {
+        self.preserve_for_snapshots(&entry.key);
         let (key_hash, meta) = (hash.key_hash, EntryMeta::of(entry));
         let mut states = self.phases(hash, meta, false);
         let (Some(&(began, _)), Some(&(_, state))) = (states.first(), states.last()) else { return };

@@ -1,0 +1,51 @@
+//! The calls of [`NativeCluster`] that read expiry times and snapshots.
+
+use napi_derive::napi;
+
+use crate::calls::Copied;
+use crate::cluster::NativeCluster;
+use crate::convert::{JsError, Packed};
+
+#[napi]
+impl NativeCluster {
+    /// Milliseconds until a key expires: `Infinity` without a TTL, -1 for an ephemeral value, and null if the key has no value.
+    #[napi]
+    pub fn ttl_ms(&self, key: String) -> Result<Option<f64>, JsError> {
+        self.read(|gossip, now| {
+            let entry = gossip.get(now, key.as_bytes())?;
+            Some(match entry.expires_at() {
+                Some(end) => end.0.saturating_sub(now.wall.0) as f64,
+                None if entry.is_ephemeral() => -1.0,
+                None => f64::INFINITY,
+            })
+        })
+    }
+
+    /// Opens a point-in-time snapshot of all values except ephemeral ones. Returns its ID, or null if too many are open.
+    #[napi]
+    pub fn open_snapshot(&self) -> Result<Option<u32>, JsError> {
+        self.update(|gossip, now| gossip.open_snapshot(now))
+    }
+
+    /// The next page of a snapshot, or null if it was abandoned. Packed: whether it is the last page, then a list of key, value and expiry
+    /// time (0 for none).
+    #[napi(ts_return_type = "Buffer | null")]
+    pub fn read_snapshot(&self, id: u32) -> Result<Option<Copied<Vec<u8>>>, JsError> {
+        let Some(mut page) = self.update(|gossip, _| gossip.read_snapshot(id))? else { return Ok(None) };
+        // JavaScript can neither read nor write other keys.
+        page.entries.retain(|entry| std::str::from_utf8(&entry.key).is_ok());
+        let mut packed = Packed::default();
+        packed.flag(page.is_last).list(&page.entries, |to, entry| {
+            to.bytes(&entry.key)
+                .bytes(&entry.value)
+                .number(entry.expires_at().map_or(0.0, |end| end.0 as f64))
+        });
+        Ok(Some(Copied(packed.0)))
+    }
+
+    /// Frees a snapshot.
+    #[napi]
+    pub fn close_snapshot(&self, id: u32) -> Result<(), JsError> {
+        self.update(|gossip, _| gossip.close_snapshot(id))
+    }
+}
