@@ -1,5 +1,5 @@
 import { types } from 'node:util'
-import { type Check, integer, object, show } from './common/check.js'
+import { boolean, type Check, integer, object, show } from './common/check.js'
 import { type Codec, codec, decode, encodeBytes } from './common/codec.js'
 import { attempt, callAddon, HearsayError } from './common/errors.js'
 import { countMalformed, malformedIn } from './common/malformed.js'
@@ -10,6 +10,7 @@ import type { Held, LockOptions, Locks } from './coordination/lock.js'
 import { MessagingObject, type MessagingTarget } from './messages/messaging.js'
 import type { MessageRouter } from './messages/router.js'
 import { SPACE_TOPICS, type Space } from './messages/topic.js'
+import { exposedBy, setExposed } from './state/exposed.js'
 import { State, type StateHost } from './state/state.js'
 import { SPACES } from './state/watchers.js'
 
@@ -18,7 +19,7 @@ export const quota: Check<Quota> = object({
   entriesMax: integer(1, Number.MAX_SAFE_INTEGER),
   bytesMax: integer(1, Number.MAX_SAFE_INTEGER),
 })
-const namespaceOptions = object({ codec, quota })
+const namespaceOptions = object({ codec, expose: boolean, quota })
 
 /** Longest name of a namespace in bytes. */
 const NAME_BYTES_MAX = 64
@@ -48,6 +49,11 @@ export interface Quota {
 export interface NamespaceOptions {
   /** The encoding of the namespace's values and payloads, which must be the same on all members. Default: the cluster's codec. */
   codec?: Codec | undefined
+  /**
+   * Lets this member's HTTP API and the command line read and write the namespace's state, like `cluster.state`. Default: unchanged, and
+   * initially hidden.
+   */
+  expose?: boolean | undefined
   /** Replaces the namespace's quota on this member; `{}` removes it. Default: unchanged, and initially no quota. */
   quota?: Quota | undefined
 }
@@ -126,8 +132,9 @@ export class Namespaces {
       const message = `namespaces that begin with '${RESERVED}' are reserved for hearsay`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
     }
-    const { codec, quota } = namespaceOptions(options ?? {}, 'namespace')
+    const { codec, expose, quota } = namespaceOptions(options ?? {}, 'namespace')
     const namespace = this.#open(name, codec)
+    setExposed(exposedBy(this.root).namespaces, name, namespace.state, expose)
     if (quota !== undefined) {
       const { entriesMax = Number.POSITIVE_INFINITY, bytesMax = Number.POSITIVE_INFINITY } = quota
       callAddon(this.#host.native(), (native) => native.setQuota(name, entriesMax, bytesMax))

@@ -56,7 +56,8 @@ test('help names every command, and each has its own', async (t) => {
     )
   const pairs = ['watch members', 'kv default', 'kv get', 'kv set', 'kv delete', 'kv list', 'kv watch']
   const keys = ['keys list', 'keys install', 'keys use', 'keys remove']
-  t.deepEqual([...names].sort(), [...wanted, ...pairs, ...keys].sort())
+  const data = ['namespaces', 'counters', 'kv export', 'kv import', 'backup', 'restore']
+  t.deepEqual([...names].sort(), [...wanted, ...pairs, ...keys, ...data].sort())
   const family = await hearsay(['keys', '--help'])
   t.is(family.code, 0)
   for (const name of ['list', 'install KEY', 'use ID', 'remove ID'])

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { Args } from '../../ts/cli/args.js'
+import { GROUPS } from '../../ts/cli/groups.js'
 import { readKeys } from '../../ts/cli/keys-file.js'
 import { readValue } from '../../ts/cli/state.js'
 import { Cluster } from '../../ts/index.js'
@@ -157,4 +158,29 @@ test('a keys file may have comments behind keys, and an error names the line wit
   writeFileSync(file, `${key}\r\n\r\n"${key}"\r\n`)
   const message = `${file}, line 3: a key must be 32 bytes or their base64, got a string in quotes: remove them`
   t.throws(() => readKeys(file), { code: 'ERR_HEARSAY_OPTION', message })
+})
+
+test('JSON with its single quotes from cmd.exe gets a warning', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const stderrOf = async (...args: string[]) =>
+    (await hearsay(['kv', 'set', 'k', ...args, '--http', url])).stderr
+  for (const typed of ["'{on:true}'", `'{"on":true}'`, "'42'"])
+    t.regex(await stderrOf(typed), /warning: .*cmd\.exe/)
+  t.is(await stderrOf("'quoted words'"), '')
+  t.is(await stderrOf("'{on:true}'", '--string'), '')
+})
+
+test('help gives the unit of every duration', async (t) => {
+  const commands = (await Promise.all(GROUPS.map(([, load]) => load()))).flat()
+  const timed = commands.filter(({ options = {} }) => /"(TIME|MS)"/.test(JSON.stringify(options)))
+  t.deepEqual(
+    timed.map(({ name }) => name),
+    ['kv set', 'event', 'query', 'lock', 'simulate'],
+  )
+  for (const { name } of timed)
+    t.regex(
+      (await hearsay([...name.split(' '), '--help'])).stdout,
+      /without a unit means seconds|in milliseconds/,
+    )
 })

@@ -58,7 +58,7 @@ test('what JSON would drop or replace is refused with its path, everything else 
     [{ users: [{ tags: new Set([1]) }] }, 'Set at users[0].tags'],
     [new Registry(), 'Registry'],
     [{ why: new TypeError('no') }, 'TypeError at why'],
-    [{ a: 1, b: undefined }, 'undefined at b'],
+    [{ a: undefined, b: [undefined] }, 'undefined at b[0]'],
     [[1, undefined], 'undefined at [1]'],
     [{ list: [1, ...new Array(1), 3] }, 'undefined at list[1]'],
     [new Array(2), 'undefined at [0]'],

@@ -2,9 +2,12 @@ import { runInThisContext } from 'node:vm'
 import test from 'ava'
 import { integer } from '../../ts/common/check.js'
 import { encode } from '../../ts/common/codec.js'
-import type { Cluster } from '../../ts/index.js'
+import type { Log } from '../../ts/common/log.js'
+import { Cluster } from '../../ts/index.js'
 import { checkClusterOptions } from '../../ts/options/check.js'
+import { warnOfMistakes } from '../../ts/options/mistakes.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { ask, collect, type Line } from '../support/http.js'
 
 test('an object whose only content is in private fields is refused', (t) => {
   // As Node.js runs it: the compiler of the tests makes something else of private fields.
@@ -55,4 +58,40 @@ test('what is wrong with an address or a number is said', (t) => {
   t.throws(() => integer(1)(2 ** 60, 'n'), {
     message: `n must be an integer in 1..${Number.MAX_SAFE_INTEGER}, got ${2 ** 60}`,
   })
+})
+
+test('undefined properties are omitted', (t) => {
+  t.is(encode('json', 'it', { a: undefined, b: [{ c: undefined, d: 1 }] }), '{"b":[{"d":1}]}')
+  t.throws(() => encode('json', 'it', undefined), { code: 'ERR_HEARSAY_CODEC' })
+})
+
+test('seeds and tokens are trimmed', async (t) => {
+  await using a = await Cluster.start()
+  const padded = [` ${a.self.address}\r\n`]
+  await using _b = await Cluster.start({ seeds: padded })
+  await using _c = await Cluster.start({ seeds: () => padded })
+  await using d = await Cluster.start()
+  await d.join(padded)
+  await a.waitFor({ members: 4 })
+  const [token, readToken] = ['token-that-may-change', 'token-that-may-only-read']
+  const { port } = await a.listen({ port: 0, token: `${token}\n`, readToken: `\ufeff${readToken}\r\n` })
+  for (const secret of [token, readToken])
+    t.is((await ask(port, '/v1/info', { headers: { authorization: `Bearer ${secret}` } })).status, 200)
+  await t.throwsAsync(a.listen({ port: 0, token: ' \n' }), { code: 'ERR_HEARSAY_OPTION' })
+  await t.throwsAsync(a.listen({ port: 0, token, readToken: `${token}\n` }), { message: /must differ/ })
+})
+
+test('a label with a line end and a storage path with ~ get a warning', async (t) => {
+  const lines: Line[] = []
+  await using _a = await Cluster.start({ cluster: 'prod\n', logger: collect(lines) })
+  t.like(
+    lines.find(({ level }) => level === 'warn'),
+    { message: 'the cluster label has a line end or surrounding white space' },
+  )
+  // Starting a member would create the directory.
+  const messages: string[] = []
+  const log = { advise: (_: object, message: string) => messages.push(message) } as never as Log
+  for (const path of ['~/data', './~data', '/data'])
+    warnOfMistakes(checkClusterOptions({ cluster: 'eu prod', storage: { path } }), log)
+  t.deepEqual(messages, ['storage.path starts with ~, which is not expanded'])
 })

@@ -89,6 +89,8 @@ test('the manual says what people stumble over', (t) => {
   const said: [page: string, text: RegExp][] = [
     ['membership.md', /`await using .*needs Node\.js 24/],
     ['state.md', /two writes in the same millisecond, the member IDs break the tie/],
+    ['atomic-updates.md', /function without `return` deletes the key/],
+    ['pubsub.md', /`subscribe` has no patterns/],
     ['cli.md', /`npx` does not forward SIGTERM/],
     ['http.md', /\/\/ Express, Connect; Nest on Express/],
     ['http.md', /\/\/ Nest on Fastify/],

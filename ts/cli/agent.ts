@@ -192,6 +192,7 @@ const agent: Command = {
     storage: { value: 'FOLDER', help: 'directory that persists the state across restarts' },
     profile: { value: 'NAME', help: 'local, lan (default) or wan' },
     http: { value: 'HOST:PORT', help: 'address of the HTTP API; default HEARSAY_HTTP or 127.0.0.1:7947' },
+    'allow-backup': { help: 'enable hearsay backup and restore, which read and write all namespaces' },
     'log-level': { value: 'LEVEL', help: 'minimum level: debug, info (default), warn, error' },
   },
   async run({ args, colour, output }) {
@@ -223,7 +224,8 @@ const agent: Command = {
     try {
       if (keysFile !== undefined) followKeys(cluster, keysFile, keys ?? [], log)
       leaving.take(cluster)
-      const listening = await cluster.listen({ ...http, ...tokens }).catch((error) => {
+      const allowBackup = args.flag('allow-backup')
+      const listening = await cluster.listen({ ...http, ...tokens, allowBackup }).catch((error) => {
         return leaving.began ? undefined : explain(error)
       })
       if (listening === undefined) return

@@ -148,12 +148,20 @@ export class Client {
   }
 
   /** Gives the server-sent events of an answer as they arrive. Ends when the member leaves. */
-  async *stream(path: string, options: RequestOptions = {}): AsyncGenerator<StreamedEvent, void, undefined> {
+  stream(path: string, options: RequestOptions = {}): AsyncGenerator<StreamedEvent, void, undefined> {
+    return eventsIn(this.download(path, options))
+  }
+
+  /** Returns the bytes of a response as they arrive. */
+  async *download(path: string, options: RequestOptions): AsyncGenerator<Uint8Array, void, undefined> {
     const silent = new AbortController()
     const { body } = await this.#fetch(path, options, silent)
     const watch = watchSilence(STREAM, silent)
     try {
-      yield* eventsIn(body ?? [], watch.heard)
+      for await (const chunk of body ?? []) {
+        watch.heard()
+        yield chunk
+      }
     } catch (error) {
       if (silent.signal.aborted) throw this.#unresponsiveError()
       if (!(error instanceof TypeError)) throw error
@@ -166,15 +174,11 @@ export class Client {
   }
 }
 
-/** The events in the text of an answer. Calls `heard` for each piece that arrives. */
-async function* eventsIn(
-  body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
-  heard: () => void,
-): AsyncGenerator<StreamedEvent, void, undefined> {
+/** The events in the text of an answer. */
+async function* eventsIn(body: AsyncIterable<Uint8Array>): AsyncGenerator<StreamedEvent, void, undefined> {
   const decoder = new TextDecoder()
   let text = ''
   for await (const chunk of body) {
-    heard()
     text += decoder.decode(chunk, { stream: true })
     const parts = text.split('\n\n')
     text = parts.pop() ?? ''

@@ -14,7 +14,8 @@ const join: Command = {
   usage: 'HOST:PORT...',
   summary: 'makes the member join a cluster through these seeds; exit code 1 if none answers',
   arguments: [1, 1_024],
-  async run({ client, words: seeds, json, print, printJson }) {
+  async run({ client, words, json, print, printJson }) {
+    const seeds = words.map((seed) => seed.trim())
     const wrong = seeds.find((seed) => !/^.+:\d{1,5}$/.test(seed))
     if (wrong !== undefined) throw new UsageError(`a seed must be HOST:PORT, got '${wrong}'`)
     const joined = await client.request<Joined>('v1/join', { method: 'POST', body: { seeds } })

@@ -3,12 +3,19 @@ import { attempt } from '../common/errors.js'
 import { UsageError } from './args.js'
 import { readExactText } from './text-file.js'
 
-const warn = (text: string): void => void process.stderr.write(`hearsay: warning: ${text}\n`)
+/** Prints a warning to stderr. */
+export const warn = (text: string): void => void process.stderr.write(`hearsay: warning: ${text}\n`)
 
 /** Whether a text that is not JSON was meant to be. Shells take the quotes out of `{"on":true}`, and damaged files have wrong commas. */
 export const isBrokenJson = (text: string): boolean => /^\s*(?:\{.*\}|\[.*\]|[{[]\s*["{[].*)\s*$/s.test(text)
 
 const isJson = (text: string): boolean => attempt(() => JSON.parse(text)) !== undefined
+
+/** Whether a text is JSON in single quotes. cmd.exe passes those on, and the program's argument parser removes the double quotes. */
+function isQuotedJson(text: string): boolean {
+  const [, inner] = /^\s*'(.*)'\s*$/s.exec(text) ?? []
+  return inner !== undefined && (isBrokenJson(inner) || isJson(inner))
+}
 
 /** Whether a text that is not JSON contains some behind a comment or a title, or in a Markdown fence. */
 function wrapsJson(text: string): boolean {
@@ -40,6 +47,10 @@ export function checkText(text: string, isStdin: boolean): void {
   else if (text.includes('\0'))
     warn(
       `the value has NUL characters, like UTF-16 without a byte order mark, and is taken as text. ${silence}`,
+    )
+  else if (isQuotedJson(text))
+    warn(
+      `the value is taken as text, because it is inside single quotes. cmd.exe does not remove them: write "{\\"on\\":true}" there. ${silence}`,
     )
   else if (wrapsJson(text))
     warn(

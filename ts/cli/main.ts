@@ -32,9 +32,16 @@ const FOREIGN_NAMES: Readonly<Record<string, string>> = {
   'kv rm': 'kv delete',
   'kv del': 'kv delete',
   'kv ls': 'kv list',
+  export: 'kv export',
+  import: 'kv import',
+  dump: 'backup',
+  snapshot: 'backup',
   'keys add': 'keys install',
   'keys generate': 'keygen',
 }
+
+const TIME_HELP =
+  '\nTIME is a number with the unit ms, s, m, h or d. A number without a unit means seconds.\n'
 
 const colour = hasColour(process.stdout)
 /** Name of the command once it is known, so that errors can point to its help. */
@@ -66,7 +73,8 @@ function helpOf({ name, usage = '', summary, details, options, local }: Command)
   const common = local || options?.http !== undefined || http === undefined ? rest : { http, ...rest }
   const commonOptions = `\n${paint('Every command', 'strong', colour)}\n${optionLines(common)}`
   const text = `${summary[0]?.toUpperCase()}${summary.slice(1)}.\n${details === undefined ? '' : `${details}\n`}`
-  return `Usage: hearsay ${name} ${usage}\n\n${text}${ownOptions}${commonOptions}`
+  const hasTime = Object.values(options ?? {}).some(({ value }) => value === 'TIME')
+  return `Usage: hearsay ${name} ${usage}\n\n${text}${ownOptions}${hasTime ? TIME_HELP : ''}${commonOptions}`
 }
 
 const allCommands = async (): Promise<Command[]> =>

@@ -92,7 +92,10 @@ const command: Command = {
   options: {
     members: { value: 'N,N', help: 'cluster sizes, 2..2000; default 10,100' },
     loss: { value: 'SHARE', help: 'packet loss rate, 0..0.95; default 0' },
-    delay: { value: 'MS', help: 'mean one-way delay of the network; default 0.3, with profile wan 40' },
+    delay: {
+      value: 'MS',
+      help: 'mean one-way delay of the network in milliseconds; default 0.3, with profile wan 40',
+    },
     seed: { value: 'N', help: 'random seed; the same options give the same results; default 1' },
     config: { value: 'FILE', help: 'options of Cluster.start as JSON' },
   },

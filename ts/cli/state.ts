@@ -3,7 +3,9 @@ import { inexactNumber } from '../operation/http/numbers.js'
 import { durationOf, Failed, UsageError } from './args.js'
 import { pathTo } from './client.js'
 import type { Command, Context } from './command.js'
+import { stdout } from './data-file.js'
 import { checkText, isBrokenJson, readInput } from './input.js'
+import { type Entry, NAMESPACE, pages, statePath, valueText } from './listing.js'
 import { paint, show } from './text.js'
 
 /**
@@ -41,25 +43,15 @@ export const VALUE = {
   string: { help: 'take the value as text, even if it is JSON or a number' },
 } as const
 
-/** The value in an answer as JSON; bytes as base64. */
-const valueText = ({ value, base64 }: { value?: unknown; base64?: string }): string =>
-  base64 === undefined ? plainJson(value) : base64
-
-/** The answer of `/v1/state/KEY`. */
-interface Entry {
-  readonly key: string
-  readonly value?: unknown
-  readonly base64?: string
-}
-
 const get: Command = {
   name: 'kv get',
   usage: 'KEY',
   summary: 'prints the value of a key as JSON; exit code 1 if it has none',
-  options: { raw: { help: 'print a string without quotes, for scripts' } },
+  details: 'With --json, a key that expires also has ttlMs: its remaining TTL in milliseconds.',
+  options: { raw: { help: 'print a string without quotes, for scripts' }, ...NAMESPACE },
   arguments: [1, 1],
   async run({ client, words: [key = ''], args, output }) {
-    const entry = await client.request<Entry>(pathTo('v1/state/', key))
+    const entry = await client.request<Entry>(pathTo(statePath(args, 'state/'), key))
     const { value } = entry
     if (!args.flag('raw') || typeof value !== 'string') return output(entry, `${valueText(entry)}\n`)
     // A script needs the exact text, which a terminal must not get.
@@ -79,6 +71,7 @@ const put: Command = {
     ttl: { value: 'TIME', help: 'time to live, such as 30s or 12h; default: none' },
     ephemeral: { help: 'delete the value when the member at --http leaves, dies or restarts' },
     ...VALUE,
+    ...NAMESPACE,
   },
   arguments: [2, 2],
   async run({ client, words: [key = '', text = ''], args, output }) {
@@ -90,7 +83,10 @@ const put: Command = {
       ...(ttl === undefined ? {} : { ttlMs: durationOf(ttl, 'ttl', 1, TTL_MAX_MS) }),
       ...(ephemeral ? { ephemeral } : {}),
     }
-    output(await client.request(pathTo('v1/state/', key), { method: 'PUT', body }), `set ${plain(key)}\n`)
+    output(
+      await client.request(pathTo(statePath(args, 'state/'), key), { method: 'PUT', body }),
+      `set ${plain(key)}\n`,
+    )
   },
 }
 
@@ -99,11 +95,11 @@ const setDefault: Command = {
   usage: 'KEY VALUE',
   summary: 'writes a default value, which any other write overrides, even an earlier one',
   details: 'The value is parsed as in hearsay kv set.',
-  options: VALUE,
+  options: { ...VALUE, ...NAMESPACE },
   arguments: [2, 2],
   async run({ client, words: [key = '', text = ''], args, output }) {
     const body = { value: readValue(text, args) }
-    const path = pathTo('v1/default/', key)
+    const path = pathTo(statePath(args, 'default/'), key)
     const answer = await client.request<{ written: boolean }>(path, { method: 'PUT', body })
     output(answer, answer.written ? `set ${plain(key)}\n` : `${plain(key)} keeps its value\n`)
   },
@@ -113,40 +109,42 @@ const remove: Command = {
   name: 'kv delete',
   usage: 'KEY',
   summary: 'deletes a key; exit code 1 if it did not exist',
+  options: NAMESPACE,
   arguments: [1, 1],
-  async run({ client, words: [key = ''], json, print, printJson }) {
-    const done = await client.request<{ deleted: boolean }>(pathTo('v1/state/', key), { method: 'DELETE' })
+  async run({ client, words: [key = ''], args, json, print, printJson }) {
+    const done = await client.request<{ deleted: boolean }>(pathTo(statePath(args, 'state/'), key), {
+      method: 'DELETE',
+    })
     if (json) printJson(done)
     else if (done.deleted) print(`deleted ${plain(key)}\n`)
     if (!done.deleted) throw new Failed(json ? '' : `${plain(key)} did not exist`)
   },
 }
 
+function listedLine(entry: Entry, hasValues: boolean): string {
+  if (!hasValues) return `${plain(entry.key)}\n`
+  const value = entry.error === undefined ? valueText(entry) : `(${plain(entry.error.message)})`
+  return `${plain(entry.key)}\t${value}\n`
+}
+
 const list: Command = {
   name: 'kv list',
-  usage: '[PREFIX]',
+  usage: '[PREFIX] [--values]',
   summary: 'lists the keys that begin with a prefix',
+  options: { values: { help: 'print each value after its key, separated by a tab' }, ...NAMESPACE },
   arguments: [0, 1],
-  async run({ client, words: [prefix = ''], json, print, printJson }) {
-    const all: string[] = []
-    for (let more = true; more; ) {
-      const last = all.at(-1)
-      const query = [
-        ['prefix', prefix],
-        ['limit', '10000'],
-        // Otherwise the member counts all keys with the prefix for each page.
-        ['countMax', '1'],
-        ...(last === undefined ? [] : [['after', last]]),
-      ] as [string, string][]
-      const page = await client.request<{ keys: string[]; more: boolean }>('v1/state', { query })
-      if (json) all.push(...page.keys)
-      else {
-        for (const key of page.keys) print(`${plain(key)}\n`)
-        all.splice(0, all.length, ...page.keys.slice(-1))
-      }
-      more = page.more
+  async run(context) {
+    const hasValues = context.args.flag('values')
+    let isFirst = true
+    for await (const page of pages(context, context.words[0] ?? '', hasValues)) {
+      if (page.length === 0) continue
+      if (context.json) {
+        const items = page.map((entry) => plainJson(hasValues ? entry : entry.key))
+        await stdout(`${isFirst ? '[' : ','}${items.join(',')}`)
+      } else await stdout(page.map((entry) => listedLine(entry, hasValues)).join(''))
+      isFirst = false
     }
-    if (json) printJson(all)
+    if (context.json) await stdout(isFirst ? '[]\n' : ']\n')
   },
 }
 
@@ -154,9 +152,10 @@ const watch: Command = {
   name: 'kv watch',
   usage: '[PREFIX]',
   summary: 'prints changes of keys that begin with a prefix, until Ctrl-C',
+  options: NAMESPACE,
   arguments: [0, 1],
-  async run({ client, words: [prefix = ''], colour, output }) {
-    for await (const { type, data } of client.stream(pathTo('v1/watch/', prefix))) {
+  async run({ client, words: [prefix = ''], args, colour, output }) {
+    for await (const { type, data } of client.stream(pathTo(statePath(args, 'watch/'), prefix))) {
       const [tone, value] =
         type === 'set' ? (['good', ` ${valueText(data)}`] as const) : (['warn', ''] as const)
       output(data, `${paint(type.padEnd(6), tone, colour)} ${show(data.key)}${value}\n`)

@@ -92,7 +92,9 @@ function findLoss(value: unknown): { what: string; path: string } | undefined {
     if (what !== undefined) return { what, path: '' }
   }
   for (const name in value) {
-    const found = findLoss((value as Record<string, unknown>)[name])
+    const property = (value as Record<string, unknown>)[name]
+    // An omitted property also reads as `undefined`, so nothing is lost.
+    const found = property === undefined ? undefined : findLoss(property)
     if (found !== undefined && Object.hasOwn(value, name)) {
       return { what: found.what, path: join(name, found.path) }
     }

@@ -5,17 +5,19 @@
  */
 
 import { checkedCluster } from '../any-cluster.js'
-import { argument, fitsUtf8, integer, object, only } from '../common/check.js'
+import type { Cluster } from '../cluster.js'
+import { argument, boolean, fitsUtf8, integer, object, only } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { epochMs } from '../common/timers.js'
+import { exposedBy, setExposed } from '../state/exposed.js'
 import { ClusterCounters } from './counters.js'
 import type { Counters, CountersCluster, CountersOptions } from './types.js'
 
 export type { Counters, CountersCluster, CountersOptions } from './types.js'
 
 const checkName = only<string>('a string of 1 to 55 bytes', (name) => name !== '' && fitsUtf8(name, 55))
-const checkOptions = object({ ttlMs: integer(1, 31_536_000_000_000) })
+const checkOptions = object({ expose: boolean, ttlMs: integer(1, 31_536_000_000_000) })
 
 const opened = new WeakMap<CountersCluster, Map<string, { set: Counters; ttlMs: number | undefined }>>()
 
@@ -35,13 +37,16 @@ const opened = new WeakMap<CountersCluster, Map<string, { set: Counters; ttlMs: 
  * ```
  */
 export function counters(cluster: CountersCluster, name: string, options: CountersOptions = {}): Counters {
-  const { ttlMs } = checkOptions(options, '')
+  const { expose, ttlMs } = checkOptions(options, '')
   const sets = getOrMake(opened, checkedCluster(cluster), () => new Map())
   const open = getOrMake(sets, argument(checkName, name, 'name'), () => ({
     set: new ClusterCounters(cluster, name, ttlMs, epochMs),
     ttlMs,
   }))
-  if (ttlMs === undefined || ttlMs === open.ttlMs) return open.set
+  if (ttlMs === undefined || ttlMs === open.ttlMs) {
+    setExposed(exposedBy((cluster as Cluster).state).counters, name, open.set, expose)
+    return open.set
+  }
   throw new HearsayError(
     'ERR_HEARSAY_ARGUMENT',
     `these counters are already open with a ttlMs of ${open.ttlMs}, got ${ttlMs}`,

@@ -6,6 +6,8 @@ export type CountersCluster = Pick<Cluster, 'namespace'>
 
 /** Options of `counters`. Set the same on all members. */
 export interface CountersOptions {
+  /** Lets this member's HTTP API and the command line read the sums. Default: unchanged, and initially hidden. */
+  expose?: boolean | undefined
   /** Removes a counter after this many milliseconds without an addition. Removal can take up to two days longer. Default: no expiry. */
   ttlMs?: number | undefined
 }

@@ -91,8 +91,9 @@ const advertised: Check<string> = (value, path) => {
   }
 }
 
-/** Checks the address of a seed. */
-export const seed: Check<string> = address(1)
+/** Checks the address of a seed. Lists that are split from a variable or file have white space around their items. */
+export const seed: Check<string> = (value, path) =>
+  address(1)(typeof value === 'string' ? value.trim() : value, path)
 
 /** Most seeds in a list. */
 export const SEEDS_MAX = 1_024
@@ -278,6 +279,8 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   joinTimeoutMs: number
   /** Whether the program names `keys`, but gives undefined: the variable that should hold them is probably not set. */
   lacksKeys: boolean
+  /** Whether `storage.path` started with `~` before it was made absolute. */
+  hasTildePath: boolean
 }
 
 function defaultName(): string {
@@ -297,6 +300,7 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
     tags: checked.tags ?? {},
     keys: checked.keys ?? [],
     lacksKeys: options !== undefined && 'keys' in options && options.keys === undefined,
+    hasTildePath: options?.storage?.path.startsWith('~') === true,
     profile: checked.profile ?? 'lan',
     codec: checked.codec ?? 'json',
     joinTimeoutMs: checked.joinTimeoutMs ?? 1_000,
@@ -343,7 +347,7 @@ const textOf = (value: unknown): string =>
 /** The checked options in the form that the addon takes. */
 export function nativeOptions(options: CheckedOptions): StartOptions {
   const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, ...others } = options
-  const { codec, logger, signal, lacksKeys, ...settings } = others
+  const { codec, logger, signal, lacksKeys, hasTildePath, ...settings } = others
   // A limit for all that a member sends is also the default limit for its messages.
   const messageBytesPerSecondMax = settings.bandwidth?.bytesPerSecondMax
   if (messageBytesPerSecondMax !== undefined)

@@ -40,6 +40,8 @@ export interface Written {
 const WATCH_MAX = 1_024
 /** Kind of a packed entry if another one follows; of the last entry of a page if there is a next page. */
 const MORE = 1
+/** @internal The longest TTL: 1,000 years. */
+export const TTL_MAX_MS = 31_536_000_000_000
 
 /** Options of `state.set`. */
 export interface WriteOptions extends FenceOptions {
@@ -53,10 +55,14 @@ export interface WriteOptions extends FenceOptions {
   ephemeral?: boolean | undefined
 }
 
-/** Options of `state.keys` and `state.entries`. */
+/** Options of `state.keys` and `state.entries`. Keys are sorted by their UTF-8 bytes. */
 export interface PrefixOptions<P extends string = string> {
   /** Lists only keys that start with this string. Default: all keys. */
   prefix?: P | undefined
+  /** Lists only keys that sort after this string. Pass the last key of one page to get the next page. */
+  after?: string | undefined
+  /** Maximum number of keys, at least 1. A shorter result is the last page. Default: no limit. */
+  limit?: number | undefined
 }
 
 /** Options of `state.watch`. */
@@ -82,6 +88,11 @@ export interface StateHost {
   requestOf(lock: unknown): number | undefined
 }
 
+const hosts = new WeakMap<object, StateHost>()
+
+/** @internal The host of a state, for code that works with encoded values. */
+export const hostOf = (state: State): StateHost => hosts.get(state) as StateHost
+
 /**
  * A key-value store that is replicated to every member: eventually consistent and last-writer-wins.
  *
@@ -93,6 +104,7 @@ export class State<S extends SchemaShape = NoSchema> {
   /** @internal Made by `Cluster.start`. */
   constructor(host: StateHost) {
     this.#host = host
+    hosts.set(this, host)
   }
 
   /**
@@ -171,6 +183,22 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   /**
+   * Returns the milliseconds until a key expires: `Infinity` if it has no TTL or is ephemeral, and `undefined` if it has no value.
+   *
+   * @throws `ERR_HEARSAY_STOPPED`.
+   * @example
+   * ```ts
+   * const remainingMs = cluster.state.ttlMs('banner')
+   * ```
+   */
+  ttlMs(key: KeyOf<S>): number | undefined {
+    const full = this.#full(key)
+    const ttlMs = this.#call((native) => native.ttlMs(full))
+    if (ttlMs === null) return undefined
+    return ttlMs < 0 ? Number.POSITIVE_INFINITY : ttlMs
+  }
+
+  /**
    * Deletes a key, starts replicating the delete, and returns whether the key had a value.
    *
    * @throws `ERR_HEARSAY_KEY` or `ERR_HEARSAY_STOPPED`. With the `lock` option, also `ERR_HEARSAY_LOCK_LOST`.
@@ -234,6 +262,8 @@ export class State<S extends SchemaShape = NoSchema> {
    * @example
    * ```ts
    * const flags = cluster.state.keys({ prefix: 'flags/' })
+   * const page = cluster.state.keys({ prefix: 'users/', limit: 100 })
+   * const next = cluster.state.keys({ prefix: 'users/', limit: 100, after: page.at(-1) })
    * ```
    */
   keys(options?: PrefixOptions): KeyOf<S>[] {
@@ -381,16 +411,18 @@ export class State<S extends SchemaShape = NoSchema> {
 
   /** Lists keys, and with `values` also their values, in packed pages that {@link readKeys} and {@link readEntries} read. */
   *#pages(values: boolean, options: PrefixOptions = {}): Generator<Buffer, void> {
-    const full = this.#prefix(argument(prefixOptions, options, '').prefix ?? '')
+    const { prefix = '', after: start, limit } = argument(prefixOptions, options, '')
+    const full = this.#prefix(prefix)
     // The key is kept as bytes, because keys that other programs write need not be UTF-8.
-    let after: Buffer | undefined
-    for (;;) {
-      const page = this.#call((native) => native.scan(full, after, values))
+    let after: Buffer | undefined = start === undefined ? undefined : Buffer.from(this.#host.space + start)
+    for (let left = limit ?? Number.POSITIVE_INFINITY; left > 0; ) {
+      const page = this.#call((native) => native.scan(full, after, values, left))
       if (page.length === 0) return
       yield page
-      const last = lastRecord(page)
+      const { last, count } = countRecords(page)
       if (page[last + 4] !== MORE) return
       after = page.subarray(last + 9, last + 9 + page.readUInt32LE(last + 5))
+      left -= count
     }
   }
 
@@ -423,22 +455,21 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 }
 
-/** Offset of the last record in a packed page. */
-function lastRecord(page: Buffer): number {
-  let at = 0
-  for (;;) {
-    const next = at + 4 + page.readUInt32LE(at)
-    if (next >= page.length) return at
-    at = next
+/** The number of records in a packed page, and the offset of the last one. */
+function countRecords(page: Buffer): { last: number; count: number } {
+  for (let last = 0, count = 1; ; count++) {
+    const next = last + 4 + page.readUInt32LE(last)
+    if (next >= page.length) return { last, count }
+    last = next
   }
 }
 
-const prefixOptions = object({ prefix: string })
+const prefixOptions = object({ prefix: string, after: string, limit: integer(1) })
 const watchOptions = object({
   signal: (value) => signal(value, 'watch.signal'),
   timeoutMs: (value) => timeoutMs(value, 'watch.timeoutMs'),
 })
-const ttlMs = integer(1, 31_536_000_000_000)
+const ttlMs = integer(1, TTL_MAX_MS)
 /** Only the member can tell its locks from other values, so `State` checks this option. */
 const lock = (value: unknown): unknown => value
 const writeOptions = object({ ttlMs, ephemeral: boolean, lock })

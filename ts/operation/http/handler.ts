@@ -5,13 +5,20 @@ import { Access, type AccessOptions, type Credential, isChange } from './access.
 import { Audit } from './audit.js'
 import { Feed } from './feed.js'
 import { HttpError, type JsonBody, type MountedRequest, readJson, sendError, sendJson } from './reply.js'
-import { routes } from './routes.js'
+import { routes, stateRoutes } from './routes.js'
+import { exposedState } from './state.js'
 import { checkNames } from './values.js'
 
 /** Options of `cluster.requestHandler`. */
 export interface HandlerOptions extends AccessOptions {
   /** The path prefix to serve, such as `/cluster`. Other requests go to `next`, or get a 404. Default: no prefix. */
   path?: string | undefined
+  /**
+   * Enables `hearsay backup` and `hearsay restore`, which read and write all namespaces, including session IDs. Default `false`.
+   *
+   * Both need full access: `readToken` is not enough.
+   */
+  allowBackup?: boolean | undefined
 }
 
 /** A Fastify request: the Node.js request in `raw`, and the parsed body. */
@@ -45,6 +52,12 @@ function decodePart(text: string, what: string): string {
   }
 }
 
+/** Takes the namespace out of a path. It is no query parameter, because older members may ignore one and write to `cluster.state`. */
+function splitNamespace(path: string): { namespace?: string; path: string } {
+  const [, name, rest] = /^\/v1\/namespaces\/([^/]+)(\/.*)$/.exec(path) ?? []
+  return name === undefined ? { path } : { namespace: decodePart(name, 'path'), path: `/v1${rest}` }
+}
+
 /** Answers the HTTP requests to one member: the live page, probes, metrics and all below `/v1/`. */
 export class HttpHandler {
   readonly #cluster: Operated
@@ -53,6 +66,7 @@ export class HttpHandler {
   readonly #path: string
   /** Whether requests may have parameters that no route knows, because the function `authorize` may read them. */
   readonly #takesOthers: boolean
+  readonly #allowsBackup: boolean
   readonly #feed: Feed
   readonly #events: AsyncIterableIterator<ClusterEvent>
   /** Resolves when the cluster or this handler has ended. */
@@ -65,6 +79,7 @@ export class HttpHandler {
     this.#access = new Access(options, this.#audit)
     this.#path = (options.path ?? '').replace(/\/+$/, '')
     this.#takesOthers = options.authorize !== undefined
+    this.#allowsBackup = options.allowBackup === true
     this.#feed = new Feed(cluster)
     this.#events = cluster.events()
     this.ended = this.#feed.run(this.#events)
@@ -117,11 +132,14 @@ export class HttpHandler {
   async #answer(
     request: MountedRequest,
     response: ServerResponse,
-    path: string,
+    fullPath: string,
     query: URLSearchParams,
   ): Promise<void> {
-    const credential = OPEN.has(path) ? undefined : await this.#admit(request)
-    const matching = routes.filter(({ at }) => path === at || (at.endsWith('/') && path.startsWith(at)))
+    const credential = OPEN.has(fullPath) ? undefined : await this.#admit(request)
+    const { namespace, path } = splitNamespace(fullPath)
+    const matching = (namespace === undefined ? routes : stateRoutes).filter(
+      ({ at }) => path === at || (at.endsWith('/') && path.startsWith(at)),
+    )
     const longest = Math.max(0, ...matching.map(({ at }) => at.length))
     const candidates = matching.filter(({ at }) => at.length === longest)
     if (candidates.length === 0) throw new HttpError(404, 'no such path')
@@ -131,19 +149,33 @@ export class HttpHandler {
       const methods = candidates.map((candidate) => candidate.method).join(', ')
       throw new HttpError(405, `this path allows only ${methods}`, { allow: methods })
     }
+    if (route.isBackup && !this.#allowsBackup) {
+      const remedy =
+        'set the option allowBackup of listen or requestHandler, or start an agent with --allow-backup'
+      const error = new HttpError(403, `backup and restore are disabled on this member: ${remedy}`)
+      this.#audit.denied(request, error)
+      throw error
+    }
+    const cluster = this.#cluster
+    const state = namespace === undefined ? cluster.state : exposedState(cluster, namespace)
     const named = route.at.endsWith('/') ? ['name'] : []
     if (route.query !== 'any') this.#checkQuery(request, query, [...(route.query ?? []), ...named])
     const rest = decodePart(path.slice(route.at.length), 'path') || (query.get('name') ?? '')
     const { body, rounded }: JsonBody =
       method === 'GET' || method === 'DELETE' ? { body: {} } : await readJson(request)
     checkNames(Object.keys(body), route.body ?? [], 'field')
-    const call = { cluster: this.#cluster, feed: this.#feed, request, response, query, rest, body }
+    const call = { cluster, state, feed: this.#feed, request, response, query, rest, body }
     if (rounded !== undefined) {
       this.#audit.rounded(rest)
       response.setHeader('hearsay-warning', roundingWarning(rounded))
     }
     const run = (): unknown => route.answer(call)
-    const facts = { route: route.at, credential, ...route.logged?.(call) }
+    const facts = {
+      route: route.at,
+      ...(namespace === undefined ? {} : { namespace }),
+      credential,
+      ...route.logged?.(call),
+    }
     const answer = await (isChange(request) ? this.#audit.change(request, rest, facts, run) : run())
     if (answer === undefined) return
     sendJson(response, 200, rounded === undefined ? answer : { ...answer, warning: roundingWarning(rounded) })

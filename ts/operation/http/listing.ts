@@ -16,24 +16,34 @@ const COUNT_TTL_MS = 60_000
 /** Prefixes per cluster whose count is cached. */
 const CACHED_MAX = 64
 
-/** The keys behind `after` that begin with `prefix`, in order, some at a time. */
-async function* scan(cluster: Operated, prefix: string, after: string | null): AsyncGenerator<string[]> {
+/** The keys that begin with `prefix`, in the namespace whose keys begin with `space`. That is empty for `cluster.state`. */
+export interface KeyRange {
+  readonly space: string
+  readonly prefix: string
+}
+
+/** The keys of a range behind `after`, in order, some at a time. */
+async function* scan(
+  cluster: Operated,
+  { space, prefix }: KeyRange,
+  after: string | null,
+): AsyncGenerator<string[]> {
   // Keys of namespaces contain secrets such as session IDs.
-  if (prefix.startsWith(SPACES)) {
+  if (space === '' && prefix.startsWith(SPACES)) {
     throw new HearsayError(
       'ERR_HEARSAY_KEY',
       'keys that begin with U+10FFFF U+10FFFF hearsay/ are reserved for namespaces',
     )
   }
   const native = nativeOf(cluster)
-  let last = after === null ? undefined : Buffer.from(after)
+  let last = after === null ? undefined : Buffer.from(space + after)
   let pauseAt = performance.now() + TIME_SLICE_MS
   for (;;) {
-    const found = readKeys(native.scan(prefix, last, false))
+    const found = readKeys(native.scan(space + prefix, last, false))
     const next = Buffer.from(found.at(-1) ?? '')
     // A key that is no UTF-8 is read as another text. This must not lead back to keys that were listed before.
     if (found.length === 0 || (last !== undefined && Buffer.compare(next, last) <= 0)) return
-    yield found
+    yield space === '' ? found : found.map((key) => key.slice(space.length))
     last = next
     if (performance.now() < pauseAt) continue
     await new Promise((resolve) => setImmediate(resolve))
@@ -44,12 +54,12 @@ async function* scan(cluster: Operated, prefix: string, after: string | null): A
 /** Up to `count` keys behind `after`, in order. Throws `ERR_HEARSAY_KEY` for the prefix of a namespace. */
 export async function keysAfter(
   cluster: Operated,
-  prefix: string,
+  range: KeyRange,
   after: string | null,
   count: number,
 ): Promise<string[]> {
   const keys: string[] = []
-  for await (const found of scan(cluster, prefix, after)) {
+  for await (const found of scan(cluster, range, after)) {
     for (const key of found) keys.push(key)
     if (keys.length >= count) break
   }
@@ -65,10 +75,10 @@ interface Counted {
 
 const counts = new WeakMap<object, Map<string, Counted>>()
 
-/** How many keys begin with `prefix`, up to `max`. A page that `continues` a listing may get the count of an earlier page. */
+/** How many keys a range has, up to `max`. A page that `continues` a listing may get the count of an earlier page. */
 export async function countKeys(
   cluster: Operated,
-  prefix: string,
+  range: KeyRange,
   max: number,
   continues: boolean,
 ): Promise<number> {
@@ -76,17 +86,19 @@ export async function countKeys(
   // Ephemeral keys of a dead member disappear before the root changes.
   const state = `${cluster.root()} ${cluster.state.size}`
   const at = performance.now()
-  const known = cached.get(prefix)
+  // The lengths differ for a namespace and a prefix that imitates it.
+  const id = `${range.space.length} ${range.space}${range.prefix}`
+  const known = cached.get(id)
   if (known !== undefined && at - known.at < COUNT_TTL_MS && (continues || known.state === state)) {
     return Math.min(known.size, max)
   }
-  cached.delete(prefix)
+  cached.delete(id)
   let size = 0
-  for await (const found of scan(cluster, prefix, null)) {
+  for await (const found of scan(cluster, range, null)) {
     size += found.length
     if (size >= max) return max
   }
-  if (size >= CACHED_FROM) cached.set(prefix, { size, at, state })
+  if (size >= CACHED_FROM) cached.set(id, { size, at, state })
   for (const oldest of cached.keys()) if (cached.size > CACHED_MAX) cached.delete(oldest)
   return size
 }

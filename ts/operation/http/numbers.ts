@@ -16,6 +16,8 @@ export function inexactNumber(json: string): string | undefined {
 function isInexact(digits: string): boolean {
   const value = Number(digits)
   if (!Number.isFinite(value)) return true
+  // A large number that JavaScript itself has printed comes back with the same digits.
+  if (String(value) === digits) return false
   if (Number.isSafeInteger(value) || !/^-?\d+$/.test(digits)) return false
   return BigInt(value) !== BigInt(digits)
 }

@@ -8,7 +8,7 @@ import { inexactNumber } from './numbers.js'
 const BODY_BYTES_MAX = 24 << 20
 
 /** Headers of every answer. */
-const HEADERS: Readonly<Record<string, string>> = {
+export const HEADERS: Readonly<Record<string, string>> = {
   'cache-control': 'no-store',
   'x-content-type-options': 'nosniff',
 }

@@ -1,4 +1,3 @@
-import type { ServerResponse } from 'node:http'
 import { distance, show } from '../../common/check.js'
 import { attempt, HearsayError } from '../../common/errors.js'
 import type { Liveness } from '../../common/member.js'
@@ -9,31 +8,28 @@ import type { SeedFailed } from '../../members/events.js'
 import type { Answer } from '../../messages/replies.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import { keys } from '../../options/check.js'
-import type { WriteOptions } from '../../state/state.js'
 import { EXPOSITION_TYPE } from '../metrics/text.js'
 import type { Operated } from '../operated.js'
 import { queryLocks } from '../operator/ask.js'
 import { isKeyId, keyId } from '../operator/key-id.js'
 import { changeKeys, listKeys } from '../operator/rotation.js'
-import type { Feed } from './feed.js'
-import { countKeys, keysAfter } from './listing.js'
+import { backup, restore } from './backup.js'
+import { importKeys } from './batch.js'
+import type { Call } from './call.js'
 import { showMembers } from './members.js'
 import { sendPage } from './page.js'
-import { EventStream, HttpError, type MountedRequest, sendText } from './reply.js'
+import { EventStream, HttpError, sendText } from './reply.js'
+import {
+  counterSums,
+  deleteKey,
+  exposedNames,
+  getKey,
+  setDefault,
+  setKey,
+  stateKeys,
+  watchKeys,
+} from './state.js'
 import { bodyValue, checkNames, flagOf, numberOf, showError, showValue, tagsOf } from './values.js'
-
-/** One request to a route. */
-export interface Call {
-  readonly cluster: Operated
-  readonly feed: Feed
-  readonly request: MountedRequest
-  readonly response: ServerResponse
-  readonly query: URLSearchParams
-  /** The part of the path behind that of the route, decoded: a key, a topic or a name. */
-  readonly rest: string
-  /** The fields of the body, if the route takes any. */
-  readonly body: Readonly<Record<string, unknown>>
-}
 
 interface Route {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'
@@ -43,16 +39,14 @@ interface Route {
   readonly query?: readonly string[] | 'any'
   /** Names of the fields that its body may have; default none. */
   readonly body?: readonly string[]
+  /** The route reaches hidden namespaces, so it needs the option `allowBackup`. */
+  readonly isBackup?: true
   /** Fields for the log line of a change, beside its path. The body is not validated yet, and may contain secrets. */
   logged?(call: Call): object
   /** Returns what to send as JSON; undefined if it has answered itself. */
   answer(call: Call): unknown
 }
 
-/** Most keys in one answer. */
-const PAGE_MAX = 10_000
-/** Largest `countMax`, which ends the count of the keys that begin with a prefix. */
-const COUNT_MAX = 1_000_000
 /** Longest wait that a request may ask for. */
 const TIMEOUT_MAX_MS = 600_000
 
@@ -109,49 +103,6 @@ function members({ cluster, query }: Call): object {
     .members(filter)
     .filter((member) => wanted.every(([name, value]) => member.tags[name] === value))
   return { members: showMembers(cluster, found) }
-}
-
-async function stateKeys({ cluster, query }: Call): Promise<object> {
-  const limit = numberOf(query, 'limit', 1_000, 1, PAGE_MAX)
-  const prefix = query.get('prefix') ?? ''
-  const countMax = numberOf(query, 'countMax', Number.MAX_SAFE_INTEGER, 1, COUNT_MAX)
-  const after = query.get('after')
-  const size = prefix === '' ? cluster.state.size : await countKeys(cluster, prefix, countMax, after !== null)
-  const found = await keysAfter(cluster, prefix, after, limit + 1)
-  // `stored` also counts the keys of libraries and claims, which `size` leaves out.
-  const { store } = cluster.metrics()
-  return { keys: found.slice(0, limit), more: found.length > limit, size, stored: store.keys }
-}
-
-function getKey({ cluster, rest }: Call): object {
-  if (!cluster.state.has(rest)) throw new HttpError(404, 'the key has no value')
-  return { key: rest, ...showValue(cluster.state.get(rest)) }
-}
-
-function setKey({ cluster, body, rest }: Call): object {
-  const options = { ttlMs: body.ttlMs, ephemeral: body.ephemeral } as WriteOptions
-  return { key: rest, ...cluster.state.set(rest, bodyValue(body), options) }
-}
-
-/** This is no option of {@link setKey}, because members of older releases would ignore the option and replace the value. */
-const setDefault = ({ cluster, body, rest }: Call): object => ({
-  key: rest,
-  written: cluster.state.setDefault(rest, bodyValue(body)),
-})
-
-async function watchKeys({ cluster, response, rest }: Call): Promise<void> {
-  // Before the stream begins, so that a wrong prefix is answered with its HTTP status.
-  const changes = cluster.state.watch(rest)
-  const stream = new EventStream(response)
-  stream.signal.addEventListener('abort', () => void changes.return?.())
-  try {
-    for await (const { value, ...change } of changes) {
-      stream.send(change.type, { ...change, ...(change.type === 'set' ? showValue(value) : {}) })
-    }
-  } catch (error) {
-    if (!stream.signal.aborted) throw error
-  }
-  await stream.end()
 }
 
 function ring({ cluster, query, rest }: Call): object {
@@ -259,7 +210,8 @@ async function streamAnswers({ cluster, body, response, query, rest }: Call): Pr
 async function join({ cluster, body: { seeds } }: Call): Promise<object> {
   const failed = new Map<string, string>()
   const onSeedFailed = ({ seed, error }: SeedFailed): void => {
-    if (Array.isArray(seeds) && seeds.includes(seed)) failed.set(seed, error.message)
+    if (Array.isArray(seeds) && seeds.some((given) => String(given).trim() === seed))
+      failed.set(seed, error.message)
   }
   cluster.on('seedFailed', onSeedFailed)
   try {
@@ -285,6 +237,32 @@ async function leave({ cluster, response }: Call): Promise<void> {
 /** What the body of a request has that brings a value. */
 const VALUE = ['value', 'base64']
 
+/** What routes that write many keys have in common. */
+const BATCH = {
+  body: ['entries', 'dryRun'],
+  logged: ({ body: { entries, dryRun } }: Call): object => ({
+    entries: Array.isArray(entries) ? entries.length : 0,
+    dryRun: dryRun === true,
+  }),
+}
+
+/** The routes that also exist for each exposed namespace, with `/v1/namespaces/NAME` in place of `/v1`. */
+export const stateRoutes: readonly Route[] = [
+  {
+    method: 'GET',
+    at: '/v1/state',
+    query: ['prefix', 'after', 'limit', 'countMax', 'values'],
+    answer: stateKeys,
+  },
+  { method: 'GET', at: '/v1/state/', answer: getKey },
+  { method: 'PUT', at: '/v1/state/', body: [...VALUE, 'ttlMs', 'ephemeral'], answer: setKey },
+  { method: 'DELETE', at: '/v1/state/', answer: deleteKey },
+  { method: 'PUT', at: '/v1/default/', body: VALUE, answer: setDefault },
+  { method: 'POST', at: '/v1/import', ...BATCH, answer: importKeys },
+  { method: 'GET', at: '/v1/watch', answer: watchKeys },
+  { method: 'GET', at: '/v1/watch/', answer: watchKeys },
+]
+
 /** All routes. The one with the longest matching path answers. */
 export const routes: readonly Route[] = [
   {
@@ -306,17 +284,13 @@ export const routes: readonly Route[] = [
   { method: 'GET', at: '/v1/info', answer: info },
   { method: 'GET', at: '/v1/health', answer: ({ cluster }) => cluster.health() },
   { method: 'GET', at: '/v1/members', query: ['status', 'tag'], answer: members },
-  { method: 'GET', at: '/v1/state', query: ['prefix', 'after', 'limit', 'countMax'], answer: stateKeys },
-  { method: 'GET', at: '/v1/state/', answer: getKey },
-  { method: 'PUT', at: '/v1/state/', body: [...VALUE, 'ttlMs', 'ephemeral'], answer: setKey },
-  {
-    method: 'DELETE',
-    at: '/v1/state/',
-    answer: ({ cluster, rest }) => ({ key: rest, deleted: cluster.state.delete(rest) }),
-  },
-  { method: 'PUT', at: '/v1/default/', body: VALUE, answer: setDefault },
-  { method: 'GET', at: '/v1/watch', answer: watchKeys },
-  { method: 'GET', at: '/v1/watch/', answer: watchKeys },
+  ...stateRoutes,
+  { method: 'GET', at: '/v1/namespaces', answer: exposedNames('namespaces') },
+  { method: 'GET', at: '/v1/counters', answer: exposedNames('counters') },
+  { method: 'GET', at: '/v1/counters/', query: ['prefix'], answer: counterSums },
+  // A POST, so that it is logged and neither the read token nor another site's page can request it.
+  { method: 'POST', at: '/v1/backup', isBackup: true, answer: backup },
+  { method: 'POST', at: '/v1/restore', isBackup: true, ...BATCH, answer: restore },
   {
     method: 'GET',
     at: '/v1/ring/',

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { type Check, callable, integer, object, wrong } from '../../common/check.js'
+import { boolean, type Check, callable, integer, object, wrong } from '../../common/check.js'
 import { HearsayError, messageOf } from '../../common/errors.js'
 import { logOf } from '../../common/log.js'
 import { reportUnprotected } from '../../health/unprotected.js'
@@ -37,7 +37,9 @@ const matching =
     throw new HearsayError('ERR_HEARSAY_OPTION', `${path} must be ${must}`)
   }
 
-const token = matching(/^[\x21-\x7e]{1,1024}$/, '1..1024 visible ASCII characters without spaces')
+const visible = matching(/^[\x21-\x7e]{1,1024}$/, '1..1024 visible ASCII characters without spaces')
+/** Files and secrets often end with a line end. */
+const token: Check<string> = (value, path) => visible(typeof value === 'string' ? value.trim() : value, path)
 
 /** Checks a list of origins, and returns them as browsers write them. */
 const origins: Check<string[]> = (value, path) => {
@@ -60,6 +62,7 @@ const shape = object({
   token,
   readToken: token,
   allowedOrigins: origins,
+  allowBackup: boolean,
   authorize: callable as Check<NonNullable<ListenOptions['authorize']>>,
 })
 

@@ -1,0 +1,56 @@
+// Runs the listing of docs/idempotency.md.
+import { createHash, randomUUID } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import test from 'ava'
+import { deferred } from '../../ts/common/errors.js'
+import type { Cluster } from '../../ts/index.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { until } from '../support/until.js'
+
+type Response = { status: number; body?: unknown }
+type Idempotent = (tenant: string, key: string, request: string, work: () => unknown) => Promise<Response>
+
+const page = readFileSync(new URL('../../docs/idempotency.md', import.meta.url), 'utf8')
+const listing = (/```js\r?\n(.*?)```/s.exec(page)?.[1] ?? '').replace(/^import .*|^export /gm, '')
+const load = new Function('cluster', 'createHash', 'randomUUID', `${listing}; return idempotent`)
+const recipeOn = (cluster: Cluster): Idempotent => load(cluster, createHash, randomUUID)
+
+test('the idempotency recipe runs concurrent retries once, and replays the response after its member has left', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const servers = tc.clusters.map(recipeOn)
+  const finish = deferred<void>()
+  const [ranOn, responses]: [number[], Response[]] = [[], []]
+  const calls = [...servers, ...servers].map(async (serve, i) => {
+    const response = await serve('acme', 'k', 'POST /orders', async () => {
+      ranOn.push(i % 3)
+      await finish.promise
+      return { status: 201, body: { order: 7 } }
+    })
+    responses.push(response)
+  })
+  await until(() => responses.length === 5)
+  finish.resolve()
+  await Promise.all(calls)
+  t.deepEqual(
+    responses.map(({ status }) => status),
+    [409, 409, 409, 409, 409, 201],
+  )
+  t.is(ranOn.length, 1)
+
+  const [winner = 0] = ranOn
+  await tc.clusters[winner]?.leave()
+  const survivor = tc.clusters[(winner + 1) % 3] as Cluster
+  const serve = recipeOn(survivor)
+  const never = () => t.fail('the work ran again')
+  t.deepEqual(await serve('acme', 'k', 'POST /orders', never), { status: 201, body: { order: 7 } })
+  t.like(await serve('acme', 'k', 'POST /refunds', never), { status: 422 })
+  t.deepEqual(await serve('other', 'k', 'POST /orders', () => ({ status: 200 })), { status: 200 })
+
+  await t.throwsAsync(serve('acme', 'thrown', '', () => Promise.reject(new Error('unknown outcome'))))
+  t.like(await serve('acme', 'thrown', '', never), { status: 409 })
+  const { state } = survivor.namespace('idempotency')
+  t.deepEqual(
+    state.keys().map((key) => Number.isFinite(state.ttlMs(key))),
+    [true, true, true],
+  )
+})

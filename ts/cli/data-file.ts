@@ -1,0 +1,76 @@
+// Reads and writes the files of imports, exports and backups in chunks. `-` stands for stdin or stdout.
+import { randomBytes } from 'node:crypto'
+import { open, realpath, rename, rm, stat } from 'node:fs/promises'
+import { messageOf } from '../common/errors.js'
+import { plain } from '../common/plain.js'
+import { UsageError } from './args.js'
+
+const CHUNK_BYTES = 1 << 16
+
+/** Returns the content from its start, each time it is called. */
+export type Source = () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>
+
+/** A pipe can be read only once, so its content is kept in memory. */
+async function buffered(stream: AsyncIterable<Uint8Array>): Promise<Source> {
+  const chunks: Uint8Array[] = []
+  for await (const chunk of stream) chunks.push(chunk)
+  return () => chunks
+}
+
+/** Opens a file for `work`, which may read it several times. */
+export async function withSource<T>(path: string, work: (source: Source) => Promise<T>): Promise<T> {
+  if (path === '-') return await work(await buffered(process.stdin))
+  const file = await open(path).catch((error) => {
+    throw new UsageError(`cannot read ${plain(path)}: ${messageOf(error)}`)
+  })
+  try {
+    const stats = await file.stat()
+    if (stats.isDirectory()) throw new UsageError(`cannot read ${plain(path)}: it is a directory`)
+    if (!stats.isFile()) return await work(await buffered(file.createReadStream({ autoClose: false })))
+    return await work(async function* () {
+      for (let position = 0; ; ) {
+        const { buffer, bytesRead } = await file.read(
+          Buffer.allocUnsafe(CHUNK_BYTES),
+          0,
+          CHUNK_BYTES,
+          position,
+        )
+        if (bytesRead === 0) return
+        position += bytesRead
+        yield buffer.subarray(0, bytesRead)
+      }
+    })
+  } finally {
+    await file.close()
+  }
+}
+
+/** Appends to the output, and resolves when there is room for more. */
+export type Sink = (data: string | Uint8Array) => Promise<void>
+
+/** Writes to stdout with backpressure. Errors are handled by the stream's listener. */
+export const stdout: Sink = (data) => new Promise((resolve) => process.stdout.write(data, () => resolve()))
+
+/** Lets `work` write a file with mode 600. The file appears, or replaces an old one, only if `work` succeeds and all is on disk. */
+export async function withSink<T>(path: string, work: (sink: Sink) => Promise<T>): Promise<T> {
+  if (path === '-') return await work(stdout)
+  const existing = await stat(path).catch(() => undefined)
+  // Devices and named pipes must not be replaced.
+  const isReplaced = existing === undefined || existing.isFile()
+  const target = existing?.isFile() ? await realpath(path) : path
+  const temporary = isReplaced ? `${target}.${randomBytes(4).toString('hex')}.partial` : target
+  const file = await open(temporary, isReplaced ? 'wx' : 'w', 0o600).catch((error) => {
+    throw new UsageError(`cannot write ${plain(path)}: ${messageOf(error).replace(/, open '.*/s, '')}`)
+  })
+  try {
+    const result = await work((data) => file.appendFile(data))
+    if (!isReplaced) return result
+    await file.sync()
+    await file.close()
+    await rename(temporary, target)
+    return result
+  } finally {
+    await file.close()
+    if (isReplaced) await rm(temporary, { force: true })
+  }
+}

@@ -1,0 +1,66 @@
+// What the commands for the shared state have in common: the namespace option, and paging.
+import { plainJson } from '../common/plain.js'
+import { type Args, Failed, UsageError } from './args.js'
+import type { Context } from './command.js'
+
+/** The option of all `kv` commands. */
+export const NAMESPACE = {
+  namespace: { value: 'NAME', help: 'use a namespace that the member has opened with { expose: true }' },
+} as const
+
+/** The path of a state endpoint, such as `state/`, in the namespace of `--namespace`. */
+export function statePath(args: Args, endpoint: string): string {
+  const name = args.text('namespace')
+  if (name === undefined) return `v1/${endpoint}`
+  // URLs drop the path segments `.` and `..`, and the request would reach another endpoint.
+  if (/^\.{0,2}$/.test(name)) throw new UsageError(`--namespace cannot be '${name}'`)
+  return `v1/namespaces/${encodeURIComponent(name)}/${endpoint}`
+}
+
+/** A key and its value, as the member returns them. */
+export interface Entry {
+  readonly key: string
+  readonly value?: unknown
+  readonly base64?: string
+  readonly ttlMs?: number
+  readonly ephemeral?: true
+  /** JSON has changed the value of a custom codec. */
+  readonly inexact?: true
+  /** Why the value cannot be decoded. */
+  readonly error?: { readonly message: string }
+}
+
+/** The value in an answer as JSON; bytes as base64. */
+export const valueText = ({ value, base64 }: Pick<Entry, 'value' | 'base64'>): string =>
+  base64 === undefined ? plainJson(value) : base64
+
+interface Page {
+  readonly keys: string[]
+  readonly entries?: Entry[]
+  readonly more: boolean
+}
+
+/** The keys that begin with a prefix, one page at a time. Without `hasValues`, the entries have only their keys. */
+export async function* pages(
+  { client, args }: Context,
+  prefix: string,
+  hasValues: boolean,
+): AsyncGenerator<Entry[]> {
+  let after: string | undefined
+  for (let more = true; more; ) {
+    const query: [string, string][] = [
+      ['prefix', prefix],
+      ['limit', hasValues ? '1000' : '10000'],
+      // Otherwise the member counts all keys with the prefix for each page.
+      ['countMax', '1'],
+    ]
+    if (hasValues) query.push(['values', 'true'])
+    if (after !== undefined) query.push(['after', after])
+    const page = await client.request<Page>(statePath(args, 'state'), { query })
+    const entries = hasValues ? page.entries : page.keys.map((key) => ({ key }))
+    if (entries === undefined) throw new Failed('the member runs an older release, which cannot list values')
+    yield entries
+    after = page.keys.at(-1)
+    more = page.more
+  }
+}

@@ -1,0 +1,145 @@
+// Splits a file into JSON objects without holding it in memory. Besides JSON lines it reads what editors and `jq` make of them: indented
+// objects, an array, comment lines, any line ends, and UTF-16.
+import { messageOf } from '../common/errors.js'
+import { plain } from '../common/plain.js'
+import { Failed } from './args.js'
+import type { Source } from './data-file.js'
+
+/** Longest object in characters. It fits the largest value that a member can accept, as base64. */
+const RECORD_LENGTH_MAX = 24 << 20
+/** Lines between objects that carry no data: comments and Markdown fences. */
+const IGNORED = /^(?:#|\/\/|\/\*.*\*\/\s*$|```|~~~)/
+
+/** One top-level object of a file. */
+export interface JsonRecord {
+  /** The line on which it starts, from 1. */
+  readonly line: number
+  readonly text: string
+  readonly fields: Readonly<Record<string, unknown>>
+}
+
+/** The error for a line of the input. */
+export const lineError = (line: number, message: string): Failed => new Failed(`line ${line}: ${message}`)
+
+class Splitter {
+  line = 1
+  #previous = ''
+  /** What the current character belongs to. `text` is a line that is no JSON. */
+  #mode: 'gap' | 'object' | 'string' | 'escape' | 'text' = 'gap'
+  #depth = 0
+  /** The line of the open top-level array. */
+  #arrayLine: number | undefined
+  #startLine = 0
+  /** The start of the current object or text, from earlier chunks. */
+  #pending = '';
+
+  *push(chunk: string): Generator<JsonRecord> {
+    let from = 0
+    for (let at = 0; at < chunk.length; at++) {
+      const char = chunk.charAt(at)
+      const isBreak = char === '\n' || char === '\r'
+      switch (this.#mode) {
+        case 'string':
+          if (isBreak) throw lineError(this.line, 'a string has no closing quote; write a line break as \\n')
+          if (char === '"') this.#mode = 'object'
+          else if (char === '\\') this.#mode = 'escape'
+          break
+        case 'escape':
+          this.#mode = 'string'
+          break
+        case 'object':
+          if (char === '"') this.#mode = 'string'
+          else if (char === '{') this.#depth++
+          else if (char === '}' && --this.#depth === 0)
+            yield this.#record(this.#take(chunk.slice(from, at + 1)))
+          break
+        case 'text':
+          if (isBreak) this.#skip(this.#take(chunk.slice(from, at)))
+          break
+        case 'gap':
+          from = at
+          if (!isBreak) this.#begin(char)
+      }
+      if (isBreak && !(char === '\n' && this.#previous === '\r')) this.line++
+      this.#previous = char
+    }
+    if (this.#mode !== 'gap') this.#pending += chunk.slice(from)
+    if (this.#pending.length > RECORD_LENGTH_MAX)
+      throw lineError(this.#startLine, 'the object is longer than 24 MiB, or has no closing brace')
+  }
+
+  end(): void {
+    if (this.#mode === 'text') this.#skip(this.#take(''))
+    if (this.#mode !== 'gap')
+      throw lineError(this.#startLine, 'the object has no closing brace; is the file truncated?')
+    if (this.#arrayLine !== undefined)
+      throw lineError(this.#arrayLine, 'the array has no closing bracket; is the file truncated?')
+  }
+
+  #begin(char: string): void {
+    this.#startLine = this.line
+    if (char === '{') [this.#mode, this.#depth] = ['object', 1]
+    else if (char === '[' && this.#arrayLine === undefined) this.#arrayLine = this.line
+    else if (char === ']' && this.#arrayLine !== undefined) this.#arrayLine = undefined
+    // `trim` also removes the byte order marks of concatenated files.
+    else if (char !== ',' && char.trim() !== '') this.#mode = 'text'
+  }
+
+  #take(end: string): string {
+    const text = this.#pending + end
+    this.#pending = ''
+    this.#mode = 'gap'
+    return text
+  }
+
+  #skip(text: string): void {
+    if (IGNORED.test(text)) return
+    throw lineError(this.#startLine, `expected a JSON object, got: ${plain(text.slice(0, 60))}`)
+  }
+
+  #record(text: string): JsonRecord {
+    try {
+      return { line: this.#startLine, text, fields: JSON.parse(text) }
+    } catch (error) {
+      const reason = messageOf(error).replace(/ \(line \d+ column \d+\)$/, '')
+      throw lineError(this.#startLine, `the object is not valid JSON: ${plain(reason)}`)
+    }
+  }
+}
+
+/** The encoding by the first four bytes. JSON starts with ASCII, so UTF-16 is recognisable without a byte order mark. */
+function encodingOf(start: Buffer): string {
+  const hex = start.toString('hex', 0, 4)
+  if (hex.startsWith('1f8b'))
+    throw new Failed('the file is compressed: pipe it through gunzip, and pass - as the file')
+  if (/^(?:0000|....0000)/.test(hex)) throw new Failed('the file is UTF-32 or binary: save it as UTF-8')
+  if (/^(?:fffe|..00)/.test(hex)) return 'utf-16le'
+  return /^(?:feff|00)/.test(hex) ? 'utf-16be' : 'utf-8'
+}
+
+/** The objects of a file. Throws `Failed` with the line of the first error. */
+export async function* readRecords(chunks: ReturnType<Source>): AsyncGenerator<JsonRecord, void> {
+  const splitter = new Splitter()
+  let decoder: InstanceType<typeof TextDecoder> | undefined
+  let start = Buffer.alloc(0)
+  function* split(bytes: Uint8Array, stream: boolean): Generator<JsonRecord> {
+    decoder ??= new TextDecoder(encodingOf(start), { fatal: true })
+    let text: string
+    try {
+      text = decoder.decode(bytes, { stream })
+    } catch {
+      // Replacement characters at the start may be the rest of a valid character of the previous chunk.
+      const [valid = ''] =
+        /^\ufffd{0,3}[^\ufffd]*/.exec(new TextDecoder(decoder.encoding).decode(bytes)) ?? []
+      const line = splitter.line + (valid.match(/\r\n?|\n/g)?.length ?? 0)
+      throw lineError(line, `the text is not valid ${decoder.encoding.toUpperCase()}: save the file as UTF-8`)
+    }
+    yield* splitter.push(text)
+  }
+  for await (const chunk of chunks) {
+    if (decoder === undefined) start = Buffer.concat([start, chunk])
+    if (start.length >= 4) yield* split(decoder === undefined ? start : chunk, true)
+  }
+  yield* split(decoder === undefined ? start : Buffer.alloc(0), false)
+  splitter.end()
+}

@@ -1,0 +1,96 @@
+// Sends the entries of a file to a member in two passes: the first validates all of them, and the second writes them.
+import { messageOf } from '../common/errors.js'
+import { Failed } from './args.js'
+import { ErrorAnswer } from './client.js'
+import type { Context } from './command.js'
+import { keyCount, withProgress } from './progress.js'
+
+/** Most entries in one request. */
+const BATCH_MAX = 1_000
+/** Most bytes of a request with several entries: below the default limit of `express.json()`. */
+const BATCH_BYTES = 90_000
+
+/** The option of the commands that call {@link upload}. */
+export const DRY_RUN = { 'dry-run': { help: 'validate the file, and write nothing' } } as const
+
+/** An entry as the member takes it, and its line in the file. */
+export interface Upload {
+  readonly line: number
+  /** Undefined if the entry has expired. */
+  readonly entry: object | undefined
+}
+
+interface Counts {
+  written: number
+  expired: number
+}
+
+async function* batches(uploads: AsyncIterable<Upload>, counts: Counts): AsyncGenerator<Upload[]> {
+  let [batch, bytes]: [Upload[], number] = [[], 0]
+  for await (const upload of uploads) {
+    if (upload.entry === undefined) {
+      counts.expired++
+      continue
+    }
+    const size = Buffer.byteLength(JSON.stringify(upload.entry))
+    if (batch.length === BATCH_MAX || (batch.length > 0 && bytes + size > BATCH_BYTES)) {
+      yield batch
+      ;[batch, bytes] = [[], 0]
+    }
+    batch.push(upload)
+    bytes += size
+  }
+  // Also if it is empty, so that a wrong address or token never looks like a success.
+  yield batch
+}
+
+/** Validates and then writes all entries that `read` returns, and prints the result. `verb` is a past tense such as `imported`. */
+export async function upload(
+  { client, args, json, output }: Context,
+  path: string,
+  verb: string,
+  read: () => AsyncIterable<Upload>,
+): Promise<void> {
+  const pass = (dryRun: boolean, total?: number): Promise<Counts> =>
+    withProgress(json, async (progress) => {
+      const counts = { written: 0, expired: 0 }
+      let batch: Upload[] = []
+      try {
+        for await (batch of batches(read(), counts)) {
+          const body = { entries: batch.map(({ entry }) => entry), dryRun }
+          const answer = await client.request<Counts>(path, { method: 'POST', body })
+          counts.written += dryRun ? batch.length : answer.written
+          counts.expired += answer.expired
+          const done = counts.written.toLocaleString('en-US')
+          progress.show(
+            total === undefined
+              ? `validated ${keyCount(counts.written)}`
+              : `${verb} ${done} of ${keyCount(total)}`,
+          )
+        }
+        return counts
+      } catch (error) {
+        const [, index, reason] = /^entries\[(\d+)\]: (.*)$/s.exec(messageOf(error)) ?? []
+        const line = batch[Number(index)]?.line
+        const cause = line === undefined ? messageOf(error) : `line ${line}: ${reason}`
+        const written =
+          line === undefined
+            ? `At least ${keyCount(counts.written)} of the file`
+            : 'The keys before this line'
+        const message = `${cause}. ${dryRun ? 'Nothing was' : `${written} were`} written.`.replace(
+          /\?\. /,
+          '? ',
+        )
+        if (error instanceof ErrorAnswer) throw new ErrorAnswer(error.status, error.code, message)
+        throw error instanceof Failed || !dryRun ? new Failed(message) : error
+      }
+    })
+  const valid = await pass(true)
+  if (args.flag('dry-run')) {
+    const keys = valid.written + valid.expired
+    return output({ keys, written: 0 }, `the file is valid and has ${keyCount(keys)}; nothing was written\n`)
+  }
+  const { written, expired } = await pass(false, valid.written)
+  const skipped = expired === 0 ? '' : `; skipped ${keyCount(expired)} that had expired`
+  output({ keys: written + expired, written, expired }, `${verb} ${keyCount(written)}${skipped}\n`)
+}

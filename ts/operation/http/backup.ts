@@ -1,0 +1,128 @@
+// Backup and restore of the whole state, including hidden namespaces. The file format is in docs/backup.md.
+import { createHash } from 'node:crypto'
+import type { ServerResponse } from 'node:http'
+import { beyondQuota } from '../../addon/natives.js'
+import { Reader } from '../../addon/reader.js'
+import { argument, checkKey, integer, object, string } from '../../common/check.js'
+import { attempt, callAddon, HearsayError } from '../../common/errors.js'
+import { plainJson } from '../../common/plain.js'
+import { after, epochMs, setImmediate } from '../../common/timers.js'
+import type { NativeCluster } from '../../native.js'
+import { hostOf, TTL_MAX_MS } from '../../state/state.js'
+import { SPACES } from '../../state/watchers.js'
+import { BACKUP_FORMAT, type BackupEntry, type BackupHeader } from './backup-format.js'
+import { type Write, writeBatch } from './batch.js'
+import type { Call } from './call.js'
+import { describeError, HEADERS, HttpError } from './reply.js'
+
+/** A client that reads nothing for this long is disconnected, because its snapshot holds memory. */
+const STALL_TIMEOUT_MS = 60_000
+/** Problems with which this member may lack writes of other members. */
+const DOUBTS: ReadonlySet<string> = new Set(['isolated', 'member-dead', 'state-differs', 'clock-off'])
+
+function checkSynced(native: NativeCluster): void {
+  if (callAddon(native, (n) => n.isReady() && n.mayLock())) return
+  throw new HttpError(
+    503,
+    "this member has not received the cluster's state yet: retry, or use another member",
+  )
+}
+
+/** Reads one entry of a packed snapshot page. */
+function readEntry(reader: Reader): BackupEntry {
+  const [full, bytes, expiresAt] = [reader.text(), reader.bytes(), reader.number()]
+  const end = full.startsWith(SPACES) ? full.indexOf('\0') : -1
+  const name =
+    end < 0 ? { key: full } : { namespace: full.slice(SPACES.length, end), key: full.slice(end + 1) }
+  return { ...name, base64: bytes.toString('base64'), ...(expiresAt === 0 ? {} : { expiresAt }) }
+}
+
+/** Resolves when the client has room for more, or is gone. Always yields to the event loop. */
+function send(response: ServerResponse, lines: string): Promise<void> {
+  return new Promise((resolve) => {
+    if (response.destroyed || response.write(lines)) return void setImmediate(resolve)
+    const timer = after(STALL_TIMEOUT_MS, () => response.destroy())
+    // Compression middleware keeps `drain` listeners, so this may be called again.
+    const done = (): void => {
+      timer.cancel()
+      response.off('drain', done).off('close', done)
+      setImmediate(resolve)
+    }
+    response.on('drain', done).on('close', done)
+  })
+}
+
+/** Streams a point-in-time snapshot of this member's replica. */
+export async function backup({ cluster, state, response }: Call): Promise<void> {
+  const host = hostOf(state)
+  checkSynced(host.native())
+  const { problems } = cluster.health()
+  if (problems.some(({ code, evidence }) => code === 'store-full' && evidence.refused !== 0)) {
+    const message =
+      "this member's store is full and lacks keys, so a backup would be incomplete: use another member"
+    throw new HearsayError('ERR_HEARSAY_STORE_FULL', message)
+  }
+  const header: BackupHeader = {
+    format: BACKUP_FORMAT,
+    version: 1,
+    member: cluster.self.name,
+    takenAt: new Date(epochMs()).toISOString(),
+    warnings: problems.filter(({ code }) => DOUBTS.has(code)).map(({ message }) => message),
+  }
+  const id = callAddon(host.native(), (native) => native.openSnapshot())
+  if (id === null)
+    throw new HearsayError('ERR_HEARSAY_BUSY', 'this member is already sending 4 backups: retry later')
+  const hash = createHash('sha256')
+  const line = (record: object): string => {
+    const json = `${plainJson(record)}\n`
+    hash.update(json)
+    return json
+  }
+  try {
+    const headers = { 'cache-control': 'no-store, no-transform', 'content-type': 'application/x-ndjson' }
+    response.writeHead(200, { ...HEADERS, ...headers })
+    await send(response, line(header))
+    let keys = 0
+    for (let isLast = false; !isLast && !response.destroyed; ) {
+      const page = callAddon(host.native(), (native) => native.readSnapshot(id))
+      if (page === null) {
+        const message = 'too much of the state changed during the backup: retry with a faster destination'
+        throw new HearsayError('ERR_HEARSAY_BUSY', message)
+      }
+      const reader = new Reader(page)
+      isLast = reader.flag()
+      const lines = Array.from({ length: reader.count() }, () => line(readEntry(reader)))
+      keys += lines.length
+      await send(response, lines.join(''))
+    }
+    response.end(`${plainJson({ keys, sha256: hash.digest('hex') })}\n`)
+  } catch (error) {
+    const { code, message } = describeError(error)
+    response.end(`${plainJson({ error: { code, message } })}\n`)
+  } finally {
+    attempt(() => host.native().closeSnapshot(id))
+  }
+}
+
+const restored = object({ namespace: string, key: string, base64: string, expiresAt: integer(1) })
+
+function restoredWrite(entry: unknown): Write {
+  const { namespace, key, base64, expiresAt } = argument(restored, entry, 'entry')
+  checkKey(key)
+  const bytes = Buffer.from(base64 ?? '', 'base64')
+  if (bytes.toString('base64') !== base64) throw new HttpError(400, 'base64 must be a string of base64')
+  return {
+    key: namespace === undefined ? key : `${SPACES}${namespace}\0${key}`,
+    bytes,
+    ttlMs: expiresAt === undefined ? undefined : Math.min(expiresAt - epochMs(), TTL_MAX_MS),
+  }
+}
+
+/** Writes entries of a backup as new versions. `stored` tells the caller whether the cluster is empty. */
+export async function restore(call: Call): Promise<object> {
+  const { cluster, state } = call
+  checkSynced(hostOf(state).native())
+  // The backed-up cluster has accepted these entries, as it accepts those from other members.
+  const counts = await writeBatch(call, restoredWrite, (write) => beyondQuota(cluster, write))
+  return { ...counts, stored: cluster.metrics().store.keys }
+}

@@ -1,0 +1,89 @@
+// Writes of many keys in one request, for imports and restores.
+import { argument, integer, object, text } from '../../common/check.js'
+import { encodeBytes } from '../../common/codec.js'
+import { callAddon, codeOf, HearsayError, messageOf } from '../../common/errors.js'
+import { hostOf, TTL_MAX_MS } from '../../state/state.js'
+import type { Call } from './call.js'
+import { HttpError } from './reply.js'
+import { bodyValue } from './values.js'
+
+/** Most entries in one request, because the event loop is blocked while they are written. */
+const ENTRIES_MAX = 1_000
+/** How long a response waits for replication that has fallen behind. */
+const BACKPRESSURE_MS = 5_000
+
+/** One validated entry. */
+export interface Write {
+  /** With the prefix of its namespace. */
+  readonly key: string
+  readonly bytes: Uint8Array
+  /** Zero or less if the entry has expired. */
+  readonly ttlMs: number | undefined
+}
+
+/** Names the entry in the error of a step, so that the command line can name its line. */
+function forEntry<T>(index: number, step: () => T): T {
+  try {
+    return step()
+  } catch (error) {
+    const message = `entries[${index}]: ${messageOf(error)}`
+    if (error instanceof HearsayError) throw new HearsayError(error.code, message)
+    throw error instanceof HttpError ? new HttpError(error.status, message) : error
+  }
+}
+
+/** Validates all entries of a request, and writes them unless it is a dry run. `within` runs the synchronous writes. */
+export async function writeBatch(
+  { state, body: { entries, dryRun = false } }: Call,
+  read: (entry: unknown) => Write,
+  within: (write: () => void) => void = (write) => write(),
+): Promise<{ written: number; expired: number }> {
+  if (!Array.isArray(entries) || entries.length > ENTRIES_MAX)
+    throw new HttpError(400, `entries must be an array of at most ${ENTRIES_MAX} objects`)
+  if (typeof dryRun !== 'boolean') throw new HttpError(400, 'dryRun must be true or false')
+  const host = hostOf(state)
+  const native = host.native()
+  const writes = entries.map((entry, index) =>
+    forEntry(index, () => {
+      const write = read(entry)
+      callAddon(native, (n) => n.checkWrite(write.key, write.bytes.length))
+      return write
+    }),
+  )
+  const counts = { written: 0, expired: 0 }
+  if (dryRun) return counts
+  let backlogged: string | undefined
+  within(() => {
+    for (const [index, { key, bytes, ttlMs }] of writes.entries()) {
+      if (ttlMs !== undefined && ttlMs <= 0) {
+        counts.expired++
+        continue
+      }
+      const version = forEntry(index, () => callAddon(native, (n) => n.setBytes(key, bytes, ttlMs)))
+      if (version.length > 32) backlogged = key
+      counts.written++
+    }
+  })
+  if (backlogged === undefined) return counts
+  await host.durability
+    .spread(backlogged, '', { others: undefined, timeoutMs: BACKPRESSURE_MS })
+    .catch((error) => {
+      if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
+    })
+  return counts
+}
+
+const anything = (value: unknown): unknown => value
+const imported = object({ key: text, value: anything, base64: anything, ttlMs: integer(1, TTL_MAX_MS) })
+
+/** Writes values through the codec, as `state.set` does. */
+export function importKeys(call: Call): Promise<object> {
+  const { space, codec } = hostOf(call.state)
+  return writeBatch(call, (entry) => {
+    const { key: given, ttlMs, ...value } = argument(imported, entry, 'entry')
+    const key = argument(text, given, 'key')
+    // Throws for a key that would reach into a namespace.
+    call.state.has(key)
+    return { key: space + key, bytes: encodeBytes(codec, `the value of '${key}'`, bodyValue(value)), ttlMs }
+  })
+}

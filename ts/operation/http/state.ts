@@ -1,0 +1,125 @@
+// The endpoints for the shared state, exposed namespaces and exposed counters.
+import { isDeepStrictEqual } from 'node:util'
+import { attempt, HearsayError } from '../../common/errors.js'
+import { exposedBy } from '../../state/exposed.js'
+import { hostOf, type State, type WriteOptions } from '../../state/state.js'
+import type { Operated } from '../operated.js'
+import type { Call } from './call.js'
+import { countKeys, keysAfter } from './listing.js'
+import { EventStream, HttpError } from './reply.js'
+import { bodyValue, flagOf, numberOf, showError, showValue } from './values.js'
+
+/** Most keys in one answer. */
+const PAGE_MAX = 10_000
+/** A page with values ends with the entry by which its JSON reaches this length. */
+const PAGE_LENGTH = 1 << 20
+/** Largest `countMax`, which ends the count of the keys that begin with a prefix. */
+const COUNT_MAX = 1_000_000
+
+/** The same error for a hidden name and an unknown one, so that callers cannot probe for names. */
+const notExposed = (what: string, name: string): HttpError =>
+  new HttpError(404, `this member exposes no ${what} ${JSON.stringify(name)}: open it with { expose: true }`)
+
+/** The state of an exposed namespace. Throws an {@link HttpError} for any other name. */
+export function exposedState(cluster: Operated, name: string): State {
+  const state = exposedBy(cluster.state).namespaces.get(name)
+  if (state === undefined) throw notExposed('namespace', name)
+  return state
+}
+
+/** Lists the names of the exposed namespaces or counter sets. */
+export const exposedNames =
+  (kind: 'namespaces' | 'counters') =>
+  ({ cluster }: Call): object => ({ [kind]: [...exposedBy(cluster.state)[kind].keys()].sort() })
+
+export function counterSums({ cluster, query, rest }: Call): object {
+  const counters = exposedBy(cluster.state).counters.get(rest)
+  if (counters === undefined) throw notExposed('counter set', rest)
+  const entries = counters.entries({ prefix: query.get('prefix') ?? '' })
+  return { name: rest, entries: entries.map(([key, value]) => ({ key, value })) }
+}
+
+/** A key with its value and TTL; undefined if it has no value. */
+function entryOf(state: State, key: string): { key: string; value?: unknown } | undefined {
+  const { native, space } = hostOf(state)
+  const [value, ttlMs] = [state.get(key), native().ttlMs(space + key)]
+  // The key can change between the two reads. Only a custom codec can decode a value to `undefined`.
+  if (ttlMs === null || (value === undefined && hostOf(state).codec === 'json')) return undefined
+  const life = ttlMs < 0 ? { ephemeral: true } : Number.isFinite(ttlMs) ? { ttlMs } : {}
+  return { key, ...showValue(value), ...life }
+}
+
+/** As {@link entryOf}, but a value that cannot be shown does not fail the whole page. */
+function listedEntry(state: State, key: string): object | undefined {
+  try {
+    const entry = entryOf(state, key)
+    if (entry === undefined || !('value' in entry) || hostOf(state).codec === 'json') return entry
+    // A custom codec can return values that JSON changes, such as a `Map`.
+    const copy: unknown = attempt(() => JSON.parse(JSON.stringify(entry.value)))
+    return copy !== undefined && isDeepStrictEqual(copy, entry.value)
+      ? entry
+      : { ...entry, value: copy ?? null, inexact: true }
+  } catch (error) {
+    if (!(error instanceof HearsayError) || error.code !== 'ERR_HEARSAY_CODEC') throw error
+    return { key, error: showError(error) }
+  }
+}
+
+export async function stateKeys({ cluster, state, query }: Call): Promise<object> {
+  const limit = numberOf(query, 'limit', 1_000, 1, PAGE_MAX)
+  const prefix = query.get('prefix') ?? ''
+  const countMax = numberOf(query, 'countMax', Number.MAX_SAFE_INTEGER, 1, COUNT_MAX)
+  const [after, hasValues] = [query.get('after'), flagOf(query, 'values')]
+  const range = { space: hostOf(state).space, prefix }
+  const isAll = range.space === '' && prefix === ''
+  const size = isAll ? state.size : await countKeys(cluster, range, countMax, after !== null)
+  const found = await keysAfter(cluster, range, after, limit + 1)
+  // `stored` also counts the keys of libraries and claims, which `size` leaves out.
+  const counts = { size, stored: cluster.metrics().store.keys }
+  if (!hasValues) return { keys: found.slice(0, limit), more: found.length > limit, ...counts }
+  const [keys, entries]: [string[], object[]] = [[], []]
+  let length = 0
+  for (const key of found) {
+    if (keys.length === limit || length >= PAGE_LENGTH) break
+    keys.push(key)
+    const entry = listedEntry(state, key)
+    if (entry === undefined) continue
+    entries.push(entry)
+    length += JSON.stringify(entry).length
+  }
+  return { keys, entries, more: found.length > keys.length, ...counts }
+}
+
+export function getKey({ state, rest }: Call): object {
+  const entry = entryOf(state, rest)
+  if (entry === undefined) throw new HttpError(404, 'the key has no value')
+  return entry
+}
+
+export function setKey({ state, body, rest }: Call): object {
+  const options = { ttlMs: body.ttlMs, ephemeral: body.ephemeral } as WriteOptions
+  return { key: rest, ...state.set(rest, bodyValue(body), options) }
+}
+
+export const deleteKey = ({ state, rest }: Call): object => ({ key: rest, deleted: state.delete(rest) })
+
+/** This is no option of {@link setKey}, because members of older releases would ignore the option and replace the value. */
+export const setDefault = ({ state, body, rest }: Call): object => ({
+  key: rest,
+  written: state.setDefault(rest, bodyValue(body)),
+})
+
+export async function watchKeys({ state, response, rest }: Call): Promise<void> {
+  // Before the stream begins, so that a wrong prefix is answered with its HTTP status.
+  const changes = state.watch(rest)
+  const stream = new EventStream(response)
+  stream.signal.addEventListener('abort', () => void changes.return?.())
+  try {
+    for await (const { value, ...change } of changes) {
+      stream.send(change.type, { ...change, ...(change.type === 'set' ? showValue(value) : {}) })
+    }
+  } catch (error) {
+    if (!stream.signal.aborted) throw error
+  }
+  await stream.end()
+}

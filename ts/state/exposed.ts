@@ -1,0 +1,21 @@
+// The namespaces and counters that have opted in to the HTTP API and the command line.
+import { getOrMake } from '../common/maps.js'
+import type { State } from './state.js'
+
+/** @internal What one member exposes, by name. */
+export interface Exposed {
+  readonly namespaces: Map<string, State>
+  readonly counters: Map<string, { entries(options: { prefix: string }): [string, number][] }>
+}
+
+const exposed = new WeakMap<object, Exposed>()
+
+/** @internal What the member with this `cluster.state` exposes. */
+export const exposedBy = (root: object): Exposed =>
+  getOrMake(exposed, root, () => ({ namespaces: new Map(), counters: new Map() }))
+
+/** @internal Applies the option `expose`. Undefined changes nothing. */
+export function setExposed<T>(all: Map<string, T>, name: string, one: T, expose: boolean | undefined): void {
+  if (expose === true) all.set(name, one)
+  else if (expose === false) all.delete(name)
+}
