@@ -170,6 +170,7 @@ test('import validates the whole file first, and names the line of an error', as
     t.regex(stderr, message)
   }
   t.is(a.state.size, 0)
+  t.regex((await run(['kv', 'import', '-'])).stderr, /warning: the file has no keys/)
 
   const { state } = a.namespace('n', { expose: true, quota: { entriesMax: 1_100 } })
   const { stderr } = await run(['kv', 'import', '-', '--namespace', 'n'], valid)

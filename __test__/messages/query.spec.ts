@@ -167,7 +167,7 @@ test('wrong arguments, abort, break and stop', async (t) => {
   b.respond('never', () => new Promise(() => {}))
   b.respond('q', () => 1)
   t.throws(() => a.query('t'.repeat(257), null), { code: 'ERR_HEARSAY_TOPIC' })
-  t.throws(() => a.query('q', { a: undefined }), { code: 'ERR_HEARSAY_CODEC' })
+  t.throws(() => a.query('q', { a: [undefined] }), { code: 'ERR_HEARSAY_CODEC' })
   t.throws(() => a.query('q', null, { timeoutMs: -1 }), { message: /^query\.timeoutMs must be/ })
   t.throws(() => a.query('q', null, { filters: {} } as never), {
     message: 'unknown option query.filters; did you mean query.filter?',

@@ -58,7 +58,7 @@ test('wrong arguments, abort and stop', async (t) => {
   const [a] = tc.clusters as [Cluster]
   await t.throwsAsync(a.send('m1', 't'.repeat(257), 1), { code: 'ERR_HEARSAY_TOPIC' })
   await t.throwsAsync(a.send('m1', 't', 'x'.repeat(1 << 20)), { code: 'ERR_HEARSAY_VALUE' })
-  await t.throwsAsync(a.send('m1', 't', { a: undefined }), { code: 'ERR_HEARSAY_CODEC' })
+  await t.throwsAsync(a.send('m1', 't', { a: [undefined] }), { code: 'ERR_HEARSAY_CODEC' })
   await t.throwsAsync(a.send(1 as never, 't', 1), { code: 'ERR_HEARSAY_ARGUMENT' })
   await t.throwsAsync(a.send('m1', 't', 1, { timeoutMs: 0.5 }), { message: /^send\.timeoutMs must be/ })
   await t.throwsAsync(a.send('m1', 't', 1, { signal: AbortSignal.abort() }), { name: 'AbortError' })

@@ -130,7 +130,7 @@ test('the read token reads everything and changes nothing', async (t) => {
 test('every change over HTTP is logged, without values and secrets', async (t) => {
   const lines: Line[] = []
   await using a = await Cluster.start({ keys: [randomBytes(32)], logger: collect(lines) })
-  const { port } = await a.listen({ port: 0, token, readToken })
+  const { port } = await a.listen({ port: 0, token, readToken, allowBackup: true })
   const headers = bearer(token)
   const key = randomBytes(32)
   const logged = (message: string) =>

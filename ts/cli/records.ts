@@ -9,6 +9,8 @@ import type { Source } from './data-file.js'
 const RECORD_LENGTH_MAX = 24 << 20
 /** Lines between objects that carry no data: comments and Markdown fences. */
 const IGNORED = /^(?:#|\/\/|\/\*.*\*\/\s*$|```|~~~)/
+/** The characters that matter inside a string. Skipping to them is much faster than visiting each character. */
+const STRING_STOP = /["\\\r\n]/g
 
 /** One top-level object of a file. */
 export interface JsonRecord {
@@ -36,6 +38,11 @@ class Splitter {
   *push(chunk: string): Generator<JsonRecord> {
     let from = 0
     for (let at = 0; at < chunk.length; at++) {
+      if (this.#mode === 'string') {
+        STRING_STOP.lastIndex = at
+        if (!STRING_STOP.test(chunk)) break
+        at = STRING_STOP.lastIndex - 1
+      }
       const char = chunk.charAt(at)
       const isBreak = char === '\n' || char === '\r'
       switch (this.#mode) {

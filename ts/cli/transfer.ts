@@ -6,6 +6,7 @@ import { inexactNumber } from '../operation/http/numbers.js'
 import { didYouMean, Failed } from './args.js'
 import type { Command } from './command.js'
 import { withSink, withSource } from './data-file.js'
+import { warn } from './input.js'
 import { type Entry, NAMESPACE, pages, statePath } from './listing.js'
 import { keyCount, withProgress } from './progress.js'
 import { type JsonRecord, lineError, readRecords } from './records.js'
@@ -29,7 +30,9 @@ const exportKeys: Command = {
   options: { output: { short: 'o', value: 'FILE', help: 'file to write; default: stdout' }, ...NAMESPACE },
   arguments: [0, 1],
   async run(context) {
-    const { args, words, json, output } = context
+    const { client, args, words, json, output } = context
+    const { ready } = await client.request<{ ready: boolean }>('v1/health')
+    if (!ready) warn('the member is not ready, so the export may lack keys; see hearsay health')
     const [path, prefix] = [args.text('output') ?? '-', words[0] ?? '']
     const counts = { keys: 0, ephemeral: 0 }
     await withSink(path, (write) =>

@@ -3,6 +3,7 @@ import { messageOf } from '../common/errors.js'
 import { Failed } from './args.js'
 import { ErrorAnswer } from './client.js'
 import type { Context } from './command.js'
+import { warn } from './input.js'
 import { keyCount, withProgress } from './progress.js'
 
 /** Most entries in one request. */
@@ -86,11 +87,12 @@ export async function upload(
       }
     })
   const valid = await pass(true)
+  const keys = valid.written + valid.expired
+  if (keys === 0 && !json) warn('the file has no keys')
   if (args.flag('dry-run')) {
-    const keys = valid.written + valid.expired
     return output({ keys, written: 0 }, `the file is valid and has ${keyCount(keys)}; nothing was written\n`)
   }
   const { written, expired } = await pass(false, valid.written)
   const skipped = expired === 0 ? '' : `; skipped ${keyCount(expired)} that had expired`
-  output({ keys: written + expired, written, expired }, `${verb} ${keyCount(written)}${skipped}\n`)
+  output({ keys, written, expired }, `${verb} ${keyCount(written)}${skipped}\n`)
 }
