@@ -1,13 +1,24 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import test from 'ava'
-import { Cluster, type Problem } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.js'
+import { until } from '../support/until.js'
 
 for (const [title, serve, said] of [
-  ['a proxy with nobody behind it', (socket: Socket) => socket.destroy(), /connections close immediately/],
+  ['a proxy with nobody behind it', (socket: Socket) => socket.destroy(), /a proxy listens there/],
+  [
+    'a proxy that closes after the first bytes',
+    (socket: Socket) => socket.once('data', () => socket.destroy()),
+    /a proxy listens there/,
+  ],
   [
     'a server of HTTP',
     (socket: Socket) => socket.once('data', () => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n'.padEnd(64))),
+    /another program or an incompatible version answers there/,
+  ],
+  [
+    'a program with a short answer',
+    (socket: Socket) => socket.once('data', () => socket.write('-ERR\r\n')),
     /another program or an incompatible version answers there/,
   ],
   [
@@ -28,9 +39,9 @@ for (const [title, serve, said] of [
         joinTimeoutMs: 10,
         logger: {},
       })
-      const [found] = (await once(cluster, 'problem')) as [Problem]
-      t.is(found.code, 'seed-silent')
-      t.regex(found.message, said)
+      const found = () => cluster.health().problems.find(({ message }) => said.test(message))
+      await until(found, { everyMs: 50 })
+      t.like(cluster.health().problems, [{ code: 'seed-silent' }])
     }
   })
 }

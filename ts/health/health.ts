@@ -180,13 +180,13 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
   'key-differs': ({ own, address, facts }) => [
     own
-      ? `the seed ${address} does not accept this member: they have no encryption key in common, or different \`cluster\` labels`
+      ? `the seed ${address} does not accept this member: they have no encryption key in common, or different \`cluster\` labels, or it is a proxy with no member behind it`
       : `${facts.packets} packets from ${address} are encrypted with a key that is not in \`keys\``,
     'Give all members the same `keys` and the same `cluster`. During a key rotation, each member needs both the old and the new key.',
   ],
   'key-missing-here': ({ own, address, facts }) => [
     own
-      ? `the seed ${address} does not accept this member, which has no \`keys\``
+      ? `the seed ${address} does not accept this member, which has no \`keys\`, or it is a proxy with no member behind it`
       : `${facts.packets} packets from ${address} are encrypted, but this member has no \`keys\``,
     'Give this member the same `keys` as the other members.',
   ],

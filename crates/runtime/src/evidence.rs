@@ -40,8 +40,10 @@ pub(crate) struct Strangers {
 pub(crate) enum Answerer {
     /// No connection could be made, for this reason.
     Unreachable(String),
-    /// The connection was closed without an answer.
+    /// The handshake was read and the connection closed without an answer, as a member with other keys does.
     Silent,
+    /// Connections are closed whatever is sent on them, as by a proxy with no member behind it.
+    EmptyProxy,
     /// A connection was made, and nothing happened on it: the process there stands still, or is another program.
     Still,
     /// A member that this one cannot understand, because it has another label or other keys.
@@ -177,7 +179,7 @@ impl Evidence {
 
     /// Records who answers at this address.
     pub(crate) fn record_answerer(&self, now: Instant, address: SocketAddr, answerer: Answerer) {
-        let connected = !matches!(answerer, Answerer::Unreachable(_));
+        let connected = !matches!(answerer, Answerer::Unreachable(_) | Answerer::EmptyProxy);
         {
             let mut inner = lock(&self.0);
             let peer = inner.peer(address, now);
@@ -193,6 +195,11 @@ impl Evidence {
         let inner = lock(&self.0);
         let peer = inner.peers.get(&address).filter(|peer| peer.updated_at + PEERS_TTL >= now)?;
         peer.answerer.clone().map(|(since, answerer)| (now.saturating_duration_since(since), answerer))
+    }
+
+    /// Whether the latest inquiry found a proxy without a member at this address.
+    pub(crate) fn is_empty_proxy(&self, now: Instant, address: SocketAddr) -> bool {
+        matches!(self.answerer(now, address), Some((_, Answerer::EmptyProxy)))
     }
 
     /// Records how many packets have been dropped for overload so far; to be called each [`SAMPLE_INTERVAL`].

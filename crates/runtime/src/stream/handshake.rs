@@ -76,7 +76,7 @@ pub(crate) async fn open(
     socket.write_all(&bytes).await.map_err(|_| Failure::Refused)?;
     let mut reply = [0; REPLY_BYTES];
     let (start, rest) = reply.split_first_chunk_mut::<PREAMBLE_BYTES>().ok_or(Failure::Refused)?;
-    socket.read_exact(start).await.map_err(|_| Failure::Refused)?;
+    read_answer(socket, start).await?;
     if start[0] != REPLY {
         return Err(check_answer(shared, start).err().unwrap_or(Failure::Refused));
     }
@@ -101,7 +101,7 @@ impl Inbound {
             }
             Inbound::AfterPreamble(salt) => {
                 let mut bytes = [0; PREAMBLE_BYTES];
-                socket.read_exact(&mut bytes).await.map_err(|_| Failure::Refused)?;
+                read_answer(socket, &mut bytes).await?;
                 let preamble = check_answer(shared, &bytes)?;
                 let mut frame = read_sealed(shared, socket, frame_bytes_max).await.ok_or(Failure::Refused)?;
                 let opener = shared.sealer.open_salted(&preamble, Some(salt), &mut frame);
@@ -109,6 +109,19 @@ impl Inbound {
             }
         }
     }
+}
+
+/// Reads the first bytes of an acceptor. Another program is recognised by its first byte, because it may never send enough for a preamble.
+async fn read_answer(
+    socket: &mut (impl AsyncRead + Unpin),
+    bytes: &mut [u8; PREAMBLE_BYTES],
+) -> Result<(), Failure> {
+    let count = socket.read(bytes).await.ok().filter(|&count| count > 0).ok_or(Failure::Refused)?;
+    if bytes[0] != REPLY && Purpose::of(bytes[0]).is_none() {
+        return Err(Failure::Foreign);
+    }
+    let rest = bytes.get_mut(count..).unwrap_or_default();
+    socket.read_exact(rest).await.map(drop).map_err(|_| Failure::Refused)
 }
 
 /// Decodes the preamble of an acceptor.

@@ -2,50 +2,52 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hearsay_proto::gossip::StreamReceiver;
 use hearsay_proto::member::MemberId;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::handshake::{self, Failure, Opened};
 use super::{Streams, Writer};
 use crate::evidence::Answerer;
-use crate::seal::Purpose;
+use crate::seal::{PREAMBLE_BYTES, Purpose};
 use crate::socket::connect;
 
 /// Time to connect, and then to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A member says and closes nothing before it is asked. Who does so within this time is something else.
+/// Time to answer for an address that kept the last inquiry waiting. A proxy that tries its backends closes within it.
+const LATE_TIMEOUT: Duration = Duration::from_secs(11);
+/// A member sends and closes nothing before it has received a handshake. A peer that does so within this time is not a member.
 const UNSOLICITED_TIMEOUT: Duration = Duration::from_millis(100);
+/// An incomplete handshake is held open this much longer than twice the time after which the inquiry was closed.
+const HOLD_MARGIN: Duration = Duration::from_millis(500);
+/// Longest time for which it is held open. A member closes it after [`crate::socket::PROOF_TIMEOUT`].
+const HOLD_MAX: Duration = Duration::from_secs(4);
 const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
 
 impl Streams {
-    /// Connects to this address and asks who is there.
+    /// Connects to this address and finds out what listens there.
     pub(crate) async fn inquire(&self, to: SocketAddr) -> Answerer {
         if self.shared.faults.is_cut(to) {
             return Answerer::Unreachable("partitioned by an injected test fault".to_owned());
         }
-        let socket = match timeout(TIMEOUT, connect(to)).await {
-            Ok(Ok(socket)) => socket,
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-                return Answerer::Unreachable("connection refused: no process listens there".to_owned());
-            }
-            Ok(Err(error)) => return Answerer::Unreachable(error.to_string()),
-            Err(_) => return Answerer::Unreachable("the TCP connection also timed out".to_owned()),
+        let socket = match connect_to(to).await {
+            Ok(socket) => socket,
+            Err(unreachable) => return unreachable,
         };
-        match timeout(UNSOLICITED_TIMEOUT, socket.peek(&mut [0])).await {
-            Ok(Ok(1..)) => return Answerer::Unreachable(OTHER_PROGRAM.to_owned()),
-            Ok(_) => {
-                let why = "connections close immediately: a proxy listens there, with no member behind it";
-                return Answerer::Unreachable(why.to_owned());
-            }
-            Err(_) => {}
+        let connected_at = Instant::now();
+        if let Some(other) = unlike_a_member(&socket, UNSOLICITED_TIMEOUT).await {
+            return other;
         }
-        match timeout(TIMEOUT, self.answer_of(socket, to)).await {
+        // The first inquiry is short, because a paused seed must be known before this member would become ready alone.
+        let before = self.shared.evidence.answerer(connected_at, to);
+        let was_late = matches!(before, Some((_, Answerer::Still | Answerer::EmptyProxy)));
+        match timeout(if was_late { LATE_TIMEOUT } else { TIMEOUT }, self.answer_of(socket, to)).await {
             Ok(Ok(())) => Answerer::Member,
-            Ok(Err(Failure::Refused)) => Answerer::Silent,
+            Ok(Err(Failure::Refused)) => explain_close(to, connected_at.elapsed()).await,
             Ok(Err(Failure::Mismatch(mismatch))) => Answerer::Other(mismatch),
             Ok(Err(Failure::Foreign)) => Answerer::Unreachable(OTHER_PROGRAM.to_owned()),
             // The system accepts connections for a process that is stopped; a member with other keys closes them at once.
@@ -70,4 +72,42 @@ impl Streams {
         let is_inquiry_ack = self.shared.with(|gossip, _| gossip.is_inquiry_ack(&answer));
         if matches!(is_inquiry_ack, Ok(true)) { Ok(()) } else { Err(Failure::Refused) }
     }
+}
+
+async fn connect_to(to: SocketAddr) -> Result<TcpStream, Answerer> {
+    let why = match timeout(TIMEOUT, connect(to)).await {
+        Ok(Ok(socket)) => return Ok(socket),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+            "connection refused: no process listens there".to_owned()
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the TCP connection also timed out".to_owned(),
+    };
+    Err(Answerer::Unreachable(why))
+}
+
+/// What the peer is, if it sends or closes within this time although it has no complete handshake yet.
+async fn unlike_a_member(socket: &TcpStream, within: Duration) -> Option<Answerer> {
+    match timeout(within, socket.peek(&mut [0])).await.ok()? {
+        Ok(1..) => Some(Answerer::Unreachable(OTHER_PROGRAM.to_owned())),
+        _ => Some(Answerer::EmptyProxy),
+    }
+}
+
+/// Finds out what has closed an inquiry without answering, after the connection `lasted` this long (`H3`). A member with other keys and a
+/// proxy without a backend both do so, but only the member keeps a second connection open while its handshake is incomplete.
+async fn explain_close(to: SocketAddr, lasted: Duration) -> Answerer {
+    // A member rejects a handshake immediately.
+    if lasted > UNSOLICITED_TIMEOUT + TIMEOUT {
+        return Answerer::EmptyProxy;
+    }
+    let mut socket = match connect_to(to).await {
+        Ok(socket) => socket,
+        Err(unreachable) => return unreachable,
+    };
+    // No other kind of connection begins with this byte, so a member reads a preamble.
+    if socket.write_all(&[1; PREAMBLE_BYTES - 1]).await.is_err() {
+        return Answerer::EmptyProxy;
+    }
+    unlike_a_member(&socket, HOLD_MAX.min(2 * lasted + HOLD_MARGIN)).await.unwrap_or(Answerer::Silent)
 }
