@@ -9,6 +9,7 @@ import {
   rmSync,
   statSync,
   symlinkSync,
+  utimesSync,
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -19,7 +20,8 @@ import { Cluster } from '../../ts/index.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { changeKeys } from '../../ts/operation/operator/rotation.js'
 import { hearsay, type Running, start } from '../support/cli.js'
-import { unix } from '../support/signals.js'
+import { afterSignal, unix } from '../support/signals.js'
+import { until } from '../support/until.js'
 
 const folder = mkdtempSync(join(tmpdir(), 'hearsay-keys-'))
 test.after.always(() => rmSync(folder, { recursive: true, force: true }))
@@ -37,15 +39,19 @@ unix('new keys reach the file behind a link, and its mode stays, for others that
   t.is(statSync(file).mode & 0o777, 0o640)
 })
 
-test('a file that is mounted by itself, as into a container, is written in place', (t) => {
+/** Whether this process may mount, which needs root and a privilege that most containers lack. */
+const canMount =
+  process.getuid?.() === 0 &&
+  spawnSync('mount', ['--bind', folder, folder]).status === 0 &&
+  spawnSync('umount', [folder]).status === 0
+const mounting = canMount ? test : test.skip
+
+mounting('a file that is mounted by itself, as into a container, is written in place', (t) => {
   const [source, file] = [join(folder, 'source'), join(folder, 'mounted')]
   // More than the new keys, so that its end has to go.
   writeFileSync(source, 'old\n'.repeat(100))
   writeFileSync(file, '')
-  if (process.getuid?.() !== 0 || spawnSync('mount', ['--bind', source, file]).status !== 0) {
-    t.pass('only root can mount')
-    return
-  }
+  t.is(spawnSync('mount', ['--bind', source, file]).status, 0)
   try {
     writeKeys(file, keys)
     t.is(readFileSync(source, 'utf8'), text)
@@ -90,12 +96,14 @@ test('a round of new keys names an agent that could not write its file, and dead
     /agent would restart with other keys/,
   )
   writeFileSync(file, '')
+  // A file that has only just been emptied may be in the middle of a write.
+  utimesSync(file, 0, 0)
   await agent?.printed(/saved the changed keys to the keys file/)
   t.is(readFileSync(file, 'utf8'), `${fresh}\n${old}\n`)
   t.is((await run('remove', keyId(Buffer.from(old, 'base64')))).code, 0)
   t.is(readFileSync(file, 'utf8'), `${fresh}\n`)
   agent?.process.kill('SIGTERM')
-  t.is((await agent?.ended)?.code, 0)
+  t.is((await agent?.ended)?.code, afterSignal(0))
 })
 
 /** Starts an agent whose start goes on after `a` has seen it, because it has to get a large value. */
@@ -132,4 +140,36 @@ unix('SIGHUP lets an agent that still starts read its keys again', async (t) => 
   writeFileSync(file, text)
   agent.process.kill('SIGHUP')
   t.regex(await agent.printed(/saved the changed keys.*\n/), /keys=2/)
+})
+
+unix('an agent never overwrites a keys file that was edited since it read it', async (t) => {
+  const [leaked = '', fresh = ''] = text.split('\n')
+  const file = join(folder, 'edited')
+  writeFileSync(file, `${leaked}\n`, { mode: 0o600 })
+  await using holder = await Cluster.start({ keys: [leaked], logger: {} })
+  const addresses = ['--join', holder.self.address, '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0']
+  const agent = start(['agent', '--name', 'agent', '--keys-file', file, ...addresses])
+  t.teardown(() => void agent.process.kill('SIGKILL'))
+  await Promise.all([holder.waitFor({ members: 2 }), agent.printed(/member agent at/)])
+
+  const edits = [`${leaked}\n${fresh}\n`, `${leaked}\nhalf a k`, `# new\n${leaked}\n${fresh}\n`]
+  for (const [at, edit] of edits.entries()) {
+    writeFileSync(file, edit)
+    const install = { change: 'install', key: new Uint8Array(32).fill(3 + at) } as const
+    const isRefused = ({ reason }: { reason: string }): boolean =>
+      /changed since the agent read it/.test(reason)
+    await until(async () => {
+      const { complete, missing } = await changeKeys(holder, install)
+      return complete || missing.some(isRefused)
+    })
+    t.is(readFileSync(file, 'utf8'), edit)
+    t.false(existsSync(`${file}.next`))
+  }
+
+  agent.process.kill('SIGHUP')
+  t.regex(await agent.printed(/saved the changed keys.*\n/), /keys=2/)
+  t.is(readFileSync(file, 'utf8'), edits.at(-1) ?? '')
+  const next = Buffer.alloc(32, 9)
+  await until(async () => (await changeKeys(holder, { change: 'install', key: next })).complete)
+  t.is(readFileSync(file, 'utf8'), `${text}${next.toString('base64')}\n`, 'a loaded file is updated again')
 })

@@ -4,6 +4,8 @@ import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
+import { keyringOf } from '../../ts/operation/operator/keyring.js'
+import { changeKeys } from '../../ts/operation/operator/rotation.js'
 import { portOf, startRecorder } from '../support/recorder.js'
 import { until } from '../support/until.js'
 
@@ -139,4 +141,31 @@ test('idle connections do not keep a new member out, and health reports them', a
     problems.find(({ code }) => code === 'idle-connections'),
     { severity: 'warning', address: '127.0.0.1' },
   )
+})
+
+test('keys install sends the new key over a stream only, also when it is retried', async (t) => {
+  using recorder = await startRecorder()
+  const [first, port] = await startBehind(recorder.address)
+  await using receiver = first
+  recorder.target = port
+  await using sender = await Cluster.start({ keys, seeds: [recorder.address] })
+  for (const member of [receiver, sender]) await member.waitFor({ members: 2, timeoutMs })
+  const key = randomBytes(32)
+  const install = () => changeKeys(sender, { change: 'install', key })
+
+  recorder.holdsStreams = true
+  await sender.send('receiver', 'other', key.toString('base64'), { timeoutMs })
+  const installing = install()
+  // The query for the keys follows when all tries of the message are over.
+  await until(() => sender.metrics().talk.queriesSent > 0)
+  t.is(
+    receiver.metrics().talk.mailReceived,
+    1,
+    'datagrams have carried another message of this size, but not the key',
+  )
+
+  recorder.holdsStreams = false
+  await installing
+  await until(async () => (await install()).complete)
+  t.is(keyringOf(receiver).keys.length, 2)
 })

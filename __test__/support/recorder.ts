@@ -6,6 +6,8 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 export interface Recorder extends Disposable {
   readonly address: string
   target: number
+  /** While true, what openers write on their connections is held back. Datagrams still pass. */
+  holdsStreams: boolean
   /** What the opener of each connection has written. */
   readonly streams: Buffer[][]
   readonly datagrams: Buffer[]
@@ -16,14 +18,21 @@ export const portOf = (address: string): number => Number(address.split(':')[1])
 /** Starts a recorder. Set its `target` once the member behind it runs. */
 export async function startRecorder(): Promise<Recorder> {
   const sockets: Socket[] = []
+  const held: (() => void)[] = []
+  let holds = false
   const backs = new Map<number, UdpSocket>()
   const server = createServer((from) => {
     const written: Buffer[] = []
     const to = connect(recorder.target, '127.0.0.1')
     recorder.streams.push(written)
     sockets.push(from, to)
-    from.on('data', (bytes: Buffer) => written.push(bytes))
-    from.pipe(to).pipe(from)
+    const forward = (act: () => void): void => void (holds ? held.push(act) : act())
+    from.on('data', (bytes: Buffer) => {
+      written.push(bytes)
+      forward(() => to.write(bytes))
+    })
+    from.on('end', () => forward(() => to.end()))
+    to.pipe(from)
     from.on('error', () => to.destroy())
     to.on('error', () => from.destroy())
   })
@@ -40,6 +49,13 @@ export async function startRecorder(): Promise<Recorder> {
   const recorder: Recorder = {
     address: `127.0.0.1:${port}`,
     target: 0,
+    get holdsStreams() {
+      return holds
+    },
+    set holdsStreams(value) {
+      holds = value
+      if (!holds) for (const act of held.splice(0)) act()
+    },
     streams: [],
     datagrams: [],
     [Symbol.dispose]() {

@@ -1,12 +1,12 @@
 import { Cluster } from '../cluster.js'
-import { attempt, HearsayError, messageOf } from '../common/errors.js'
+import { HearsayError } from '../common/errors.js'
 import { LEVELS, type Logger, withMessages } from '../common/log.js'
 import { isLoopbackHost } from '../operation/http/access.js'
-import { keyringOf } from '../operation/operator/keyring.js'
 import type { ClusterOptions } from '../options/options.js'
 import { type Args, addressOf, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
-import { isOpen, readKeys, writeKeys } from './keys-file.js'
+import { readKeys } from './keys-file.js'
+import { KeysFollower } from './keys-follower.js'
 import { logLine } from './members.js'
 import { paint } from './text.js'
 import { httpAddress, ignoredVariables, tokenIn } from './variables.js'
@@ -43,56 +43,6 @@ function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
   }
 }
 
-/** Delay before a failed write of the keys file is retried. */
-const SAVE_RETRY_DELAY_MS = 5_000
-
-/** Whether the lines of a keys file are exactly these keys. */
-function areSame(lines: readonly string[], keys: readonly Uint8Array[]): boolean {
-  return (
-    lines.length === keys.length &&
-    keys.every((key, at) => Buffer.from(lines[at] ?? '', 'base64').equals(key))
-  )
-}
-
-/**
- * Writes the keys to the file when they change in the cluster. While that fails, whoever asks for the keys of the members hears of it: this one
- * would restart with the old ones. `first` are the keys with which it began to start.
- */
-function followKeys(cluster: Cluster, path: string, first: readonly string[], log: Logger): void {
-  if (isOpen(path)) log.warn?.({ file: path }, 'other users can read the keys file: run chmod 600')
-  const keyring = keyringOf(cluster)
-  let again: NodeJS.Timeout | undefined
-  const save = (): void => {
-    clearTimeout(again)
-    const { keys, unsaved } = keyring
-    try {
-      // Somebody may have written them there by hand, as where the file is mounted for reading only.
-      if (!areSame(attempt(() => readKeys(path)) ?? [], keys)) writeKeys(path, keys)
-      keyring.unsaved = undefined
-      log.info?.({ file: path, keys: keys.length }, 'saved the changed keys to the keys file')
-    } catch (error) {
-      keyring.unsaved = `${path} cannot be written: ${messageOf(error)}`
-      if (unsaved === undefined)
-        log.error?.({ file: path, error }, 'the keys have changed, but the file could not be written')
-      again = setTimeout(save, SAVE_RETRY_DELAY_MS).unref()
-    }
-  }
-  keyring.onChange = save
-  // A member takes part in rounds of keys while it still joins.
-  if (!areSame(first, keyring.keys)) save()
-}
-
-/** Takes the keys that are in the file now. */
-function readAgain(cluster: Cluster, path: string, log: Logger): void {
-  const failed = (error: unknown): void =>
-    log.error?.({ file: path, error }, 'could not reload the keys file')
-  try {
-    cluster.rotateKeys(readKeys(path)).catch(failed)
-  } catch (error) {
-    failed(error)
-  }
-}
-
 /**
  * The member of an agent, which leaves at the first SIGINT or SIGTERM, and stops at once at the second, also if they come while it starts.
  * SIGHUP asks services to read their files again, and also tells that the terminal was closed: then an agent that prints there leaves, unless
@@ -102,8 +52,9 @@ class Leaving {
   readonly #log: Logger
   #cluster: Cluster | undefined
   #signals = 0
-  /** What a SIGHUP has asked for while the member started. */
-  #postponed: ((cluster: Cluster) => void) | undefined
+  #keys: KeysFollower | undefined
+  /** Whether a SIGHUP came while the member started. */
+  #isReloadDue = false
 
   constructor(log: Logger, keysFile: string | undefined) {
     this.#log = log
@@ -112,8 +63,8 @@ class Leaving {
       if (keysFile === undefined) {
         if (process.stdout.isTTY) this.#end('SIGHUP')
         else log.info?.({ signal: 'SIGHUP' }, 'there is no --keys-file to reload')
-      } else if (this.#cluster !== undefined) readAgain(this.#cluster, keysFile, log)
-      else this.#postponed = (cluster) => readAgain(cluster, keysFile, log)
+      } else if (this.#keys !== undefined) this.#keys.reload()
+      else this.#isReloadDue = true
     })
   }
 
@@ -129,10 +80,11 @@ class Leaving {
   }
 
   /** The member has started. */
-  take(cluster: Cluster): void {
+  take(cluster: Cluster, keys: KeysFollower | undefined): void {
     this.#cluster = cluster
+    this.#keys = keys
     if (this.began) this.#act()
-    else this.#postponed?.(cluster)
+    else if (this.#isReloadDue) keys?.reload()
   }
 
   #act(): void {
@@ -221,8 +173,10 @@ const agent: Command = {
     const keys = keysFile === undefined ? undefined : readKeys(keysFile)
     const cluster = await Cluster.start({ ...optionsOf(args, keys), logger: log })
     try {
-      if (keysFile !== undefined) followKeys(cluster, keysFile, keys ?? [], log)
-      leaving.take(cluster)
+      leaving.take(
+        cluster,
+        keysFile === undefined ? undefined : new KeysFollower(cluster, keysFile, keys ?? [], log),
+      )
       const listening = await cluster.listen({ ...http, ...tokens }).catch((error) => {
         return leaving.began ? undefined : explain(error)
       })

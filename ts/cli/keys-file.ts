@@ -52,23 +52,25 @@ const IN_PLACE = ['EBUSY', 'EACCES', 'EPERM', 'EROFS']
 
 /**
  * Writes these keys to the file, which keeps its place behind a link, its owner and its mode. After a crash it has either the old or the new
- * ones, unless it can only be written in place.
+ * ones, unless it can only be written in place. `check` is called directly before the file changes, and throws to prevent that.
  */
-export function writeKeys(path: string, keys: readonly Uint8Array[]): void {
+export function writeKeys(path: string, keys: readonly Uint8Array[], check: () => void = () => {}): void {
   const text = keys.map((key) => `${Buffer.from(key).toString('base64')}\n`).join('')
   const file = realpathSync(path)
   const { mode, uid, gid } = statSync(file)
   const temporary = `${file}.next`
   try {
     rmSync(temporary, { force: true })
-    writeFileSync(temporary, text, { mode: 0o600, flag: 'wx' })
+    writeFileSync(temporary, text, { mode: 0o600, flag: 'wx', flush: true })
     chownSync(temporary, uid, gid)
     chmodSync(temporary, mode & 0o777)
+    check()
     renameSync(temporary, file)
   } catch (error) {
     // It has the keys as well.
     attempt(() => rmSync(temporary, { force: true }))
     if (!IN_PLACE.includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+    check()
     writeInPlace(file, text)
   }
 }

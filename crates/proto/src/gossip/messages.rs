@@ -11,6 +11,10 @@ use crate::output::CallError;
 use crate::time::{Now, Wall, answer_wait};
 use crate::wire::{Message, message_bytes};
 
+/// The topic of `keys install`; `ts/messages/topic.ts` has the same one. Its direct messages contain an encryption key, so they never travel
+/// in datagrams, which have no forward secrecy (`H4`).
+const OPERATOR_TOPIC: &str = "\0hearsay/operator";
+
 #[derive(Default)]
 pub(super) struct ForMessages {
     waiting: Vec<FromEngine>,
@@ -99,7 +103,9 @@ impl Gossip {
                 if let Message::Direct { seq, topic, payload } = message {
                     message = Message::DirectTo { to, seq, topic, payload };
                 }
-                if self.datagram_carries(to, message_bytes(&message)) {
+                let has_key =
+                    matches!(&message, Message::DirectTo { topic, .. } if &**topic == OPERATOR_TOPIC);
+                if !has_key && self.datagram_carries(to, message_bytes(&message)) {
                     self.post(to, message, Class::Entries);
                 } else {
                     self.transfer.send(now, to, message, &self.roster);
