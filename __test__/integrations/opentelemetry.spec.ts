@@ -1,7 +1,11 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { tracingChannel } from 'node:diagnostics_channel'
+import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
+  type Context,
   context,
+  createContextKey,
   metrics,
   propagation,
   ROOT_CONTEXT,
@@ -15,9 +19,12 @@ import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@
 import * as conventions from '@opentelemetry/semantic-conventions/incubating'
 import anyTest, { type ExecutionContext } from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { cache } from '../../ts/cache/index.js'
+import { after } from '../../ts/common/timers.js'
+import { Cluster, type ClusterOptions, type TraceEvent } from '../../ts/index.js'
 import { type InstrumentOptions, instrument } from '../../ts/integrations/opentelemetry.js'
 import { CONTEXT_TOPIC } from '../../ts/messages/envelope.js'
+import { presence } from '../../ts/presence/index.js'
 import { faults } from '../../ts/testing.js'
 import { until } from '../support/until.js'
 
@@ -336,12 +343,133 @@ test('a payload of exactly limits.valueBytesMax arrives, if need be without cont
   })
 })
 
+/** The most that W3C Baggage requires of a carrier: 64 members in 8,192 bytes. The first one is `user`. */
+const FULL_BAGGAGE = Object.fromEntries([
+  ['user', 'a'.repeat(123)],
+  ...Array.from({ length: 63 }, (_, n) => [`k${100 + n}`, 'x'.repeat(122)]),
+])
+
+test('baggage of 64 members and 8,192 bytes reaches every handler', async (t) => {
+  const [a, b] = await start(t, 2)
+  const members = () =>
+    propagation
+      .getActiveBaggage()
+      ?.getAllEntries()
+      .map(([key, { value }]) => `${key}=${value}`)
+  const call = everyCall(a, b, () => [traceId(), members()?.join().length, members()?.length])
+  await inTrace(async (id) => {
+    t.deepEqual(await withBaggage(FULL_BAGGAGE, call), new Array(4).fill([id, 8_192, 64]))
+  })
+  for (const member of [a, b]) t.deepEqual(member.metrics().tracing, { malformed: 0, oversized: 0 })
+})
+
+test('a request or send without room for the baggage keeps its trace', async (t) => {
+  const [a, b] = await start(t, 2, { limits: { valueBytesMax: 4_096 } })
+  const call = everyCall(a, b, () => [traceId(), baggage()?.length])
+  await inTrace(async (id) => {
+    const [direct, toAll] = [
+      [id, undefined],
+      [id, 123],
+    ]
+    t.deepEqual(await withBaggage(FULL_BAGGAGE, call), [direct, direct, toAll, toAll])
+  })
+})
+
+test('a propagator that reads the active context continues the trace', async (t) => {
+  const [a, b] = await start(t, 2)
+  const call = everyCall(a, b, traceId)
+  t.teardown(() => {
+    propagation.disable()
+    provider.register()
+  })
+  // Like Sentry's set-up: the manager activates a copy of a context, and the propagator injects only the active one.
+  const store = new AsyncLocalStorage<Context>()
+  const copy = createContextKey('copy')
+  context.disable()
+  t.teardown(() => context.disable())
+  context.setGlobalContextManager({
+    active: () => store.getStore() ?? ROOT_CONTEXT,
+    with: (given, act, self, ...args) =>
+      store.run(given.setValue(copy, true), () => act.apply(self as never, args)),
+    bind: (_, target) => target,
+    enable() {
+      return this
+    },
+    disable() {
+      return this
+    },
+  })
+  propagation.disable()
+  propagation.setGlobalPropagator({
+    inject(given, carrier, setter) {
+      if (given === context.active()) setter.set(carrier, 'span', JSON.stringify(trace.getSpanContext(given)))
+    },
+    extract: (given, { span }) => trace.setSpanContext(given, JSON.parse(span)),
+    fields: () => ['span'],
+  })
+  await inTrace(async (id) => t.deepEqual(await call(), new Array(4).fill(id)))
+})
+
+test('background work adds no span to the trace of the request that started it', async (t) => {
+  const [a, b] = await start(t, 2)
+  const options = { load: (key: string) => key }
+  const users = (cluster: Cluster) => cache(cluster, 'users', options)
+  await Promise.all([users(b).get('first'), presence(b).ready])
+  const id = await inTrace(async (id) => {
+    await Promise.all([users(a).get('first'), presence(a).ready])
+    presence(a).add('room', 'ada')
+    return id
+  })
+  await until(() => presence(b).count('room') > 0)
+  exporter.reset()
+
+  await using c = await Cluster.start({ name: 'm2', seeds: [a.self.address] })
+  await Promise.all([users(c).get('first'), presence(c).ready])
+  presence(c).add('room', 'bob')
+  await until(() => presence(a).count('room') > 1)
+  await users(a).delete('first')
+  await c.leave()
+  await until(() => presence(a).count('room') < 2)
+  const late = exporter.getFinishedSpans().filter((span) => span.spanContext().traceId === id)
+  t.deepEqual(
+    late.map(({ name }) => name),
+    [],
+  )
+})
+
+test('listeners, leaders and timers of a member that started in a request run outside its trace', async (t) => {
+  const store = new AsyncLocalStorage<string>()
+  const seen: Record<string, unknown> = {}
+  const note = (name: string) => (): void => {
+    seen[name] = [traceId(), store.getStore()]
+  }
+  const a = await inTrace(() =>
+    store.run('kept', async () => {
+      const [a] = await start(t, 1)
+      a.once('memberJoined', note('listener'))
+      a.lead('task', note('leader'))
+      after(1, note('timer'))
+      return a
+    }),
+  )
+  await using _b = await Cluster.start({ seeds: [a.self.address] })
+  await until(() => Object.keys(seen).length >= 3)
+  const outside = [undefined, 'kept']
+  t.deepEqual(seen, { listener: outside, leader: outside, timer: outside })
+})
+
 test('100 KiB of baggage is dropped and counted, and the trace continues', async (t) => {
   const [a, b] = await start(t, 2)
   const call = everyCall(a, b, () => [traceId(), baggage()])
-  const entries = Object.fromEntries(Array.from({ length: 100 }, (_, n) => [`k${n}`, 'x'.repeat(1_024)]))
+  // The SDK's own propagator sends at most 8,192 bytes.
+  const inflate = (event: unknown): void => {
+    ;(event as TraceEvent).carrier.baggage += `,more=${'x'.repeat(102_400)}`
+  }
+  const { start: calls } = tracingChannel('hearsay:call')
+  calls.subscribe(inflate)
+  t.teardown(() => void calls.unsubscribe(inflate))
   await inTrace(async (id) => {
-    t.deepEqual(await withBaggage({ user: 'ada', ...entries }, call), new Array(4).fill([id, undefined]))
+    t.deepEqual(await withBaggage({ user: 'ada' }, call), new Array(4).fill([id, undefined]))
   })
   t.deepEqual(a.metrics().tracing, { malformed: 0, oversized: 4 })
 })
@@ -481,6 +609,12 @@ test('the SDK collects the metrics of Prometheus, with histograms and the leader
   await until(() => post.leads)
   const { all, value } = await collect()
   t.is(all.length, a.prometheus().match(/^# TYPE/gm)?.length ?? 0)
+  const manual = readFileSync(new URL('../../docs/tracing.md', import.meta.url), 'utf8')
+  t.deepEqual(
+    [...manual.matchAll(/^\| `(hearsay\.\w+)` \|/gm)].map(([, name]) => name).sort(),
+    all.flatMap(({ descriptor: { name, unit } }) => (unit === 's' ? [name] : [])).sort(),
+    'the manual lists the metrics whose names depend on the exporter',
+  )
   t.is(value('hearsay.members', { liveness: 'alive' }), 2)
   t.deepEqual(
     ['leader', 'locks_held', 'locks_waiting', 'locks_lost'].map((name) => value(`hearsay.${name}`)),

@@ -1,8 +1,8 @@
 /** Trace context as the string pairs that propagators write, such as `traceparent` of W3C Trace Context. */
 export type Carrier = Record<string, string>
 
-/** Longest encoded carrier in bytes. `crates/messages/src/context.rs` has the same limit. */
-const BYTES_MAX = 1_024
+/** Longest encoded carrier in bytes, with room for the 8,192 of W3C Baggage. `crates/messages/src/context.rs` has the same limit. */
+const BYTES_MAX = 16_384
 const KEY = /^[\w.-]+$/
 const VALUE = /^[\t -~]*$/
 const ENCODED = /^(?:[\w.-]+:[\t -~]*\n)+$/
@@ -10,23 +10,24 @@ const ENCODED = /^(?:[\w.-]+:[\t -~]*\n)+$/
 const BAGGAGE = /^(?:baggage$|ot-baggage-|uberctx-)/i
 
 /**
- * Encodes a carrier as lines of `key:value`, skipping pairs that could not be HTTP headers. Over 1 KiB it calls `oversized` and drops the
+ * Encodes a carrier as lines of `key:value`, skipping pairs that could not be HTTP headers. Over 16 KiB it calls `oversized` and drops the
  * baggage. Returns undefined if nothing is left, or if the rest is still too long.
  */
 export function encodeCarrier(carrier: Readonly<Carrier>, oversized: () => void): string | undefined {
-  const whole = lines(carrier, true)
+  const rest = lines(carrier, false)
+  // The baggage comes last, because a context is cut off for older members and for large payloads (`O1`).
+  const whole = rest + lines(carrier, true)
   if (whole.length <= BYTES_MAX) return whole || undefined
   oversized()
-  const rest = lines(carrier, false)
   return rest !== '' && rest.length <= BYTES_MAX ? rest : undefined
 }
 
-function lines(carrier: Readonly<Record<string, unknown>>, withBaggage: boolean): string {
+function lines(carrier: Readonly<Record<string, unknown>>, isBaggage: boolean): string {
   let text = ''
   for (const key in carrier) {
     const value = carrier[key]
-    if (typeof value !== 'string' || !KEY.test(key) || !VALUE.test(value)) continue
-    if (withBaggage || !BAGGAGE.test(key)) text += `${key}:${value}\n`
+    if (typeof value !== 'string' || BAGGAGE.test(key) !== isBaggage) continue
+    if (KEY.test(key) && VALUE.test(value)) text += `${key}:${value}\n`
   }
   return text
 }

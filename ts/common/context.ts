@@ -1,5 +1,6 @@
 import { AsyncResource } from 'node:async_hooks'
 import type { EventEmitter } from 'node:events'
+import { outsideTrace } from './untraced.js'
 
 type Listener = (...args: unknown[]) => unknown
 
@@ -20,8 +21,8 @@ export function bound<F extends (...args: never[]) => unknown>(callback: F): F {
 const boundWrappers = new WeakMap<Listener, Listener>()
 
 /**
- * Lets the listeners of a class of emitters run in the context in which they were added. `off` and `listeners` still take and return the
- * user's own functions. `check` throws for a name that no event has.
+ * Lets the listeners of a class of emitters run in the context in which they were added, but outside its trace. `off` and `listeners` still
+ * take and return the user's own functions. `check` throws for a name that no event has.
  */
 export function bindListeners(prototype: EventEmitter, check: (name: unknown) => void = () => {}): void {
   const { on, prependListener, removeListener } = prototype
@@ -30,7 +31,9 @@ export function bindListeners(prototype: EventEmitter, check: (name: unknown) =>
       check(name)
       // Node.js throws its own error for it.
       if (typeof listener !== 'function') return add.call(this, name, listener)
-      const inContext = bound(listener)
+      const inContext = bound(function (this: unknown, ...args: unknown[]) {
+        return outsideTrace(() => listener.apply(this, args))
+      })
       if (listener.listener !== undefined) boundWrappers.set(listener, inContext)
       return add.call(this, name, Object.assign(inContext, { listener: listener.listener ?? listener }))
     }

@@ -3,10 +3,19 @@
 
 import type { performance as nodePerformance } from 'node:perf_hooks'
 import { setTimeout as wait } from 'node:timers/promises'
+import { outsideTrace } from './untraced.js'
 
-export const setTimeout: typeof globalThis.setTimeout = globalThis.setTimeout
+type SetTimer = (act: (_: undefined) => void, ms: number) => NodeJS.Timeout
+
+/** A timer's callback is background work, and has no trace. Code that awaits a timer continues in its own trace. */
+const untraced =
+  (set: SetTimer): SetTimer =>
+  (act, ms) =>
+    set(() => outsideTrace(() => act(undefined)), ms)
+
+export const setTimeout: SetTimer = /* @__PURE__ */ untraced(globalThis.setTimeout)
 export const clearTimeout: typeof globalThis.clearTimeout = globalThis.clearTimeout
-export const setInterval: typeof globalThis.setInterval = globalThis.setInterval
+export const setInterval: SetTimer = /* @__PURE__ */ untraced(globalThis.setInterval)
 export const clearInterval: typeof globalThis.clearInterval = globalThis.clearInterval
 export const setImmediate: typeof globalThis.setImmediate = globalThis.setImmediate
 export const queueMicrotask: typeof globalThis.queueMicrotask = globalThis.queueMicrotask

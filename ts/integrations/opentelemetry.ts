@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 
-import { metrics, trace } from '@opentelemetry/api'
+import { context, metrics, ROOT_CONTEXT, trace } from '@opentelemetry/api'
 import { checkedCluster } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { callable, object } from '../common/check.js'
@@ -12,6 +12,7 @@ import { HearsayError } from '../common/errors.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
 import { telemetryOf } from '../common/telemetry.js'
+import { setLeaveTrace } from '../common/untraced.js'
 import { version } from '../common/version.js'
 import { exportMetrics } from './opentelemetry/metrics.js'
 import { SpanTracer } from './opentelemetry/spans.js'
@@ -62,6 +63,7 @@ export function instrument<S extends SchemaShape>(
   const stopMetrics = exportMetrics(cluster as unknown as Cluster, telemetry, meter)
   const tracer = new SpanTracer(trace.getTracer('hearsay', version()), options?.template, tracing.counts)
   tracing.tracer = tracer
+  setLeaveTrace((act) => context.with(ROOT_CONTEXT, act))
   return () => {
     if (tracing.tracer !== tracer) return
     tracing.tracer = undefined

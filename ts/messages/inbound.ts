@@ -1,6 +1,7 @@
 import { codeOf, HearsayError } from '../common/errors.js'
 import { countMalformed, expectMalformed } from '../common/malformed.js'
 import type { Shape } from '../common/shapes.js'
+import { outsideTrace } from '../common/untraced.js'
 import type { State, WatchOptions } from '../state/state.js'
 import type { AnyMember, AnyOptions } from './balancer.js'
 import type { Sender } from './handlers.js'
@@ -125,7 +126,7 @@ export class Inbound {
     options?: WatchOptions,
   ): Promise<void> {
     for await (const { type, key, value } of this.#space.state.watch(prefix, options)) {
-      listener(key, type === 'set' && this.accepts(value, shape) ? value : undefined)
+      outsideTrace(() => listener(key, type === 'set' && this.accepts(value, shape) ? value : undefined))
     }
   }
 }

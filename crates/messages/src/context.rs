@@ -9,7 +9,23 @@ use hearsay_proto::wire::{Sink, TOPIC_BYTES_MAX};
 /// Topic of an envelope, and of the context that precedes a message in a chunk. No user can have one of this form.
 pub const CONTEXT_TOPIC: &str = "\0hearsay/context\0";
 /// Longest context in bytes. A message with a longer one is sent without it.
-pub const CONTEXT_BYTES_MAX: usize = 1_024;
+pub const CONTEXT_BYTES_MAX: usize = 16_384;
+/// Longest context that members without `READS_LONG_CONTEXT` accept.
+const SHORT_BYTES_MAX: usize = 1_024;
+
+/// The first lines of a context that every member accepts. JavaScript puts the baggage last, so the trace continues without it.
+pub fn shortened(context: &[u8]) -> &[u8] {
+    if context.len() <= SHORT_BYTES_MAX {
+        return context;
+    }
+    let end = context.iter().take(SHORT_BYTES_MAX).rposition(|&byte| byte == b'\n');
+    end.and_then(|end| context.get(..=end)).unwrap_or_default()
+}
+
+/// The context of a message that follows two context messages in a chunk: the `first` one if the `second` is its shortened form (`O3`).
+pub fn longer<'a>(first: &'a [u8], second: &'a [u8]) -> &'a [u8] {
+    if first.len() > SHORT_BYTES_MAX && shortened(first) == second { first } else { second }
+}
 
 /// Whether a context is sent. An empty one stands for none.
 pub fn is_sendable(context: &[u8]) -> bool {
@@ -34,12 +50,13 @@ pub fn envelope(context: &[u8], topic: &str, payload: &[u8]) -> Vec<u8> {
 /// Bytes that mail adds to an envelope when it retries a request: kind, number and topic.
 const MAIL_BYTES: usize = 11 + CONTEXT_TOPIC.len();
 
-/// The envelope for a message to one member. `None` if it would exceed `bytes_max` or hide an invalid topic, so that a context never changes
-/// the outcome of a call.
+/// The envelope for a message to one member, with the [`shortened`] context if the whole one does not fit. `None` if it would still exceed
+/// `bytes_max` or hide an invalid topic, so that a context never changes the outcome of a call.
 pub fn wrap(context: &[u8], topic: &str, payload: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let is_topic_valid = (1..=TOPIC_BYTES_MAX).contains(&topic.len());
-    let fits = 4 + context.len() + topic.len() + payload.len() + MAIL_BYTES <= bytes_max;
-    (fits && is_sendable(context) && is_topic_valid).then(|| envelope(context, topic, payload))
+    let fits = |context: &[u8]| 4 + context.len() + topic.len() + payload.len() + MAIL_BYTES <= bytes_max;
+    let context = if fits(context) { context } else { shortened(context) };
+    (fits(context) && is_sendable(context) && is_topic_valid).then(|| envelope(context, topic, payload))
 }
 
 #[cfg(test)]
@@ -102,6 +119,35 @@ mod tests {
         assert_eq!(deliver(&chunk, number), [(2, b"two".to_vec()), (3, vec![])]);
     }
 
+    fn with_baggage(bytes: usize) -> Vec<u8> {
+        format!("traceparent:1\nbaggage:{}\n", "x".repeat(bytes)).into_bytes()
+    }
+
+    #[test]
+    fn a_long_context_arrives_whole_and_older_members_find_its_first_lines() {
+        let (mut log, long) = (LocalLog::default(), with_baggage(8_192));
+        let one_line = [&[b'x'; 2_000][..], b"\n"].concat();
+        for (n, context) in [(0, &long[..]), (1, b"traceparent:1\n"), (2, &one_line), (3, b"")] {
+            log.add("m", "a", &[n], context);
+        }
+        let chunk = close(&mut log).unwrap();
+        let whole = [(0, long), (1, b"traceparent:1\n".to_vec()), (2, one_line), (3, vec![])];
+        assert_eq!(deliver(&chunk, 0), whole);
+        // Older members read only the context directly before a message.
+        let mut space = Vec::new();
+        let (_, messages) = read(&chunk.name, &chunk.sealed, &Plain, &mut space).unwrap();
+        let pairs = messages.windows(2).filter(|pair| pair[0].topic == CONTEXT_TOPIC && pair[1].topic == "a");
+        let before: Vec<&[u8]> = pairs.map(|pair| pair[0].payload).collect();
+        assert_eq!(before, [&b"traceparent:1\n"[..], b"traceparent:1\n", b""]);
+    }
+
+    #[test]
+    fn an_envelope_without_room_for_the_baggage_keeps_the_trace() {
+        let long = with_baggage(8_192);
+        assert_eq!(wrap(&long, "t", b"p", 10_000), Some(envelope(&long, "t", b"p")));
+        assert_eq!(wrap(&long, "t", b"p", 4_096), Some(envelope(b"traceparent:1\n", "t", b"p")));
+    }
+
     #[test]
     fn a_chunk_never_ends_between_a_context_and_its_message() {
         for bytes in (64 << 10) - 80..64 << 10 {
@@ -123,7 +169,7 @@ mod tests {
         assert!(wrap(b"c", "t", &[0; 66], 100).is_some());
         assert_eq!(wrap(b"c", "t", &[0; 67], 100), None, "mail could not repeat it");
         assert_eq!(wrap(b"", "t", b"p", 100), None);
-        assert_eq!(wrap(&[b'c'; CONTEXT_BYTES_MAX + 1], "t", b"p", 10_000), None);
+        assert_eq!(wrap(&[b'c'; CONTEXT_BYTES_MAX + 1], "t", b"p", 100_000), None);
         assert_eq!(wrap(b"c", &"t".repeat(257), b"p", 10_000), None);
     }
 }

@@ -43,7 +43,7 @@ mod skipped;
 mod subscriptions;
 
 pub use chunk::{Chunk, ChunkName, Malformed, Seal, topic_hash};
-pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};
+pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC, shortened as shortened_context};
 pub use delivery_acks::WAITS_MAX;
 pub use exchange::{Ended, ExchangeEvent, REQUEST_TOPIC, REQUESTS_MAX, status};
 pub use frames::{Announced, ChunkHead, DatagramMessage, Head, KINDS, Scope, hello};

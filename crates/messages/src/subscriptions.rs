@@ -7,7 +7,7 @@ use hearsay_proto::output::CallError;
 use hearsay_proto::wire::TOPIC_BYTES_MAX;
 
 use crate::chunk::{ChunkMessage, topic_hash};
-use crate::context::{CONTEXT_TOPIC, bounded};
+use crate::context::{CONTEXT_TOPIC, bounded, longer};
 use crate::host::Sink;
 
 /// Topic by which queries are broadcast. No user can have one of this form.
@@ -96,7 +96,7 @@ impl Subscriptions {
         for message in messages {
             let context = std::mem::take(&mut next_context);
             if message.topic == CONTEXT_TOPIC {
-                next_context = bounded(message.payload);
+                next_context = longer(context, bounded(message.payload));
                 continue;
             }
             if message.number < since

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hearsay_proto::gossip::{Gossip, Identity};
-use hearsay_proto::member::{HAS_LINES, HAS_LOCKS, HAS_NOISE, IS_FORWARDED, READS_CONTEXT};
+use hearsay_proto::member::{
+    HAS_LINES, HAS_LOCKS, HAS_NOISE, IS_FORWARDED, READS_CONTEXT, READS_LONG_CONTEXT,
+};
 use tokio::net::TcpListener;
 
 use crate::address::{self, Advertise};
@@ -155,6 +157,7 @@ async fn begin(
     let noise = if keys.is_empty() { 0 } else { HAS_NOISE };
     gossip
         .add_abilities(HAS_LOCKS | noise | READS_CONTEXT | forwarded | if has_lines { HAS_LINES } else { 0 });
+    gossip.add_abilities(READS_LONG_CONTEXT);
     getrandom::fill(&mut seed).map_err(|error| Error::System(std::io::Error::other(error)))?;
     let Sockets { udp, tcp, receive_buffer_bytes, send_buffer_bytes, .. } = sockets;
     let udp = test_parts.udp.unwrap_or(udp);

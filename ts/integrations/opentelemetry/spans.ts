@@ -184,7 +184,8 @@ export class SpanTracer implements Tracer {
 function inject(active: Context): Carrier | undefined {
   return safely(() => {
     const carrier: Carrier = {}
-    propagation.inject(active, carrier)
+    // Sentry's propagator injects only the active context, and its context manager activates a copy of the one that it is given.
+    context.with(active, () => propagation.inject(context.active(), carrier))
     return carrier
   })
 }

@@ -54,7 +54,7 @@ export interface Metrics extends LockMetrics {
    * A state value counts each time it is read.
    */
   malformed: Record<string, number>
-  /** Received trace contexts dropped as `malformed`, and outgoing ones that were trimmed or omitted as `oversized` (over 1 KiB). */
+  /** Received trace contexts dropped as `malformed`, and outgoing ones that were trimmed or omitted as `oversized` (over 16 KiB). */
   tracing: { malformed: number; oversized: number }
   /** 1 if this member is healthy, otherwise 0. `health()` has the reasons. */
   healthy: number

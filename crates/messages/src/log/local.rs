@@ -7,7 +7,7 @@ use hearsay_proto::member::MemberId;
 
 use super::Retained;
 use crate::chunk::{Chunk, Open, Seal};
-use crate::context::{CONTEXT_TOPIC, is_sendable};
+use crate::context::{CONTEXT_TOPIC, is_sendable, shortened};
 
 /// A chunk is closed before the next flush when its text reaches this many bytes.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -29,6 +29,12 @@ impl LocalLog {
         if is_sendable(context) {
             self.next += 1;
             self.open.add(name, CONTEXT_TOPIC, context);
+            // Older members read only the last context before a message, and reject a long one.
+            let short = shortened(context);
+            if short.len() < context.len() {
+                self.next += 1;
+                self.open.add(name, CONTEXT_TOPIC, short);
+            }
         }
         let number = self.next;
         self.next += 1;
