@@ -196,3 +196,40 @@ test('the pages of a long listing do not count all keys again', async (t) => {
   t.deepEqual(await page(''), [12_001, false])
   t.deepEqual(await page('&countMax=7'), [7, true])
 })
+
+test.serial('base64 of many megabytes is accepted, and malformed base64 is rejected', async (t) => {
+  await using a = await Cluster.start({ codec: 'bytes', limits: { valueBytesMax: 16 << 20 } })
+  const { port } = await a.listen({ port: 0 })
+  const put = async (base64: string) =>
+    (await ask(port, '/v1/state/k', { method: 'PUT', body: { base64 } })).status
+  const value = Buffer.alloc(16 << 20, 251)
+  t.is(await put(value.toString('base64')), 200)
+  t.true(value.equals(a.state.get('k') as Uint8Array))
+  t.is(await put(`${value.toString('base64', 0, 6 << 20)}!!`), 400)
+  for (const text of ['', 'QQ', 'QQ=', 'QQ==', 'QUI', 'QUI=', 'QUJD']) t.is(await put(text), 200, text)
+  for (const text of ['Q', 'Q=', '=', '==', 'QUJD=', 'QQ===', 'QQ==QQ==', 'Q Q', 'QQ\n', '-_-_'])
+    t.is(await put(text), 400, text)
+})
+
+test('a body that cannot hold a valid value gets 413 without being parsed', async (t) => {
+  const valueBytesMax = 100_000
+  await using a = await Cluster.start({ limits: { valueBytesMax } })
+  const { port } = await a.listen({ port: 0 })
+  const put = (body: string) => ask(port, '/v1/state/k', { method: 'PUT', body })
+  // Neither is complete JSON, so parsing would give 400.
+  for (const body of [`{"value":"${'a'.repeat(3 << 20)}`, `{"value":[${'{},'.repeat(100_000)}`]) {
+    const { status, json } = await put(body)
+    t.deepEqual([status, json.error.code], [413, 'ERR_HEARSAY_VALUE'])
+    t.regex(json.error.message, /limits\.valueBytesMax \(100000\)/)
+  }
+  const longest = valueBytesMax - 2
+  const objects = new Array(Math.floor(longest / 3)).fill({})
+  const valid: [body: string, value: unknown][] = [
+    [`{"value":"${'\\u003c'.repeat(longest)}"}`, '<'.repeat(longest)],
+    [JSON.stringify({ value: objects }, null, 4), objects],
+  ]
+  for (const [body, value] of valid) {
+    t.is((await put(body)).status, 200)
+    t.deepEqual(a.state.get('k'), value)
+  }
+})

@@ -1,6 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { ClusterEvent } from '../../members/events.js'
 import type { Operated } from '../operated.js'
+import { valueBytesMaxOf } from '../value-limit.js'
 import { Access, type AccessOptions, type Credential, isChange } from './access.js'
 import { Audit } from './audit.js'
 import { Feed } from './feed.js'
@@ -135,7 +136,9 @@ export class HttpHandler {
     if (route.query !== 'any') this.#checkQuery(request, query, [...(route.query ?? []), ...named])
     const rest = decodePart(path.slice(route.at.length), 'path') || (query.get('name') ?? '')
     const { body, rounded }: JsonBody =
-      method === 'GET' || method === 'DELETE' ? { body: {} } : await readJson(request)
+      method === 'GET' || method === 'DELETE'
+        ? { body: {} }
+        : await readJson(request, valueBytesMaxOf(this.#cluster))
     checkNames(Object.keys(body), route.body ?? [], 'field')
     const call = { cluster: this.#cluster, feed: this.#feed, request, response, query, rest, body }
     if (rounded !== undefined) {

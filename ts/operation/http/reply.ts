@@ -2,6 +2,7 @@ import { isAscii } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { codeOf, messageOf } from '../../common/errors.js'
 import { clearInterval, setInterval, setTimeout } from '../../common/timers.js'
+import { bodyBytesMax, bodyTooLarge, hasTooManyElements } from './body-limit.js'
 import { inexactNumber } from './numbers.js'
 
 /** Longest body of a request: a value of the largest size that `limits.valueBytesMax` admits, as JSON with base64. */
@@ -104,8 +105,10 @@ export interface JsonBody {
 }
 
 /** Reads the body of a request. Throws an {@link HttpError} unless it is empty or a JSON object. */
-export async function readJson(request: MountedRequest): Promise<JsonBody> {
-  const received = request.readableDidRead ? request.body : await readBytes(request)
+export async function readJson(request: MountedRequest, valueBytesMax: number): Promise<JsonBody> {
+  const received = request.readableDidRead ? request.body : await readBytes(request, valueBytesMax)
+  if (Buffer.isBuffer(received) && hasTooManyElements(received, valueBytesMax))
+    throw bodyTooLarge(received.length, valueBytesMax)
   const text = Buffer.isBuffer(received) ? decoded(received, request) : received
   const body = typeof text === 'string' ? parsed(text) : text
   if (typeof body === 'object' && body !== null && !Array.isArray(body)) {
@@ -143,7 +146,7 @@ function decoded(bytes: Buffer, request: IncomingMessage): string {
   }
 }
 
-async function readBytes(request: IncomingMessage): Promise<Buffer> {
+async function readBytes(request: IncomingMessage, valueBytesMax: number): Promise<Buffer> {
   const encoding = request.headers['content-encoding'] ?? 'identity'
   if (encoding !== 'identity') throw new HttpError(415, 'the body must not be compressed')
   const chunks: Buffer[] = []
@@ -153,8 +156,10 @@ async function readBytes(request: IncomingMessage): Promise<Buffer> {
     if (length > BODY_BYTES_MAX) {
       throw new HttpError(413, `the body is over ${BODY_BYTES_MAX} bytes`, { connection: 'close' })
     }
-    chunks.push(chunk)
+    // The rest is read and dropped, because a client that is still sending would see a reset instead of the answer.
+    if (length <= bodyBytesMax(valueBytesMax)) chunks.push(chunk)
   }
+  if (length > bodyBytesMax(valueBytesMax)) throw bodyTooLarge(length, valueBytesMax)
   return Buffer.concat(chunks)
 }
 

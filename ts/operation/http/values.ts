@@ -15,11 +15,19 @@ export function bodyValue(body: Readonly<Record<string, unknown>>): unknown {
   }
   if ('value' in body) return body.value
   const text = body.base64
-  // A rest of one character has less than a byte.
-  if (typeof text !== 'string' || !/^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2,3}={0,2})?$/.test(text)) {
+  if (typeof text !== 'string' || !isBase64(text)) {
     throw new HttpError(400, 'base64 must be a string of base64')
   }
   return new Uint8Array(Buffer.from(text, 'base64'))
+}
+
+/** Whether text is base64, with or without padding. One pattern with a repeated group would overflow the stack on megabytes of text. */
+function isBase64(text: string): boolean {
+  const padding = text.endsWith('==') ? 2 : Number(text.endsWith('='))
+  const digits = text.slice(0, text.length - padding)
+  // A rest of one character has less than a byte, and a whole group needs no padding.
+  const rest = digits.length % 4
+  return (rest >= 2 || (rest === 0 && padding === 0)) && !/[^A-Za-z0-9+/]/.test(digits)
 }
 
 /** An error in a JSON answer. */
