@@ -4,7 +4,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Aedes } from 'aedes'
 import test, { type ExecutionContext } from 'ava'
-import { connectAsync, type IClientOptions, type MqttClient } from 'mqtt'
+import mqtt, { connectAsync, type IClientOptions, type MqttClient } from 'mqtt'
 import type { Cluster } from '../../ts/index.js'
 import {
   HearsayEmitter,
@@ -22,6 +22,7 @@ interface Broker {
   cluster: Cluster
   aedes: Aedes
   persistence: HearsayPersistence
+  url: string
   login(clientId: string, options?: IClientOptions): Promise<MqttClient>
   queued(id: string): Promise<string[]>
 }
@@ -41,6 +42,7 @@ async function broker(t: ExecutionContext, cluster: Cluster, options?: Persisten
     cluster,
     aedes,
     persistence,
+    url,
     login: (clientId, more) => connectAsync(url, { clientId, clean: false, reconnectPeriod: 0, ...more }),
     queued: async (id) =>
       (await persistence.outgoingStream({ id }).toArray()).map(({ payload }) => `${payload}`),
@@ -136,6 +138,74 @@ test('a session has a limit of subscriptions', async (t) => {
   await until(async () => (await b.persistence.subscriptionsByClient({ id: 'many' })).length > 0)
   t.is((await b.persistence.subscriptionsByClient({ id: 'many' })).length, 1_000)
   t.throws(() => new HearsayPersistence(a.cluster, { queueMax: 0 }), { code: 'ERR_HEARSAY_OPTION' })
+})
+
+for (const [how, later] of Object.entries({
+  synchronous: (act: () => void) => act(),
+  asynchronous: setImmediate,
+})) {
+  test(`a SUBSCRIBE over the limit is rejected in linear time, with ${how} authorization`, async (t) => {
+    const [a] = await brokers(t)
+    const count = 2_000
+    let reads = 0
+    a.aedes.authorizeSubscribe = (_client, subscription, done) => {
+      const { topic } = subscription
+      const get = (): string => {
+        reads++
+        return topic
+      }
+      later(() => done(null, Object.defineProperty(subscription, 'topic', { get })))
+    }
+    const client = (await a.login('many')).on('error', () => {})
+    const refused = new Promise((resolve) => a.aedes.once('clientError', (_client, error) => resolve(error)))
+    const topics = Array.from({ length: count }, (_, i) => `topic/${i}`)
+    client.subscribeAsync(topics, { qos: 1 }).catch(() => {})
+    t.like(await refused, { code: 'ERR_HEARSAY_VALUE' })
+    await new Promise(setImmediate)
+    t.true(reads < 20 * count, `${reads} reads`)
+    t.deepEqual(await a.persistence.subscriptionsByClient({ id: 'many' }), [])
+  })
+}
+
+test('a client gets no message of a denied topic, nor of a $ topic through a wildcard', async (t) => {
+  const [a, b] = await brokers(t)
+  for (const { aedes } of [a, b])
+    aedes.authorizeSubscribe = (_client, one, done) => done(null, one.topic.startsWith('secret') ? null : one)
+  const got: string[] = []
+  const connect = async ({ url }: Broker): Promise<MqttClient> => {
+    const client = mqtt.connect(url, { clientId: 'guest', clean: false, reconnectPeriod: 0 })
+    t.teardown(() => void client.end(true))
+    client.on('message', (topic, payload) => void got.push(`${topic} ${payload}`))
+    await once(client as never, 'connect')
+    return client
+  }
+  const sensor = await b.login('sensor', { clean: true })
+  t.teardown(() => void sensor.end(true))
+  const publishAll = async (payload: string): Promise<void> => {
+    for (const topic of ['secret/salary', '$internal/audit', 'public/audit'])
+      await sensor.publishAsync(topic, payload, { qos: 2 })
+  }
+  const isEmpty = async (): Promise<boolean> =>
+    (await a.queued('guest')).length + (await b.queued('guest')).length === 0
+
+  const guest = await connect(a)
+  await t.throwsAsync(guest.subscribeAsync(['+/audit', 'secret/#'], { qos: 1 }))
+  await publishAll('connected')
+  await until(async () => got.length > 1 || (got.length > 0 && (await isEmpty())), { everyMs: 100 })
+  t.deepEqual(got.splice(0), ['public/audit connected'])
+
+  await guest.endAsync()
+  await publishAll('away')
+  await connect(b)
+  await until(async () => got.length > 1 || (got.length > 0 && (await isEmpty())), { everyMs: 100 })
+  t.deepEqual(got, ['public/audit away'])
+})
+
+test('a message for one client needs no subscription to wait for it', async (t) => {
+  const [a] = await brokers(t)
+  const packet = { cmd: 'publish', topic: 'direct', payload: 'kept', qos: 1, brokerId: 'x', brokerCounter: 1 }
+  await a.persistence.outgoingEnqueue({ clientId: 'guest' }, packet)
+  t.like(await a.persistence.outgoingStream({ id: 'guest', subscriptions: {} }).toArray(), [packet])
 })
 
 test('the session of an absent client expires, and that of a connected one is renewed', async (t) => {

@@ -10,6 +10,7 @@ import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import {
   either,
+  isBoolean,
   isBuffer,
   isCount,
   isNumber,
@@ -26,7 +27,8 @@ import type { Quota } from '../../namespace.js'
 import type { State } from '../../state/state.js'
 import { values } from '../common/values.js'
 import { QueueSizes } from './queues.js'
-import { type Subscription, Subscriptions } from './subscriptions.js'
+import { SubscribeCalls } from './subscribe-calls.js'
+import { matcherOf, type Subscription, Subscriptions } from './subscriptions.js'
 
 /** What the keys of the shared state begin with; the hash of a client's id or of a topic follows. */
 const SESSION = 's/'
@@ -128,13 +130,15 @@ export interface Packet {
 /** A client of a broker. */
 export interface Client {
   id: string
+  /** The subscriptions that the broker has granted to this connection, by topic filter. */
+  subscriptions?: object
 }
 
 /** The fields of an aedes broker that the persistence uses. */
 export interface Broker {
   id: string
   /** The connected clients, by ID. */
-  clients?: Record<string, { publish(packet: Packet, done: () => void): void }>
+  clients?: Record<string, { subscriptions?: object; publish(packet: Packet, done: () => void): void }>
   /** The broker's emitter. Messages are queued while `current` has reached `concurrency`. */
   mq?: { current?: number; concurrency?: number }
 }
@@ -151,6 +155,8 @@ interface Queued {
   packet: Packet
   /** When it was queued, in milliseconds since 1970. */
   at: number
+  /** Whether it was queued for a stored subscription and is unsent. Older versions do not write this. */
+  matched?: boolean
 }
 
 const ids = { brokerId: optional(isString), brokerCounter: optional(isNumber), messageId: optional(isCount) }
@@ -163,7 +169,11 @@ const isPacket = recordOf<Packet>({
   clientId: optional(isString),
 })
 const isPubrel = recordOf<Packet>({ ...ids, cmd: oneOf('pubrel') })
-const isQueued = recordOf<Queued>({ packet: either(isPacket, isPubrel), at: isNumber })
+const isQueued = recordOf<Queued>({
+  packet: either(isPacket, isPubrel),
+  at: isNumber,
+  matched: optional(isBoolean),
+})
 const isSession = recordOf<Session>({
   client: isString,
   subscriptions: listOf(recordOf<Subscription>({ topic: isString, qos: optional(isNumber) })),
@@ -206,8 +216,7 @@ export class HearsayPersistence {
   readonly #due = new Map<string, number>()
   /** The wills of the clients that are connected here, by key. */
   readonly #wills = new Map<string, Packet>()
-  /** The last write for the list of a SUBSCRIBE packet, and what the list held then. */
-  readonly #added = new WeakMap<Subscription[], { id: string; copy: Subscription[]; done: Promise<void> }>()
+  readonly #subscribes = new SubscribeCalls((id, added) => this.#add(id, added))
   #looking: NodeJS.Timeout | undefined
   #renewing: NodeJS.Timeout | undefined
   readonly #end = new AbortController()
@@ -324,6 +333,7 @@ export class HearsayPersistence {
     // The usual way takes longer now.
     if (concurrency > 0 && current >= concurrency) return
     const now = performance.now()
+    const matchers = new Map<object, (topic: string) => boolean>()
     for (const [key, due] of this.#due) {
       if (due > now) return
       this.#due.delete(key)
@@ -333,7 +343,7 @@ export class HearsayPersistence {
       // It gets another number here, and with it an entry of its own.
       const { brokerId: _, brokerCounter: __, ...packet } = queued.packet
       this.#dequeue(key)
-      client.publish(packet, () => {})
+      if (getOrMake(matchers, client, () => grantedTo(client))(packet.topic)) client.publish(packet, () => {})
     }
     clearInterval(this.#looking)
     this.#looking = undefined
@@ -398,24 +408,22 @@ export class HearsayPersistence {
   }
 
   /** Adds subscriptions to the session of a client. */
-  addSubscriptions({ id }: Client, added: Subscription[]): Promise<void> {
-    // aedes passes the whole list of a packet once for each of its topics.
-    const last = this.#added.get(added)
-    const isSame = ({ topic, qos }: Subscription, index: number): boolean =>
-      last?.copy[index]?.topic === topic && last.copy[index].qos === qos
-    if (last?.id === id && added.every(isSame)) return last.done
-    const done = this.#write(id, (old) => {
+  addSubscriptions(client: Client, added: Subscription[]): Promise<void> {
+    return this.#subscribes.add(client, added)
+  }
+
+  #add(id: string, added: Subscription[]): Promise<void> {
+    return this.#write(id, (old) => {
       const all = new Map(old.map((one) => [one.topic, one]))
       for (const one of added) all.set(one.topic, one)
       return [...all.values()]
-    }).finally(() => this.#added.delete(added))
-    this.#added.set(added, { id, copy: added.map((one) => ({ ...one })), done })
-    return done
+    })
   }
 
   /** Removes subscriptions from the session of a client. */
   removeSubscriptions({ id }: Client, topics: string[]): Promise<void> {
-    return this.#write(id, (old) => old.filter(({ topic }) => !topics.includes(topic)))
+    const removed = new Set(topics)
+    return this.#write(id, (old) => old.filter(({ topic }) => !removed.has(topic)))
   }
 
   /** Lists a client's subscriptions. aedes calls it when the client connects, so it also renews the session's TTL. */
@@ -452,7 +460,7 @@ export class HearsayPersistence {
   }
 
   /** Queues a message until a client acknowledges it. */
-  outgoingEnqueue(to: { clientId: string }, packet: Packet): Promise<void> {
+  outgoingEnqueue(to: { clientId: string; topic?: string }, packet: Packet): Promise<void> {
     return this.outgoingEnqueueCombi([to], packet)
   }
 
@@ -461,10 +469,12 @@ export class HearsayPersistence {
    *
    * With QoS 2, `HearsayEmitter` makes the publisher wait for a copy on another member. With QoS 1, aedes has already acknowledged it.
    */
-  outgoingEnqueueCombi(to: { clientId: string }[], packet: Packet): Promise<void> {
+  outgoingEnqueueCombi(to: { clientId: string; topic?: string }[], packet: Packet): Promise<void> {
     return atOnce(() => {
       this.#at = Math.max(this.#at, epochMs())
       const queued: Queued = { packet: { ...storable(packet), messageId: undefined }, at: this.#at }
+      // `client.publish` queues a message without a subscription.
+      if (to.every(({ topic }) => topic !== undefined)) queued.matched = true
       const wanted = new Set(to.map(({ clientId }) => outgoingKey(clientId, packet)))
       const keys = [...wanted].filter((key) => this.#enqueue(key, queued))
       if (packet.qos !== 2 || keys.length === 0 || this.#cluster.members().length === 1) return
@@ -536,14 +546,20 @@ export class HearsayPersistence {
     return queued && { ...queued.packet, messageId }
   }
 
-  /** Streams the messages that are queued for a client, in order of arrival. */
-  outgoingStream({ id }: Client): Readable {
-    const queued = this.#inbound.entries(`${OUTGOING}${hash(id)}/`, isQueued)
+  /** Streams the messages that are queued for a client, in order of arrival. Deletes those that match none of its granted subscriptions. */
+  outgoingStream(client: Client): Readable {
+    const { id } = client
+    // Messages that this broker has already sent keep their message ids: the client knows them by these.
+    const ids = new Map([...(this.#sent.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
+    const isGranted = grantedTo(client)
+    const queued: [string, Queued][] = []
+    for (const [key, one] of this.#inbound.entries(`${OUTGOING}${hash(id)}/`, isQueued)) {
+      if (!one.matched || ids.has(key) || isGranted(one.packet.topic)) queued.push([key, one])
+      else this.#dequeue(key)
+    }
     queued.sort(
       ([, a], [, b]) => a.at - b.at || (a.packet.brokerCounter ?? 0) - (b.packet.brokerCounter ?? 0),
     )
-    // Messages that this broker has already sent keep their message ids: the client knows them by these.
-    const ids = new Map([...(this.#sent.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
     const packets = queued.map(([key, { packet }]) => {
       const messageId = packet.messageId ?? ids.get(key)
       if (messageId !== undefined) this.#sentTo(id).set(messageId, key)
@@ -591,8 +607,7 @@ export class HearsayPersistence {
 
   /** Streams the retained messages that match any of these patterns, each once. */
   createRetainedStreamCombi(patterns: string[]): Readable {
-    const wanted = new Subscriptions()
-    for (const topic of patterns) wanted.add('', { topic, qos: 0 })
+    const matches = matcherOf(patterns)
     const since = performance.now() - RETAINED_PREVIEW_TTL_MS
     this.#fresh.deleteWhile(({ at }) => at <= since)
     const retained = new Map<string, Packet>()
@@ -605,8 +620,7 @@ export class HearsayPersistence {
         if (packet !== undefined) retained.set(key, packet)
       }
     }
-    const isWanted = ({ topic, payload }: Packet): boolean =>
-      payload.length > 0 && wanted.match(topic).length > 0
+    const isWanted = ({ topic, payload }: Packet): boolean => payload.length > 0 && matches(topic)
     return Readable.from([...retained.values()].filter(isWanted))
   }
 
@@ -648,6 +662,14 @@ export class HearsayPersistence {
     clearInterval(this.#renewing)
     this.#end.abort()
   }
+}
+
+/**
+ * Returns a test of whether a connection has a subscription for a topic. The stored list does not tell: aedes stores all topics of a
+ * SUBSCRIBE packet, including those that `authorizeSubscribe` denied.
+ */
+function grantedTo({ subscriptions }: { subscriptions?: object }): (topic: string) => boolean {
+  return subscriptions === undefined ? () => true : matcherOf(Object.keys(subscriptions))
 }
 
 /** The fields of a packet that are stored. Its length on the wire is not needed later. */

@@ -52,7 +52,7 @@ export class Subscriptions<T extends Subscription> {
     }
   }
 
-  /** The subscriptions whose wildcards match, with their clients. */
+  /** The subscriptions whose wildcards match, with their clients. A leading wildcard matches no `$` topic (MQTT-4.7.2-1). */
   match(topic: string): [client: string, subscription: T][] {
     const words = topic.split('/')
     const found: [string, T][] = []
@@ -65,13 +65,21 @@ export class Subscriptions<T extends Subscription> {
       if (depth > words.length || !at.words.every(fits)) continue
       if (isRest || depth === words.length) for (const entry of at.here ?? []) found.push(entry)
       if (isRest || at.next === undefined) continue
-      for (const word of new Set([words[depth] ?? '#', '+', '#'])) {
+      const wildcards = depth === 0 && topic.startsWith('$') ? [] : ['+', '#']
+      for (const word of new Set([words[depth] ?? '#', ...wildcards])) {
         const child = at.next.get(word)
         if (child !== undefined) open.push([child, depth])
       }
     }
     return found
   }
+}
+
+/** Returns a test of whether a topic matches any of these filters. */
+export function matcherOf(filters: Iterable<string>): (topic: string) => boolean {
+  const all = new Subscriptions()
+  for (const topic of filters) all.add('', { topic, qos: 0 })
+  return (topic) => all.match(topic).length > 0
 }
 
 /** Moves the words of a node from `index` on into a child. */
