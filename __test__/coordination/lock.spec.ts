@@ -6,6 +6,7 @@ import { type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Cluster, type Held } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { hearsay } from '../support/cli.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 /** Generous: tests end when what they wait for has come. */
@@ -282,26 +283,34 @@ test('who gives its task back leads no more', async (t) => {
   t.deepEqual(seen, [true, false])
 })
 
-test('operators see who holds which lock and who leads, on every member', async (t) => {
-  await using members = await createTestCluster(3)
+// Serial, because the members of all tests in this file share one native thread, and a starved one loses its locks.
+test.serial('operators see who holds which lock and who leads, on every member', async (t) => {
+  await using members = await createPatientCluster(3)
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
-  await using held = await b.lock('order\u001b[2J', { timeoutMs })
-  await new Promise<void>((resolve) => {
-    c.namespace('shop').lead('prices', async ({ signal }) => {
-      resolve()
-      await new Promise((ended) => signal.addEventListener('abort', ended, { once: true }))
-    })
+  let held: Held | undefined
+  let leading: Held | undefined
+  c.namespace('shop').lead('prices', async (lock) => {
+    leading = lock
+    await new Promise((ended) => lock.signal.addEventListener('abort', ended, { once: true }))
   })
-  const told = await hearsay(['locks', '--json', '--http', url])
-  const { locks, more, silent } = JSON.parse(told.stdout)
+  /** The output of a command during which both locks were held. If the machine stalls for 3 s, their leases expire. */
+  const listed = async (...args: string[]): Promise<string> => {
+    for (;;) {
+      if (!held?.valid) held = await b.lock('order\u001b[2J', { timeoutMs })
+      await until(() => leading?.valid)
+      const before = [held, leading]
+      const { stdout } = await hearsay(['locks', ...args, '--http', url])
+      if (before.every((lock) => lock?.valid)) return stdout
+    }
+  }
+  const { locks, more, silent } = JSON.parse(await listed('--json'))
+  t.deepEqual([more, silent], [0, []])
   t.like(locks, [
-    { key: held.key, leads: false, holder: 'm1', token: held.token },
+    { key: held?.key, leads: false, holder: 'm1', token: held?.token },
     { key: 'prices', leads: true, holder: 'm2', namespace: 'shop' },
   ])
-  t.deepEqual([more, silent], [0, []])
-  const shown = await hearsay(['locks', '--http', url])
-  t.regex(shown.stdout, /^order\\u001b\[2J +lock +m1 .*\nprices +leader +m2 .* shop\n$/m)
+  t.regex(await listed(), /^order\\u001b\[2J +lock +m1 .*\nprices +leader +m2 .* shop\n$/m)
 })
 
 test('hearsay lock runs a command while it holds the lock, and passes its exit code on', async (t) => {

@@ -9,6 +9,7 @@ import { queryAll, queryLocks } from '../../ts/operation/operator/ask.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { report } from '../../ts/operation/operator/report.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
+import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.js'
 
 const [old, next] = [randomBytes(32), randomBytes(32)]
@@ -102,4 +103,13 @@ test('the problem of a member is told without its name', async (t) => {
     { from: 'b', problem: 'no answer from b within 5 ms' },
     { from: 'c', problem: 'does not answer operators: its version is older' },
   ])
+})
+
+test('the list of locks names a member that counts as dead, because it may hold some', async (t) => {
+  await using tc = await createTestCluster(3)
+  const [a] = tc.clusters as [Cluster]
+  tc.isolate(2)
+  await until(() => a.member('m2')?.liveness === 'dead')
+  const { silent } = await queryLocks(a, 60_000)
+  t.regex(silent.find(({ name }) => name === 'm2')?.problem ?? '', /may hold locks/)
 })

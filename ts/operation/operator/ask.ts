@@ -14,6 +14,7 @@ export type OperatorAnswer<T> = { readonly from: string } & (
 
 /** The problem of members that do not answer at all, because their version has no responder for these requests. */
 const TOO_OLD = 'does not answer operators: its version is older'
+const NOT_ASKED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
 const MALFORMED = 'sent an answer that this version does not understand'
 
 /** Queries every live member, including this one. Yields answers as they arrive, and finally the members that did not answer. */
@@ -48,7 +49,16 @@ export interface ClusterLock extends HeldLock {
   readonly holder: string
 }
 
-/** Lists the locks that are held in the cluster, by key. `more` is the number of those left out; `silent` are members without an answer. */
+/** The names of dead members that no other member has replaced. They may be running on the other side of a partition. */
+export function lostMembers(cluster: Operated): string[] {
+  const lost = cluster.health().problems.filter(({ code }) => code === 'member-dead')
+  return lost.flatMap(({ member }) => member ?? []).sort()
+}
+
+/**
+ * Lists the locks that are held in the cluster, by key. `more` is the number of those left out. `silent` are the members whose locks are
+ * unknown: those without an answer, and dead ones.
+ */
 export async function queryLocks(
   cluster: Operated,
   timeoutMs: number,
@@ -56,6 +66,7 @@ export async function queryLocks(
   const locks: ClusterLock[] = []
   const silent: { name: string; problem: string }[] = []
   let more = 0
+  for (const name of lostMembers(cluster)) silent.push({ name, problem: NOT_ASKED })
   for await (const answer of queryAll(cluster, { ask: 'locks' }, timeoutMs)) {
     if ('value' in answer) {
       for (const lock of answer.value.held) locks.push({ ...lock, holder: answer.from })

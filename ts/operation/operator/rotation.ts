@@ -1,7 +1,7 @@
 import { HearsayError } from '../../common/errors.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { Operated } from '../operated.js'
-import { queryAll } from './ask.js'
+import { lostMembers, queryAll } from './ask.js'
 import { installProof, keyId } from './key-id.js'
 import { keyringOf } from './keyring.js'
 import { installKey } from './serve.js'
@@ -66,9 +66,7 @@ async function queryKeys(
       uses.set(id, { members: use.members + 1, sealing: use.sealing + (id === keys[0] ? 1 : 0) })
     }
   }
-  // Not those that another member has replaced.
-  const lost = cluster.health().problems.filter(({ code }) => code === 'member-dead')
-  const dead = lost.flatMap(({ member }) => member ?? []).sort()
+  const dead = lostMembers(cluster)
   return {
     complete: missing.length === 0,
     of,
@@ -124,8 +122,8 @@ function check({ keys, of, missing }: KeyRound, change: 'use' | 'remove', id: st
 }
 
 /**
- * Gives all members a new key to decrypt with, and asks them for their keys afterwards. The key is sent to each member by itself, because a
- * query would lie in the replica and on the disks of all members for a while.
+ * Gives all members a new key to decrypt with, and asks them for their keys afterwards. The key is sent to each member by itself, because
+ * only such a message travels over a stream alone, with forward secrecy (`H4`).
  */
 async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
   installKey(cluster, key)
