@@ -1,9 +1,12 @@
 import { once } from 'node:events'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
 import { createServer } from 'node:net'
-import { networkInterfaces } from 'node:os'
+import { networkInterfaces, tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
+import { batchArguments, findBatchFile } from '../../ts/cli/start-command.js'
 import { Cluster } from '../../ts/index.js'
 import { hearsay, start } from '../support/cli.js'
 import { unix } from '../support/signals.js'
@@ -110,4 +113,50 @@ onTerminal('Ctrl-C reaches the command under a lock once', async (t) => {
       ?.at(-1),
     'signal 4 .',
   )
+})
+
+test('on Windows a name leads to the batch file that cmd.exe would run', (t) => {
+  const files = ['C:\\node\\npm', 'C:\\node\\npm.CMD', 'C:\\node\\node.EXE', 'C:\\my tools\\node.CMD']
+  files.push('C:\\my tools\\deploy.BAT', 'C:\\app\\bin\\run.CMD', 'C:\\app\\local.CMD')
+  const exists = (path: string): boolean => files.some((file) => file.toLowerCase() === path.toLowerCase())
+  const env = { PATH: 'C:\\node;;"C:\\my tools"', PATHEXT: '.COM;.EXE;.BAT;.CMD;.JS' }
+  const find = (name: string, more = {}) => findBatchFile(name, { ...env, ...more }, 'C:\\app', exists)
+  t.is(find('npm'), 'C:\\node\\npm.CMD')
+  t.is(find('npm.cmd'), 'C:\\node\\npm.cmd')
+  t.is(find('deploy'), 'C:\\my tools\\deploy.BAT')
+  t.is(find('./bin/run'), 'C:\\app\\bin\\run.CMD')
+  t.is(find('local'), 'C:\\app\\local.CMD')
+  t.is(find('local', { NoDefaultCurrentDirectoryInExePath: '1' }), undefined)
+  for (const name of ['node', 'missing', '.\\npm']) t.is(find(name), undefined, name)
+})
+
+test('the arguments of a batch file are quoted for cmd.exe', (t) => {
+  const words = {
+    '--flag': '--flag',
+    '': '""',
+    'a b': '"a b"',
+    'a&b|c^(d)>e': '"a&b|c^(d)>e"',
+    '" & echo': '""" & echo"',
+    '%PATH%': '"%%cd:~,%PATH%%cd:~,%"',
+    'C:\\dir\\': '"C:\\dir\\\\"',
+    'a\\"b': '"a\\\\""b"',
+  }
+  t.is(
+    batchArguments('C:\\my tools\\x.cmd', Object.keys(words)).at(-1),
+    `""C:\\my tools\\x.cmd" ${Object.values(words).join(' ')}"`,
+  )
+  t.throws(() => batchArguments('x.cmd', ['a\nb']), { message: /line break/ })
+})
+
+const windows = process.platform === 'win32' ? test : test.skip
+windows('lock runs a batch file, and its arguments stay text', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'hearsay batch-'))
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  writeFileSync(join(folder, 'show.cjs'), 'console.log(JSON.stringify(process.argv.slice(2)))')
+  writeFileSync(join(folder, 'show.cmd'), `@"${process.execPath}" "%~dp0show.cjs" %*\r\n`)
+  await using a = await Cluster.start()
+  const words = ['a b', '', 'a&b|c', '" & echo', '%PATH%', '!PATH!', 'C:\\dir\\']
+  const ran = await hearsay(['lock', '--join', a.self.address, 'job', '--', join(folder, 'show'), ...words])
+  t.is(ran.code, 0, ran.stderr)
+  t.deepEqual(JSON.parse(ran.stdout), words)
 })

@@ -1,4 +1,4 @@
-import { type ChildProcess, spawn } from 'node:child_process'
+import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { constants } from 'node:os'
 import { Cluster } from '../cluster.js'
@@ -10,6 +10,7 @@ import { type Args, durationOf, Failed } from './args.js'
 import { ErrorAnswer, pathTo } from './client.js'
 import type { Command, Context } from './command.js'
 import { readKeys } from './keys-file.js'
+import { startCommand } from './start-command.js'
 import { paint, table } from './text.js'
 import { ignoredVariables } from './variables.js'
 
@@ -161,7 +162,7 @@ const lock: Command = {
       const held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })
       isWaiting = false
       const env = { ...process.env, HEARSAY_LOCK_TOKEN: String(held.token) }
-      const child = spawn(file, commandArgs, { stdio: 'inherit', env })
+      const child = startCommand(file, commandArgs, env)
       const failed = once(child, 'error').then(([error]) => {
         throw new Failed(`${file} could not be started: ${messageOf(error)}`)
       })

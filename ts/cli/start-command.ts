@@ -1,0 +1,77 @@
+// Starts the command of `hearsay lock`. On Windows, programs such as `npm` are batch files, which only cmd.exe can run.
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { statSync } from 'node:fs'
+import { win32 } from 'node:path'
+import { attempt, messageOf } from '../common/errors.js'
+import { Failed } from './args.js'
+
+const RUNNABLE = /\.(?:com|exe|bat|cmd)$/i
+const BATCH = /\.(?:bat|cmd)$/i
+
+const isFile = (path: string): boolean => attempt(() => statSync(path).isFile()) === true
+
+/** The batch file that cmd.exe would run for this name; undefined if it would run a program, or nothing. */
+export function findBatchFile(
+  name: string,
+  env: NodeJS.ProcessEnv,
+  cwd: string,
+  exists: (path: string) => boolean = isFile,
+): string | undefined {
+  const extensions = (env.PATHEXT ?? '.COM;.EXE;.BAT;.CMD').split(';').filter((one) => RUNNABLE.test(one))
+  const names = RUNNABLE.test(name) ? [name] : extensions.map((extension) => name + extension)
+  const here = env.NoDefaultCurrentDirectoryInExePath === undefined ? [cwd] : []
+  const onPath = (env.PATH ?? '').split(';').map((directory) => directory.replaceAll('"', ''))
+  const directories = /[\\/:]/.test(name) ? [cwd] : [...here, ...onPath.filter((one) => one !== '')]
+  const found = directories
+    .flatMap((directory) => names.map((one) => win32.resolve(cwd, directory, one)))
+    .find((path) => exists(path))
+  return found !== undefined && BATCH.test(found) ? found : undefined
+}
+
+/**
+ * Quotes a word for cmd.exe, and for the program to which a batch file passes it. A quote is doubled, so the rest stays within quotes. No
+ * escape for `%` exists there: an empty substring of `%cd%` after each one keeps it from starting a variable's name.
+ */
+function quoted(word: string): string {
+  if (/[\r\n]/.test(word)) throw new Error('a batch file cannot receive an argument with a line break')
+  // Scripts compare plain words as they are, as in `if %1==build`.
+  if (/^[\w#$*+./:?@\\-]*[\w#$*+./:?@-]$/.test(word)) return word
+  const escaped = word.replace(/\\+/g, (run, at) =>
+    (word[at + run.length] ?? '"') === '"' ? run + run : run,
+  )
+  return `"${escaped.replaceAll('"', '""').replaceAll('%', '%%cd:~,%')}"`
+}
+
+/** The arguments with which cmd.exe runs a batch file, without AutoRun commands and without expanding `!NAME!`. */
+export function batchArguments(file: string, args: readonly string[]): string[] {
+  const script = `"${file.replaceAll('%', '%%cd:~,%')}"`
+  return ['/d', '/e:on', '/v:off', '/s', '/c', `"${[script, ...args.map(quoted)].join(' ')}"`]
+}
+
+function startBatchFile(file: string, args: readonly string[], env: NodeJS.ProcessEnv): ChildProcess {
+  const system = (program: string): string =>
+    win32.join(process.env.SystemRoot ?? 'C:\\Windows', 'System32', program)
+  const options = { stdio: 'inherit', env, windowsVerbatimArguments: true } as const
+  const child = spawn(system('cmd.exe'), batchArguments(file, args), options)
+  const killShell = child.kill.bind(child)
+  // Killing only cmd.exe would leave the script's programs running without the lock.
+  child.kill = (signal) => {
+    if (child.exitCode !== null || child.signalCode !== null) return false
+    const { status } = spawnSync(system('taskkill.exe'), ['/pid', String(child.pid), '/t', '/f'])
+    return status === 0 || killShell(signal)
+  }
+  return child
+}
+
+/** Starts a command on this process's terminal. No shell interprets its arguments. */
+export function startCommand(name: string, args: readonly string[], env: NodeJS.ProcessEnv): ChildProcess {
+  try {
+    // Only `process.env` itself ignores the case of names.
+    const batch = process.platform === 'win32' ? findBatchFile(name, process.env, process.cwd()) : undefined
+    return batch === undefined
+      ? spawn(name, args, { stdio: 'inherit', env })
+      : startBatchFile(batch, args, env)
+  } catch (error) {
+    throw new Failed(`${name} could not be started: ${messageOf(error)}`)
+  }
+}
