@@ -23,6 +23,7 @@ const TRIES: usize = 32;
 const DYNAMIC_PORT_MIN: u16 = 49_152;
 const BACKLOG: i32 = 256;
 /// Longest IP packet that every path should carry: the least MTU of IPv6.
+#[cfg(unix)]
 const PACKET_BYTES: u32 = 1_280;
 
 /// Time within which an accepted connection has to prove itself by one authentic frame.

@@ -16,7 +16,7 @@ const STEP: Duration = Duration::from_millis(1);
 mod unix {
     use std::io;
     use std::net::UdpSocket;
-    use std::os::fd::{AsRawFd, OwnedFd};
+    use std::os::fd::AsRawFd;
     use std::task::{Context, Poll, ready};
 
     use tokio::io::Interest;
@@ -25,7 +25,8 @@ mod unix {
     /// Types that own one open descriptor until they are dropped.
     pub(crate) trait Owns: AsRawFd {}
     impl Owns for UdpSocket {}
-    impl Owns for OwnedFd {}
+    #[cfg(target_os = "linux")]
+    impl Owns for std::os::fd::OwnedFd {}
 
     /// A descriptor watched for reading.
     pub(crate) struct Watched<T: Owns>(AsyncFd<T>);
@@ -37,6 +38,7 @@ mod unix {
             Ok(Watched(unsafe { AsyncFd::register_with_interest(inner, Interest::READABLE) }?))
         }
 
+        #[cfg(target_os = "linux")]
         pub(crate) fn get(&self) -> &T {
             self.0.get_ref()
         }
@@ -48,6 +50,7 @@ mod unix {
         }
 
         /// Ready when something is there to read that was not there before. Wakes only the task that asked last.
+        #[cfg(target_os = "linux")]
         pub(crate) fn poll_changed(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
             ready!(self.0.poll_read_ready(context))?.clear_ready();
             Poll::Ready(Ok(()))

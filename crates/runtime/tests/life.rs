@@ -161,13 +161,18 @@ async fn noise_from_outside_is_counted_and_harms_nobody() {
     options.keys = vec![[3; 32]];
     let (a, _) = member(options).await;
     let outsider = UdpSocket::bind("127.0.0.1:0").unwrap();
-    outsider.set_nonblocking(true).unwrap();
+    // On macOS the send buffer limits the size of a datagram, to 9,216 bytes by default.
+    socket2::SockRef::from(&outsider).set_send_buffer_size(128 << 10).unwrap();
     for size in [0, 1, 11, 35, 36, 37, 1_400, 60_000] {
         outsider.send_to(&vec![0x41; size], a.local_addr()).unwrap();
     }
-    assert!(eventually(|| a.metrics().host.datagrams_received == 8).await);
-    let host = a.metrics().host;
-    assert_eq!((host.dropped_size, host.dropped_label), (4, 4));
+    // A datagram is counted as received before it is counted as dropped.
+    let counts = || {
+        let host = a.metrics().host;
+        (host.datagrams_received, host.dropped_size, host.dropped_label)
+    };
+    assert!(eventually(|| counts() == (8, 4, 4)).await, "{:?}", counts());
+    outsider.set_nonblocking(true).unwrap();
     assert!(outsider.recv_from(&mut [0; 100]).is_err(), "an outsider gets no answer");
     assert!(a.read(|gossip, _| gossip.len()).is_ok());
 }

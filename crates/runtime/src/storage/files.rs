@@ -120,13 +120,41 @@ fn copy_access(_replaced: &Path, _file: &File) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether `path` still leads to this open file.
+#[cfg(unix)]
+fn is_at(file: &File, path: &Path) -> io::Result<bool> {
+    use std::os::unix::fs::MetadataExt as _;
+    let (found, open) = (fs::metadata(path)?, file.metadata()?);
+    Ok((found.dev(), found.ino()) == (open.dev(), open.ino()))
+}
+
+#[cfg(windows)]
+fn is_at(file: &File, path: &Path) -> io::Result<bool> {
+    Ok(file_id(&File::open(path)?)? == file_id(file)?)
+}
+
+/// The volume and the index of a file, which identify it while it is open.
+#[cfg(windows)]
+#[allow(unsafe_code, reason = "the standard library does not offer this call on stable Rust")]
+fn file_id(file: &File) -> io::Result<[u32; 3]> {
+    use std::os::windows::io::AsRawHandle as _;
+
+    use windows_sys::Win32::Storage::FileSystem::{BY_HANDLE_FILE_INFORMATION, GetFileInformationByHandle};
+
+    let mut found = BY_HANDLE_FILE_INFORMATION::default();
+    // SAFETY: `file` keeps the handle open, and `found` outlives the call.
+    if unsafe { GetFileInformationByHandle(file.as_raw_handle(), &raw mut found) } == 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok([found.dwVolumeSerialNumber, found.nFileIndexHigh, found.nFileIndexLow])
+}
+
 /// The refusal to lock a folder that another member has.
 pub(super) const IN_USE: &str = "is in use by another member or process";
 
 /// A folder that is locked until this is dropped. The system frees the lock of a killed process.
 pub(super) struct Folder {
     path: PathBuf,
-    #[cfg_attr(not(unix), expect(dead_code, reason = "it is only held"))]
     lock: File,
 }
 
@@ -176,18 +204,11 @@ impl Files for Folder {
     }
     fn has(&self, name: &str) -> io::Result<bool> {
         // Another process may have made and locked a new folder of this path.
-        #[cfg(unix)]
-        {
-            use std::os::unix::fs::MetadataExt as _;
-            let inode = |found: &fs::Metadata| (found.dev(), found.ino());
-            match fs::metadata(self.path.join(LOCK)) {
-                Ok(found) if inode(&found) == inode(&self.lock.metadata()?) => {}
-                Ok(_) => return Ok(false),
-                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-                Err(error) => return Err(error),
-            }
+        match is_at(&self.lock, &self.path.join(LOCK)) {
+            Ok(true) => self.path.join(name).try_exists(),
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => Ok(false),
         }
-        self.path.join(name).try_exists()
     }
     fn free_bytes(&self) -> Option<u64> {
         super::free::free_bytes(&self.path)
@@ -209,6 +230,20 @@ impl Files for Folder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_does_not_count_as_present_once_the_lock_file_was_replaced() {
+        let path = std::env::temp_dir().join(format!("hearsay-replaced-lock-{}", std::process::id()));
+        let Ok(folder) = Folder::lock(&path) else { panic!("cannot lock {}", path.display()) };
+        drop(folder.create(FILE).unwrap());
+        assert!(folder.has(FILE).unwrap());
+        fs::rename(path.join(LOCK), path.join("moved")).unwrap();
+        assert!(!folder.has(FILE).unwrap());
+        fs::write(path.join(LOCK), "").unwrap();
+        assert!(!folder.has(FILE).unwrap());
+        drop(folder);
+        fs::remove_dir_all(path).unwrap();
+    }
 
     #[test]
     fn only_a_refused_full_sync_is_replaced() {
