@@ -1,5 +1,5 @@
-// Runs one tier of tests and checks, continues after a failure, and counts the results. The last line is `N passed, N failed`; the exit code
-// is 1 if anything failed. `--help` lists the tiers and their parts.
+// Runs one tier of tests and checks, continues after a failure, and counts the results. The last line is
+// `N passed, N failed, N skipped`; the exit code is 1 if anything failed. `--help` lists the tiers and their parts.
 import { readFileSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { parseArgs } from 'node:util'
@@ -19,6 +19,7 @@ const git = ['git', '-c', 'safe.directory=*']
  * @property {string[]} [compile] a command that compiles it in advance
  * @property {RegExp} [passed] with `failed`, finds the numbers of tests in the output; without them the part counts as one test
  * @property {RegExp} [failed]
+ * @property {RegExp} [skipped]
  * @property {string} [hint] what to do if it fails, where its own output does not say so
  * @property {string} [component] the cargo subcommand, if a minimal Rust installation lacks it; rustup then adds it
  */
@@ -31,6 +32,7 @@ const avaPart = (summary, needs, args, env) => ({
   line: [...tools.ava, '--tap', ...args],
   passed: /^# pass (\d+)/gm,
   failed: /^# fail (\d+)/gm,
+  skipped: /^# skip (\d+)/gm,
 })
 
 /** @returns {Part} */
@@ -42,6 +44,7 @@ function cargoPart(summary, selection, filter = []) {
     compile: [...test, '--no-run'],
     passed: /^test result: .*?(\d+) passed;/gm,
     failed: /^test result: .*? (\d+) failed;/gm,
+    skipped: /^test result: .*? (\d+) ignored;/gm,
   }
 }
 
@@ -98,6 +101,9 @@ const TIERS = {
       workflows: {
         summary: 'lint of the workflows and of deployment files, where the linters are installed',
         line: [process.execPath, 'scripts/build/lint-workflows.mjs'],
+        passed: /^(\d+) passed, /gm,
+        failed: /^\d+ passed, (\d+) failed/gm,
+        skipped: /^\d+ passed, .* (\d+) skipped/gm,
       },
       docs: {
         summary: 'every public name is documented',
@@ -132,7 +138,7 @@ Options, after \`--\`:
   --save FILE            writes the results to a file
   --after FILE           continues from the quick tier's saved results: skips its checks, and adds its failures
 
-The last line is \`N passed, N failed\`. One file or title: npm run test:ts -- __test__/coordination/ring.spec.ts -m 'title*'
+The last line is \`N passed, N failed, N skipped\`. One file or title: npm run test:ts -- __test__/coordination/ring.spec.ts -m 'title*'
 `
 
 const succeeds = async (line) => (await run(line, { quiet: true, silent: true })).code === 0
@@ -141,8 +147,8 @@ const sum = (text, pattern) =>
 
 /** The result of each part that has finished. */
 const rows = []
-const record = (name, passed, failed, began = performance.now()) =>
-  rows.push({ name, passed, failed, seconds: (performance.now() - began) / 1_000 })
+const record = (name, { passed = 0, failed = 0, skipped = 0 }, began = performance.now()) =>
+  rows.push({ name, passed, failed, skipped, seconds: (performance.now() - began) / 1_000 })
 
 /**
  * Runs a part and counts its tests. If it fails without naming a failed test, that is one failure.
@@ -152,9 +158,10 @@ const record = (name, passed, failed, began = performance.now()) =>
  * @param {{ env?: NodeJS.ProcessEnv, buffers?: boolean }} options `buffers`: print the output only when the part has finished
  */
 async function runPart(name, part, { env, buffers = false }) {
-  const { line, hint, component, passed, failed } = part
+  const { line, hint, component, passed, failed, skipped } = part
   // Without git there is nothing to compare.
-  if (name === 'drift' && !(await succeeds([...git, 'rev-parse', '--is-inside-work-tree']))) return
+  if (name === 'drift' && !(await succeeds([...git, 'rev-parse', '--is-inside-work-tree'])))
+    return record(name, { skipped: 1 })
   if (component !== undefined && !(await succeeds([...cargo, component, '--version'])))
     await run(['rustup', 'component', 'add', name], { toStderr: true })
   const heading = `\n--- ${name}\n`
@@ -165,7 +172,12 @@ async function runPart(name, part, { env, buffers = false }) {
   if (code !== 0 && hint !== undefined) process.stderr.write(`${hint}\n`)
   const ok = passed === undefined ? Number(code === 0) : sum(output, passed)
   const bad = failed === undefined ? 0 : sum(output, failed)
-  record(name, ok, Math.max(bad, Number(code !== 0 || ok + bad === 0)), began)
+  const left = skipped === undefined ? 0 : sum(output, skipped)
+  record(
+    name,
+    { passed: ok, failed: Math.max(bad, Number(code !== 0 || ok + bad + left === 0)), skipped: left },
+    began,
+  )
 }
 
 /** Runs the set-up that these parts need. Returns its environment variables, or undefined if it fails. */
@@ -177,7 +189,7 @@ async function prepare(parts) {
     return (await [setup, setupDev, install].find((step) => needs.includes(step))?.()) ?? {}
   } catch (error) {
     process.stderr.write(`set-up: ${error.message}\n`)
-    record('set-up', 0, 1, began)
+    record('set-up', { failed: 1 }, began)
     return undefined
   }
 }
@@ -212,7 +224,7 @@ function resume(file) {
     saved = JSON.parse(readFileSync(file, 'utf8'))
   } catch (error) {
     process.stderr.write(`the quick tier left no results in ${file}: ${error.message}\n`)
-    record('quick', 0, 1)
+    record('quick', { failed: 1 })
     return []
   }
   const checks = saved.filter(({ name }) => name in CHECKS)
@@ -223,17 +235,18 @@ function resume(file) {
 
 function report() {
   process.stderr.write('\n')
-  const total = { passed: 0, failed: 0 }
-  for (const { name, passed, failed, seconds, repeated } of rows) {
+  const total = { passed: 0, failed: 0, skipped: 0 }
+  for (const { name, passed, failed, skipped, seconds, repeated } of rows) {
     if (!repeated) total.passed += passed
+    if (!repeated) total.skipped += skipped
     total.failed += failed
-    const counts = `${String(passed).padStart(5)} passed ${String(failed).padStart(4)} failed`
+    const counts = `${String(passed).padStart(5)} passed ${String(failed).padStart(4)} failed ${String(skipped).padStart(4)} skipped`
     const note = repeated ? '  (only failures count in the total)' : ''
     console.log(
       `${failed === 0 ? 'ok  ' : 'FAIL'} ${name.padEnd(12)} ${counts} ${seconds.toFixed(1).padStart(8)} s${note}`,
     )
   }
-  console.log(`${total.passed} passed, ${total.failed} failed`)
+  console.log(`${total.passed} passed, ${total.failed} failed, ${total.skipped} skipped`)
   process.exitCode = total.failed === 0 ? 0 : 1
 }
 

@@ -12,6 +12,7 @@ import {
   libcOfExecutable,
   libcOfReport,
   type Platform,
+  packageOf,
 } from './addon/platform.js'
 import { attempt, HearsayError } from './common/errors.js'
 import { version } from './common/version.js'
@@ -89,7 +90,7 @@ function unbundled(): string {
 function loadMusl(require: NodeJS.Require, libc: Libc | null): typeof Binding | undefined {
   if (libc !== 'musl' || process.env.NAPI_RS_NATIVE_LIBRARY_PATH) return undefined
   const suffix = `linux-${process.arch}-musl`
-  for (const name of [`../native/hearsay.${suffix}.node`, `hearsay-${suffix}`]) {
+  for (const name of [`../native/hearsay.${suffix}.node`, packageOf(suffix)]) {
     try {
       require.resolve(name)
     } catch {

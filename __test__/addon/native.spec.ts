@@ -12,6 +12,7 @@ import {
   libcOfExecutable,
   libcOfReport,
   type Platform,
+  packageOf,
   platformName,
   suffixOf,
 } from '../../ts/addon/platform.js'
@@ -36,7 +37,11 @@ test('every binary of package.json has its suffix here', (t) => {
   const { napi } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
   t.is(napi.targets.length, BINARIES.length)
   const loader = readFileSync(join(root, 'native/hearsay.cjs'), 'utf8')
-  for (const suffix of BINARIES) t.true(loader.includes(`require('hearsay-${suffix}')`), suffix)
+  for (const suffix of BINARIES) {
+    t.is(packageOf(suffix), `${napi.packageName}-${suffix}`)
+    t.regex(packageOf(suffix), /^@[\w-]+\//, "npm's spam filter rejects such names without a scope")
+    t.true(loader.includes(`require('${packageOf(suffix)}')`), suffix)
+  }
   t.is(suffixOf(glibc), 'linux-x64-gnu')
   t.is(suffixOf(musl), 'linux-arm64-musl')
   t.is(suffixOf({ ...musl, os: 'darwin', libc: null }), 'darwin-arm64')
@@ -47,19 +52,19 @@ test('every binary of package.json has its suffix here', (t) => {
 
 test('a failure names the platform, the package and the chain of causes', (t) => {
   const chain = new Error('Cannot find native binding.', {
-    cause: new Error("Cannot find module 'hearsay-linux-x64-gnu'\nRequire stack:", {
+    cause: new Error("Cannot find module '@hearsay-gossip/hearsay-linux-x64-gnu'\nRequire stack:", {
       cause: new Error("Cannot find module './hearsay.linux-x64-gnu.node'"),
     }),
   })
   t.deepEqual(causes(chain), [
     "Cannot find module './hearsay.linux-x64-gnu.node'",
-    "Cannot find module 'hearsay-linux-x64-gnu'",
+    "Cannot find module '@hearsay-gossip/hearsay-linux-x64-gnu'",
     'Cannot find native binding.',
   ])
-  const absent = new Error("Cannot find module 'hearsay-linux-x64-gnu'")
+  const absent = new Error("Cannot find module '@hearsay-gossip/hearsay-linux-x64-gnu'")
   t.regex(
     explain(glibc, absent),
-    /linux-x64 \(glibc 2\.36\): the package hearsay-linux-x64-gnu is not installed/,
+    /linux-x64 \(glibc 2\.36\): the package @hearsay-gossip\/hearsay-linux-x64-gnu is not installed/,
   )
   const old = new Error("libc.so.6: version `GLIBC_2.28' not found")
   t.regex(explain(glibc, old), /hearsay-linux-x64-gnu is installed but does not load \(tried: .*GLIBC_2\.28/)
@@ -84,7 +89,7 @@ test('without a binary the package says which one is missing', async (t) => {
   const { folder } = installed(t)
   const { code, message, depth } = await failure(folder)
   t.is(code, 'ERR_HEARSAY_ADDON')
-  t.regex(message, /the package hearsay-\S+ is not installed/)
+  t.regex(message, /the package @hearsay-gossip\/hearsay-\S+ is not installed/)
   t.true(message.includes(`${process.platform}-${process.arch}`))
   t.true(depth >= 2)
 })
@@ -95,7 +100,7 @@ test('a binary that does not load is told from one that is missing', async (t) =
     writeFileSync(join(hearsay, `native/hearsay.${suffix}.node`), 'not a library')
   const { code, message } = await failure(folder)
   t.is(code, 'ERR_HEARSAY_ADDON')
-  t.regex(message, /the binary hearsay-\S+ is installed but does not load/)
+  t.regex(message, /the binary @hearsay-gossip\/hearsay-\S+ is installed but does not load/)
 })
 
 test('the committed loader and types are those of the built addon', (t) => {

@@ -16,10 +16,9 @@ import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
-/** Whether the machine has a program; a test that needs one it lacks says so by name. */
-function has(program: string): boolean {
-  return spawnSync(program, ['--version']).error === undefined
-}
+/** Declares a test that is skipped unless a program of Debian's package prometheus is installed. */
+const needing = (program: string) =>
+  spawnSync(program, ['--version']).error === undefined ? test : test.skip
 
 const NAMES = [
   'hearsay_members',
@@ -109,11 +108,7 @@ test('text of a label or of a help stays text', (t) => {
   t.is(text, '# HELP m x\\ny\\\\z\n# TYPE m gauge\nm{l="a\\"b\\\\c\\nd"} 1\n')
 })
 
-test('promtool check metrics has nothing to say', async (t) => {
-  if (!has('promtool')) {
-    t.pass("this machine lacks promtool (Debian's package prometheus)")
-    return
-  }
+needing('promtool')('promtool check metrics has nothing to say', async (t) => {
   await using tc = await createTestCluster(2)
   tc.clusters[0]?.lead('task', () => {})
   const checked = spawnSync('promtool', ['check', 'metrics'], { input: tc.clusters[0]?.prometheus() })
@@ -191,11 +186,7 @@ test('a registry still answers when a member has ended, which is no longer healt
   t.notRegex(await other.metrics(), /^m /m)
 })
 
-test('a real Prometheus scrapes /metrics with a token', async (t) => {
-  if (!has('prometheus')) {
-    t.pass("this machine lacks prometheus (Debian's package prometheus)")
-    return
-  }
+needing('prometheus')('a real Prometheus scrapes /metrics with a token', async (t) => {
   await using tc = await createTestCluster(2)
   const { port } = await (tc.clusters[0] as Cluster).listen({ port: 0, token: 'let-me-in' })
   const folder = mkdtempSync(join(tmpdir(), 'hearsay-prometheus-'))
@@ -258,90 +249,95 @@ test('alert rules and dashboard name only metrics and labels that exist', async 
   }
 })
 
-test('promtool takes the alert rules, the queries of the dashboard, and rings for a split', (t) => {
-  if (!has('promtool')) {
-    t.pass("this machine lacks promtool (Debian's package prometheus)")
-    return
-  }
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-rules-'))
-  const rules = fileURLToPath(new URL('prometheus/hearsay.rules.yml', docs))
-  // The variables that Grafana fills in.
-  const filled = expressions().map((expr) => expr.replaceAll(/\$__\w+/g, '5m').replaceAll(/\$\w+/g, '.*'))
-  const queries = filled.map((expr, at) => ({ record: `query:${at}`, expr }))
-  writeFileSync(
-    join(folder, 'dashboard.yml'),
-    JSON.stringify({ groups: [{ name: 'dashboard', rules: queries }] }),
-  )
-  const members = (instance: string, values: string, cluster = 'c') => {
-    return { series: `hearsay_members{liveness="alive",cluster="${cluster}",instance="${instance}"}`, values }
-  }
-  const split = (cluster: string) => ({
-    exp_labels: { severity: 'critical', cluster },
-    exp_annotations: {
-      summary: `Members of ${cluster} disagree on who is alive`,
-      description: 'The smallest view is missing 2 members, which indicates a network partition.',
-    },
-  })
-  const unit = {
-    rule_files: [rules],
-    evaluation_interval: '1m',
-    tests: [
-      {
-        interval: '1m',
-        input_series: [
-          members('a', '5x10 3x10'),
-          members('b', '5x20'),
-          ...['d', 'e', 'f', 'g'].map((instance) => members(instance, '4x10 2x10', 'halves')),
-          { series: 'hearsay_failures_total{kind="leader",name="bill",instance="a"}', values: '0x5 1+1x15' },
-          { series: 'hearsay_leader{cluster="c",task="bill",instance="a"}', values: '1x8 0x12' },
-          { series: 'hearsay_leader{cluster="c",task="bill",instance="b"}', values: '0x20' },
-          { series: 'hearsay_locks_lost_total{instance="a"}', values: '0x10 1x10' },
-          ...['hearsay_lock_wait_seconds', 'hearsay_request_duration_seconds'].flatMap((name) => [
-            { series: `${name}_bucket{cluster="c",topic="t",le="1"}`, values: '0+10x3 30x17' },
-            { series: `${name}_bucket{cluster="c",topic="t",le="30"}`, values: '0+10x20' },
-            { series: `${name}_bucket{cluster="c",topic="t",le="+Inf"}`, values: '0+10x20' },
-          ]),
-        ],
-        promql_expr_test: Object.entries({ '3m': [], '18m': LOCK_AND_LATENCY_ALERTS }).map(
-          ([eval_time, names]) => ({
-            eval_time,
-            expr: `count by (alertname) (ALERTS{alertstate="firing",alertname=~"${LOCK_AND_LATENCY_ALERTS.join('|')}"})`,
-            exp_samples: names.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
-          }),
-        ),
-        alert_rule_test: [
-          { eval_time: '5m', alertname: 'HearsayLeaderFails', exp_alerts: [] },
-          {
-            eval_time: '15m',
-            alertname: 'HearsayLeaderFails',
-            exp_alerts: [
-              {
-                exp_labels: { severity: 'warning', kind: 'leader', name: 'bill', instance: 'a' },
-                exp_annotations: {
-                  summary: 'The leader of bill on a fails repeatedly',
-                  description:
-                    'Its work is not being done. To see the last error, run: hearsay health --http a',
-                },
-              },
-            ],
-          },
-          { eval_time: '8m', alertname: 'HearsaySplit', exp_alerts: [] },
-          {
-            eval_time: '15m',
-            alertname: 'HearsaySplit',
-            exp_alerts: [split('c'), split('halves')],
-          },
-        ],
+needing('promtool')(
+  'promtool takes the alert rules, the queries of the dashboard, and rings for a split',
+  (t) => {
+    const folder = mkdtempSync(join(tmpdir(), 'hearsay-rules-'))
+    const rules = fileURLToPath(new URL('prometheus/hearsay.rules.yml', docs))
+    // The variables that Grafana fills in.
+    const filled = expressions().map((expr) => expr.replaceAll(/\$__\w+/g, '5m').replaceAll(/\$\w+/g, '.*'))
+    const queries = filled.map((expr, at) => ({ record: `query:${at}`, expr }))
+    writeFileSync(
+      join(folder, 'dashboard.yml'),
+      JSON.stringify({ groups: [{ name: 'dashboard', rules: queries }] }),
+    )
+    const members = (instance: string, values: string, cluster = 'c') => {
+      return {
+        series: `hearsay_members{liveness="alive",cluster="${cluster}",instance="${instance}"}`,
+        values,
+      }
+    }
+    const split = (cluster: string) => ({
+      exp_labels: { severity: 'critical', cluster },
+      exp_annotations: {
+        summary: `Members of ${cluster} disagree on who is alive`,
+        description: 'The smallest view is missing 2 members, which indicates a network partition.',
       },
-    ],
-  }
-  writeFileSync(join(folder, 'test.yml'), JSON.stringify(unit))
-  for (const args of [
-    ['check', 'rules', rules, join(folder, 'dashboard.yml')],
-    ['test', 'rules', join(folder, 'test.yml')],
-  ]) {
-    const checked = spawnSync('promtool', args, { encoding: 'utf8' })
-    t.is(checked.status, 0, checked.stdout + checked.stderr)
-  }
-  rmSync(folder, { recursive: true, force: true })
-})
+    })
+    const unit = {
+      rule_files: [rules],
+      evaluation_interval: '1m',
+      tests: [
+        {
+          interval: '1m',
+          input_series: [
+            members('a', '5x10 3x10'),
+            members('b', '5x20'),
+            ...['d', 'e', 'f', 'g'].map((instance) => members(instance, '4x10 2x10', 'halves')),
+            {
+              series: 'hearsay_failures_total{kind="leader",name="bill",instance="a"}',
+              values: '0x5 1+1x15',
+            },
+            { series: 'hearsay_leader{cluster="c",task="bill",instance="a"}', values: '1x8 0x12' },
+            { series: 'hearsay_leader{cluster="c",task="bill",instance="b"}', values: '0x20' },
+            { series: 'hearsay_locks_lost_total{instance="a"}', values: '0x10 1x10' },
+            ...['hearsay_lock_wait_seconds', 'hearsay_request_duration_seconds'].flatMap((name) => [
+              { series: `${name}_bucket{cluster="c",topic="t",le="1"}`, values: '0+10x3 30x17' },
+              { series: `${name}_bucket{cluster="c",topic="t",le="30"}`, values: '0+10x20' },
+              { series: `${name}_bucket{cluster="c",topic="t",le="+Inf"}`, values: '0+10x20' },
+            ]),
+          ],
+          promql_expr_test: Object.entries({ '3m': [], '18m': LOCK_AND_LATENCY_ALERTS }).map(
+            ([eval_time, names]) => ({
+              eval_time,
+              expr: `count by (alertname) (ALERTS{alertstate="firing",alertname=~"${LOCK_AND_LATENCY_ALERTS.join('|')}"})`,
+              exp_samples: names.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
+            }),
+          ),
+          alert_rule_test: [
+            { eval_time: '5m', alertname: 'HearsayLeaderFails', exp_alerts: [] },
+            {
+              eval_time: '15m',
+              alertname: 'HearsayLeaderFails',
+              exp_alerts: [
+                {
+                  exp_labels: { severity: 'warning', kind: 'leader', name: 'bill', instance: 'a' },
+                  exp_annotations: {
+                    summary: 'The leader of bill on a fails repeatedly',
+                    description:
+                      'Its work is not being done. To see the last error, run: hearsay health --http a',
+                  },
+                },
+              ],
+            },
+            { eval_time: '8m', alertname: 'HearsaySplit', exp_alerts: [] },
+            {
+              eval_time: '15m',
+              alertname: 'HearsaySplit',
+              exp_alerts: [split('c'), split('halves')],
+            },
+          ],
+        },
+      ],
+    }
+    writeFileSync(join(folder, 'test.yml'), JSON.stringify(unit))
+    for (const args of [
+      ['check', 'rules', rules, join(folder, 'dashboard.yml')],
+      ['test', 'rules', join(folder, 'test.yml')],
+    ]) {
+      const checked = spawnSync('promtool', args, { encoding: 'utf8' })
+      t.is(checked.status, 0, checked.stdout + checked.stderr)
+    }
+    rmSync(folder, { recursive: true, force: true })
+  },
+)

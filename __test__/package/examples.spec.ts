@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
+import { afterSignal } from '../support/signals.js'
 
 const examples = fileURLToPath(new URL('../../examples', import.meta.url))
 
@@ -13,7 +14,10 @@ const SAYS = {
     'written after one was killed, it is 15 15',
   ],
   chat: ['red sees online: blue red', 'red hears blue: hello', 'red sees online: red'],
-  deployment: ['api-2 is ready and sees api-1 api-2', 'api-1 has ended with code 0, and api-2 sees api-2'],
+  deployment: [
+    'api-2 is ready and sees api-1 api-2',
+    `api-1 has ended with code ${afterSignal(0)}, and api-2 sees api-2`,
+  ],
   discovery: [
     'the gateway has found 3 servers',
     'one ends: every answer has the status 200',

@@ -36,9 +36,9 @@ test.after.always(() => rmSync(folder, { recursive: true, force: true }))
 
 test('npm install brings the library and one binary, and asks for nothing else', (t) => {
   t.is(packed.installed.length, 2, packed.installed.join())
-  const [library, binary = ''] = packed.installed
+  const [binary = '', library] = packed.installed
   t.is(library, 'hearsay')
-  t.true(packed.real.includes(binary.replace('hearsay-', '')), binary)
+  t.true(packed.real.includes(binary.replace('@hearsay-gossip/hearsay-', '')), binary)
   // npm looks up the libraries that integrations serve, and installs none.
   const peers = Object.keys(manifest.peerDependencies)
   t.deepEqual(

@@ -8,7 +8,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { must, ROOT, run, temporary, tools } from '../../scripts/build/tools.mjs'
+import { isMain, must, ROOT, run, temporary, tools } from '../../scripts/build/tools.mjs'
 import { pack, stage } from '../../scripts/release/stage.mjs'
 import { serve } from './registry.mjs'
 
@@ -36,7 +36,11 @@ export async function install(folder, binaries) {
   } finally {
     await close()
   }
-  const installed = readdirSync(join(app, 'node_modules')).filter((name) => !name.startsWith('.'))
+  const namesIn = (scope) =>
+    readdirSync(join(app, 'node_modules', scope)).filter((name) => !name.startsWith('.'))
+  const installed = namesIn('').flatMap((name) =>
+    name.startsWith('@') ? namesIn(name).map((own) => `${name}/${own}`) : name,
+  )
   const own = packages.filter(({ name }) => installed.includes(name))
   return {
     app,
@@ -89,7 +93,7 @@ export async function runExamples(app, node = [process.execPath], examples = exa
   return found
 }
 
-if (import.meta.filename === process.argv[1]) {
+if (isMain(import.meta.url)) {
   const text = { type: 'string' }
   const { values } = parseArgs({ options: { into: text, binaries: text, node: { ...text, multiple: true } } })
   const got = await install(values.into ?? temporary('packed'), values.binaries)

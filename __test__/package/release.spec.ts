@@ -102,11 +102,11 @@ test('nothing is packed for a release while its texts are of an unpublished vers
 test('a release that broke off goes on where it was, whatever npm warns of', async (t) => {
   t.timeout(1_800_000)
   // @ts-expect-error: a script without types
-  const { TARGETS } = await import('../../scripts/release/binaries/targets.mjs')
+  const { packageOf, TARGETS } = await import('../../scripts/release/binaries/targets.mjs')
   // @ts-expect-error: a script without types
   const { pack } = await import('../../scripts/release/stage.mjs')
   const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
-  const names: string[] = [...TARGETS.map(({ suffix }: { suffix: string }) => `hearsay-${suffix}`), 'hearsay']
+  const names: string[] = [...TARGETS.map(({ suffix }: { suffix: string }) => packageOf(suffix)), 'hearsay']
   const folders = names.map((name) => {
     const into = join(folder, 'packages', name)
     mkdirSync(into, { recursive: true })
@@ -146,7 +146,7 @@ test('a release that broke off goes on where it was, whatever npm warns of', asy
     npm_config_userconfig: settings,
     npm_config_registry: `http://127.0.0.1:${port}/`,
     npm_config_cache: join(folder, 'cache'),
-    // npm warns of a setting that it does not know.
+    // From version 11 on, npm warns of a setting that it does not know.
     npm_config_of_the_test: '1',
     ACTIONS_ID_TOKEN_REQUEST_URL: undefined,
   }
@@ -160,7 +160,6 @@ test('a release that broke off goes on where it was, whatever npm warns of', asy
 
   const broken = await publish()
   t.is(broken.code, 1)
-  t.regex(broken.stderr, /Unknown env config/)
   t.regex(broken.stderr, /was not published; run again: what is there is left alone\n$/)
   t.is(published.size, 4)
   const trial = await publish('--dry-run')

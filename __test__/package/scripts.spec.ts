@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -41,6 +41,41 @@ test('installed from a git URL without Rust, it says what is missing and what to
   t.is(code, 1)
   t.regex(stderr, /needs Rust .*https:\/\/rustup\.rs/)
   t.regex(stderr, /`npm install hearsay` brings the published binary/)
+})
+
+test('scripts run when they are called through a symbolic link, as under /var on macOS', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'hearsay-link-'))
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const [clone, link] = [join(folder, 'clone'), join(folder, 'link')]
+  for (const part of ['scripts', 'package.json'])
+    cpSync(join(scripts, '..', part), join(clone, part), { recursive: true })
+  mkdirSync(join(clone, 'native'))
+  symlinkSync(clone, link, 'junction')
+  const binary = join(folder, 'hearsay.darwin-x64.node')
+  writeFileSync(binary, 'not a binary')
+  for (const [script = '', ...args] of [
+    ['build/setup.mjs'],
+    ['release/main.mjs'],
+    ['release/binaries/inspect.mjs', binary],
+  ]) {
+    const { code, stdout, stderr } = await node(join(link, 'scripts', script), args, { PATH: clone })
+    t.is(code, 1, script)
+    t.regex(stdout + stderr, /needs Rust|^usage:|hearsay\.darwin-x64\.node/, script)
+  }
+})
+
+test('a check that cannot run is counted as skipped in the last line, and not as passed', async (t) => {
+  const clone = mkdtempSync(join(tmpdir(), 'hearsay-skips-'))
+  t.teardown(() => rmSync(clone, { recursive: true, force: true }))
+  cpSync(scripts, join(clone, 'scripts'), { recursive: true })
+  const noLinters = { PATH: clone, HOME: clone, USERPROFILE: clone }
+  const { code, stdout } = await node(
+    join(clone, 'scripts/test.mjs'),
+    ['--tier', 'full', '--only', 'workflows'],
+    noLinters,
+  )
+  t.is(code, 0)
+  t.is(stdout.trim().split('\n').at(-1), '0 passed, 0 failed, 4 skipped')
 })
 
 test('events and counters are the same in Rust and TypeScript', async (t) => {

@@ -154,11 +154,8 @@ test('flush: without storage, aborted, stopped', async (t) => {
   await t.throwsAsync(a.state.flush(), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('a disk that is full: one error, the member lives on, and nothing saved is lost', async (t) => {
-  if (process.platform !== 'linux') {
-    t.pass('the test limits files by ulimit')
-    return
-  }
+const withUlimit = process.platform === 'linux' ? test : test.skip
+withUlimit('a disk that is full: one error, the member lives on, and nothing saved is lost', async (t) => {
   const path = join(t.context.folder, 'full')
   const script = `
     const c = await Cluster.start({ name: 'full', storage: { path: ${JSON.stringify(path)} } })
@@ -207,31 +204,28 @@ withModes('a folder that may not be written is refused', async (t) => {
   await t.throwsAsync(start(t, 'a', { storage: { path: '/proc/hearsay' } }), refused('/proc/hearsay'))
 })
 
-test('a member that leaves saves what failed before, if the disk works again since', async (t) => {
-  if (process.platform === 'win32') {
-    t.pass('Windows keeps the name of a file that is open')
-    return
-  }
-  const first = await start(t, 'a', { logger: {} })
-  const [file, away] = [join(t.context.folder, 'a', 'hearsay.log'), join(t.context.folder, 'away')]
-  await rename(file, away)
-  first.state.set('kept', 1)
-  await t.throwsAsync(first.state.flush(), refused(file))
-  await rename(away, file)
-  first.state.set('later', 2)
-  await first.leave()
-  const second = await start(t, 'a')
-  t.deepEqual(second.state.entries(), [
-    ['kept', 1],
-    ['later', 2],
-  ])
-})
+// Windows keeps the name of a file that is open.
+const renamingOpenFiles = process.platform === 'win32' ? test.skip : test
+renamingOpenFiles(
+  'a member that leaves saves what failed before, if the disk works again since',
+  async (t) => {
+    const first = await start(t, 'a', { logger: {} })
+    const [file, away] = [join(t.context.folder, 'a', 'hearsay.log'), join(t.context.folder, 'away')]
+    await rename(file, away)
+    first.state.set('kept', 1)
+    await t.throwsAsync(first.state.flush(), refused(file))
+    await rename(away, file)
+    first.state.set('later', 2)
+    await first.leave()
+    const second = await start(t, 'a')
+    t.deepEqual(second.state.entries(), [
+      ['kept', 1],
+      ['later', 2],
+    ])
+  },
+)
 
-test('a member that ends with unsaved writes says how many keys they concern', async (t) => {
-  if (process.platform === 'win32') {
-    t.pass('Windows keeps the name of a file that is open')
-    return
-  }
+renamingOpenFiles('a member that ends with unsaved writes says how many keys they concern', async (t) => {
   const told: object[] = []
   const warn = (fields: object, message: string): void => {
     if (message === 'stopped before all writes were saved') told.push(fields)

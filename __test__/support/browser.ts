@@ -17,10 +17,15 @@ function browserPath(): string | undefined {
   return undefined
 }
 
-/** Starts a browser that reaches loopback only; undefined if this machine has none. */
-export async function launchBrowser(): Promise<Browser | undefined> {
-  const executablePath = browserPath()
-  if (executablePath === undefined) return undefined
+const executablePath = browserPath()
+
+/** Whether this machine has a browser, such as Debian's package chromium. */
+export const hasBrowser: boolean = executablePath !== undefined
+
+/** Starts a browser that reaches loopback only. */
+export async function launchBrowser(): Promise<Browser> {
+  if (executablePath === undefined)
+    throw new Error('no browser was found: install chromium, or set HEARSAY_CHROMIUM')
   const quiet = ['gpu', 'quic', 'background-networking', 'component-update', 'sync']
   return chromium.launch({
     executablePath,

@@ -1,9 +1,9 @@
-import test from 'ava'
+import ava from 'ava'
 import type { Browser, Page } from 'playwright-core'
 import { cache } from '../../ts/cache/index.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
-import { launchBrowser } from '../support/browser.js'
+import { hasBrowser, launchBrowser } from '../support/browser.js'
 import { until } from '../support/until.js'
 
 const MARKUP = '<img src=x onerror="window.hurt=1"><script>window.hurt=1</script>'
@@ -13,16 +13,18 @@ let browser: Browser | undefined
 let tc: TestCluster
 let url: string
 
-test.before(async () => {
+const test = hasBrowser ? ava : ava.skip
+
+ava.before(async () => {
+  if (!hasBrowser) return
   browser = await launchBrowser()
-  if (browser === undefined) return
   tc = await createTestCluster(5, (i) => ({
     name: ['api-1', 'api-2', 'worker-1', 'worker-2', MARKUP][i] as string,
     tags: { role: i < 2 ? 'api' : 'worker', zone: `eu-1${'abc'[i % 3]}`, note: MARKUP },
   }))
   url = (await (tc.clusters[0] as Cluster).listen({ port: 0 })).url
 })
-test.after.always(async () => {
+ava.after.always(async () => {
   await browser?.close()
   await tc?.stopAll()
 })
@@ -34,11 +36,7 @@ const pill = (page: Page, name: string) =>
 const pictures = process.env.HEARSAY_PICTURES
 
 test('a cluster of five loses a member and heals a cut, as text, by keyboard, in every form', async (t) => {
-  const shown = browser
-  if (shown === undefined) {
-    t.pass("this machine lacks a browser (Debian's package chromium)")
-    return
-  }
+  const shown = browser as Browser
   const errors: string[] = []
   const open = async (width: number, colorScheme: 'light' | 'dark'): Promise<Page> => {
     const page = await shown.newPage({ viewport: { width, height: 900 }, colorScheme })
@@ -143,11 +141,7 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
 })
 
 test('a member with a token asks for it once', async (t) => {
-  const shown = browser
-  if (shown === undefined) {
-    t.pass("this machine lacks a browser (Debian's package chromium)")
-    return
-  }
+  const shown = browser as Browser
   const { url } = await (tc.clusters[1] as Cluster).listen({ port: 0, token: 'let-me-in' })
   const page = await shown.newPage()
   await page.goto(url)
@@ -164,11 +158,7 @@ test('a member with a token asks for it once', async (t) => {
 })
 
 test('a replaced member and steady writes leave nothing red, and a replica that stays behind does', async (t) => {
-  const shown = browser
-  if (shown === undefined) {
-    t.pass("this machine lacks a browser (Debian's package chromium)")
-    return
-  }
+  const shown = browser as Browser
   await using own = await createTestCluster(3, (i) => ({
     name: ['web-a', 'constructor', 'web-c', 'web-d'][i] as string,
     logger: {},

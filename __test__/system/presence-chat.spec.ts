@@ -2,7 +2,7 @@ import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
-import { launchBrowser } from '../support/browser.js'
+import { hasBrowser, launchBrowser } from '../support/browser.js'
 
 const file = fileURLToPath(new URL('../../examples/chat/server.mjs', import.meta.url))
 const children: ChildProcess[] = []
@@ -19,12 +19,9 @@ test.after.always(() => {
   for (const child of children) child.kill('SIGKILL')
 })
 
-test('browsers show who is online, with two tabs, two servers, and one that is killed', async (t) => {
+const inBrowser = hasBrowser ? test : test.skip
+inBrowser('browsers show who is online, with two tabs, two servers, and one that is killed', async (t) => {
   const browser = await launchBrowser()
-  if (browser === undefined) {
-    t.pass("this machine lacks a browser (Debian's package chromium)")
-    return
-  }
   t.teardown(() => browser.close())
   const first = await start()
   const second = await start(first.seed)

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { flat, linked, optionChecks, optionTables, optionTypes } from './generate-options.mjs'
-import { ROOT } from './tools.mjs'
+import { isMain, ROOT } from './tools.mjs'
 
 const read = (path) => readFileSync(join(ROOT, path), 'utf8')
 const camel = (name) => name.replace(/_(\w)/g, (_, letter) => letter.toUpperCase())
@@ -197,7 +197,7 @@ export function generate({ check = false } = {}) {
   })
 }
 
-if (process.argv[1] === import.meta.filename) {
+if (isMain(import.meta.url)) {
   const check = process.argv[2] === '--check'
   for (const [target] of generate({ check })) {
     console.error(

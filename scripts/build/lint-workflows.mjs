@@ -2,7 +2,7 @@
 // CI is set, it is installed first. Exit code 1 if a linter finds something.
 import { homedir } from 'node:os'
 import { join } from 'node:path'
-import { ROOT, run, which } from './tools.mjs'
+import { ROOT, run, tally, which } from './tools.mjs'
 
 const FOLDER = join(ROOT, '.cache', 'lint')
 const ACTIONLINT = 'github.com/rhysd/actionlint/cmd/actionlint@v1.7.12'
@@ -45,6 +45,7 @@ const linters = [
   },
 ]
 
+const results = tally()
 for (const { name, find: found, install, env, args } of linters) {
   if (found() === undefined && process.env.CI && install !== undefined) {
     const { code, output } = await run(install, { quiet: true, env })
@@ -52,10 +53,10 @@ for (const { name, find: found, install, env, args } of linters) {
   }
   const program = found()
   if (program === undefined) {
-    console.log(`${name}: skipped, not installed${install === undefined ? '' : ` (${install.join(' ')})`}`)
+    results.say(undefined, `${name}: not installed${install === undefined ? '' : ` (${install.join(' ')})`}`)
     continue
   }
   const { code, output } = await run([program, ...args], { quiet: true, env })
-  console.log(code === 0 ? `${name}: clean` : `${name}: ${output}`)
-  if (code !== 0) process.exitCode = 1
+  results.say(code === 0, code === 0 ? name : `${name}: ${output}`)
 }
+results.end()

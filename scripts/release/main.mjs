@@ -10,9 +10,9 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { ROOT, run, temporary, tools } from '../build/tools.mjs'
+import { isMain, ROOT, run, temporary, tools } from '../build/tools.mjs'
 import { faultsOf, inspect } from './binaries/inspect.mjs'
-import { TARGETS } from './binaries/targets.mjs'
+import { packageOf, TARGETS } from './binaries/targets.mjs'
 import { differing, write } from './install-texts.mjs'
 import { pack, stage } from './stage.mjs'
 import { headingOf, setVersion, versionFaults } from './version.mjs'
@@ -79,16 +79,16 @@ async function isPublished(spec, version) {
 
 async function publish(from, dry) {
   const { name, version } = manifest
-  const library = `${name}-${version}.tgz`
-  const files = readdirSync(from).filter((file) => file.endsWith('.tgz'))
-  if (files.length !== TARGETS.length + 1 || !files.includes(library)) {
-    return [`${from} has ${files.length} tarballs, not ${TARGETS.length + 1}`]
-  }
+  const names = [...TARGETS.map(({ suffix }) => packageOf(suffix)), name]
+  const fileOf = (one) => `${one.replace('@', '').replace('/', '-')}-${version}.tgz`
+  const files = readdirSync(from)
+  const missing = names.map(fileOf).filter((file) => !files.includes(file))
+  if (missing.length > 0) return [`${from} lacks ${missing.join(', ')}`]
   // npm signs where a package comes from only if the run of a workflow vouches for it.
   const signed = process.env.ACTIONS_ID_TOKEN_REQUEST_URL === undefined ? [] : ['--provenance']
   const how = [...(dry ? ['--dry-run'] : signed), ...(version.includes('-') ? ['--tag', 'next'] : [])]
-  for (const file of [...files.filter((other) => other !== library), library]) {
-    const spec = `${file.slice(0, -`-${version}.tgz`.length)}@${version}`
+  for (const one of names) {
+    const [file, spec] = [fileOf(one), `${one}@${version}`]
     if (await isPublished(spec, version)) {
       console.log(`${spec} is published already`)
       continue
@@ -130,7 +130,7 @@ async function main() {
   ]
 }
 
-if (import.meta.filename === process.argv[1]) {
+if (isMain(import.meta.url)) {
   const wrong = await main()
   for (const fault of wrong) console.error(fault)
   if (wrong.length === 0) console.log('ok')

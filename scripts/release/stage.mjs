@@ -3,6 +3,7 @@
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { must, ROOT, tools } from '../build/tools.mjs'
+import { packageOf } from './binaries/targets.mjs'
 
 const LICENCES = ['LICENSE-MIT', 'LICENSE-APACHE']
 /** The licences of what is compiled into a binary. */
@@ -47,7 +48,7 @@ export async function stage(folder, binaries = join(ROOT, 'native')) {
     return { suffix, folder: into, real }
   })
   const optionalDependencies = Object.fromEntries(
-    platforms.map(({ suffix }) => [`${manifest.name}-${suffix}`, manifest.version]),
+    platforms.map(({ suffix }) => [packageOf(suffix), manifest.version]),
   )
   write(root, { ...published(manifest), optionalDependencies })
   return { root, platforms }

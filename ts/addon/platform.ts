@@ -21,7 +21,7 @@ export interface LibcReport {
   readonly sharedObjects?: readonly string[]
 }
 
-/** Platforms for which there is a binary, each in a package of its own: `hearsay-linux-x64-gnu` and so on. */
+/** Platforms for which there is a binary, each in a package of its own: see {@link packageOf}. */
 export const BINARIES: readonly string[] = [
   'linux-x64-gnu',
   'linux-arm64-gnu',
@@ -55,6 +55,9 @@ export function suffixOf({ os, arch, libc }: Platform): string {
   return os === 'win32' ? `${os}-${arch}-msvc` : `${os}-${arch}`
 }
 
+/** The npm package with the binary for this suffix. It has a scope, because npm's spam filter rejects new unscoped names of this form. */
+export const packageOf = (suffix: string): string => `@hearsay-gossip/hearsay-${suffix}`
+
 /** A platform in words: `linux-x64 (glibc 2.36)`. */
 export function platformName({ os, arch, libc, glibc }: Platform): string {
   if (libc === null) return `${os}-${arch}`
@@ -85,8 +88,8 @@ export function explain(platform: Platform, error: unknown): string {
   }
   const missing = why.every((line) => line.startsWith('Cannot find module'))
   return missing
-    ? `${begin}the package hearsay-${suffix} is not installed; reinstall without --omit=optional, and delete the lock file first if it was written on another platform; in a clone, run "npm run setup"${tried}`
-    : `${begin}the binary hearsay-${suffix} is installed but does not load${tried}`
+    ? `${begin}the package ${packageOf(suffix)} is not installed; reinstall without --omit=optional, and delete the lock file first if it was written on another platform; in a clone, run "npm run setup"${tried}`
+    : `${begin}the binary ${packageOf(suffix)} is installed but does not load${tried}`
 }
 
 /** Why code that a bundler copied into `bundle` has no addon, and what helps. */

@@ -26,10 +26,10 @@ async function toolsOf(name, packages) {
 function putLibrary(app, project) {
   const [from, to] = [app, project].map((folder) => join(folder, 'node_modules'))
   for (const name of readdirSync(to)) {
-    if (name.startsWith('hearsay')) rmSync(join(to, name), { recursive: true })
+    if (/^@?hearsay/.test(name)) rmSync(join(to, name), { recursive: true })
   }
   for (const name of readdirSync(from)) {
-    if (name.startsWith('hearsay')) cpSync(join(from, name), join(to, name), { recursive: true })
+    if (/^@?hearsay/.test(name)) cpSync(join(from, name), join(to, name), { recursive: true })
   }
 }
 

@@ -1,7 +1,7 @@
 // Processes of one cluster for trials: they are killed, stopped, cut off and replaced.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { isMain } from '../../../scripts/build/tools.mjs'
 import { answer } from '../../support/calls.mjs'
 import { MemberProcess } from '../../support/member-process.mjs'
 
@@ -41,7 +41,7 @@ export async function run(url, { member, trial, rounds }) {
     }
     return answer(calls)
   }
-  if (process.argv[1] !== fileURLToPath(url)) return
+  if (!isMain(url)) return
   const text = (value) => ({ type: 'string', default: String(value) })
   const { values } = parseArgs({ options: { rounds: text(rounds), members: text(5), seed: text(1) } })
   const numbers = Object.fromEntries(Object.entries(values).map(([name, value]) => [name, Number(value)]))

@@ -11,7 +11,7 @@ import { setup } from '../../build/setup.mjs'
 import { ROOT, run, tally } from '../../build/tools.mjs'
 import { describe, faultsOf, inspect } from './inspect.mjs'
 import { CACHE, libnode, Missing, runner, rust, zig } from './kit.mjs'
-import { TARGETS } from './targets.mjs'
+import { packageOf, TARGETS } from './targets.mjs'
 
 const OUT = join(CACHE, 'out')
 const TARGET_DIR = join(ROOT, 'target', 'binaries')
@@ -97,7 +97,7 @@ async function smoke({ suffix, run: how }, file) {
   const started = await runner(how)
   const app = join(started.tree === undefined ? CACHE : join(started.tree, 'tmp'), `app-${suffix}`)
   rmSync(app, { recursive: true, force: true })
-  const [library, platform] = ['hearsay', `hearsay-${suffix}`].map((name) => join(app, 'node_modules', name))
+  const [library, platform] = ['hearsay', packageOf(suffix)].map((name) => join(app, 'node_modules', name))
   mkdirSync(join(library, 'native'), { recursive: true })
   mkdirSync(platform, { recursive: true })
   for (const part of ['dist', 'package.json', 'native/hearsay.cjs']) {
@@ -105,7 +105,7 @@ async function smoke({ suffix, run: how }, file) {
   }
   cpSync(file, join(platform, `hearsay.${suffix}.node`))
   const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
-  const manifest = { name: `hearsay-${suffix}`, version, main: `hearsay.${suffix}.node` }
+  const manifest = { name: packageOf(suffix), version, main: `hearsay.${suffix}.node` }
   writeFileSync(join(platform, 'package.json'), JSON.stringify(manifest))
   // The folder is a package, because otherwise `hearsay` would resolve to the repository that contains it.
   writeFileSync(join(app, 'package.json'), '{"private":true}')

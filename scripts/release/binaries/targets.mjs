@@ -1,4 +1,5 @@
 // The eight platforms that have a binary: what each binary must be like, and how it can be built and run on this machine.
+import { readFileSync } from 'node:fs'
 
 /** What the platforms of each system have in common. */
 const GNU = {
@@ -56,3 +57,12 @@ export const TARGETS = [
     ...WINDOWS,
   },
 ]
+
+const { napi } = JSON.parse(readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'))
+
+/**
+ * The name of the npm package with the binary of a target.
+ *
+ * @param {string} suffix
+ */
+export const packageOf = (suffix) => `${napi.packageName}-${suffix}`
