@@ -1,15 +1,18 @@
 import { types } from 'node:util'
-import { type Check, integer, object, show } from './common/check.js'
+import { boolean, type Check, integer, object, show } from './common/check.js'
 import { type Codec, codec, decode, encodeBytes } from './common/codec.js'
 import { attempt, callAddon, HearsayError } from './common/errors.js'
 import { countMalformed, malformedIn } from './common/malformed.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
+import type { LoopOptions } from './common/wait.js'
 import type { Claiming, ClaimOptions } from './coordination/claim-host.js'
 import type { Leading, LeadOptions } from './coordination/lead.js'
+import { type Leader, type LeaderChange, Leaders, type LeadersHost } from './coordination/leaders.js'
 import type { Held, LockOptions, Locks } from './coordination/lock.js'
 import { MessagingObject, type MessagingTarget } from './messages/messaging.js'
 import type { MessageRouter } from './messages/router.js'
 import { SPACE_TOPICS, type Space } from './messages/topic.js'
+import { exposedBy, setExposed } from './state/exposed.js'
 import { State, type StateHost } from './state/state.js'
 import { SPACES } from './state/watchers.js'
 
@@ -18,28 +21,30 @@ export const quota: Check<Quota> = object({
   entriesMax: integer(1, Number.MAX_SAFE_INTEGER),
   bytesMax: integer(1, Number.MAX_SAFE_INTEGER),
 })
-const namespaceOptions = object({ codec, quota })
+const namespaceOptions = object({ codec, expose: boolean, quota, shortTombstones: boolean })
 
 /** Longest name of a namespace in bytes. */
 const NAME_BYTES_MAX = 64
 /** The names of namespaces that hearsay itself uses begin with this. */
 const RESERVED = 'hearsay/'
+/** The namespace in which leaders announce themselves. It opens with its first use, which must not fail. */
+const LEADERS = 'leaders'
 /** Namespaces of one cluster at most. */
 const NAMESPACES_MAX = 1_024
 
 /**
- * Limits the state of a namespace. A local write that would exceed it throws `ERR_HEARSAY_QUOTA`.
+ * Limits the state and the claims of a namespace. A local write or claim that would exceed it throws `ERR_HEARSAY_QUOTA`.
  *
  * Deletes, writes that do not grow the namespace, and entries from other members or from disk are always accepted. Set the same quota on
  * all members.
  */
 export interface Quota {
-  /** Maximum number of keys that have a value. Default: no limit. */
+  /** Maximum number of keys that have a value, plus unexpired claims. Default: no limit. */
   entriesMax?: number | undefined
   /**
    * Maximum stored size of keys and values, in bytes. Default: no limit.
    *
-   * A deleted or expired key counts, without its value, for another day.
+   * A deleted or expired key counts, without its value, until its tombstone expires: after a day, or sooner with `shortTombstones`.
    */
   bytesMax?: number | undefined
 }
@@ -48,8 +53,27 @@ export interface Quota {
 export interface NamespaceOptions {
   /** The encoding of the namespace's values and payloads, which must be the same on all members. Default: the cluster's codec. */
   codec?: Codec | undefined
+  /**
+   * Lets this member's HTTP API and the command line read and write the namespace's state, like `cluster.state`. Default: unchanged, and
+   * initially hidden.
+   */
+  expose?: boolean | undefined
   /** Replaces the namespace's quota on this member; `{}` removes it. Default: unchanged, and initially no quota. */
   quota?: Quota | undefined
+  /**
+   * Forgets a key that was `set` with `ttlMs` soon after it expires, instead of keeping its tombstone for a day. Use it for many
+   * short-lived keys, such as nonces, and set it on all members. It cannot be turned off again. Default: unchanged, and initially `false`.
+   *
+   * Give a key the same TTL on every write. If a partition outlasts the newest write of a key, an older write with a longer TTL from the
+   * other side survives. `update` and writes without a TTL still leave tombstones for a day.
+   *
+   * @example
+   * ```ts
+   * const nonces = cluster.namespace('nonces', { shortTombstones: true }).state
+   * nonces.set('4f9c', true, { ttlMs: 1_800_000 })
+   * ```
+   */
+  shortTombstones?: boolean | undefined
 }
 
 /**
@@ -63,16 +87,29 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
   /** The shared state of this namespace. */
   readonly state: State<S>
   readonly #cluster: Coordination
+  readonly #leaders: Leaders
 
   /** @internal Use `cluster.namespace()`. */
-  constructor(name: string, space: Space, state: State<S>, router: MessageRouter, cluster: Coordination) {
+  constructor(
+    name: string,
+    space: Space,
+    state: State<S>,
+    router: MessageRouter,
+    cluster: Coordination,
+    leaders: Leaders,
+  ) {
     super((): MessagingTarget => ({ router, space }))
     this.name = name
     this.state = state
+    this.#leaders = leaders
     this.#cluster = cluster
   }
 
-  /** Claims the right to run a job once, like `cluster.claim`, with a key in this namespace. */
+  /**
+   * Claims the right to run a job once, like `cluster.claim`, with a key in this namespace.
+   *
+   * @throws The errors of `cluster.claim`, and `ERR_HEARSAY_QUOTA`: a claim counts towards the namespace's quota until it expires.
+   */
   claim(key: string, options?: ClaimOptions): Promise<boolean> {
     return this.#cluster.claim(this.name, key, options)
   }
@@ -93,11 +130,22 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
   lead(name: string, work: (held: Held) => unknown, options?: LeadOptions): Leading {
     return this.#cluster.lead(this.name, name, work, options)
   }
+
+  /** Returns the leader of a task in this namespace, like `cluster.leader`. */
+  leader(name: string): Leader | undefined {
+    return this.#leaders.get(this.name, name)
+  }
+
+  /** Iterates over the leaders of a task in this namespace, like `cluster.watchLeader`. */
+  watchLeader(name: string, options?: LoopOptions): AsyncIterableIterator<LeaderChange> {
+    return this.#leaders.watch(this.name, name, options)
+  }
 }
 
 /** @internal `claim`, `lock` and `lead` of a cluster; `space` is the name of the namespace. */
 export interface Coordination extends Pick<Claiming, 'claim'>, Pick<Locks, 'lock'> {
   lead(space: string, name: string, work: (held: Held) => unknown, options?: LeadOptions): Leading
+  members: LeadersHost
 }
 
 /** @internal The part of {@link StateHost} that the application's state and all namespaces share. */
@@ -109,14 +157,19 @@ export class Namespaces {
   readonly #router: MessageRouter
   readonly #cluster: Coordination
   readonly #opened = new Map<string, { codec: Codec; namespace: Namespace }>()
+  /** The namespaces that were opened with `shortTombstones`. */
+  readonly #shortened = new Set<string>()
   /** The state of the application. */
   readonly root: State
+  /** Who leads the tasks of the application and of all namespaces. */
+  readonly leaders: Leaders
 
   constructor(host: StatesHost, router: MessageRouter, cluster: Coordination) {
     this.#host = host
     this.#router = router
     this.#cluster = cluster
     this.root = this.#state('', host.codec)
+    this.leaders = new Leaders(cluster.members, () => this.reserved(LEADERS))
   }
 
   /** The namespace of this name; made at the first call. */
@@ -126,8 +179,16 @@ export class Namespaces {
       const message = `namespaces that begin with '${RESERVED}' are reserved for hearsay`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
     }
-    const { codec, quota } = namespaceOptions(options ?? {}, 'namespace')
+    const { codec, expose, quota, shortTombstones } = namespaceOptions(options ?? {}, 'namespace')
+    if (shortTombstones === false && this.#shortened.has(name)) {
+      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has short tombstones`)
+    }
     const namespace = this.#open(name, codec)
+    setExposed(exposedBy(this.root).namespaces, name, namespace.state, expose)
+    if (shortTombstones === true && !this.#shortened.has(name)) {
+      callAddon(this.#host.native(), (native) => native.shortenTombstones(name))
+      this.#shortened.add(name)
+    }
     if (quota !== undefined) {
       const { entriesMax = Number.POSITIVE_INFINITY, bytesMax = Number.POSITIVE_INFINITY } = quota
       callAddon(this.#host.native(), (native) => native.setQuota(name, entriesMax, bytesMax))
@@ -146,7 +207,7 @@ export class Namespaces {
       if (codec === undefined || codec === opened.codec) return opened.namespace
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has a different codec`)
     }
-    if (this.#opened.size >= NAMESPACES_MAX) {
+    if (this.#opened.size >= NAMESPACES_MAX && name !== RESERVED + LEADERS) {
       const message = `a cluster can have at most ${NAMESPACES_MAX} namespaces, including those of caches and integrations`
       const remedy = 'for tenants or users, use key prefixes instead'
       throw new HearsayError('ERR_HEARSAY_BUSY', `${message}: ${remedy}`)
@@ -154,7 +215,7 @@ export class Namespaces {
     const undecodable = (): boolean => countMalformed(namespace)
     const space = { name, prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec, undecodable }
     const state = this.#state(`${SPACES}${name}\0`, storageCodec(space.codec, this.#host.codec), undecodable)
-    const namespace = new Namespace(name, space, state, this.#router, this.#cluster)
+    const namespace = new Namespace(name, space, state, this.#router, this.#cluster, this.leaders)
     this.#opened.set(name, { codec: space.codec, namespace })
     return namespace
   }

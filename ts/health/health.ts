@@ -6,6 +6,7 @@ import { shellWord, utc } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
+import { quotaRemedy, storeFilling } from './limits.js'
 import { probed } from './probes.js'
 import { type UnprotectedHandlers, unprotectedOf } from './unprotected.js'
 
@@ -40,6 +41,7 @@ export type ProblemCode =
   | 'udp-closed'
   | 'tcp-closed'
   | 'tcp-unreachable'
+  | 'member-unreachable'
   | 'idle-connections'
   | 'key-differs'
   | 'key-missing-here'
@@ -54,6 +56,8 @@ export type ProblemCode =
   | 'memory-low'
   | 'overload'
   | 'state-differs'
+  | 'store-filling'
+  | 'state-behind'
   | 'store-full'
   | 'writes-refused'
   | 'quota-reached'
@@ -61,6 +65,8 @@ export type ProblemCode =
   | 'counters-stalled'
   | 'members-full'
   | 'no-lock-quorum'
+  | 'quorum-at-risk'
+  | 'state-incomplete'
   | 'locks-not-bootstrapped'
   | 'lock-groups-merged'
   | 'updates-waiting'
@@ -177,19 +183,23 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     `cannot open a TCP connection to ${member} at ${address}, although its UDP packets arrive`,
     'Open the TCP port of that member. Data that does not fit in a UDP packet needs TCP.',
   ],
+  'member-unreachable': ({ member, address }) => [
+    `${member} at ${address} answers other members, but not this one, so atomic updates and \`spread\` on this member time out`,
+    'Check routes and firewall rules between the two hosts, in both directions, or stop one of the two members.',
+  ],
   'idle-connections': ({ address, facts }) => [
     `${facts.connections} TCP connections were held open without authenticating, for example from ${address}`,
     'Stop the program at that address, or restrict the cluster port to members in the firewall. The oldest of these connections are closed to make room for members.',
   ],
   'key-differs': ({ own, address, facts }) => [
     own
-      ? `the seed ${address} does not accept this member: they have no encryption key in common, or different \`cluster\` labels`
+      ? `the seed ${address} does not accept this member: they have no encryption key in common, or different \`cluster\` labels, or it is a proxy with no member behind it`
       : `${facts.packets} packets from ${address} are encrypted with a key that is not in \`keys\``,
     'Give all members the same `keys` and the same `cluster`. During a key rotation, each member needs both the old and the new key.',
   ],
   'key-missing-here': ({ own, address, facts }) => [
     own
-      ? `the seed ${address} does not accept this member, which has no \`keys\``
+      ? `the seed ${address} does not accept this member, which has no \`keys\`, or it is a proxy with no member behind it`
       : `${facts.packets} packets from ${address} are encrypted, but this member has no \`keys\``,
     'Give this member the same `keys` as the other members.',
   ],
@@ -244,6 +254,14 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     `no lock can be granted without a quorum: ${detail}`,
     'Restart the missing members. If you are sure that they have exited, follow the instruction in the message.',
   ],
+  'quorum-at-risk': ({ detail, facts }) => [
+    `locks and updates would stop if ${detail} were lost: it runs ${facts.votersThere} of ${facts.voters} voters`,
+    'Run members on at least three hosts, and in three zones if they have a `zone` tag. hearsay then spreads the voters. `hearsay locks` lists them.',
+  ],
+  'state-incomplete': ({ member, address }) => [
+    `this member has not received the whole state, and ${member} at ${address}, which may have more of it, is unreachable; \`ready()\`, locks and updates wait`,
+    `Bring ${member} back. If it has exited, continue without the keys that only it had: hearsay force-leave ${shellWord(member)}`,
+  ],
   'locks-not-bootstrapped': () => [
     "no lock can be granted: `locks.bootstrap` is 'manual', and this member knows no voters that are running",
     'If other members grant locks, repair the network between them and this member. Otherwise run once: hearsay bootstrap-locks',
@@ -259,6 +277,10 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'exit-refuted': ({ member, address }) => [
     `${member} at ${address} counted as exited but is running, so a lock may have had two holders`,
     'Call `forceLeave` only for processes that have exited, and check `locks.presumeDeadAfterMs`. Behind a service mesh, set `failureDetector.lines: false`.',
+  ],
+  'state-behind': ({ facts }) => [
+    `this member has not caught up with the state of its peers for ${seconds(facts.behindMs)}, so it may return old or deleted values`,
+    'Fix other reported problems first. Otherwise give this member more CPU, raise `bandwidth.bytesPerSecondMax` on all members, or write less. A large repair clears this warning when it finishes.',
   ],
   'state-differs': ({ own, member, detail, facts }) => [
     own
@@ -276,8 +298,9 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
   'quota-reached': (found) => [
     `a quota rejects writes: ${usage(found)}`,
-    'Delete keys of the namespace, or raise its `quota` on all members. Other namespaces and the state of the application are not affected.',
+    `${quotaRemedy(found)} Other namespaces and the state of the application are not affected.`,
   ],
+  'store-filling': storeFilling,
   'store-full': (found) => [
     (found.facts.refused === 0
       ? 'the store is full: new keys are rejected'

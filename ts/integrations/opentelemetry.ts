@@ -4,15 +4,17 @@
  * @packageDocumentation
  */
 
-import { metrics, trace } from '@opentelemetry/api'
-import { checkedCluster } from '../any-cluster.js'
+import { context, metrics, ROOT_CONTEXT, trace } from '@opentelemetry/api'
+import { type ClusterSource, checkedCluster } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { callable, object } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
 import { telemetryOf } from '../common/telemetry.js'
+import { setLeaveTrace } from '../common/untraced.js'
 import { version } from '../common/version.js'
+import { FirstUse } from '../first-use.js'
 import { exportMetrics } from './opentelemetry/metrics.js'
 import { SpanTracer } from './opentelemetry/spans.js'
 
@@ -43,10 +45,17 @@ export interface InstrumentOptions {
  * ```
  */
 export function instrument<S extends SchemaShape>(
-  cluster: Cluster<S>,
+  cluster: ClusterSource<Cluster<S>>,
   options?: InstrumentOptions,
 ): () => void {
-  checkVersion('opentelemetry', '@opentelemetry/api', ['1.9.0', '2.0.0'])
+  checkVersion('@opentelemetry/api')
+  if (typeof cluster === 'function') {
+    instrumentOptions(options ?? {}, 'instrument')
+    return new FirstUse(cluster, (started: Cluster<S>) => started).listen(
+      (started) => instrument(started, options),
+      false,
+    )
+  }
   const telemetry = telemetryOf.get(checkedCluster(cluster))
   instrumentOptions(options ?? {}, 'instrument')
   if (telemetry === undefined) {
@@ -62,6 +71,7 @@ export function instrument<S extends SchemaShape>(
   const stopMetrics = exportMetrics(cluster as unknown as Cluster, telemetry, meter)
   const tracer = new SpanTracer(trace.getTracer('hearsay', version()), options?.template, tracing.counts)
   tracing.tracer = tracer
+  setLeaveTrace((act) => context.with(ROOT_CONTEXT, act))
   return () => {
     if (tracing.tracer !== tracer) return
     tracing.tracer = undefined

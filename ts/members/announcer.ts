@@ -23,6 +23,8 @@ const PRINTED: ReadonlySet<ProblemCode> = new Set([
   'no-keys',
   'http-unprotected',
   'memory-low',
+  'store-filling',
+  'state-behind',
   'writes-refused',
   'work-failing',
 ])

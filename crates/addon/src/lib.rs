@@ -17,6 +17,7 @@ mod messaging;
 mod metrics;
 mod quotas;
 mod simulate;
+mod snapshots;
 mod text;
 mod tools;
 mod updates;
@@ -28,6 +29,10 @@ pub use cluster::NativeCluster;
 pub use convert::{JsError, PhiSettings, StartOptions};
 pub use simulate::{NativeSimulation, SimulationSettings};
 pub use tools::{NativeMerkle, NativePhi, NativeRing, RingEntry, RingTable};
+
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: hearsay_runtime::allocator::Discarding = hearsay_runtime::allocator::Discarding::new();
 
 /// Version of this addon. The TypeScript layer refuses an addon of another version than its own.
 #[napi]

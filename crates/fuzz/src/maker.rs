@@ -14,7 +14,8 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
     AckFlags, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, Framing, Header, Limits, ListRange,
-    ListTag, Message, Page, RelayGroup, Roots, Span, WalkItem, append_to_batch, begin, encode_message,
+    ListTag, Message, Page, PolledKey, RelayGroup, Roots, SavedVoter, SavedVoters, Span, WalkItem,
+    append_to_batch, begin, encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -141,6 +142,7 @@ made! {
 made_of! {
     RumorId { bucket, tag }
     Version { stamp, writer }
+    PolledKey { key_hash, version, tag }
     Accuser { id, phi64 }
     Claim { id, incarnation, liveness, accusers }
     Profile { name, generation, id, revision, address, tags }
@@ -180,7 +182,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 44] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 47] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -226,6 +228,9 @@ const MESSAGES: [fn(&mut Maker) -> Message; 44] = [
     |m| Message::BatchAck { refused: m.any() },
     |_| Message::Repair,
     |_| Message::StoreFull,
+    |m| Message::PollKeys(m.any()),
+    |m| Message::Awaits(vec![m.any()]),
+    |m| Message::NoRoom { key_hash: m.any(), version: m.any() },
     |m| {
         let voters = (0..m.below(4)).map(|_| SavedVoter { id: m.any(), name: m.any() }).collect();
         let (given_up, former_ids) = ((0..m.below(3)).map(|_| m.any()).collect(), vec![m.any()]);

@@ -137,6 +137,8 @@ pub enum LockRule {
     Stretch,
     /// More than half of the voters decide (`L2`).
     Majority,
+    /// Only a member that has the whole state becomes a voter (`L12`).
+    SyncedVoters,
     /// Each term has tokens of its own (`L11`).
     Tokens,
     /// Voters agree before they are replaced (`L13`).
@@ -188,7 +190,7 @@ pub enum LockRule {
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 30] = [
+    pub const ALL: [(LockRule, &str); 31] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -196,6 +198,7 @@ impl LockRule {
         (LockRule::OldMessages, "old-messages"),
         (LockRule::Stretch, "stretch"),
         (LockRule::Majority, "majority"),
+        (LockRule::SyncedVoters, "synced-voters"),
         (LockRule::Tokens, "tokens"),
         (LockRule::AgreedChange, "agreed-change"),
         (LockRule::KeeperEndsFirst, "keeper-ends-first"),

@@ -10,7 +10,7 @@ use super::clock::ClockOff;
 use crate::budget::Class;
 use crate::member::{Liveness, Member, MemberId};
 use crate::output::StreamId;
-use crate::store::{Quota, Usage};
+use crate::store::{Filling, Quota, Usage};
 use crate::tables::Recent;
 use crate::time::{Mono, Now};
 use crate::wire::{self, Cluster, Framing, Header, Message};
@@ -58,6 +58,8 @@ pub struct HealthSignals {
     pub unresolved_seeds: Vec<(String, String)>,
     /// Whether this member waits for its seeds for as long as that takes.
     pub waits: bool,
+    /// Live members that answer only through relays (`D18`), each with the time for which that has lasted.
+    pub unreachable: Vec<(Member, Duration)>,
     /// Members that cannot open a stream to this one.
     pub no_stream: Vec<Arc<str>>,
     /// Name and address of processes whose datagrams do not arrive here, though their streams do.
@@ -69,6 +71,8 @@ pub struct HealthSignals {
     pub backlog: Duration,
     /// Whether the store is full and takes no new keys.
     pub store_full: bool,
+    /// The limit that the store is about to reach.
+    pub filling: Option<Filling>,
     /// The namespace that fills the store, if one does.
     pub filled_by: Option<(String, Usage)>,
     /// The namespaces whose quotas reject writes.
@@ -173,6 +177,9 @@ impl Gossip {
             silent_seeds,
             unresolved_seeds: if others == 0 { self.join.unresolved_seeds() } else { Vec::new() },
             waits: self.join.waits_for_seeds(),
+            unreachable: (self.detector.unreachable(now))
+                .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))
+                .collect(),
             no_stream: self.reports.no_stream.iter(now.mono).filter_map(|(id, ())| name(*id)).collect(),
             no_datagram: (self.reports.no_datagram.iter(now.mono))
                 .filter(|(address, name)| !is_heard(address) && !living.has(address, name))
@@ -187,6 +194,7 @@ impl Gossip {
                 .collect(),
             backlog: self.backlog_age(now),
             store_full: self.store.refuses(),
+            filling: self.store.filling(now.mono),
             filled_by: self.store.filled_by(),
             quotas_reached: self.store.quotas_reached(),
             store_bytes: self.store.bytes(),

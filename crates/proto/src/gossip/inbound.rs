@@ -131,6 +131,7 @@ impl Gossip {
         if self.roster.liveness(sender).is_some() {
             self.relay.handle_header(sender, decoded.header.flags);
         }
+        let is_known = self.record_synced(now, &decoded.header);
         // A DIFF can end the session to which the rest of its datagram belongs, so it comes last.
         let mut messages = decoded.messages;
         messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
@@ -139,6 +140,9 @@ impl Gossip {
                 return;
             }
             self.handle_message(now, from, message);
+        }
+        if !is_known {
+            self.record_synced(now, &decoded.header);
         }
     }
 
@@ -242,6 +246,7 @@ impl Gossip {
             }
             Message::Busy { .. } => {}
             Message::Poll(ids) => self.handle_poll(now, from.id, ids),
+            Message::PollKeys(keys) => self.handle_poll_keys(from.id, &keys),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
             Message::Reserve { key_hash, stamp, held } => {
                 self.handle_reserve(now, from.id, key_hash, stamp, held)
@@ -249,6 +254,7 @@ impl Gossip {
             Message::Reserved { key_hash, highest, held } => {
                 self.handle_reserved(now, from.id, key_hash, highest, held);
             }
+            Message::NoRoom { key_hash, version } => self.handle_no_room(now, from.id, key_hash, version),
             Message::Direct { .. }
             | Message::DirectTo { .. }
             | Message::Done { .. }
@@ -261,6 +267,7 @@ impl Gossip {
                 self.join.handle_cluster(now, from, &cluster);
             }
             Message::History { living, table } => self.handle_history(now, from.id, living, &table),
+            Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
             Message::NoStream => self.handle_no_stream(now, from.id),
             Message::StoreFull => self.handle_store_full(now, from.id),
             Message::SavedVoters(report) => self.handle_saved_voters(now, from.id, &report),
@@ -335,8 +342,8 @@ impl Gossip {
         if entries != Compared::Not {
             self.join.record_comparable();
         }
-        // A full store could not take missing entries. If it lacks none, its member must learn that.
-        if entries == Compared::Differ && self.store.is_full() {
+        self.record_compared(now, from, entries);
+        if entries == Compared::Differ && self.skips_repair(now) {
             entries = Compared::Not;
         }
         self.record_ready(from, sender.is_ready);
@@ -350,6 +357,7 @@ impl Gossip {
         self.sync.handle_beat(now, from, members, entries);
         let flags = AckFlags { to_beat: true, watched, members, entries };
         self.post(from, Message::Ack { seq: beat.seq, flags, origin: None }, Class::Detector);
+        self.send_awaits(now, from);
         if !beat.once {
             self.record_clock(now, from, beat.clock.wall().0);
             self.send_clock(now, from);
@@ -384,6 +392,7 @@ impl Gossip {
             self.join.record_comparable();
         }
         self.record_ready(from, sender.is_ready);
+        self.record_compared(now, from, flags.entries);
         let entries = match flags.entries {
             Compared::Equal => {
                 self.handover.record_match(from, settled, at);
@@ -423,6 +432,7 @@ impl Gossip {
         }
         self.post(to, Message::Beat(Beat { seq, clock, settle_secs, once, deaf, roots }), Class::Detector);
         self.locks_beside_beat(now, to);
+        self.send_awaits(now, to);
     }
 
     fn handle_hello(&mut self, now: Now, cookie: u64, spread: bool, member: &Member, from: Sender<'_>) {

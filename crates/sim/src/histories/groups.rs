@@ -18,7 +18,8 @@ const HEAVY_LOSS: f64 = 0.1;
 #[derive(Default)]
 pub struct Groups {
     founded_at: BTreeMap<u64, Mono>,
-    granting: BTreeSet<u64>,
+    /// The groups that have granted a lock.
+    pub granting: BTreeSet<u64>,
     /// When a partition, a pause or heavy packet loss was last in effect.
     hidden_at: Option<Mono>,
 }

@@ -3,7 +3,9 @@
 
 mod budget;
 mod bulk;
+mod busy;
 mod ephemeral;
+mod full;
 mod identity;
 mod killed;
 mod leaves;
@@ -14,3 +16,4 @@ mod returning;
 mod scenarios;
 mod sessions;
 mod starts;
+mod ttl_keys;

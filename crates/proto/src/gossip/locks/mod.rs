@@ -170,6 +170,7 @@ impl Gossip {
         let strangers = if counts { self.strangers().len() } else { 0 };
         let joined = self.check_unseen_seeds(at);
         self.locking.locks.set_joined(joined, strangers);
+        self.update_placement(self.roster.my_id());
     }
 
     /// Whether those who were never met at the seeds count as dead by now (`L14`).
@@ -199,6 +200,7 @@ impl Gossip {
     pub fn unlock(&mut self, now: Now, request: u64) {
         let at = self.locking.time(now);
         self.locking.locks.release(at, request);
+        self.updates_unlocked(request);
     }
 
     /// Whether this lock is held at this moment. The answer is right even if the process has just paused and no other input has come since.
@@ -338,15 +340,15 @@ impl Gossip {
     }
 
     pub(crate) fn handle_locks(&mut self, now: Now, from: MemberId, message: LockMessage) {
-        if self.defers_invitation(now, &message) {
-            return;
+        if self.defers_invitation(&message) {
+            return self.compare_with_inviter(now, from);
         }
         let at = self.locking.time(now);
         self.update_locks_joined(at);
         if self.locking.locks.is_canvassed(from, &message) {
             self.greet_all_unseen(now);
         }
-        let voted_in = self.group_voted_in();
+        let voted_in = self.group_voted_in().filter(|_| !self.locking.locks.is_retiring(at));
         let (had_term, was_working) = (self.locks_term().is_some(), !self.locking.locks.lacks_group_at(at));
         self.locking.locks.handle(at, from, message);
         self.watch_group(now, was_working);
@@ -405,6 +407,7 @@ impl Gossip {
     }
 
     fn notice_pause(&mut self, now: Now) {
+        self.locking.locks.set_synced(self.join.is_ready());
         let late = now.mono.since(self.waits_until.min(now.mono));
         if late >= PAUSE_MIN {
             self.locking.pause = Some((now.mono, late));
@@ -426,7 +429,7 @@ impl Gossip {
             }
             return true;
         }
-        match self.locking.locks.poll_event() {
+        match self.locking.locks.poll_event().inspect(|event| self.updates_lock_event(now, event)) {
             Some(LockEvent::Granted { request, token }) => {
                 self.record_granting(now);
                 self.emit(Event::LockGranted { request, token });

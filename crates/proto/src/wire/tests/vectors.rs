@@ -153,6 +153,13 @@ fn messages() -> Vec<Message> {
         Message::BatchAck { refused: true },
         Message::Repair,
         Message::StoreFull,
+        Message::PollKeys(vec![PolledKey {
+            key_hash: 7,
+            version: Version { stamp: Stamp(9 << 16), writer: id },
+            tag: 5,
+        }]),
+        Message::Awaits(vec![id]),
+        Message::NoRoom { key_hash: 7, version: Version { stamp: Stamp(9 << 16), writer: id } },
         Message::SavedVoters(Box::new(SavedVoters {
             is_request: true,
             is_current: false,

@@ -2,7 +2,11 @@
 
 mod check;
 mod history;
+#[cfg(test)]
+mod joins;
 mod restarts;
+#[cfg(test)]
+mod stall_tests;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -14,7 +18,7 @@ use hearsay_proto::gossip::UpdateRule;
 use crate::histories::{Summary, play};
 
 /// The rules that can be switched off, by their names on the command line.
-pub const RULES: [(&str, UpdateRule); 9] = [
+pub const RULES: [(&str, UpdateRule); 10] = [
     ("held-write", UpdateRule::HeldWrite),
     ("fence", UpdateRule::Fence),
     ("all-live", UpdateRule::AllLive),
@@ -24,6 +28,7 @@ pub const RULES: [(&str, UpdateRule); 9] = [
     ("reserve", UpdateRule::Reserve),
     ("write-back", UpdateRule::WriteBack),
     ("caught-up", UpdateRule::CaughtUp),
+    ("resume", UpdateRule::Resume),
 ];
 
 /// Runs the histories of these seeds on `threads` threads. With `without`, it stops at the first violation.

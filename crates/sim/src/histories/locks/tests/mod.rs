@@ -1,6 +1,7 @@
 mod anew;
 mod bootstrap;
 mod exits;
+mod placement;
 
 use std::time::Duration;
 
