@@ -236,7 +236,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 47] = [
         let (given_up, former_ids) = ((0..m.below(3)).map(|_| m.any()).collect(), vec![m.any()]);
         let (is_request, is_current, group, base) = (m.any(), m.any(), m.number(), m.number());
         let report = SavedVoters { is_request, is_current, group, base, voters, given_up, former_ids };
-        Message::SavedVoters(Box::new(report))
+        Message::SavedVoters(report)
     },
     |m| Message::GroupsMerged { confirmed: m.any() },
     |m| Message::Locks(m.any()),

@@ -82,7 +82,10 @@ async fn follow(shared: Arc<Shared>, background: SeedLookup, mut seeds: watch::R
             if is_urgent {
                 // Seeds that restart at new addresses wait only about a second for a call before they bootstrap (`L17`).
                 let members = u32::try_from(living(&shared)).unwrap_or(u32::MAX);
-                sleep((PER_MEMBER_DELAY * members).mul_f64(0.5 + chance())).await;
+                let is_keeper =
+                    |gossip: &mut Gossip, _| gossip.locks_term().is_some_and(|t| t.keeper == gossip.id());
+                let share = if shared.with(is_keeper).unwrap_or(false) { 0.0 } else { chance() };
+                sleep(PER_MEMBER_DELAY.max((PER_MEMBER_DELAY * members).mul_f64(share))).await;
             } else {
                 wait_until(&shared, seeds_at).await;
             }

@@ -32,7 +32,7 @@ struct Voters {
     list: Vec<SavedVoter>,
 }
 
-/// The live member that now has the directory of a listed voter.
+/// A live member that may have newer entries: it has the directory of a listed voter, or is not waiting.
 struct Successor {
     id: MemberId,
     /// When it first reported, by this member's wall clock. Its directory has no later entries.
@@ -47,7 +47,9 @@ struct Wait {
     /// Listed voters that an operator has given up.
     given_up: BTreeSet<MemberId>,
     /// A member that is not waiting, and so has the cluster's updates.
-    voucher: Option<MemberId>,
+    voucher: Option<Successor>,
+    /// This member became synced without a voucher, so it may have copied only other outdated directories.
+    is_synced_alone: bool,
     /// Whether updates were blocked at the last check, and since when that has been so.
     blocked: (bool, Mono),
     report_at: Mono,
@@ -56,7 +58,18 @@ struct Wait {
 impl Wait {
     fn new(now: Mono) -> Wait {
         let (successors, given_up) = Default::default();
-        Wait { successors, given_up, voucher: None, blocked: (true, now), report_at: now }
+        Wait {
+            successors,
+            given_up,
+            voucher: None,
+            is_synced_alone: false,
+            blocked: (true, now),
+            report_at: now,
+        }
+    }
+
+    fn live_voucher(&self, roster: &Roster) -> Option<&Successor> {
+        self.voucher.as_ref().filter(|voucher| roster.is_living(voucher.id))
     }
 }
 
@@ -95,11 +108,10 @@ impl ColdStart {
     }
 
     fn missing_voters<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = &'a SavedVoter> {
-        let is_vouched = |wait: &&Wait| wait.voucher.is_some_and(|id| roster.is_living(id));
         let is_missing = move |wait: &Wait, id: MemberId| {
             !wait.successors.get(&id).is_some_and(|successor| roster.is_living(successor.id))
         };
-        let wait = self.wait.as_ref().filter(|wait| !is_vouched(wait));
+        let wait = self.wait.as_ref().filter(|wait| wait.live_voucher(roster).is_none());
         wait.into_iter()
             .flat_map(move |wait| self.awaited(wait, roster).filter(move |v| is_missing(wait, v.id)))
     }
@@ -141,7 +153,7 @@ impl ColdStart {
     }
 
     /// Handles the report of another member.
-    pub fn handle_report(&mut self, now: Now, from: MemberId, report: &SavedVoters) {
+    pub fn handle_report(&mut self, now: Now, from: MemberId, report: &SavedVoters, roster: &Roster) {
         if self.is_current() || report.base == 0 && self.voters.is_none() {
             return;
         }
@@ -162,15 +174,15 @@ impl ColdStart {
                 wait.successors.insert(*id, Successor { id: from, reported: now.wall.second(), is_merged });
             }
         }
-        if report.is_current {
-            wait.voucher = Some(from);
-            wait.report_at = now.mono;
+        if report.is_current && wait.live_voucher(roster).is_none() {
+            wait.voucher = Some(Successor { id: from, reported: now.wall.second(), is_merged: false });
         }
     }
 
     /// Records that this member's entries equal those of `peer` as of the second `settled`.
     pub fn record_match(&mut self, peer: MemberId, settled: Second) {
-        for successor in self.wait.iter_mut().flat_map(|wait| wait.successors.values_mut()) {
+        let Some(wait) = &mut self.wait else { return };
+        for successor in wait.successors.values_mut().chain(&mut wait.voucher) {
             successor.is_merged |= successor.id == peer && settled >= successor.reported;
         }
     }
@@ -197,9 +209,11 @@ impl ColdStart {
     }
 
     /// When [`ColdStart::handle_timeout`] is due.
-    pub fn deadline(&self, term: Option<&Term>, roster: &Roster) -> Mono {
+    pub fn deadline(&self, term: Option<&Term>, is_synced: bool, roster: &Roster) -> Mono {
         let is_outdated = |term: &Term| self.derived_from != (term.group, term.number, roster.changes());
         match &self.wait {
+            // The timeout either ends the wait or sets the flag. It must not be late, because the voucher may be about to leave.
+            Some(wait) if is_synced && !wait.is_synced_alone => Mono(0),
             Some(wait) => wait.report_at,
             None if self.voters.is_some() && term.is_some_and(is_outdated) => Mono(0),
             None => Mono::FAR,
@@ -219,6 +233,7 @@ impl ColdStart {
         let missing: Vec<MemberId> = self.missing_voters(roster).map(|voter| voter.id).collect();
         if let Some(wait) = &mut self.wait {
             wait.report_at = now + REPORT_INTERVAL;
+            wait.is_synced_alone |= is_synced && wait.live_voucher(roster).is_none();
             if wait.blocked.0 == missing.is_empty() {
                 wait.blocked = (!missing.is_empty(), now);
             }
@@ -228,15 +243,18 @@ impl ColdStart {
         }
         if let Some(wait) = &self.wait {
             let successors = self.awaited(wait, roster).filter_map(|voter| wait.successors.get(&voter.id));
-            let unmerged: Vec<MemberId> = successors.filter(|s| !s.is_merged).map(|s| s.id).collect();
-            let is_vouched = wait.voucher.is_some_and(|id| roster.is_living(id));
+            let sources: Vec<&Successor> = match wait.live_voucher(roster) {
+                Some(voucher) => Some(voucher).filter(|_| wait.is_synced_alone).into_iter().collect(),
+                None => successors.collect(),
+            };
+            let unmerged: Vec<MemberId> = sources.iter().filter(|s| !s.is_merged).map(|s| s.id).collect();
             let is_merged = unmerged.is_empty() || wait.blocked.1 + MATCH_TIMEOUT <= now;
             // Members of older releases do not report. If their group still has a live voter, the cluster has not restarted.
             let continues = |term: &Term| {
                 self.voters.as_ref().is_some_and(|voters| voters.group == term.group)
                     && term.voters.iter().any(|id| roster.is_living(*id) && !has_storage(*id, roster))
             };
-            let has_updates = is_vouched || missing.is_empty() && is_merged || term.is_some_and(continues);
+            let has_updates = missing.is_empty() && is_merged || term.is_some_and(continues);
             if !is_synced || !has_updates {
                 return Some(unmerged);
             }

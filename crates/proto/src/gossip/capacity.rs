@@ -30,6 +30,8 @@ struct Pause {
     /// When this member last had no room for an entry that a session found.
     since: Mono,
     length: Duration,
+    /// The store has room again below this many bytes. Any overwrite makes a store accept entries for a moment, which does not count.
+    room_below: usize,
 }
 
 pub(super) struct Capacity {
@@ -40,6 +42,7 @@ pub(super) struct Capacity {
     /// Members that refuse entries of this member.
     full_members: Recent<MemberId>,
     pause: Option<Pause>,
+    is_memory_exhausted: bool,
 }
 
 impl Default for Capacity {
@@ -49,6 +52,7 @@ impl Default for Capacity {
             notified: Recent::new(MEMBERS_MAX, NOTICE_INTERVAL),
             full_members: Recent::new(MEMBERS_MAX, NOTICE_TTL),
             pause: None,
+            is_memory_exhausted: false,
         }
     }
 }
@@ -56,6 +60,7 @@ impl Default for Capacity {
 impl Gossip {
     /// While memory is exhausted, entries of others by which the store would grow are refused, as at `limits.storeBytesMax`.
     pub fn set_memory_exhausted(&mut self, is_exhausted: bool) {
+        self.capacity.is_memory_exhausted = is_exhausted;
         self.store.set_memory_exhausted(is_exhausted);
     }
 
@@ -77,7 +82,8 @@ impl Gossip {
     /// Whether this member takes part in no new session for entries. A full member only pauses, because it needs the deletes and
     /// overwrites of the keys that it holds, and these may free room.
     pub(super) fn skips_repair(&self, now: Now) -> bool {
-        self.store.is_full() && self.last_pause().is_some_and(|pause| now.mono < pause.since + pause.length)
+        let lacks_room = |pause: &Pause| self.store.is_full() || self.store.bytes() >= pause.room_below;
+        self.last_pause().filter(lacks_room).is_some_and(|pause| now.mono < pause.since + pause.length)
     }
 
     /// Begins or extends a pause, because a session found an entry for which this member has no room.
@@ -87,7 +93,11 @@ impl Gossip {
             Some((passed, length)) if passed < length + PAUSE_MAX => (length * 2).min(PAUSE_MAX),
             _ => PAUSE_MIN,
         };
-        self.capacity.pause = Some(Pause { since: now.mono, length });
+        let bytes = self.store.bytes();
+        let is_at_limit = bytes + self.config.limits.value_bytes_max >= self.config.limits.store_bytes_max;
+        let room_below =
+            if is_at_limit && !self.capacity.is_memory_exhausted { bytes - bytes / 64 } else { usize::MAX };
+        self.capacity.pause = Some(Pause { since: now.mono, length, room_below });
         self.sync.handle_no_room();
     }
 

@@ -49,7 +49,7 @@ impl Gossip {
         if has_storage(to, &self.roster) || self.persistence.is_on() {
             let report = self.cold_start.report(is_request, &self.roster);
             // The class of RESERVED, which must not overtake the report.
-            self.post(to, Message::SavedVoters(Box::new(report)), Class::Entries);
+            self.post(to, Message::SavedVoters(report), Class::Entries);
         }
     }
 
@@ -82,7 +82,7 @@ impl Gossip {
     }
 
     pub(super) fn handle_saved_voters(&mut self, now: Now, from: MemberId, report: &SavedVoters) {
-        self.cold_start.handle_report(now, from, report);
+        self.cold_start.handle_report(now, from, report, &self.roster);
         if report.is_request {
             self.report_saved_voters(from, false);
         }
@@ -98,7 +98,7 @@ impl Gossip {
     }
 
     pub(super) fn cold_start_deadline(&self) -> Mono {
-        self.cold_start.deadline(self.locks_term(), &self.roster)
+        self.cold_start.deadline(self.locks_term(), self.join.has_what_fits(), &self.roster)
     }
 
     pub(super) fn cold_start_timeout(&mut self, now: Now) {

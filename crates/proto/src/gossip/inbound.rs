@@ -341,8 +341,9 @@ impl Gossip {
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
         if entries != Compared::Not {
             self.join.record_comparable();
+            // A member with a slow clock cannot compare the second of a heartbeat, which must not hide that it is behind.
+            self.record_compared(now, from, entries);
         }
-        self.record_compared(now, from, entries);
         if entries == Compared::Differ && self.skips_repair(now) {
             entries = Compared::Not;
         }

@@ -477,6 +477,10 @@ impl Sync {
     /// This member had no room for an entry that a session found. That explains why its entries differ, so no full session follows, and
     /// no hold-off delays the repair when room returns.
     pub fn handle_no_room(&mut self) {
+        // Large records come by stream, so `handle_arrived` does not see them.
+        if let Some(session) = &mut self.session {
+            (session.findings.has_rejected, session.findings.lacks_room) = (true, true);
+        }
         self.schedule.release(Tree::Entries);
         self.schedule.differences.record_progress(Tree::Entries);
     }

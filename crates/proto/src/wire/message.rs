@@ -545,7 +545,7 @@ messages! {
         /// Accompanies a POLL for keys that were overwritten, whose ids the receiver may never see; answered by SEEN. 3 B, and 28 B for each key.
         63 "poll_keys" PollKeys(keys: Vec<PolledKey> as Rest<POLLED_KEYS_MAX>),
         /// Reports the voters of the newest saved term, and whether the sender still waits for their directories (`U12`).
-        68 "saved_voters" SavedVoters(report: Box<SavedVoters>),
+        68 "saved_voters" SavedVoters(report: SavedVoters),
         /// Reports that the sender has left a group of voters that had granted locks (`L18`).
         69 "groups_merged" GroupsMerged {
             /// The surviving group had granted locks too.

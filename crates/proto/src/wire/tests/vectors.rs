@@ -160,7 +160,7 @@ fn messages() -> Vec<Message> {
         }]),
         Message::Awaits(vec![id]),
         Message::NoRoom { key_hash: 7, version: Version { stamp: Stamp(9 << 16), writer: id } },
-        Message::SavedVoters(Box::new(SavedVoters {
+        Message::SavedVoters(SavedVoters {
             is_request: true,
             is_current: false,
             group: 9,
@@ -168,7 +168,7 @@ fn messages() -> Vec<Message> {
             voters: vec![SavedVoter { id, name: "api-1".into() }],
             given_up: vec![id],
             former_ids: vec![id],
-        })),
+        }),
         Message::GroupsMerged { confirmed: true },
     ];
     messages.extend(

@@ -156,6 +156,21 @@ mod tests {
     }
 
     #[test]
+    fn updates_wait_again_if_the_last_running_member_crashes_just_after_its_return() {
+        for lasts_ms in [50, 300, 700, 1_500, 3_000, 6_000] {
+            let mut deployment = without_the_newest_disk(Config::lan());
+            deployment.users.run_for(SECOND * 20);
+            deployment.start(2);
+            deployment.users.run_for(Duration::from_millis(lasts_ms));
+            deployment.stop(2, false);
+            deployment.update(0, SECOND * 31);
+            deployment.start(2);
+            assert!(deployment.update(1, SECOND * 30), "{lasts_ms} ms");
+            assert_eq!(deployment.users.failure, None, "{lasts_ms} ms");
+        }
+    }
+
+    #[test]
     fn force_leave_on_one_member_ends_the_wait_on_all() {
         let mut deployment = without_the_newest_disk(Config::lan());
         deployment.users.run_for(SECOND * 20);
