@@ -91,5 +91,6 @@ fn a_store_without_peers_frees_its_change_log_by_a_timer() {
         }
     });
     assert_eq!(store.deadline(), Mono::FAR);
-    assert!((-80..=-64).contains(&(change / KEYS)), "{} B for each change", change / KEYS);
+    // The change itself takes 64 to 80 B, and the sums of its bucket the rest.
+    assert!((-120..=-100).contains(&(change / KEYS)), "{} B for each change", change / KEYS);
 }

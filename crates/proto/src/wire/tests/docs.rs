@@ -120,6 +120,8 @@ fn the_documentation_has_all_messages() {
         part::<DiffItem>(),
         part::<Span>(),
         part::<Cluster>(),
+        part::<SavedVoter>(),
+        part::<SavedVoters>(),
         part::<LockMessage>(),
         part::<Holders>(),
         part::<Live>(),
