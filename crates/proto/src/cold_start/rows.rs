@@ -9,15 +9,10 @@ use hearsay_locks::types::VOTERS_MAX;
 
 use super::{ColdStart, Voters, Wait};
 use crate::member::{Generation, Incarnation, Liveness, MemberId, NAME_BYTES_MAX};
-use crate::persistence::rows::{Acquaintance, Write};
+use crate::persistence::rows::{Acquaintance, FORMER_ID, VOTER, Write};
 use crate::roster::Roster;
 use crate::time::Mono;
 use crate::wire::{SavedVoter, name_is_valid};
-
-/// First character of the name of a voter's row. A digit and the voter's name follow.
-const VOTER: char = '\u{3}';
-/// First character of the name of a former ID's row. The ID follows, so that merged directories keep the IDs of both.
-const FORMER_ID: char = '\u{4}';
 
 /// What is on disk, or being written.
 #[derive(Default)]

@@ -145,6 +145,8 @@ impl Gossip {
     pub fn take_votes(&mut self) -> Vec<Write> {
         let mut writes = Vec::new();
         self.locks_save(&mut writes);
+        // Otherwise a full disk would keep an outdated list, although this member has voted for other voters.
+        self.cold_start.save(&self.roster, &mut writes);
         writes
     }
 

@@ -11,6 +11,11 @@ use crate::entry::Entry;
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 use crate::time::{Second, Stamp, Wall};
 
+/// First character of the name of a saved voter's row (`U12`). A digit and the voter's name follow.
+pub(crate) const VOTER: char = '\u{3}';
+/// First character of the name of a former ID's row. The ID follows, so that merged directories keep the IDs of both.
+pub(crate) const FORMER_ID: char = '\u{4}';
+
 /// What a member must know of itself after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Own {
@@ -61,10 +66,10 @@ pub enum Write {
 }
 
 impl Write {
-    /// The name of the row, if this writes or removes a part of a vote (`L22`).
+    /// The name of the row, if this writes or removes a part of a vote (`L22`) or of the saved voters (`U12`).
     pub fn vote_name(&self) -> Option<&Arc<str>> {
         let (Write::Member(Acquaintance { name, .. }) | Write::NoMember(name)) = self else { return None };
-        name.starts_with(super::votes::MARK).then_some(name)
+        name.starts_with([super::votes::MARK, VOTER, FORMER_ID]).then_some(name)
     }
 
     /// Whether this saves a vote in a group of voters. Every start also saves an empty vote, whose group is 0.

@@ -212,11 +212,15 @@ impl DiskStore {
         let index = self.take_index()?;
         chunk(&index.single());
         let (mut rows, mut valid_bytes) = (Vec::with_capacity(ROWS_PER_READ), 0);
+        let mut has_voted = false;
         self.read_valid(&index, &mut |row| {
             valid_bytes += row.bytes.len() as u64;
             match row.parse()? {
                 Write::Own(_) | Write::History(_) => {}
-                row => rows.push(row),
+                row => {
+                    has_voted |= row.is_cast_vote();
+                    rows.push(row);
+                }
             }
             if rows.len() >= ROWS_PER_READ {
                 chunk(&rows);
@@ -225,6 +229,7 @@ impl DiskStore {
             Some(())
         })?;
         chunk(&rows);
+        self.has_voted |= has_voted;
         self.rewrite_at = valid_bytes * 2 + SLACK_BYTES;
         Ok(())
     }

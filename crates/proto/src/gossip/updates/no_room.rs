@@ -84,7 +84,6 @@ impl Gossip {
         let is_remembered = self.updates.rejected.insert(now, key_hash, (version, until), held);
         if let Some(round) = self.updates.rounds.get_mut(&key_hash)
             && matches!(round.stage, Stage::Reserving)
-            && !is_void
         {
             round.without_room.insert(me);
         }
