@@ -105,20 +105,23 @@ test('the manual says what people stumble over', (t) => {
 
 test('every guarantee is stated once, and names tests that exist', (t) => {
   const page = readFileSync(join(root, 'docs/guarantees.md'), 'utf8')
-  const rows = page
-    .split('\n')
-    .filter((line) => line.startsWith('| '))
+  const entries = page
+    .split(/^### /m)
     .slice(1)
-    .map((line) => line.slice(2, -2).split(' | '))
-  t.is(new Set(rows.map(([feature]) => feature)).size, rows.length)
-  const faults = rows.flatMap((cells) => {
-    const tests = [...(cells[6] ?? '').matchAll(/\[(.+?)\]\(\.\.\/([^)]+)\)/g)]
-    if (cells.length !== 7 || tests.length === 0) return [`${cells[0]}: no test`]
-    const has = (file: string, title: string) =>
-      readFileSync(join(root, file), 'utf8').replaceAll('\\', '').includes(title)
+    .map((entry) => ({
+      title: entry.split('\n')[0],
+      tests: entry.split('<summary>Tests</summary>')[1] ?? '',
+    }))
+  t.true(entries.length > 70)
+  t.is(new Set(entries.map(({ title }) => title)).size, entries.length)
+  const has = (file: string, title: string) =>
+    readFileSync(join(root, file), 'utf8').replaceAll('\\', '').includes(title)
+  const faults = entries.flatMap((entry) => {
+    const tests = [...entry.tests.matchAll(/^- \[(.+?)\]\(\.\.\/([^)]+)\)$/gm)]
+    if (tests.length === 0) return [`${entry.title}: no test`]
     return tests
       .filter(([, title = '', file = '']) => !has(file, title))
-      .map(([, title]) => `${cells[0]}: ${title}`)
+      .map(([, title]) => `${entry.title}: ${title}`)
   })
   t.deepEqual(faults, [])
 })

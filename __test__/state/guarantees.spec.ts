@@ -1,4 +1,4 @@
-// The rows of the shared state and of storage in docs/guarantees.md, with default options.
+// The entries of the shared state and of storage in docs/guarantees.md, with default options.
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -22,7 +22,7 @@ function markWideTables({ tokens }) {
     const [labels, cells] = [texts('th_open'), texts('td_open')]
     for (const [i, token] of body.entries())
       if (token.type === 'td_open' && body[i + 1].content.length > 60) token.attrSet('class', 'prose')
-    if (labels.length < 6 || cells.join('').length < 40 * cells.length) continue
+    if (labels.length < 4 || cells.join('').length < 40 * cells.length) continue
     table.meta = { cards: true }
     for (const [i, cell] of body.filter(({ type }) => type === 'td_open').entries())
       cell.attrSet('data-label', labels[i % labels.length])
