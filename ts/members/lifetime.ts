@@ -1,0 +1,48 @@
+import type { NativeEvent } from '../addon/packed.js'
+import { HearsayError } from '../common/errors.js'
+import { after, clearInterval, DELAY_MAX_MS, setInterval, type Timer } from '../common/timers.js'
+import { watchLoop } from '../health/blocked.js'
+import type { Neighbours } from './neighbours.js'
+
+/** How long a stopping cluster waits for the native driver to confirm. After that it counts as stopped anyway. */
+const STOP_TIMEOUT_MS = 5_000
+/** Replaces `STOP_TIMEOUT_MS` with the option `storage`, because the driver then flushes to disk for up to 30 s. */
+const SAVE_TIMEOUT_MS = 35_000
+
+/** @internal The timers that a member holds from its start until it has stopped. */
+export class Lifetime {
+  /** Keeps the process alive. */
+  readonly keepAlive: NodeJS.Timeout = setInterval(() => {}, DELAY_MAX_MS)
+  readonly #releaseLoop = watchLoop()
+  readonly #graceMs: number
+  readonly #overdue: () => void
+  #deadline: Timer | undefined
+
+  /** `overdue` is called if the driver does not report in time that it has stopped. */
+  constructor(hasStorage: boolean, overdue: () => void) {
+    this.#graceMs = hasStorage ? SAVE_TIMEOUT_MS : STOP_TIMEOUT_MS
+    this.#overdue = overdue
+  }
+
+  /** Sets the deadline for the driver to stop. `leaveMs` is the time that it may first spend on leaving. */
+  expectStop(leaveMs: number): void {
+    this.#deadline?.cancel()
+    this.#deadline = after(leaveMs + this.#graceMs, this.#overdue)
+  }
+
+  /** Cancels all timers. */
+  release(): void {
+    this.#deadline?.cancel()
+    clearInterval(this.keepAlive)
+    this.#releaseLoop()
+  }
+}
+
+/** @internal The error with which an event stops the member; undefined for all other events. */
+export function fatalErrorOf(event: NativeEvent, neighbours: Neighbours): HearsayError | undefined {
+  if (event.type === 'failed') return new HearsayError('ERR_HEARSAY_INTERNAL', event.reason)
+  if (event.type !== 'nameConflict') return undefined
+  const { name, address } = event.member
+  const text = `another live member already has the name ${name}, at ${address}`
+  return neighbours.markConflict(new HearsayError('ERR_HEARSAY_NAME_CONFLICT', text), address)
+}
