@@ -162,6 +162,21 @@ test('counters that fill their quota before their first fold can be deleted, and
   t.notThrows(() => set.flush())
 })
 
+test('a failed delete keeps the unwritten additions, although the buffer has filled up meanwhile', async (t) => {
+  await using cluster = await Cluster.start({ logger: {} })
+  const set = counters(cluster, 'views')
+  cluster.namespace('counters/views', { quota: { entriesMax: 1 } })
+  set.add('written')
+  set.flush()
+  for (let i = 0; i < 100_000; i++) set.add(`${i}`, 7)
+  const deleted = set.delete('0', { signal: AbortSignal.abort() })
+  set.add('late')
+  await t.throwsAsync(deleted, { name: 'AbortError' })
+  t.deepEqual([set.get('0'), set.get('late')], [7, 1])
+  t.throws(() => set.add('more'), { code: 'ERR_HEARSAY_BUSY' })
+  await cluster.stop()
+})
+
 test('counters that fill the store before their first fold expire, but not early', async (t) => {
   await using cluster = await Cluster.start({ limits: { entriesMax: 5 }, logger: {} })
   let now = Date.now()

@@ -78,8 +78,11 @@ export class ClusterCounters implements Counters {
   }
 
   add(key: string, amount: number = 1): void {
-    if (!this.#pending.has(key)) checkKey(key)
-    this.#buffer(key, BigInt(argument(amountCheck, amount, 'amount')))
+    const isNew = !this.#pending.has(key)
+    if (isNew) checkKey(key)
+    const added = BigInt(argument(amountCheck, amount, 'amount'))
+    if (isNew && !this.#isClosing) this.#makeRoom()
+    this.#buffer(key, added)
   }
 
   #buffer(key: string, added: bigint): void {
@@ -87,9 +90,7 @@ export class ClusterCounters implements Counters {
       this.#sums.refresh(this.#ledger.write(key, added))
       return
     }
-    const pending = this.#pending.get(key)
-    if (pending === undefined) this.#makeRoom()
-    this.#pending.set(key, (pending ?? 0n) + added)
+    this.#pending.set(key, (this.#pending.get(key) ?? 0n) + added)
     this.#flushTimer ??= after(FLUSH_INTERVAL_MS, () => this.#flush())
   }
 
@@ -120,6 +121,7 @@ export class ClusterCounters implements Counters {
       this.#sums.refresh(`${key}\0`)
       return Number(subtracted + unwritten)
     } catch (error) {
+      // `add` has accepted these additions, so they go back even if the buffer has filled up meanwhile.
       if (unwritten !== 0n) attempt(() => this.#buffer(key, unwritten))
       throw error
     }
