@@ -87,6 +87,15 @@ const hasIPv6 = Object.values(networkInterfaces()).some((all) =>
   t.like(lock, { code: 0, stdout: 'runs\n', stderr: '' })
 })
 
+;(hasIPv6 ? test : test.skip)(
+  'lock picks its address although a seed has white space around it',
+  async (t) => {
+    await using a = await Cluster.start({ bind: '[::1]:0' })
+    const lock = await hearsay(['lock', '--join', ` ${a.self.address} `, 'backup', 'echo', 'runs'])
+    t.like(lock, { code: 0, stdout: 'runs\n', stderr: '' })
+  },
+)
+
 onTerminal('Ctrl-C reaches the command under a lock once', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })

@@ -54,7 +54,7 @@ async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, w
 /** The seeds given by `--join`, or else members that the agent at `--http` knows, once it can be granted locks. */
 async function seedsOf(context: Context, wait: number): Promise<string[]> {
   const { args, client } = context
-  const seeds = args.texts('join')
+  const seeds = args.texts('join').map((seed) => seed.trim())
   if (seeds.length > 0) return seeds
   await untilAgentLocks(context, wait)
   const { members } = await client.request<{ members: { address: string }[] }>('v1/members')
