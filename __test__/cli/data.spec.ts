@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -95,6 +96,47 @@ test('restore writes nothing from a damaged backup, and overwrites keys only on 
   t.is(a.root(), root)
   t.like(await run(['restore', '-', '--overwrite'], lines.join('\r\n')), { stdout: 'restored 2 keys\n' })
   t.deepEqual(Object.fromEntries(state.entries()), { changed: 'old', created: 'new', deleted: 'old' })
+})
+
+test('a member with a small valueBytesMax restores its own backup', async (t) => {
+  const options = { limits: { valueBytesMax: 1_024 } }
+  await using a = await Cluster.start(options)
+  await using b = await Cluster.start(options)
+  for (let i = 0; i < 1_500; i++) a.state.set(`k/${i}`, 'x'.repeat(i < 1_000 ? 24 : 500))
+  const { stdout: backup } = await (await commandsOn(a))(['backup', '-'])
+  const { code, stderr } = await (await commandsOn(b))(['restore', '-'], backup)
+  t.is(code, 0, stderr)
+  t.deepEqual(b.state.entries(), a.state.entries())
+})
+
+test('a backup has the buffered counter additions, and warns of those that cannot be written', async (t) => {
+  await using a = await Cluster.start({ logger: {} })
+  const run = await commandsOn(a)
+  a.namespace('counters/full', { quota: { entriesMax: 1 } })
+  for (const key of ['fits', 'too many']) counters(a, 'full').add(key)
+  // A backup reads the health just before its snapshot, so no timer flushes this addition.
+  const health = a.health.bind(a)
+  a.health = () => {
+    counters(a, 'views').add('page')
+    return health()
+  }
+  const { code, stdout, stderr } = await run(['backup', '-'])
+  t.is(code, 0)
+  t.regex(stdout, /"namespace":"counters\/views","key":"page/)
+  t.regex(stderr, /counter additions that this member cannot write are missing/)
+})
+
+test('leaders are neither backed up nor listed as keys', async (t) => {
+  await using a = await Cluster.start()
+  const run = await commandsOn(a)
+  a.state.set('own', 1)
+  a.lead('job', ({ signal }) => once(signal, 'abort'))
+  await until(() => a.leader('job') !== undefined)
+  const { stdout: backup } = await run(['backup', '-'])
+  t.deepEqual(backup.match(/"(key|namespace)":"[^"]*"/g), ['"key":"own"'])
+  t.is((await run(['kv', 'list'])).stdout, 'own\n')
+  t.is((await run(['kv', 'export'])).stdout, '{"key":"own","value":1}\n')
+  t.like(await run(['kv', 'list', '--namespace', 'hearsay/leaders']), { code: 1, stdout: '' })
 })
 
 test('a failed backup keeps the previous file', async (t) => {

@@ -8,8 +8,8 @@ import { keyCount, withProgress } from './progress.js'
 
 /** Most entries in one request. */
 const BATCH_MAX = 1_000
-/** Most bytes of a request with several entries: below the default limit of `express.json()`. */
-const BATCH_BYTES = 90_000
+/** Most bytes of a request with several entries: below the 64 KiB that a member accepts with any `limits.valueBytesMax`. */
+const BATCH_BYTES = 60_000
 
 /** The option of the commands that call {@link upload}. */
 export const DRY_RUN = { 'dry-run': { help: 'validate the file, and write nothing' } } as const

@@ -4,9 +4,10 @@ import type { ServerResponse } from 'node:http'
 import { beyondQuota } from '../../addon/natives.js'
 import { Reader } from '../../addon/reader.js'
 import { argument, checkKey, integer, object, string } from '../../common/check.js'
-import { attempt, callAddon, HearsayError } from '../../common/errors.js'
+import { attempt, callAddon, HearsayError, messageOf } from '../../common/errors.js'
 import { plainJson } from '../../common/plain.js'
 import { after, epochMs, setImmediate } from '../../common/timers.js'
+import { writeBuffersOf } from '../../common/write-buffers.js'
 import type { NativeCluster } from '../../native.js'
 import { hostOf, TTL_MAX_MS } from '../../state/state.js'
 import { SPACES } from '../../state/watchers.js'
@@ -26,6 +27,18 @@ function checkSynced(native: NativeCluster): void {
     503,
     "this member has not received the cluster's state yet: retry, or use another member",
   )
+}
+
+/** Writes this member's buffered counter additions, so that the snapshot has them. Returns a warning for each buffer that fails. */
+function flushBuffers(cluster: object): string[] {
+  return writeBuffersOf(cluster).flatMap((buffer) => {
+    try {
+      buffer.flush()
+      return []
+    } catch (error) {
+      return [`counter additions that this member cannot write are missing: ${messageOf(error)}`]
+    }
+  })
 }
 
 /** Reads one entry of a packed snapshot page. */
@@ -62,12 +75,14 @@ export async function backup({ cluster, state, response }: Call): Promise<void> 
       "this member's store is full and lacks keys, so a backup would be incomplete: use another member"
     throw new HearsayError('ERR_HEARSAY_STORE_FULL', message)
   }
+  const warnings = problems.filter(({ code }) => DOUBTS.has(code)).map(({ message }) => message)
+  warnings.push(...flushBuffers(cluster))
   const header: BackupHeader = {
     format: BACKUP_FORMAT,
     version: 1,
     member: cluster.self.name,
     takenAt: new Date(epochMs()).toISOString(),
-    warnings: problems.filter(({ code }) => DOUBTS.has(code)).map(({ message }) => message),
+    warnings,
   }
   const id = callAddon(host.native(), (native) => native.openSnapshot())
   if (id === null)
