@@ -4,6 +4,7 @@ import { natives } from './addon/natives.js'
 import type { Cluster } from './cluster.js'
 import { show } from './common/check.js'
 import { codeOf, HearsayError, messageOf } from './common/errors.js'
+import { perProcess } from './common/per-process.js'
 import type { ClusterEvents } from './members/events.js'
 import type { State } from './state/state.js'
 
@@ -42,7 +43,7 @@ export async function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void>
 /** Maximum wait of {@link untilWhole}. A member that is still incomplete then, because its store is too small, serves what it has. */
 const SYNC_TIMEOUT_MS = 30_000
 /** The waits of {@link untilWhole}; null once they are over. */
-const wholes = new WeakMap<object, Promise<void> | null>()
+const wholes = perProcess('sync waits', () => new WeakMap<object, Promise<void> | null>())
 
 /**
  * @internal While a member joins, values that it does not have yet would look as if they had been deleted. Returns a promise that resolves

@@ -1,6 +1,7 @@
 import { type Attached, attach, type CacheMetrics } from '../common/attached.js'
 import { show } from '../common/check.js'
 import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
+import { brandAcrossCopies } from '../common/per-process.js'
 import { isAnything } from '../common/shapes.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
@@ -352,3 +353,5 @@ export class ClusterCache implements Cache<unknown>, Attached {
     if (stoodStill) this.#peers.restartHandshakes()
   }
 }
+
+brandAcrossCopies(ClusterCache, 'ClusterCache')

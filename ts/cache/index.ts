@@ -76,7 +76,8 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
   if (opened === undefined) return new ClusterCache(name, cluster, space, new Clock(), options)
   const text = `the cache '${name}' is already open in this process`
   if (!(opened instanceof ClusterCache)) throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
-  const other = differing(options ?? {}, opened.options)
+  const isOtherCopy = Object.getPrototypeOf(opened) !== ClusterCache.prototype
+  const other = differing(options ?? {}, opened.options, isOtherCopy)
   if (other === undefined) return opened
   const remedy = 'open it once with its options, and then by its name alone'
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${text}, with a different '${other}': ${remedy}`)
@@ -85,10 +86,12 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
 type Options = CacheOptions & { load?: Load<unknown> }
 
 /** The name of an option that is not the same in both; undefined if none were given, or all are the same. */
-function differing(requested: Options, opened: Options): string | undefined {
+function differing(requested: Options, opened: Options, isOtherCopy: boolean): string | undefined {
   const names = Object.keys(requested) as (keyof Options)[]
   if (names.length === 0) return undefined
+  // Each bundle has its own functions and objects, such as `load`, so only their presence can be compared.
+  const comparable = (value: unknown): unknown => (isOtherCopy && Object(value) === value ? Object : value)
   return [...names, ...(Object.keys(opened) as (keyof Options)[])].find(
-    (name) => requested[name] !== opened[name],
+    (name) => comparable(requested[name]) !== comparable(opened[name]),
   )
 }

@@ -1,6 +1,7 @@
 import { types } from 'node:util'
 import { type Check, show, wrong } from './check.js'
 import { HearsayError, isError, messageOf } from './errors.js'
+import { perProcess } from './per-process.js'
 
 /** Checks a codec. */
 export const codec: Check<Codec> = (value, path) => {
@@ -165,9 +166,12 @@ export function encodePayload(codec: Codec, what: string, payload: unknown): Uin
 
 /**
  * As the codec `bytes`, for parts of hearsay that read what they get at once: it is not copied for them, and may share its `ArrayBuffer` with
- * other messages.
+ * other messages. It is one object per process, because namespaces compare codecs by identity.
  */
-export const VIEWS: Codec = { encode: (bytes) => bytes as Uint8Array, decode: (bytes) => bytes }
+export const VIEWS: Codec = perProcess<ValueCodec>('views codec', () => ({
+  encode: (bytes) => bytes as Uint8Array,
+  decode: (bytes) => bytes,
+}))
 
 /** The bytes in an `ArrayBuffer` of their own, copied if need be, because short buffers of Node.js share one. */
 function unshared(bytes: Buffer): Uint8Array {

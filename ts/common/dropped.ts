@@ -1,6 +1,7 @@
 import { getOrMake } from './maps.js'
+import { perProcess } from './per-process.js'
 
-const counts = new WeakMap<object, Record<string, number>>()
+const counts = perProcess('dropped counts', () => new WeakMap<object, Record<string, number>>())
 
 /** @internal Adds to a cause in `metrics().dropped` of a cluster. Adding 0 creates the counter, so that alerts see its first increase. */
 export function countDropped(cluster: object, cause: string, more: number = 1): void {

@@ -1,5 +1,6 @@
 import { types } from 'node:util'
 import { offAbort, onAbort } from './abort.js'
+import { brandAcrossCopies } from './per-process.js'
 import { queueMicrotask, sleep } from './timers.js'
 
 const CODES = [
@@ -133,6 +134,10 @@ export class AbortError extends Error {
     return this.#mayHaveRun
   }
 }
+
+// A member throws the errors of the copy that started it, and every bundle must recognize them.
+brandAcrossCopies(HearsayError, 'HearsayError')
+brandAcrossCopies(AbortError, 'AbortError')
 
 /**
  * Whether this is an error, of whatever realm: test runners that give each file a `vm` context have other globals there than the

@@ -1,5 +1,6 @@
 import { debuglog, format } from 'node:util'
 import { throwLater } from './errors.js'
+import { perProcess } from './per-process.js'
 import { plain } from './plain.js'
 import { epochMs, setImmediate } from './timers.js'
 
@@ -33,7 +34,7 @@ export interface LogLine {
 const debug = debuglog('hearsay')
 
 type Follower = (line: LogLine) => void
-const logs = new WeakMap<object, Log>()
+const logs = perProcess('logs', () => new WeakMap<object, Log>())
 
 /** Writes the log of one cluster to the user's logger, to stderr if `NODE_DEBUG` asks for it, and to those who follow it over HTTP. */
 export class Log {

@@ -1,5 +1,7 @@
+import { perProcess } from './per-process.js'
+
 /** By namespace: how many payloads of other members failed validation. Only namespaces that hearsay itself reads have an entry. */
-const counts = new WeakMap<object, number>()
+const counts = perProcess('malformed counts', () => new WeakMap<object, number>())
 
 /** @internal Starts the count of a namespace at 0, so that alerts see its first increase. */
 export function expectMalformed(space: object): void {

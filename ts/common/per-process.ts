@@ -1,12 +1,26 @@
 import { version } from './version.js'
 
+const symbolOf = (name: string): symbol => Symbol.for(`hearsay ${version()} ${name}`)
+
 /**
  * Returns one value for all copies of this version of hearsay in a thread. A framework can put a copy into each of its bundles, and load
  * them again after a hot reload.
  */
 export function perProcess<T extends object>(name: string, make: () => T): T {
   const globals = globalThis as Record<symbol, T | undefined>
-  const key = Symbol.for(`hearsay ${version()} ${name}`)
+  const key = symbolOf(name)
   globals[key] ??= make()
   return globals[key]
+}
+
+/** Makes `instanceof` also accept the instances of this class from other copies of this version. Subclasses keep the ordinary check. */
+export function brandAcrossCopies(type: { readonly prototype: object }, name: string): void {
+  const brand = symbolOf(`class ${name}`)
+  Object.defineProperty(type.prototype, brand, { value: true })
+  Object.defineProperty(type, Symbol.hasInstance, {
+    value(this: unknown, value: unknown): boolean {
+      if (this !== type) return Function.prototype[Symbol.hasInstance].call(this, value)
+      return typeof value === 'object' && value !== null && brand in value
+    },
+  })
 }

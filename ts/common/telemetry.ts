@@ -1,8 +1,9 @@
 import { Latencies } from './latencies.js'
+import { perProcess } from './per-process.js'
 import { Tracing } from './tracing.js'
 
 /** @internal The telemetry of each cluster, for `hearsay/opentelemetry`. */
-export const telemetryOf: WeakMap<object, Telemetry> = new WeakMap()
+export const telemetryOf: WeakMap<object, Telemetry> = perProcess('telemetry', () => new WeakMap())
 
 /** @internal What the parts of one cluster record about the user's calls. */
 export class Telemetry {

@@ -1,17 +1,18 @@
 // Timers, listeners and loops inherit the `AsyncLocalStorage` context of the request that happened to start them. Without this file, their
 // later calls would add spans to that request's trace for as long as the process runs (`O7`).
+import { perProcess } from './per-process.js'
 
 /** Runs a function outside any trace, and leaves other `AsyncLocalStorage` stores as they are. */
 type LeaveTrace = <T>(act: () => T) => T
 
-let leaveTrace: LeaveTrace | undefined
+const tracer = perProcess<{ leave?: LeaveTrace }>('leave trace', () => ({}))
 
 /** Installs the tracer's way to leave a trace. It applies to the whole process, as the tracer's context does. */
 export function setLeaveTrace(leave: LeaveTrace): void {
-  leaveTrace = leave
+  tracer.leave = leave
 }
 
 /** Runs `act` outside any trace, with all the work that it starts. */
 export function outsideTrace<T>(act: () => T): T {
-  return leaveTrace === undefined ? act() : leaveTrace(act)
+  return tracer.leave === undefined ? act() : tracer.leave(act)
 }

@@ -1,4 +1,5 @@
 import { getOrMake } from './maps.js'
+import { perProcess } from './per-process.js'
 
 /** @internal A module that batches its writes to the shared state, and caches what it reads there. */
 export interface WriteBuffer {
@@ -8,7 +9,7 @@ export interface WriteBuffer {
   dropCache(): void
 }
 
-const buffers = new WeakMap<object, WriteBuffer[]>()
+const buffers = perProcess('write buffers', () => new WeakMap<object, WriteBuffer[]>())
 
 /** @internal Registers a buffer for the life of a cluster. */
 export function addWriteBuffer(cluster: object, buffer: WriteBuffer): void {

@@ -14,6 +14,7 @@ import {
   stoppedError,
   throwIfAborted,
 } from '../common/errors.js'
+import { perProcess } from '../common/per-process.js'
 import { honest } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
@@ -38,7 +39,7 @@ export const LEAD_SPACE = '\0lead'
 const UPDATE_SPACE = '\0update'
 
 /** The locks of each cluster in this process, for operators. */
-export const locksOf: WeakMap<object, Locks> = new WeakMap()
+export const locksOf: WeakMap<object, Locks> = perProcess('cluster locks', () => new WeakMap())
 
 /** Options of `lock`. */
 export interface LockOptions extends WaitOptions {

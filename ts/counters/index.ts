@@ -9,6 +9,7 @@ import type { Cluster } from '../cluster.js'
 import { argument, boolean, fitsUtf8, integer, object, only } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
+import { perProcess } from '../common/per-process.js'
 import { epochMs } from '../common/timers.js'
 import { exposedBy, setExposed } from '../state/exposed.js'
 import { ClusterCounters } from './counters.js'
@@ -19,7 +20,10 @@ export type { Counters, CountersCluster, CountersOptions } from './types.js'
 const checkName = only<string>('a string of 1 to 55 bytes', (name) => name !== '' && fitsUtf8(name, 55))
 const checkOptions = object({ expose: boolean, ttlMs: integer(1, 31_536_000_000_000) })
 
-const opened = new WeakMap<CountersCluster, Map<string, { set: Counters; ttlMs: number | undefined }>>()
+const opened = perProcess(
+  'open counters',
+  () => new WeakMap<CountersCluster, Map<string, { set: Counters; ttlMs: number | undefined }>>(),
+)
 
 /**
  * Opens a named set of distributed counters, which stay available during a network partition.

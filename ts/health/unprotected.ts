@@ -1,4 +1,5 @@
 import { getOrMake } from '../common/maps.js'
+import { perProcess } from '../common/per-process.js'
 
 /** The HTTP handlers of one cluster that authenticate no caller. */
 export class UnprotectedHandlers {
@@ -16,7 +17,7 @@ export class UnprotectedHandlers {
   }
 }
 
-const handlers = new WeakMap<object, UnprotectedHandlers>()
+const handlers = perProcess('unprotected handlers', () => new WeakMap<object, UnprotectedHandlers>())
 
 /** The unprotected HTTP handlers of a cluster. */
 export const unprotectedOf = (cluster: object): UnprotectedHandlers =>

@@ -59,7 +59,7 @@ export function instrument<S extends SchemaShape>(
   const telemetry = telemetryOf.get(checkedCluster(cluster))
   instrumentOptions(options ?? {}, 'instrument')
   if (telemetry === undefined) {
-    const text = 'instrument needs a cluster from the same installed copy of hearsay'
+    const text = 'instrument needs a cluster from the same version of hearsay'
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
   }
   const { tracing } = telemetry

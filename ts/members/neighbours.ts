@@ -3,6 +3,7 @@ import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { warnOnce } from '../common/check.js'
 import { codeOf, type HearsayError } from '../common/errors.js'
+import { perProcess } from '../common/per-process.js'
 import type { Waiters } from './ready.js'
 
 /** Names that one start tries at most, the given one included. */
@@ -16,7 +17,7 @@ const STEM_BYTES_MAX = 119
 const resolvable = new WeakSet<object>()
 
 /** The option `bind` of each running member of this thread that has a fixed port. */
-const binds = new Map<Neighbours, string>()
+const binds = perProcess('binds', () => new Map<Neighbours, string>())
 
 /** One attempt to start a member. */
 interface Start<T> {

@@ -1,6 +1,7 @@
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http'
 import { Server as NetServer } from 'node:net'
 import { type Check, integer, object, wrong } from '../common/check.js'
+import { perProcess } from '../common/per-process.js'
 import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
 import { cutOff, endedHttp } from './connections.js'
@@ -50,7 +51,7 @@ const WEBSOCKET_CLOSE_TIMEOUT_MS = 1_000
 const IDLE_SWEEP_INTERVAL_MS = 100
 
 /** The shutdowns that have begun, by cluster. */
-const shutdowns = new WeakMap<object, Promise<void>>()
+const shutdowns = perProcess('shutdowns', () => new WeakMap<object, Promise<void>>())
 
 /** Sets `ready` to false once the shutdown has begun, so that load balancers send no more requests to this member. */
 export function whileEnding(cluster: object, health: Health): Health {

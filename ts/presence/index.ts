@@ -10,6 +10,7 @@ import { integer, object } from '../common/check.js'
 import { VIEWS } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
+import { perProcess } from '../common/per-process.js'
 import { ClusterPresence } from './presence.js'
 import type { Presence, PresenceCluster, PresenceOptions } from './types.js'
 
@@ -18,7 +19,10 @@ export type { Changes, Person, Presence, PresenceCluster, PresenceOptions, Tab }
 const check = object({ graceMs: integer(0, 86_400_000) })
 const DEFAULT_GRACE_MS = 5_000
 
-const opened = new WeakMap<PresenceCluster, { presence: Presence; graceMs: number }>()
+const opened = perProcess(
+  'open presence',
+  () => new WeakMap<PresenceCluster, { presence: Presence; graceMs: number }>(),
+)
 
 /**
  * Opens the cluster's presence tracker, which lists who is online in each room across all servers.

@@ -1,5 +1,6 @@
 // The namespaces and counters that have opted in to the HTTP API and the command line.
 import { getOrMake } from '../common/maps.js'
+import { perProcess } from '../common/per-process.js'
 import type { State } from './state.js'
 
 /** @internal What one member exposes, by name. */
@@ -8,7 +9,7 @@ export interface Exposed {
   readonly counters: Map<string, { entries(options: { prefix: string }): [string, number][] }>
 }
 
-const exposed = new WeakMap<object, Exposed>()
+const exposed = perProcess('exposed', () => new WeakMap<object, Exposed>())
 
 /** @internal What the member with this `cluster.state` exposes. */
 export const exposedBy = (root: object): Exposed =>

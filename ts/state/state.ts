@@ -14,6 +14,7 @@ import {
 } from '../common/check.js'
 import { type Codec, decode, encode } from '../common/codec.js'
 import { callAddon, codeOf, fromNative, HearsayError, messageOf } from '../common/errors.js'
+import { perProcess } from '../common/per-process.js'
 import type { KeyOf, KeyUnder, NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
 import { Stream } from '../common/stream.js'
 import type { Telemetry } from '../common/telemetry.js'
@@ -88,7 +89,7 @@ export interface StateHost {
   requestOf(lock: unknown): number | undefined
 }
 
-const hosts = new WeakMap<object, StateHost>()
+const hosts = perProcess('state hosts', () => new WeakMap<object, StateHost>())
 
 /** @internal The host of a state, for code that works with encoded values. */
 export const hostOf = (state: State): StateHost => hosts.get(state) as StateHost

@@ -1,5 +1,6 @@
 import { types } from 'node:util'
 import type { ValueCodec } from '../../common/codec.js'
+import { perProcess } from '../../common/per-process.js'
 
 /** The first byte of a value that JSON alone cannot hold. The length of a JSON text follows, that text, and the bytes to which it refers. */
 const MARKED = 0
@@ -100,11 +101,14 @@ function decodeMarked(bytes: Buffer): unknown {
   return root.value
 }
 
-/** JSON in which `Buffer`s (and whatever else holds bytes, which arrives as a `Buffer`), dates and big integers survive. */
-export const values: ValueCodec = {
+/**
+ * JSON in which `Buffer`s (and whatever else holds bytes, which arrives as a `Buffer`), dates and big integers survive. It is one object per
+ * process, because namespaces compare codecs by identity.
+ */
+export const values: ValueCodec = perProcess<ValueCodec>('values codec', () => ({
   encode: (value) => (isPlain(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeMarked(value)),
   decode: (encoded) => {
     const bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length)
     return bytes[0] === MARKED ? decodeMarked(bytes) : JSON.parse(bytes.toString())
   },
-}
+}))

@@ -8,6 +8,7 @@ import { type Check, integer, object } from '../../common/check.js'
 import { countDropped } from '../../common/dropped.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
+import { perProcess } from '../../common/per-process.js'
 import {
   either,
   isBoolean,
@@ -63,12 +64,15 @@ const DROPS = {
 }
 
 /** Resolves when another broker's process holds what waits for clients of a packet. The publisher hears of its packet after that. */
-export const copied: WeakMap<object, Promise<unknown>> = new WeakMap()
+export const copied: WeakMap<object, Promise<unknown>> = perProcess('copied packets', () => new WeakMap())
 
 /** How long a retained message from another broker is served while its state entry has not arrived. */
 const RETAINED_PREVIEW_TTL_MS = 10_000
 /** The listener for other brokers' retained messages, by the `mq` of a broker. */
-export const retainedListeners: WeakMap<object, (packet: Packet) => void> = new WeakMap()
+export const retainedListeners: WeakMap<object, (packet: Packet) => void> = perProcess(
+  'retained listeners',
+  () => new WeakMap(),
+)
 
 /**
  * Does something, and calls back at once whoever calls `then` of the result. aedes numbers a message, calls some methods of the persistence

@@ -1,4 +1,5 @@
 import { getOrMake } from '../../common/maps.js'
+import { perProcess } from '../../common/per-process.js'
 import { queueMicrotask } from '../../common/timers.js'
 
 /** A Socket.IO server, as far as closing is concerned. */
@@ -10,7 +11,7 @@ interface Closable {
   close(): Promise<void>
 }
 
-const adaptersOf = new WeakMap<ClosableIo, Set<Closable>>()
+const adaptersOf = perProcess('closable adapters', () => new WeakMap<ClosableIo, Set<Closable>>())
 
 /**
  * Makes `io.close()` close an adapter, which Socket.IO 4.6 and early 4.7 do not. Other servers would still count this one, and would not

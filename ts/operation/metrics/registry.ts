@@ -1,4 +1,5 @@
 import { codeOf, HearsayError } from '../../common/errors.js'
+import { perProcess } from '../../common/per-process.js'
 import { setImmediate } from '../../common/timers.js'
 import type { Aggregator, Family, Sample } from './families.js'
 
@@ -35,7 +36,7 @@ interface RegisteredMetric {
   reset(): void
 }
 
-const sources = new WeakMap<MetricRegistry, Source[]>()
+const sources = perProcess('metric sources', () => new WeakMap<MetricRegistry, Source[]>())
 
 /**
  * The families of a member. A member that ended before its last values could be kept has none, so that the application's other metrics

@@ -1,4 +1,5 @@
 import { HearsayError } from '../../common/errors.js'
+import { perProcess } from '../../common/per-process.js'
 import { performance } from '../../common/timers.js'
 
 /** Default of `broadcastRetentionMs`. */
@@ -43,7 +44,7 @@ export class Keyring {
 }
 
 /** The keys of each `Cluster`. */
-export const keyrings: WeakMap<object, Keyring> = new WeakMap()
+export const keyrings: WeakMap<object, Keyring> = perProcess('keyrings', () => new WeakMap())
 
 /** The keys of a cluster. */
 export function keyringOf(cluster: object): Keyring {
