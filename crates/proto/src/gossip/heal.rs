@@ -23,6 +23,8 @@ const OTHERS_QUIET_DELAY: Duration = Duration::from_secs(5);
 const REVIVAL_FAST_SYNC_TTL: Duration = Duration::from_secs(60);
 /// The same for this long after this member has joined, because then many members lack the same entries.
 const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
+/// A member that was cut off declares the others dead. For this long after its return, such a verdict is taken to be from its own absence.
+const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
 /// Most members that are remembered because they came back.
 const REVIVED_MAX: usize = 1_024;
 
@@ -32,8 +34,8 @@ const QUIET_DELAY: Duration = Duration::from_secs(1);
 /// Members that came back, and the current heal, if there is one.
 pub(super) struct Heal {
     current: Option<CurrentHeal>,
-    /// Members that counted as dead and have come back lately.
-    revived: Recent<MemberId>,
+    /// Members from the other side of a recent partition, each with the time of its return if it was dead or unknown here.
+    revived: Recent<MemberId, Option<Mono>>,
     /// When a member that counted as dead last came back, or this member refuted that it is dead.
     back_at: Option<Mono>,
     joined_at: Option<Mono>,
@@ -74,7 +76,7 @@ impl Heal {
     /// A member came back, or old entries may be exchanged with it again.
     pub(super) fn record_back(&mut self, now: Mono, id: MemberId) {
         self.back_at = Some(now);
-        self.revived.insert(now, id, ());
+        self.revived.insert(now, id, Some(now));
     }
 
     /// This member has refuted that it is dead.
@@ -93,10 +95,11 @@ impl Heal {
         self.missed_updates_until = Some(clock.plus(1));
     }
 
-    /// This member may have been out of sight of `id`, which held it dead or did not know it, but did not count as dead here.
+    /// Records that `id` has declared this member dead or did not know it. Ignored if `id` itself has only just returned.
     pub(super) fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
-        if !self.revived.contains(now, &id) {
-            self.revived.insert(now, id, ());
+        let back_at = self.revived.iter(now).find(|(known, _)| **known == id).and_then(|(_, at)| *at);
+        if back_at.is_none_or(|at| at + STALE_VERDICT_TTL <= now) {
+            self.revived.insert(now, id, None);
             self.record_missed(now, clock);
         }
     }

@@ -111,27 +111,30 @@ fn slow_who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrot
         world.run(secs(8));
         assert!(gets_a_lock(&mut world, 4));
         assert!(world.hosts.iter().all(|h| h.gossip.may_lock(world.now_of(0))));
-        world.cut = (0..away).flat_map(|a| (away..5).map(move |b| (a, b))).collect();
-        world.run(secs(time));
-        world.command(4, |g, now| g.set(now, b"k", b"v".as_slice().into(), None)).unwrap();
-        world.cut.clear();
-        // Nobody gives a lock to a member that counts as dead.
-        let sees = |world: &World, host: usize| world.hosts[host].gossip.living() == 5;
-        let mut lacked = false;
-        for _ in 0..30_000 {
-            world.run(Duration::from_millis(1));
-            for host in 0..5 {
-                let now = world.now_of(host);
-                let gossip = &world.hosts[host].gossip;
-                if host >= away {
-                    assert!(gossip.may_lock(now), "{host} was never out of sight");
-                } else if sees(&world, 4) && sees(&world, host) && gossip.get(now, b"k").is_none() {
-                    lacked = true;
-                    assert!(!gossip.may_lock(now), "{host} lacks a key");
+        // The second partition begins while the members still remember the first.
+        for key in [b"k", b"l"] {
+            world.cut = (0..away).flat_map(|a| (away..5).map(move |b| (a, b))).collect();
+            world.run(secs(time));
+            world.command(4, |g, now| g.set(now, key, b"v".as_slice().into(), None)).unwrap();
+            world.cut.clear();
+            // Nobody gives a lock to a member that counts as dead.
+            let sees = |world: &World, host: usize| world.hosts[host].gossip.living() == 5;
+            let mut lacked = false;
+            for _ in 0..30_000 {
+                world.run(Duration::from_millis(1));
+                for host in 0..5 {
+                    let now = world.now_of(host);
+                    let gossip = &world.hosts[host].gossip;
+                    if host >= away {
+                        assert!(gossip.may_lock(now), "{host} was never out of sight");
+                    } else if sees(&world, 4) && sees(&world, host) && gossip.get(now, key).is_none() {
+                        lacked = true;
+                        assert!(!gossip.may_lock(now), "{host} lacks a key");
+                    }
                 }
             }
+            assert!(lacked, "the repair takes a moment");
+            assert!(world.hosts.iter().all(|h| h.gossip.may_lock(world.now_of(0))));
         }
-        assert!(lacked, "the repair takes a moment");
-        assert!(world.hosts.iter().all(|h| h.gossip.may_lock(world.now_of(0))));
     }
 }
