@@ -28,8 +28,8 @@ pub(super) struct Link {
 pub(super) type Links = Timed<MemberId, Link>;
 
 impl Detector {
-    /// A probe of this member was answered through a relay, and not directly.
-    pub(super) fn check_link(&mut self, now: Mono, id: MemberId) {
+    /// Starts to ping a member that seems alive but has not answered directly.
+    pub fn check_link(&mut self, now: Mono, id: MemberId) {
         if !self.links.contains(&id) && self.links.len() < LINKS_MAX {
             self.links.insert(id, now + CHECK_INTERVAL, Link { failing_since: now, pings: 0 });
         }

@@ -261,6 +261,8 @@ impl Gossip {
         if is_due && !std::mem::replace(&mut progress.has_probed, true) {
             for id in members.iter().take(PROBED_MAX) {
                 self.detector.probe_living(now.mono, *id, &self.roster);
+                // Any datagram from the member ends the probe, which would hide a link that fails only towards it.
+                self.detector.check_link(now.mono, *id);
             }
         }
         if let Some(round) = self.updates.rounds.get_mut(&key_hash) {
