@@ -83,7 +83,8 @@ fn cut_down(run: fn(&[u8]), mut input: Vec<u8>, mut message: String) -> (Vec<u8>
                 Ok(()) => at += length,
             }
         }
-        length /= 2;
+        // Halving alone can skip the size of a short message, which only goes as a whole.
+        length = if length > 8 { length / 2 } else { length - 1 };
     }
     (input, message)
 }
