@@ -28,7 +28,7 @@ test.serial('a long list of keys leaves the event loop to the application in bet
   setImmediate(() => {
     turned = true
   })
-  const call = { cluster: a, query, rest: '', body: {} } as unknown as Parameters<
+  const call = { cluster: a, state: a.state, query, rest: '', body: {} } as unknown as Parameters<
     (typeof routes)[0]['answer']
   >[0]
   t.like(await route?.answer(call), { size: 50_000, more: true })

@@ -118,8 +118,8 @@ test.serial(
       if (!file.endsWith('.ts') || file.startsWith('messages/')) continue
       const code = readFileSync(new URL(file, root), 'utf8').replace(/^\s*(\/?\*|\/\/).*$/gm, '')
       const receivers = [...code.matchAll(/(\w*)\s*\.(?:subscribe|respond)[(<]/g)].map(([, name]) => name)
-      // The event log has a method of the same name.
-      const calls = receivers.filter((name) => name !== 'log')
+      // The event log and the client for resumable-stream have a method of the same name.
+      const calls = receivers.filter((name) => name !== 'log' && name !== 'subscriber')
       if (file !== 'operation/operator/attach.ts') for (const name of calls) t.is(name, 'inbound', file)
       t.is(traffic.callers.get(file)?.size ?? 0, calls.length, `open the topics of ${file} in server.ts`)
     }

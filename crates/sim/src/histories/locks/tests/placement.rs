@@ -125,6 +125,8 @@ fn voters_follow_the_zone_tags() {
     assert!(risk(&mut c).is_some_and(|found| found.starts_with("the zone \"a\" (")));
     tag(&mut c, 6, "c");
     load(&mut c, SECOND * 3);
-    assert_eq!(voting_machines(&c, &machines), [1, 6, 7]);
+    // The keeper stays a voter, and it runs in the first zone.
+    let keeper = machines[c.keeper().unwrap()];
+    assert_eq!(voting_machines(&c, &machines), [keeper, 6, 7]);
     assert_eq!(risk(&mut c), None);
 }
