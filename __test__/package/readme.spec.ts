@@ -30,9 +30,10 @@ test('the example of the README runs from the packed file, as it says', async (t
   t.deepEqual(stdout.trim().replace(/\d+$/, 'N').split('\n'), ['beta true', 'hello', 'token N'])
 })
 
-test('the first screen has the two commands of a clone, which prepare it themselves', async (t) => {
+test('the first screen has the example, then the two commands of a clone, which prepare it themselves', async (t) => {
   const readme = readFileSync(join(root, 'README.md'), 'utf8')
-  const screen = readme.split('\n').slice(0, 20).join('\n')
+  const screen = readme.split('\n').slice(0, 28).join('\n')
+  t.regex(screen, /^```ts\n.*^```\n.*^npm run demo /ms)
   const blocks = [...screen.matchAll(/^```sh\n([\s\S]*?)^```$/gm)].map(([, text = '']) =>
     text
       .trim()

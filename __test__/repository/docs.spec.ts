@@ -103,6 +103,57 @@ test('the manual says what people stumble over', (t) => {
       if (/SIGTERM/.test(code) && /server|app\./.test(code)) t.regex(code, /cluster\.shutdown\(/, page)
 })
 
+const read = (file: string): string => readFileSync(join(root, file), 'utf8')
+const manual = pages
+  .map((page) => relative(root, page).replaceAll('\\', '/'))
+  .filter((page) => /^(docs\/|README|SECURITY)/.test(page))
+
+test('only the upgrade page mentions other releases, except where the protocol defines a bit', (t) => {
+  const release =
+    /\b(older|newer|earlier|later|previous|next|last|consecutive|different) (hearsay )?releases?\b|\breleases? without\b|\bpre-release|\bolder (member|voter|server|broker|agent|seed|handshake)|\bupgraded member|\bmixed cluster/i
+  const mentions = (page: string): string[] =>
+    read(page)
+      .replace(/<details>.*?<\/details>/gs, '')
+      .split(/\n(?=\n|[-|] |\d+\. )/)
+      .filter((text) => !(page.startsWith('docs/protocol/') && /\bbits? (0x)?\d+/.test(text)))
+      .flatMap((text) => release.exec(text.replace(/\s+/g, ' '))?.[0] ?? [])
+      .map((phrase) => `${page}: ${phrase}`)
+  t.not(mentions('docs/upgrading.md').length, 0)
+  t.deepEqual(manual.filter((page) => page !== 'docs/upgrading.md').flatMap(mentions), [])
+})
+
+test('one page lists the environment variables that the package reads, and no others', (t) => {
+  const code = [...files(join(root, 'ts'), /\.ts$/), join(root, 'native/hearsay.cjs')]
+    .map((file) => readFileSync(file, 'utf8'))
+    .join('\n')
+  const used = new Set(code.match(/(?<=\benv\.)\w+|\bHEARSAY_[A-Z_]+/g))
+  // The bundler replaces this name with a constant.
+  used.delete('HEARSAY_VERSION')
+  if (code.includes('debuglog(')) used.add('NODE_DEBUG')
+  const [page = ''] = read('docs/environment.md').split('## Building and testing')
+  const listed = new Set(page.match(/(?<=`)(HEARSAY_[A-Z_]+(?=`)|[A-Z]\w+(?=`(, `\w+`)* \|))/g))
+  t.deepEqual([...listed].sort(), [...used].sort())
+})
+
+test('the guarantees start with a summary of their sections, and guides link to anchors', (t) => {
+  const [summary = '', ...sections] = read('docs/guarantees.md').split(/^## /m)
+  t.true(summary.split('\n').filter((line) => line.startsWith('- ')).length <= 12)
+  const guides = manual.filter((page) => !/README|guarantees|protocol\//.test(page)).map(read)
+  const linked = new Set(guides.join('\n').match(/(?<=guarantees\.md#)[\w-]+/g))
+  for (const section of sections) {
+    const anchors = [...`## ${section}`.matchAll(/^#+ (.*)$/gm)].map(([, heading = '']) => anchor(heading))
+    t.true(summary.includes(`](#${anchors[0]})`), `the summary omits ${anchors[0]}`)
+    t.true(
+      anchors.some((one) => linked.has(one)),
+      `no guide links to ${anchors[0]}`,
+    )
+  }
+  t.deepEqual(
+    manual.filter((page) => /^#+ Guarantees$/m.test(read(page)) && !/guarantees\.md#/.test(read(page))),
+    ['docs/guarantees.md'],
+  )
+})
+
 test('every guarantee is stated once, and names tests that exist', (t) => {
   const page = readFileSync(join(root, 'docs/guarantees.md'), 'utf8')
   const entries = page

@@ -2,6 +2,9 @@
 import { defineConfig } from 'vitepress'
 import { BASE, CONTENTS, contents, manifest, PAGES, placeOf, REPOSITORY, SITE } from './pages.mjs'
 
+/** A table cell with more characters counts as prose. */
+const PROSE_LENGTH = 60
+
 /** GitHub's anchor for a heading, so that a link works in both places. */
 const slugify = (heading) =>
   heading
@@ -10,7 +13,10 @@ const slugify = (heading) =>
     .trim()
     .replace(/\s/g, '-')
 
-/** Marks cells of prose, which need a minimum width, and tables with many such columns, whose rows the theme shows as cards. */
+/**
+ * Marks cells of prose, which need a minimum width, and their tables, which the theme shows as lists on phones. On wider screens, it
+ * shows a table with many columns of prose as cards.
+ */
 function markWideTables({ tokens }) {
   for (const [start, table] of tokens.entries()) {
     if (table.type !== 'table_open') continue
@@ -21,9 +27,10 @@ function markWideTables({ tokens }) {
     const texts = (type) => body.filter((_, i) => body[i - 1]?.type === type).map(({ content }) => content)
     const [labels, cells] = [texts('th_open'), texts('td_open')]
     for (const [i, token] of body.entries())
-      if (token.type === 'td_open' && body[i + 1].content.length > 60) token.attrSet('class', 'prose')
-    if (labels.length < 4 || cells.join('').length < 40 * cells.length) continue
-    table.meta = { cards: true }
+      if (token.type === 'td_open' && body[i + 1].content.length > PROSE_LENGTH) token.attrSet('class', 'prose')
+    if (!cells.some(({ length }) => length > PROSE_LENGTH)) continue
+    const isWide = labels.length >= 4 && cells.join('').length >= 40 * cells.length
+    table.meta = { classes: isWide ? 'has-prose cards' : 'has-prose' }
     for (const [i, cell] of body.filter(({ type }) => type === 'td_open').entries())
       cell.attrSet('data-label', labels[i % labels.length])
   }
@@ -34,7 +41,7 @@ function configure(md) {
   md.core.ruler.push('wide_tables', markWideTables)
   const { table_open: table, text, code_inline: code } = md.renderer.rules
   md.renderer.rules.table_open = (tokens, i, ...rest) =>
-    tokens[i].meta?.cards ? '<table class="cards">\n' : table(tokens, i, ...rest)
+    tokens[i].meta?.classes ? `<table class="${tokens[i].meta.classes}">\n` : table(tokens, i, ...rest)
   // Vue evaluates text between double braces.
   for (const [name, rule] of Object.entries({ text, code_inline: code }))
     md.renderer.rules[name] = (...args) => rule(...args).replaceAll('{{', '{&#123;')
