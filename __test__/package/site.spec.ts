@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import ava from 'ava'
+import { hasBrowser, launchBrowser } from '../support/browser.js'
 
 const generator = new URL('../../docs/.vitepress/', import.meta.url)
 const root = fileURLToPath(new URL('../..', import.meta.url))
@@ -83,6 +84,31 @@ test('pages load nothing from other hosts', (t) => {
     [...site].filter(([, text]) => foreign.test(text)).map(([path]) => path),
     [],
   )
+})
+
+const inBrowser = hasBrowser ? test : ava.skip
+
+inBrowser('the guarantees and the reference tables fit the width of a phone', async (t) => {
+  const browser = await launchBrowser()
+  t.teardown(() => browser.close())
+  const page = await browser.newPage({ viewport: { width: 375, height: 800 }, javaScriptEnabled: false })
+  await page.route('**', (route) =>
+    route.fulfill({ path: join(dist, route.request().url().slice(SITE.length)) }),
+  )
+  for (const [name, selector] of Object.entries({
+    guarantees: 'details',
+    options: 'table',
+    errors: 'table',
+    health: '#problems ~ table.has-prose',
+  })) {
+    await page.goto(`${SITE}${name}.html`, { timeout: 0 })
+    const overflows = await page.locator(`html, ${selector}`).evaluateAll((elements) => {
+      for (const element of elements) element.setAttribute('open', '')
+      return elements.map((element) => element.scrollWidth > element.clientWidth)
+    })
+    t.true(overflows.length > 1, name)
+    t.false(overflows.includes(true), name)
+  }
 })
 
 test('every Mermaid block is drawn, and one that does not parse fails the build', async (t) => {

@@ -137,7 +137,7 @@ test('one page lists the environment variables that the package reads, and no ot
 
 test('the guarantees start with a summary of their sections, and guides link to anchors', (t) => {
   const [summary = '', ...sections] = read('docs/guarantees.md').split(/^## /m)
-  t.true(summary.split('\n').filter((line) => line.startsWith('- ')).length <= 12)
+  t.true(summary.split('\n').filter((line) => line.startsWith('- **[')).length <= 10)
   const guides = manual.filter((page) => !/README|guarantees|protocol\//.test(page)).map(read)
   const linked = new Set(guides.join('\n').match(/(?<=guarantees\.md#)[\w-]+/g))
   for (const section of sections) {

@@ -27,7 +27,8 @@ function markWideTables({ tokens }) {
     const texts = (type) => body.filter((_, i) => body[i - 1]?.type === type).map(({ content }) => content)
     const [labels, cells] = [texts('th_open'), texts('td_open')]
     for (const [i, token] of body.entries())
-      if (token.type === 'td_open' && body[i + 1].content.length > PROSE_LENGTH) token.attrSet('class', 'prose')
+      if (token.type === 'td_open' && body[i + 1].content.length > PROSE_LENGTH)
+        token.attrSet('class', 'prose')
     if (!cells.some(({ length }) => length > PROSE_LENGTH)) continue
     const isWide = labels.length >= 4 && cells.join('').length >= 40 * cells.length
     table.meta = { classes: isWide ? 'has-prose cards' : 'has-prose' }
