@@ -74,7 +74,9 @@ for (const [name, wait] of Object.entries(WAITS)) {
     t.true(performance.now() - at < 10_000)
     t.is(getEventListeners(control.signal, 'abort').length, 0)
     // On a busy machine this takes so long that the member notices the cut.
-    const problems = cluster.health().problems.filter(({ code }) => code !== 'isolated')
+    const problems = cluster
+      .health()
+      .problems.filter(({ code }) => !['isolated', 'no-lock-quorum'].includes(code))
     t.deepEqual(problems, [], 'the cluster is whole')
     await cluster.waitFor({ members: 1 })
   })

@@ -3,6 +3,7 @@ import test from 'ava'
 import { Cluster, type Held } from '../../ts/index.js'
 import { faults } from '../../ts/testing.js'
 import { until } from '../support/until.js'
+import { untilAllVote } from '../support/voters.js'
 
 type Fields = Record<string, unknown>
 
@@ -32,6 +33,7 @@ test('a partitioned leader logs the lost lock and its step down, and the gauge m
   t.true(series(c).includes('hearsay_leader{task="closer"} 1'))
   t.true(series(b).includes('hearsay_leader{task="closer"} 0'))
 
+  await untilAllVote([a, b, c])
   faults(c).cut([a.self.address, b.self.address])
   await until(() => second.leads && lines.length >= 5)
   const of = (self: string, message: string): Fields[] =>

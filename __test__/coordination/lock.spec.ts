@@ -8,6 +8,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
+import { untilAllVote } from '../support/voters.js'
 
 /** Generous: tests end when what they wait for has come. */
 const timeoutMs = 60_000
@@ -147,6 +148,7 @@ test('a member that was cut off gets a lock only when it has what holders wrote 
       { timeoutMs },
     )
   t.is(await count(away), 1)
+  await untilAllVote(tc.clusters)
   tc.partition([0], [1, 2, 3, 4])
   await until(() => near.member('m0')?.liveness === 'dead')
   for (let value = 2; value <= 20; value++) t.is(await count(near), value)
@@ -196,6 +198,7 @@ test('a member that is cut off loses its lock before another one gets it, and it
   await using members = await createTestCluster(3)
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   await a.lock('first', () => undefined, { timeoutMs })
+  await untilAllVote(members.clusters)
   const order: string[] = []
   const lost = c.lock(
     'key',
@@ -224,6 +227,7 @@ test('who cannot lock learns which voters are missing, and can give them up', as
   await using members = await createTestCluster(5)
   const [a, b] = members.clusters as [Cluster, Cluster]
   await a.lock('key', () => undefined, { timeoutMs })
+  await untilAllVote(members.clusters)
   for (const lost of [2, 3, 4]) members.isolate(lost)
   const names = ['m2', 'm3', 'm4']
   const problem = async () => {

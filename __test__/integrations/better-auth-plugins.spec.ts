@@ -4,6 +4,7 @@ import { memoryAdapter } from 'better-auth/adapters/memory'
 import { type AuthStorage, hearsayStorage } from '../../ts/integrations/better-auth.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.js'
+import { untilAllVote } from '../support/voters.js'
 
 const WAIT = { timeoutMs: 60_000 }
 const LIST = 'api-key:by-ref:ada'
@@ -115,6 +116,7 @@ test('a consumed verification stays consumed although a partitioned server exten
   await tc.converged(WAIT)
   t.like(await a.findVerificationValue('otp'), { value: '654321' })
 
+  await untilAllVote(tc.clusters)
   tc.partition([0, 2], [1])
   t.like(await a.consumeVerificationValue('otp'), { value: '654321' })
   // The email-otp plugin does this when it sends a code again.

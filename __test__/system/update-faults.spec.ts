@@ -8,6 +8,7 @@ import test from 'ava'
 import type { Cluster, HearsayError, State } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.js'
+import { untilAllVote } from '../support/voters.js'
 // @ts-expect-error a script without types
 import { wallClock } from './trials/wall-clock.mjs'
 
@@ -58,6 +59,7 @@ test('update and spread outlast the detection of a vanished host in every profil
     await using tc = await createTestCluster(3, { profile, logger: {} })
     const [a, b] = tc.clusters as Three
     await a.state.update('orders', increment)
+    await untilAllVote(tc.clusters)
     tc.isolate(2)
     const fenced = a.lock('report', async (lock) => {
       a.state.set('report', 'done', { lock })
@@ -73,6 +75,7 @@ test('an update that times out names the silent member and changes nothing', asy
   await using tc = await createTestCluster(3, { failureDetector: { patienceMs: 600_000 } })
   const [a, b, c] = tc.clusters as Three
   await a.state.update('orders', increment)
+  await untilAllVote(tc.clusters)
   tc.isolate(2)
   const never = () => t.fail('the function ran')
   const silent = await t.throwsAsync<HearsayError>(a.state.update('orders', never, { timeoutMs: 3_000 }), {
@@ -92,6 +95,7 @@ test('the minority of a partition rejects updates, and continues from the majori
   const rejected = async (): Promise<HearsayError> =>
     c.state.update('orders', () => t.fail('the function ran'), { timeoutMs: 1_000 }).catch((error) => error)
   await c.state.update('orders', increment)
+  await untilAllVote(tc.clusters)
   tc.isolate(2)
   t.is(await a.state.update('orders', increment), 3)
   const { code, mayHaveRun } = await rejected()

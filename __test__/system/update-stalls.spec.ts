@@ -9,6 +9,7 @@ import test, { type ExecutionContext } from 'ava'
 import type { Cluster, HearsayError, Held } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { until } from '../support/until.js'
+import { untilAllVote } from '../support/voters.js'
 
 type Five = [Cluster, Cluster, Cluster, Cluster, Cluster]
 const increment = (n = 0) => n + 1
@@ -64,6 +65,7 @@ test('a failed link stops the updates of its two ends only, and both report it',
     member
       .health()
       .problems.flatMap((problem) => (problem.code === 'member-unreachable' ? [problem.member] : []))
+  await untilAllVote(tc.clusters)
   tc.cut(3, 4)
   const stuck = [d, e].map(({ state }) => state.update('orders', increment, { timeoutMs: 180_000 }))
   for (let n = 2; n < 11; n++) t.is(await ([a, b, c][n % 3] as Cluster).state.update('orders', increment), n)
@@ -116,6 +118,7 @@ test('after a partition, all members name the leader of the side with the quorum
   const work = ({ signal }: Held): Promise<void> => sleep(1e6, undefined, { signal })
   const leaders = () => tc.clusters.map((member) => member.leader('task')?.member.name)
   await a.lock('first', () => {})
+  await untilAllVote(tc.clusters)
   c.lead('task', work)
   await until(() => leaders().every((name) => name === 'm2'))
   b.lead('task', work)
