@@ -18,7 +18,7 @@ type Events = [type: string, data: Record<string, unknown>][]
 /** Resolves when a stream has begun; `found` with its events until `enough` says so, or until it ends. */
 async function follow(
   url: string,
-  enough: (type: string) => boolean,
+  enough: (type: string, data: Events[0][1]) => boolean,
   init: RequestInit = {},
 ): Promise<{ found: Promise<Events> }> {
   const ended = new AbortController()
@@ -33,8 +33,9 @@ async function follow(
       for (const part of parts) {
         const [, type, data] = /^event: (.*)\ndata: (.*)$/.exec(part) ?? []
         if (type === undefined || data === undefined) continue
-        found.push([type, JSON.parse(data)])
-        if (enough(type)) return found
+        const event: Events[0] = [type, JSON.parse(data)]
+        found.push(event)
+        if (enough(...event)) return found
       }
     }
     return found
@@ -166,9 +167,12 @@ test('events begin with a snapshot, changes of keys come as they happen', async 
   const [a] = tc.clusters as [Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
   const seen = await follow(`${url}/v1/events?log&samples`, (type) => type === 'memberJoined')
-  // The first round may have begun before this one follows.
-  let rounds = 0
-  const reports = await follow(`${url}/v1/events?samples`, (type) => type === 'reported' && ++rounds === 2)
+  // On a busy machine, a round can end without answers.
+  let answers = 0
+  const reports = await follow(`${url}/v1/events?samples`, (type, data) => {
+    if (type === 'report' && 'value' in data) answers++
+    return type === 'reported' && answers >= 2
+  })
   const changes = await follow(`${url}/v1/watch/a/`, (type) => type === 'delete')
   // Middleware that compresses answers holds back what it may transform.
   const { headers, body } = await fetch(`${url}/v1/events`)
