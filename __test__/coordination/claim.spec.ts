@@ -118,3 +118,14 @@ test('each call counts, a lifetime ends, namespaces have keys of their own, wron
   t.like(await rejects('a', { signal: AbortSignal.abort() }), { name: 'AbortError' })
   t.true(await cluster.claim('a'))
 })
+
+test('a full member that cannot back up claims reports no failing responder', async (t) => {
+  await using tc = await createTestCluster(1, { logger: {} })
+  const [a] = tc.clusters as [Cluster]
+  a.state.set('only', 1)
+  const full = await tc.add({ limits: { entriesMax: 1 } })
+  await until(() => full.state.has('only'))
+  for (const key of jobs('full', 40)) t.true(await a.claim(key))
+  t.false(full.health().problems.some(({ code }) => code === 'work-failing'))
+  t.false(await a.claim('full 0'))
+})

@@ -306,15 +306,24 @@ export class Claims {
         this.#forget(request.key, request.id)
         return 'yes'
       case 'keep':
-        if (this.#host.read(request.key) === undefined)
-          this.#host.write(request.key, request.id, request.ttlMs, true)
-        this.#forget(request.key, request.id)
-        return 'yes'
+        return this.#backUp(request.key, request.id, request.ttlMs)
       case 'wants':
         return this.#wants(request.key, request.id)
       default:
         return 'later'
     }
+  }
+
+  /** Writes another member's claim. A full member keeps its vote instead, and must not fail the other requests of the batch. */
+  #backUp(key: string, id: string, ttlMs: number): Verdict {
+    try {
+      if (this.#host.read(key) === undefined) this.#host.write(key, id, ttlMs, true)
+    } catch (error) {
+      if (codeOf(error) === 'ERR_HEARSAY_STORE_FULL') return 'later'
+      throw error
+    }
+    this.#forget(key, id)
+    return 'yes'
   }
 
   /** Asks the owner of the key. An attempt that it does not answer is released, as it may have been granted. */
@@ -484,9 +493,11 @@ export class Claims {
     const keep = { ask: 'keep', key, id, ttlMs } as const
     const others = [...this.#agreeing(key, OWNERS)].slice(0, 2)
     if (others.length === 0 && this.#host.silent() > 0) await this.#host.wait(REPLICATION_DELAY_MS)
-    await Promise.any(others.map((other) => this.#host.request(other, keep, BACKUP_TIMEOUT_MS))).catch(
-      () => {},
-    )
+    const writtenBy = async (other: string): Promise<void> => {
+      const verdict = await this.#host.request(other, keep, BACKUP_TIMEOUT_MS)
+      if (verdict !== 'yes') throw new Error(`${other} has not written the claim`)
+    }
+    await Promise.any(others.map(writtenBy)).catch(() => {})
   }
 
   /** Whether no other call has the key. After a partition another one may have got it too. */
