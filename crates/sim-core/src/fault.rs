@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::network::{BRIDGE, Loss, Network};
 use crate::world::{SOCKET_BYTES, Stall, World};
 
+/// The first key of a [`Fault::Fill`].
+pub const FILL_KEYS: u32 = 100_000;
+
 /// A fault, its end, or a write. Those that name a host which does not exist are ignored, so that a schedule works with fewer hosts, too.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "fault")]
@@ -19,6 +22,18 @@ pub enum Fault {
     Start { host: usize },
     /// The member leaves.
     Leave { host: usize },
+    /// The host loses its power: nothing closes its connections, and nothing answers at its address.
+    Vanish { host: usize },
+    /// The event loop of the process is blocked, or runs again.
+    EventLoop { host: usize, is_blocked: bool },
+    /// The process runs out of memory, or has memory again.
+    Memory { host: usize, is_exhausted: bool },
+    /// The disk has room only for votes, or for everything again.
+    Disk { host: usize, is_full: bool },
+    /// The member saves all its writes, unless its disk is full.
+    Flush { host: usize },
+    /// A member writes this many keys from [`FILL_KEYS`] on, as far as its limits allow.
+    Fill { host: usize, keys: u32, bytes: usize, ttl_ms: u64 },
     /// The process stands still.
     Stall { host: usize, kind: Stall },
     /// A stalled process continues.
@@ -98,6 +113,12 @@ impl Fault {
             Fault::Crash { host }
             | Fault::Start { host }
             | Fault::Leave { host }
+            | Fault::Vanish { host }
+            | Fault::EventLoop { host, .. }
+            | Fault::Memory { host, .. }
+            | Fault::Disk { host, .. }
+            | Fault::Flush { host }
+            | Fault::Fill { host, .. }
             | Fault::Stall { host, .. }
             | Fault::Resume { host }
             | Fault::Sleep { host }
@@ -144,6 +165,34 @@ pub fn is_a_value(key: u32, value: &[u8]) -> bool {
 }
 
 impl Network {
+    /// Applies a fault of the network, and ignores any other.
+    pub fn apply(&mut self, fault: &Fault) {
+        match *fault {
+            Fault::Partition { ref hosts } => self.partition(|h| u32::from(hosts.contains(&h))),
+            Fault::Bridge { ref hosts, bridge } => self.partition(|h| match h {
+                _ if h == bridge => BRIDGE,
+                _ => u32::from(hosts.contains(&h)),
+            }),
+            // Datagrams pass only from a lower group to a higher one.
+            Fault::OneWay { ref hosts } => {
+                self.partition_one_way(|h| u32::from(hosts.contains(&h)));
+            }
+            Fault::Heal => self.heal(),
+            Fault::Cut { from, to } => self.cut(from, to),
+            Fault::Restore { from, to } => self.restore(from, to),
+            Fault::Deafen { host } => self.deafen(host),
+            Fault::Mute { host } => self.mute(host),
+            Fault::Unplug { host } => self.end_deaf_and_mute(host),
+            Fault::Loss { model } => self.loss = model,
+            Fault::Duplicate { share } => self.duplicate = share,
+            Fault::Reorder { share } => self.reorder = share,
+            Fault::Uplink { host, bytes_per_second } => {
+                self.limit_uplink(host, f64::from(bytes_per_second));
+            }
+            _ => {}
+        }
+    }
+
     /// Ends cuts, and loses, repeats and holds back nothing any more.
     pub fn clear_faults(&mut self) {
         self.heal();
@@ -189,32 +238,25 @@ impl World {
             Fault::Leave { host } => {
                 self.command(host, |g, now| g.leave(now, Duration::from_secs(2)));
             }
+            Fault::Vanish { host } => self.vanish(host),
+            Fault::EventLoop { host, is_blocked } => self.set_busy(host, is_blocked),
+            Fault::Memory { host, is_exhausted } => {
+                self.command(host, |g, _| g.set_memory_exhausted(is_exhausted));
+            }
+            Fault::Disk { host, is_full } => {
+                self.hosts[host].disk.iter_mut().for_each(|disk| disk.is_full = is_full);
+            }
+            Fault::Flush { host } => self.flush(host),
+            Fault::Fill { host, keys, bytes, ttl_ms } => {
+                for key in FILL_KEYS..FILL_KEYS + keys {
+                    self.apply(&Fault::Write { host, key, value: 0, bytes, lasts: Lasts::ForMs(ttl_ms) });
+                }
+            }
             Fault::Stall { host, kind } => self.stall(host, kind),
             Fault::Resume { host } => self.resume(host),
-            Fault::Partition { ref hosts } => self.network.partition(|h| u32::from(hosts.contains(&h))),
-            Fault::Bridge { ref hosts, bridge } => self.network.partition(|h| match h {
-                _ if h == bridge => BRIDGE,
-                _ => u32::from(hosts.contains(&h)),
-            }),
-            // Datagrams pass only from a lower group to a higher one.
-            Fault::OneWay { ref hosts } => {
-                self.network.partition_one_way(|h| u32::from(hosts.contains(&h)));
-            }
             Fault::Sleep { host } => self.sleep(host),
             Fault::Wake { host } => self.wake(host),
-            Fault::Heal => self.network.heal(),
-            Fault::Cut { from, to } => self.network.cut(from, to),
-            Fault::Restore { from, to } => self.network.restore(from, to),
-            Fault::Deafen { host } => self.network.deafen(host),
-            Fault::Mute { host } => self.network.mute(host),
-            Fault::Unplug { host } => self.network.end_deaf_and_mute(host),
-            Fault::Loss { model } => self.network.loss = model,
-            Fault::Duplicate { share } => self.network.duplicate = share,
-            Fault::Reorder { share } => self.network.reorder = share,
             Fault::Clock { host, offset_ms } => self.hosts[host].clock_offset_ms = offset_ms,
-            Fault::Uplink { host, bytes_per_second } => {
-                self.network.limit_uplink(host, f64::from(bytes_per_second));
-            }
             Fault::Socket { host, bytes } => self.hosts[host].socket_bytes_max = bytes,
             Fault::Slow { host, micros } => self.hosts[host].slowness = Duration::from_micros(micros),
             Fault::Swap { a, b } => {
@@ -234,6 +276,7 @@ impl World {
             Fault::Delete { host, key } => {
                 self.command(host, |g, now| g.delete(now, key_name(key).as_bytes()).is_ok());
             }
+            _ => self.network.apply(fault),
         }
     }
 

@@ -95,6 +95,10 @@ impl Network {
         net
     }
 
+    pub fn hosts(&self) -> usize {
+        self.group.len()
+    }
+
     /// Puts each host into a group. Datagrams pass only within a group, and to and from [`BRIDGE`].
     pub fn partition(&mut self, group_of: impl Fn(usize) -> u32) {
         self.upwards = false;

@@ -42,6 +42,14 @@ pub enum Command {
     ///
     /// --members N runs only the seeds that draw at most N members. Rules for --without: lists, whole, lifetimes.
     Swarm {
+        /// Members use state, updates, locks and messages together, under deployments, limits and load
+        ///
+        /// Rules for --without: call-seeds, await-calls, synced-voters, saved-voters, collect, all-live, resume, numbers, health.
+        #[arg(long)]
+        system: bool,
+        /// Most runs that shrinking a failure may take
+        #[arg(long, default_value_t = 600)]
+        shrink: usize,
         /// Seconds after the last fault within which the cluster must converge [default: 120]
         #[arg(long)]
         bound: Option<f64>,

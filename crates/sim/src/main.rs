@@ -15,7 +15,7 @@ use hearsay_sim::acceptance::{ablation, patience};
 use hearsay_sim::histories::deletes;
 use hearsay_sim::histories::locks::{Kind, RunOptions};
 use hearsay_sim::histories::messages::{self, Broken, spread};
-use hearsay_sim::histories::swarm::{self, Case};
+use hearsay_sim::histories::swarm::{self, Case, system};
 use hearsay_sim::histories::{Figures, Summary, play};
 use hearsay_sim::papers::{self, Effort};
 use hearsay_sim::papers::{baseline, phi};
@@ -98,7 +98,13 @@ fn starts(args: &Options) -> Result<bool, String> {
     Ok(args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some()))
 }
 
-fn swarm(args: &Options, bound: Option<f64>, case: Option<&Path>) -> Result<bool, String> {
+fn swarm(
+    args: &Options,
+    is_system: bool,
+    shrink: usize,
+    bound: Option<f64>,
+    case: Option<&Path>,
+) -> Result<bool, String> {
     let bound = bound.map_or(swarm::WHOLE_WITHIN, Duration::from_secs_f64);
     let traced = args.trace;
     if let Some(path) = case {
@@ -108,34 +114,32 @@ fn swarm(args: &Options, bound: Option<f64>, case: Option<&Path>) -> Result<bool
         println!("{result:?}");
         return Ok(result.is_ok());
     }
-    let without = args.without(&[
-        ("lists", RepairRule::Lists),
-        ("whole", RepairRule::Whole),
-        ("lifetimes", RepairRule::Lifetimes),
-    ])?;
+    let rules =
+        [("lists", RepairRule::Lists), ("whole", RepairRule::Whole), ("lifetimes", RepairRule::Lifetimes)];
+    let without = if is_system { None } else { args.without(&rules)? };
+    let system_without = if is_system { args.without(&system::RULES)? } else { None };
+    let is_broken = without.is_some() || system_without.is_some();
+    let draw = |seed| {
+        if is_system { system::draw(seed, system_without) } else { Case { without, ..swarm::draw(seed) } }
+    };
     let most = args.members.unwrap_or(usize::MAX);
-    let seeds = args.seeds().filter(|seed| swarm::draw(*seed).members <= most);
-    let summary = play(seeds, args.threads, without.is_some(), |seed| {
-        let case = Case { without, ..swarm::draw(seed) };
+    let seeds = args.seeds().filter(|seed| draw(*seed).members <= most);
+    let summary = play(seeds, args.threads, is_broken, |seed| {
+        let case = draw(seed);
         let failure = match case.run_within(bound, traced) {
             Ok(figures) => return (figures, None),
             Err(failure) => failure,
         };
-        if without.is_none() {
+        if !is_broken {
             // Shrinking can take minutes.
             eprintln!("seed {seed} fails: {failure}");
             let is_same = |other: String| swarm::kind(&other) == swarm::kind(&failure);
-            let small = swarm::shrink(&case, |case| case.run_within(bound, None).is_err_and(is_same));
-            let text = serde_json::to_string(&small).unwrap_or_default();
-            println!(
-                "repeat: {}\n  or with {} faults: --case {text}",
-                swarm::command(seed),
-                small.schedule.len()
-            );
+            let small = swarm::shrink(&case, shrink, |case| case.run_within(bound, None).is_err_and(is_same));
+            println!("{}", small.reproduction());
         }
         (Figures::default(), Some(failure))
     });
-    Ok(args.sum_up(&summary, without.is_some()))
+    Ok(args.sum_up(&summary, is_broken))
 }
 
 /// Measures so many updates, unless the options say otherwise.
@@ -188,7 +192,9 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         Command::Restart => args.show_seeds(scenarios::restart),
         Command::Update(options) => update(args, &options, 200, 2.0),
         Command::Rumor(options) => update(args, &options, 20, 0.5),
-        Command::Swarm { bound, case } => swarm(args, bound, case.as_deref())?,
+        Command::Swarm { system, shrink, bound, case } => {
+            swarm(args, system, shrink, bound, case.as_deref())?
+        }
         Command::Messages { contexts } => messages(args, contexts)?,
         Command::Starts => starts(args)?,
         Command::Locks { only } => locks(args, only)?,

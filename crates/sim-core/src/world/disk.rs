@@ -17,11 +17,15 @@ use super::event::SimEvent;
 
 /// Rows that a start reads at a time.
 const ROWS_PER_READ: usize = 256;
+/// A batch that a full disk has rejected is tried again after this time.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The stored rows of a host, which survive its processes.
 pub struct Disk {
     /// Shortest time for a batch. The longest is three times as much.
     pub latency: Duration,
+    /// Whether batches fail. Votes are still saved, because the runtime reserves space for them.
+    pub is_full: bool,
     own: Option<Own>,
     history: Vec<(MemberId, Second)>,
     members: BTreeMap<Arc<str>, Acquaintance>,
@@ -36,6 +40,7 @@ impl Disk {
     fn new(seed: u64, latency: Duration) -> Disk {
         Disk {
             latency,
+            is_full: false,
             own: None,
             history: Vec::new(),
             members: BTreeMap::new(),
@@ -80,6 +85,7 @@ impl Disk {
     /// Records that the process has ended. A batch that was being written may be on the disk afterwards or not.
     pub(super) fn crash(&mut self) {
         if let Some(batch) = self.under_way.take()
+            && !self.is_full
             && self.rng.chance(0.5)
         {
             self.apply(batch.writes);
@@ -147,11 +153,32 @@ impl World {
         if h.runs != runs || h.gossip.is_none() {
             return;
         }
-        if let Some(disk) = h.disk.as_mut()
-            && let Some(batch) = disk.under_way.take_if(|batch| batch.seq == seq)
+        let Some(disk) = h.disk.as_mut() else { return };
+        let Some(mut batch) = disk.under_way.take_if(|batch| batch.seq == seq) else { return };
+        if !disk.is_full {
+            disk.apply(batch.writes);
+            return self.with(host, |g, _| g.handle_persisted(seq));
+        }
+        let mut votes: Vec<Write> = batch.writes.extract_if(.., |row| row.vote_name().is_some()).collect();
+        votes.extend(h.gossip.iter_mut().flat_map(Gossip::take_votes));
+        disk.under_way = Some(batch);
+        self.queue.push(self.now + RETRY_DELAY, SimEvent::Saved { host: host as u32, runs, seq });
+        if !votes.is_empty() {
+            disk.apply(votes);
+            self.with(host, |g, _| g.handle_votes_persisted());
+        }
+    }
+
+    /// Saves all changes of a member immediately, as the runtime does at the end of a leave. A full disk saves nothing.
+    pub fn flush(&mut self, host: usize) {
+        let now = self.clock(host);
+        let h = &mut self.hosts[host];
+        let (Some(gossip), Some(disk)) = (h.gossip.as_mut(), h.disk.as_mut()) else { return };
+        while !disk.is_full
+            && let Some(batch) = disk.under_way.take().or_else(|| gossip.persist_rest(now))
         {
             disk.apply(batch.writes);
-            self.with(host, |g, _| g.handle_persisted(seq));
+            gossip.handle_persisted(batch.seq);
         }
     }
 

@@ -117,6 +117,8 @@ pub struct Host {
     pub stream_bytes: u64,
     /// Bytes of datagrams and frames received.
     pub received_bytes: u64,
+    /// Datagrams that were dropped because the receive buffer was full.
+    pub dropped: u64,
     /// The current second, and the bytes of datagrams sent in it, headers included.
     pub current_second: (u64, u64),
     /// Most bytes of datagrams sent in one second, headers included.
@@ -195,6 +197,8 @@ impl Host {
         if self.socket_bytes + charge <= self.socket_bytes_max {
             self.socket_bytes += charge;
             self.socket.push_back((from, bytes));
+        } else {
+            self.dropped += 1;
         }
     }
 

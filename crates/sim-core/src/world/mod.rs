@@ -316,6 +316,12 @@ impl World {
         format!("m{host}")
     }
 
+    /// Name of the member that runs on a host, which differs from [`World::name`] with [`World::random_names`].
+    pub fn running_name(&self, host: usize) -> String {
+        let me = self.gossip(host).and_then(Gossip::me);
+        me.filter(|_| self.random_names).map_or_else(|| World::name(host), |me| me.name().to_string())
+    }
+
     /// Starts the process of a host under its name and tells it these hosts as seeds.
     pub fn start(&mut self, host: usize, seeds: &[usize]) {
         self.start_with(host, seeds, self.tags.clone());
@@ -428,11 +434,16 @@ impl World {
             0 | 1 => (pause * 3 / 2).min(RESOLVE_PAUSE_MAX),
             _ => RESOLVE_PAUSE_MAX.max(RESOLVE_PER_MEMBER * living as u32),
         };
-        if h.stall.is_none() {
-            let seeds = self.resolved(&h.seeds);
+        self.refresh_seeds(host);
+        self.resolve_later(host, runs, next);
+    }
+
+    /// Passes the current addresses of its seeds to a member, unless it is stalled.
+    pub fn refresh_seeds(&mut self, host: usize) {
+        if !self.hosts[host].is_stalled() {
+            let seeds = self.resolved(&self.hosts[host].seeds);
             self.with(host, |g, now| g.refresh_seeds(now, seeds));
         }
-        self.resolve_later(host, runs, next);
     }
 
     /// Kills the process of a host. Its kernel closes the streams and lines, and refuses new ones.

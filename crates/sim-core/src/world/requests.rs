@@ -48,7 +48,8 @@ impl World {
         to: usize,
         call: impl Fn(&mut Messenger, Mono, &Member) -> Result<R, CallError>,
     ) -> Option<R> {
-        let member = self.command(host, |g, _| g.request_target(&World::name(to)))?.ok()?;
+        let name = self.running_name(to);
+        let member = self.command(host, |g, _| g.request_target(&name))?.ok()?;
         if let Ok(value) = self.lock_messenger(host, |messenger, now| call(messenger, now, &member))? {
             return Some(value);
         }

@@ -13,7 +13,7 @@ use crate::world::World;
 /// A fault this shortly before a bootstrap may have hidden the running members from the founder.
 const FAULT_HIDES: Duration = Duration::from_secs(10);
 /// From this share of lost datagrams on, all calls to a restarted seed may fail.
-const HEAVY_LOSS: f64 = 0.1;
+pub const HEAVY_LOSS: f64 = 0.1;
 
 #[derive(Default)]
 pub struct Groups {

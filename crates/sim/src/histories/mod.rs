@@ -47,7 +47,7 @@ impl Figures {
         self.counts.get(name).copied().unwrap_or(0)
     }
 
-    fn add(&mut self, other: Figures) {
+    pub fn add(&mut self, other: Figures) {
         other.counts.into_iter().for_each(|(name, count)| self.count(name, count));
         other.times.into_iter().for_each(|(name, times)| self.times.entry(name).or_default().extend(times));
     }

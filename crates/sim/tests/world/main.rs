@@ -16,4 +16,5 @@ mod returning;
 mod scenarios;
 mod sessions;
 mod starts;
+mod system;
 mod ttl_keys;

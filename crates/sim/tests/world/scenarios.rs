@@ -118,9 +118,8 @@ fn swarms_become_whole() {
     let known =
         [202_433, 202_858, 203_352, 204_656, 207_642, 210_372, 400_050, 626_831, 2_000_994, 27_000_792];
     for seed in (1_000..1_060).chain(known) {
-        let figures = hearsay_sim::histories::swarm::draw(seed).run();
-        let figures = figures
-            .unwrap_or_else(|failure| panic!("{failure}\n{}", hearsay_sim::histories::swarm::command(seed)));
+        let case = hearsay_sim::histories::swarm::draw(seed);
+        let figures = case.run().unwrap_or_else(|failure| panic!("{failure}\n{}", case.reproduction()));
         assert!(figures.of("steps") > 0);
     }
     let case = hearsay_sim::histories::swarm::draw(1_003);

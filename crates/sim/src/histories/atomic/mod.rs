@@ -9,7 +9,7 @@ mod restarts;
 mod stall_tests;
 #[cfg(test)]
 mod tests;
-mod users;
+pub(super) mod users;
 
 use std::ops::Range;
 

@@ -86,7 +86,9 @@ pub struct Users {
     confirmed: [Option<Version>; KEYS.len()],
     pub groups: Groups,
     /// The hosts that have run out of memory, and so may lack confirmed writes.
-    full: BTreeSet<usize>,
+    pub full: BTreeSet<usize>,
+    /// When a call last resolved, by host and key.
+    pub resolved_at: BTreeMap<(usize, usize), Mono>,
     pub figures: Figures,
     pub failure: Option<String>,
     pub without: Option<UpdateRule>,
@@ -110,6 +112,7 @@ impl Users {
             confirmed: [None; KEYS.len()],
             groups: Groups::default(),
             full: BTreeSet::new(),
+            resolved_at: BTreeMap::new(),
             figures: Figures::default(),
             failure: None,
             without: None,
@@ -124,7 +127,14 @@ impl Users {
     }
 
     pub fn runs(&self, host: usize) -> bool {
-        self.world.is_up(host) && !self.world.hosts[host].is_stalled()
+        self.world.is_up(host) && !self.world.hosts[host].is_stalled() && !self.world.is_busy(host)
+    }
+
+    /// Forgets all updates, because no process and no disk has the state any more.
+    pub fn forget_updates(&mut self) {
+        self.calls.clear();
+        self.states.clear();
+        (self.registers, self.confirmed) = ([Register::new(), Register::new()], [None; KEYS.len()]);
     }
 
     pub fn keeper(&self) -> Option<usize> {
@@ -197,7 +207,18 @@ impl Users {
 
     /// Runs until `until`, or until a call is about to take the step `trap`. Returns the number of that call.
     pub fn run_to(&mut self, until: Mono, trap: Option<Step>) -> Option<u64> {
+        self.run_observed(until, trap, |_| {})
+    }
+
+    /// As [`Users::run_to`]. `observe` sees each of the [`World::lock_events`] once, before the callers do.
+    pub fn run_observed(
+        &mut self,
+        until: Mono,
+        trap: Option<Step>,
+        mut observe: impl FnMut(&mut World),
+    ) -> Option<u64> {
         while self.failure.is_none() {
+            observe(&mut self.world);
             self.groups.record_faults(&self.world);
             self.hear();
             let world = &self.world;
@@ -392,6 +413,7 @@ impl Users {
 
     fn resolve(&mut self, call: &Call) {
         let key = KEYS[call.key];
+        self.resolved_at.insert((call.host, call.key), self.world.now);
         let mut verdict = self.registers[call.key].resolve(call.head, call.read, call.result);
         let Some(writer) = self.world.gossip(call.host) else { return };
         let of_key = self.states.range((call.key, Version::default())..).rev();
@@ -401,7 +423,8 @@ impl Users {
         // A caller that was paused resolves late, and its member may have met others since.
         let is_prompt = call.at == self.world.now;
         for (host, other) in self.world.members().filter(|_| is_prompt) {
-            let known = writer.member(&World::name(host)).filter(|member| member.id() == other.id());
+            let known =
+                writer.member(&self.world.running_name(host)).filter(|member| member.id() == other.id());
             let must_have =
                 known.is_some_and(|member| member.liveness.is_living()) && !self.full.contains(&host);
             if must_have && other.version_of(key) < version {

@@ -45,7 +45,7 @@ pub enum Kind {
     Seeds,
 }
 
-pub(super) fn hold_for(rng: &mut Rng) -> Duration {
+pub fn hold_for(rng: &mut Rng) -> Duration {
     match rng.below(10) {
         0..6 => between(rng, 1, 300),
         6..9 => between(rng, 300, 5_000),

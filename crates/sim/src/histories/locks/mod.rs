@@ -16,6 +16,7 @@ use std::ops::Range;
 
 pub use check::Checker;
 pub use cluster::Cluster;
+pub(super) use history::hold_for;
 pub use history::{Kind, RunOptions, run};
 
 use crate::histories::{Summary, play};

@@ -1,25 +1,20 @@
 //! Random histories: members come, go, crash, pause and restart, the network is cut in all ways, and meanwhile all members send messages.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearsay_proto::member::{Liveness, MemberId, Tags};
+use hearsay_proto::Config;
+use hearsay_proto::member::Liveness;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::Mono;
-use hearsay_proto::{Config, Event};
 
-use super::check::{Check, Kind, Run};
-use super::contexts::Contexts;
-use super::requests::Requests;
+use super::check::{Check, Run};
+use super::talk::{Talk, run_of, view};
 use crate::Loss;
 use crate::histories::Figures;
 use crate::histories::swarm::not_whole;
-use crate::world::{Broken, MemberEvent, Observation, Stall, World};
+use crate::world::{Broken, MemberEvent, Stall, World};
 
-/// Topics of broadcasts. All members subscribe to the first one. The last two have the same short hash, by which members name topics.
-const TOPICS: [&str; 4] = ["all", "a", "costarring", "liquid"];
-const MAIL: &str = "mail";
-const ASK: &str = "ask";
 /// In some histories no more bytes than this wait for one member, or a stream takes no more.
 const QUEUE_BYTES: usize = 256 << 10;
 const WINDOW_BYTES: usize = 4 << 10;
@@ -55,34 +50,22 @@ pub struct Options {
     pub contexts: bool,
 }
 
-/// The tags by which queries find every second host.
-fn half(host: usize) -> Tags {
-    Tags::from([("half".to_owned(), (host % 2).to_string())])
-}
-
 pub(super) fn ms(ms: usize) -> Duration {
     Duration::from_millis(ms as u64)
 }
 
 struct History {
     world: World,
-    check: Check,
-    requests: Requests,
-    rng: Rng,
-    /// Answers that responders will give: when, by which process, to which query by its own number, and by its number in `check`.
-    answers: BTreeSet<(Mono, Run, u64, usize)>,
+    talk: Talk,
     ends: BTreeSet<(Mono, Run, End)>,
     /// The network has no faults, and processes only start, leave and are busy. So nothing may be lost or uncertain.
     is_fault_free: bool,
-    contexts: Contexts,
     log_read: usize,
-    /// For each wait for a broadcast when it began, and which members its host saw then.
-    views: BTreeMap<(Run, u64), (Mono, BTreeSet<MemberId>)>,
 }
 
 impl History {
     fn run_of(&self, host: usize) -> Run {
-        (host, self.world.runs(host))
+        run_of(&self.world, host)
     }
 
     fn living(&self) -> Vec<usize> {
@@ -95,46 +78,29 @@ impl History {
 
     fn somebody(&mut self) -> Option<usize> {
         let talks: Vec<usize> = self.living().into_iter().filter(|host| !self.stands_still(*host)).collect();
-        talks.get(self.rng.below(talks.len())).copied()
+        talks.get(self.talk.rng.below(talks.len())).copied()
     }
 
     fn start(&mut self, host: usize) {
         self.hear();
         let seeds = self.world.usual_seeds(host);
-        self.world.start_with(host, &seeds, half(host));
-        self.world.backlogged.remove(&host);
-        let (run, now) = (self.run_of(host), self.world.now);
-        self.check.born.insert(run, now);
-        self.world.subscribe(host, MAIL);
-        let responds = self.rng.chance(0.9);
-        if responds && self.world.respond(host, ASK) {
-            self.check.responders.insert(run);
-        }
-        for topic in TOPICS {
-            if topic == "all" || self.rng.chance(0.6) {
-                self.world.subscribe(host, topic);
-                self.check.subscribed.insert((run, topic), now);
-            }
-        }
+        self.talk.start(&mut self.world, host, &seeds);
     }
 
     /// Ends a process: in order, or by killing it.
     fn end(&mut self, host: usize, in_order: bool) {
         self.hear();
-        self.check.ended(self.run_of(host));
-        self.check.awake_since.remove(&host);
-        self.world.set_busy(host, false);
+        self.talk.record_exit(&mut self.world, host, !in_order);
         if in_order {
             self.world.end_in_order(host);
         } else {
-            self.check.killed.insert(host, self.world.now);
             self.world.crash(host);
         }
     }
 
     fn leave(&mut self, host: usize) {
         let run = self.run_of(host);
-        let view = self.view(host);
+        let view = view(&self.world, host);
         let known =
             |other: &usize| self.world.gossip(*other).is_some_and(|gossip| view.contains(&gossip.id()));
         let known: BTreeSet<Run> =
@@ -142,9 +108,9 @@ impl History {
         self.world.leave(host, LEAVE);
         self.ends.insert((self.world.now + LEAVES_FOR, run, End::Leave));
         // A member that leaves still answers others, and ends its own calls only when it stops.
-        self.check.awake_since.insert(host, Mono::FAR);
+        self.talk.record_awake(host, Mono::FAR);
         if self.is_fault_free {
-            self.check.left.insert(run, known);
+            self.talk.check.left.insert(run, known);
         }
     }
 
@@ -168,12 +134,7 @@ impl History {
 
     /// Passes the events of all members to the checks, and ends processes that stopped because their name was taken.
     fn hear(&mut self) {
-        self.requests.hear(&mut self.world, &mut self.check);
-        while !self.world.message_events.is_empty() {
-            for (at, host, event) in std::mem::take(&mut self.world.message_events) {
-                self.take(at, self.run_of(host as usize), event);
-            }
-        }
+        self.talk.hear(&mut self.world);
         let stopped: Vec<usize> = self.world.member_events[self.log_read..]
             .iter()
             .filter(|seen| seen.event == MemberEvent::Conflict)
@@ -181,62 +142,8 @@ impl History {
             .collect();
         self.log_read = self.world.member_events.len();
         for host in stopped {
-            self.check.ended(self.run_of(host));
+            self.talk.check.ended(self.run_of(host));
             self.world.crash(host);
-        }
-    }
-
-    fn take(&mut self, at: Mono, by: Run, event: Event) {
-        let number = |payload: &[u8]| {
-            let text = std::str::from_utf8(payload).unwrap_or_default();
-            text.split(' ').next().and_then(|n| n.parse().ok()).unwrap_or(usize::MAX)
-        };
-        match event {
-            Event::BroadcastReceived { topic, payload, .. } => {
-                self.check.got_broadcast(by, &topic, number(&payload));
-                self.contexts.check(&mut self.check, by, number(&payload), &payload);
-            }
-            Event::BroadcastsLagged { dropped } => self.check.lag(by, dropped),
-            Event::Confirmed { waiter, count, of, .. } => {
-                let all_live = self.views.remove(&(by, waiter)).is_some_and(|(since, view)| {
-                    let lost = |seen: &Observation| {
-                        seen.host as usize == by.0
-                            && matches!(seen.event, MemberEvent::Died | MemberEvent::Left)
-                    };
-                    let later = self.world.member_events.iter().rev().take_while(|seen| seen.at >= since);
-                    later.filter(|seen| lost(seen)).count() == 0 && view.is_subset(&self.view(by.0))
-                });
-                // A member that was too slow may never get the broadcast.
-                let all_wait = all_live && self.world.queue_bytes.is_none();
-                self.check.reached(at, by, waiter, (count, of), all_wait);
-            }
-            Event::DirectReceived { payload, .. } => self.check.got_send(by, number(&payload)),
-            Event::DirectEnded { number, delivered, gone } => {
-                self.check.send_ended(at, by, u64::from(number), delivered, gone);
-            }
-            Event::QueryReceived { query, payload, .. } => {
-                let asked = number(&payload);
-                self.check.got_query(by, asked);
-                let after = match self.rng.below(10) {
-                    0..7 => ms(self.rng.below(5)),
-                    7..9 => ms(self.rng.below(3_000)),
-                    _ => return,
-                };
-                self.answers.insert((self.world.now + after, by, query, asked));
-            }
-            Event::AnswerReceived { query, payload, .. } => {
-                let text = std::str::from_utf8(&payload).unwrap_or_default();
-                let mut numbers = text.split(' ').filter_map(|n| n.parse::<u64>().ok());
-                if let (Some(asked), Some(host), Some(runs)) =
-                    (numbers.next(), numbers.next(), numbers.next())
-                {
-                    self.check.got_answer(by, u64::from(query), asked as usize, (host as usize, runs));
-                }
-            }
-            Event::QueryEnded { query, silent, .. } => {
-                self.check.query_ended(at, by, u64::from(query), silent.len());
-            }
-            _ => {}
         }
     }
 
@@ -244,15 +151,15 @@ impl History {
         let until = self.world.now + time;
         loop {
             self.hear();
-            let answer = self.answers.first().map_or(Mono::FAR, |(at, ..)| *at);
+            let answer = self.talk.answers.first().map_or(Mono::FAR, |(at, ..)| *at);
             let end = self.ends.first().map_or(Mono::FAR, |(at, ..)| *at);
             let leaves = self.ends.iter().any(|(.., end)| *end == End::Leave);
             let look = if leaves { self.world.now + LOOK } else { Mono::FAR };
-            let next = answer.min(end).min(until).min(self.requests.due()).min(look);
+            let next = answer.min(end).min(until).min(self.talk.requests.due()).min(look);
             self.world.run(next.since(self.world.now));
             self.hear();
             self.end_leaves();
-            self.requests.answer(&mut self.world);
+            self.talk.requests.answer(&mut self.world);
             if next == until {
                 return;
             }
@@ -260,7 +167,7 @@ impl History {
                 continue;
             }
             if answer <= end {
-                self.answer();
+                self.talk.answer(&mut self.world);
             } else if let Some((_, run, end)) = self.ends.pop_first()
                 && run == self.run_of(run.0)
                 && self.world.is_up(run.0)
@@ -276,159 +183,54 @@ impl History {
     fn resume(&mut self, host: usize) {
         // A member that leaves ends its own calls only when it stops.
         let since = if self.is_leaving(host) { Mono::FAR } else { self.world.now };
-        self.check.awake_since.insert(host, since);
+        self.talk.record_awake(host, since);
         self.world.set_busy(host, false);
         self.world.resume(host);
-    }
-
-    fn answer(&mut self) {
-        let Some((_, by, query, asked)) = self.answers.pop_first() else { return };
-        if by != self.run_of(by.0) || !self.world.is_up(by.0) || self.world.hosts[by.0].is_stalled() {
-            return;
-        }
-        let payload = format!("{asked} {} {}", by.0, by.1).into_bytes();
-        self.world.answer_query(by.0, query, &payload);
-    }
-
-    /// A random member sends something, or changes its subscriptions.
-    fn talk(&mut self) {
-        let Some(host) = self.somebody() else { return };
-        self.requests.talk(&mut self.world, &mut self.check, host);
-        match self.rng.below(100) {
-            0..70 => {
-                let count = if self.rng.chance(0.1) { 1 + self.rng.below(10) } else { 1 };
-                (0..count).for_each(|_| self.broadcast(host));
-            }
-            70..85 => {
-                let to = self.rng.below(self.world.hosts.len());
-                let timeout = ms(100 + self.rng.below(10_000));
-                let long = if self.rng.chance(0.05) { 40_000 } else { self.rng.below(300) };
-                self.send(host, to, long, timeout);
-            }
-            85..88 => self.query(host, None),
-            88..90 => {
-                let half = self.rng.below(2);
-                self.query(host, Some(half));
-            }
-            _ => self.change_topic(host),
-        }
-    }
-
-    fn broadcast(&mut self, host: usize) {
-        let topic = TOPICS[self.rng.below(TOPICS.len())];
-        let long = if self.rng.chance(0.01) { 100_000 } else { self.rng.below(300) };
-        let published = self.publish(host, topic, long);
-        if published.is_some() && topic == "all" && self.rng.chance(0.1) {
-            let timeout = ms(100 + self.rng.below(5_000));
-            self.reached(host, published, timeout);
-        }
-    }
-
-    /// Broadcasts so many bytes and a number. Returns the place of the broadcast in the log of its sender, and the number.
-    fn publish(&mut self, host: usize, topic: &'static str, long: usize) -> Option<(u64, usize)> {
-        let number = self.check.broadcasts.len();
-        let payload = format!("{number} {}", "x".repeat(long));
-        let (now, run) = (self.world.now, self.run_of(host));
-        let context = self.contexts.of(number);
-        let place = self.world.publish_traced(host, topic, (payload.as_bytes(), context.as_bytes()))?;
-        self.check.broadcast(now, run, topic);
-        Some((place, number))
-    }
-
-    fn reached(&mut self, host: usize, published: Option<(u64, usize)>, timeout: Duration) {
-        if let Some((place, number)) = published
-            && let Some(waiter) = self.world.wait_for_delivery(host, place, timeout)
-        {
-            let (now, run) = (self.world.now, self.run_of(host));
-            self.check.wait(now, run, Kind::Reached, waiter, number, timeout);
-            self.views.insert((run, waiter), (now, self.view(host)));
-        }
-    }
-
-    /// The other members that a host sees.
-    fn view(&self, host: usize) -> BTreeSet<MemberId> {
-        let peers = self.world.gossip(host).map(|g| g.peers().iter().map(|peer| peer.id).collect());
-        peers.unwrap_or_default()
-    }
-
-    fn send(&mut self, host: usize, to: usize, long: usize, timeout: Duration) {
-        let number = self.check.sends.len();
-        let payload = format!("{number} {}", "x".repeat(long)).into_bytes();
-        let (now, run) = (self.world.now, self.run_of(host));
-        if let Some(given) = self.world.send(host, to, MAIL, &payload.into(), timeout) {
-            self.check.send(to);
-            self.check.wait(now, run, Kind::Send, u64::from(given), number, timeout);
-        }
-    }
-
-    /// Asks all members, or those of one half of the hosts.
-    fn query(&mut self, host: usize, of: Option<usize>) {
-        let timeout = ms(100 + self.rng.below(5_000));
-        let number = self.check.queries.len();
-        let (now, run) = (self.world.now, self.run_of(host));
-        // The member's own responder is asked during the call, so the checks must know the query before.
-        self.check.query(run, of);
-        let filter = of.map_or_else(Tags::new, half);
-        let asked = self.world.query(host, ASK, format!("{number} ").as_bytes(), &filter, timeout);
-        if let Some(given) = asked {
-            self.check.wait(now, run, Kind::Query, u64::from(given), number, timeout);
-        }
-    }
-
-    fn change_topic(&mut self, host: usize) {
-        let topic = TOPICS[1 + self.rng.below(TOPICS.len() - 1)];
-        let (now, run) = (self.world.now, self.run_of(host));
-        if self.check.subscribed.remove(&(run, topic)).is_some() {
-            self.world.unsubscribe(host, topic);
-        } else {
-            self.world.subscribe(host, topic);
-            self.check.subscribed.insert((run, topic), now);
-        }
     }
 
     /// Causes a random fault, or ends the faults of the network.
     fn fault(&mut self) {
         let count = self.world.hosts.len();
-        let (host, other) = (self.rng.below(count), self.rng.below(count));
+        let (host, other) = (self.talk.rng.below(count), self.talk.rng.below(count));
         let lives = self.world.is_up(host);
-        if self.is_fault_free || self.rng.chance(0.2) {
+        if self.is_fault_free || self.talk.rng.chance(0.2) {
             return self.change(host, other);
         }
-        match self.rng.below(20) {
+        match self.talk.rng.below(20) {
             0..3 if lives && self.living().len() > 2 => {
                 self.end(host, false);
-                if self.rng.chance(0.6) {
+                if self.talk.rng.chance(0.6) {
                     // The process starts again soon, as a supervisor does it.
-                    let wait = ms(1 + self.rng.below(3_000));
+                    let wait = ms(1 + self.talk.rng.below(3_000));
                     self.talk_for(wait, 20.0);
                     self.start(host);
                 }
             }
             0..7 if !lives => self.start(host),
             3..9 if lives && !self.stands_still(host) => {
-                let kind = if self.rng.chance(0.5) { Stall::Cpu } else { Stall::Io };
-                let most = if self.rng.chance(0.2) { 12_000 } else { 2_000 };
-                let time = ms(50 + self.rng.below(most));
+                let kind = if self.talk.rng.chance(0.5) { Stall::Cpu } else { Stall::Io };
+                let most = if self.talk.rng.chance(0.2) { 12_000 } else { 2_000 };
+                let time = ms(50 + self.talk.rng.below(most));
                 self.world.stall(host, kind);
-                self.check.awake_since.insert(host, Mono::FAR);
+                self.talk.record_awake(host, Mono::FAR);
                 self.ends.insert((self.world.now + time, self.run_of(host), End::Pause));
             }
             9..12 => {
-                let side: Vec<u32> = (0..count).map(|_| u32::from(self.rng.chance(0.4))).collect();
+                let side: Vec<u32> = (0..count).map(|_| u32::from(self.talk.rng.chance(0.4))).collect();
                 self.world.network.partition(|host| side[host]);
             }
             12..15 => {
                 self.world.network.cut(host, other);
-                if self.rng.chance(0.6) {
+                if self.talk.rng.chance(0.6) {
                     self.world.network.cut(other, host);
                 }
             }
-            15 if self.rng.chance(0.5) => self.world.network.deafen(host),
+            15 if self.talk.rng.chance(0.5) => self.world.network.deafen(host),
             15 => self.world.network.mute(host),
             16 if host != other => self.world.block_streams(host, other),
             _ => {
                 self.world.network.heal();
-                if self.rng.chance(0.5) {
+                if self.talk.rng.chance(0.5) {
                     self.world.pass_streams();
                 }
             }
@@ -438,22 +240,22 @@ impl History {
     /// Something that happens where nothing has failed: a member leaves or comes, perhaps both at once, or a program is busy.
     fn change(&mut self, host: usize, other: usize) {
         let lives = self.world.is_up(host);
-        match self.rng.below(3) {
+        match self.talk.rng.below(3) {
             0 if self.may_work(host) => self.work(host, 4_000),
             _ if !lives => {
                 self.start(host);
-                let leaves = self.rng.chance(0.5).then(|| self.rng.below(20));
+                let leaves = self.talk.rng.chance(0.5).then(|| self.talk.rng.below(20));
                 for turn in 0..20 {
                     if leaves == Some(turn) && self.may_leave(other) {
                         self.leave(other);
                     }
-                    let wait = ms(self.rng.below(20)) + self.world.network.delay / 2;
+                    let wait = ms(self.talk.rng.below(20)) + self.world.network.delay / 2;
                     self.run(wait);
                     // It asks whom it has just got to know.
                     if self.world.is_up(host) && host != other {
-                        self.requests.ask(
+                        self.talk.requests.ask(
                             &mut self.world,
-                            &mut self.check,
+                            &mut self.talk.check,
                             host,
                             other,
                             Duration::from_secs(5),
@@ -463,11 +265,12 @@ impl History {
             }
             _ if self.may_leave(host) => {
                 // Its last words, which may be more than a stream to a busy member takes.
-                if other != host && self.may_work(other) && self.rng.chance(0.5) {
+                if other != host && self.may_work(other) && self.talk.rng.chance(0.5) {
                     self.work(other, 1_500);
-                    (0..self.rng.below(12)).for_each(|_| _ = self.publish(host, "all", 60_000));
+                    (0..self.talk.rng.below(12))
+                        .for_each(|_| _ = self.talk.publish(&mut self.world, host, "all", 60_000));
                 }
-                (0..self.rng.below(30)).for_each(|_| self.broadcast(host));
+                (0..self.talk.rng.below(30)).for_each(|_| self.talk.broadcast(&mut self.world, host));
                 self.leave(host);
             }
             _ => {}
@@ -480,9 +283,9 @@ impl History {
 
     /// The program of a host keeps its event loop busy, for up to so many ms.
     fn work(&mut self, host: usize, most_ms: usize) {
-        let time = ms(50 + self.rng.below(most_ms));
+        let time = ms(50 + self.talk.rng.below(most_ms));
         self.world.set_busy(host, true);
-        self.check.awake_since.insert(host, Mono::FAR);
+        self.talk.record_awake(host, Mono::FAR);
         self.ends.insert((self.world.now + time, self.run_of(host), End::Pause));
     }
 
@@ -494,20 +297,20 @@ impl History {
     fn block_long(&mut self) {
         let (Some(host), Some(other)) = (self.somebody(), self.somebody()) else { return };
         if host != other {
-            self.send(host, other, 0, ms(5_000));
+            self.talk.send(&mut self.world, host, other, 0, ms(5_000));
             self.run(ms(500));
             self.world.block_streams(host, other);
-            self.send(host, other, 0, ms(10_000));
-            let time = ms(30_000 + self.rng.below(120_000));
+            self.talk.send(&mut self.world, host, other, 0, ms(10_000));
+            let time = ms(30_000 + self.talk.rng.below(120_000));
             self.talk_for(time, 0.5);
         }
     }
 
     /// Some members are cut off while all talk, and stay so until nobody keeps what was said. Nobody talks after the heal.
     fn cut_long(&mut self) {
-        let side: Vec<u32> = self.world.hosts.iter().map(|_| u32::from(self.rng.chance(0.4))).collect();
+        let side: Vec<u32> = self.world.hosts.iter().map(|_| u32::from(self.talk.rng.chance(0.4))).collect();
         self.world.network.partition(|host| side[host]);
-        let (talk, silence) = (ms(self.rng.below(15_000)), ms(45_000 + self.rng.below(100_000)));
+        let (talk, silence) = (ms(self.talk.rng.below(15_000)), ms(45_000 + self.talk.rng.below(100_000)));
         self.talk_for(talk, 2.0);
         self.run(silence);
     }
@@ -515,8 +318,10 @@ impl History {
     fn talk_for(&mut self, time: Duration, rate: f64) {
         let until = self.world.now + time;
         while self.world.now < until {
-            self.talk();
-            let pause = Duration::from_secs_f64(-(1.0 - self.rng.unit()).ln() / rate);
+            if let Some(host) = self.somebody() {
+                self.talk.talk(&mut self.world, host);
+            }
+            let pause = Duration::from_secs_f64(-(1.0 - self.talk.rng.unit()).ln() / rate);
             self.run(pause.min(until.since(self.world.now)));
         }
     }
@@ -560,7 +365,7 @@ impl History {
         }
         if !whole {
             let what = not_whole(&self.world);
-            self.check.fail(format!("not whole {WHOLE_WITHIN:?} after the last fault: {what}"));
+            self.talk.check.fail(format!("not whole {WHOLE_WITHIN:?} after the last fault: {what}"));
         }
         let retention = self.world.config.broadcast_retention;
         let kept_since = Mono((self.world.now + ARRIVE / 3).0.saturating_sub(retention.as_nanos() as u64));
@@ -568,41 +373,43 @@ impl History {
         let kept_since = if self.world.queue_bytes.is_some() { Mono::FAR } else { kept_since };
         self.run(ARRIVE);
         let living: BTreeSet<Run> = self.living().into_iter().map(|host| self.run_of(host)).collect();
-        self.check.all_read(&living);
-        let mut missing = self.check.missing(&living, kept_since);
+        self.talk.check.all_read(&living);
+        let mut missing = self.talk.check.missing(&living, kept_since);
         if !missing.is_empty() {
             // Broadcasts after a gap in the log of a dead sender wait for as long as a heal might still fill the gap. Then they come, or
             // are lost as well, and the member is told so. A stream that was blocked may still bring them, little by little, and they seem new then.
             self.wait_for_streams();
             self.run(retention + ARRIVE);
-            missing = self.check.missing(&living, Mono::FAR);
+            missing = self.talk.check.missing(&living, Mono::FAR);
         }
-        self.check.failures.extend(missing);
+        self.talk.check.failures.extend(missing);
         let stuck: Vec<&usize> =
             self.world.backlogged.iter().filter(|host| self.world.is_up(**host)).collect();
         if !stuck.is_empty() {
-            self.check.fail(format!("nobody told {stuck:?} that they may go on sending"));
+            self.talk.check.fail(format!("nobody told {stuck:?} that they may go on sending"));
         }
         let came = |check: &Check| (check.figures.of("reached by all"), check.figures.of("sent"));
-        let (before, asked) = (came(&self.check), self.check.queries.len());
-        self.requests.ask_around(&mut self.world, &mut self.check);
+        let (before, asked) = (came(&self.talk.check), self.talk.check.queries.len());
+        self.talk.requests.ask_around(&mut self.world, &mut self.talk.check);
         let (hosts, timeout) = (self.living(), Duration::from_secs(5));
         for (place, &host) in hosts.iter().enumerate() {
-            let published = self.publish(host, "all", 0);
-            self.reached(host, published, timeout);
-            self.send(host, hosts[(place + 1) % hosts.len()], 0, timeout);
-            self.query(host, None);
+            let published = self.talk.publish(&mut self.world, host, "all", 0);
+            self.talk.reached(&mut self.world, host, published, timeout);
+            self.talk.send(&mut self.world, host, hosts[(place + 1) % hosts.len()], 0, timeout);
+            self.talk.query(&mut self.world, host, None);
         }
         self.run(Duration::from_secs(6));
-        self.check.overdue(self.world.now);
-        self.check.all_were_asked(asked, &living);
-        self.requests.finish(&mut self.check);
-        let (after, all) = (came(&self.check), living.len());
+        self.talk.check.overdue(self.world.now);
+        self.talk.check.all_were_asked(asked, &living);
+        self.talk.requests.finish(&mut self.talk.check);
+        let (after, all) = (came(&self.talk.check), living.len());
         // What was sent long ago still comes, and nobody may take it for something new.
         self.wait_for_streams();
         let done = [after.0 - before.0, after.1 - before.1];
         if done != [all; 2] {
-            self.check.fail(format!("at rest {done:?} of {all} broadcasts and messages reached everybody"));
+            self.talk
+                .check
+                .fail(format!("at rest {done:?} of {all} broadcasts and messages reached everybody"));
         }
     }
 
@@ -642,42 +449,53 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
     if let Some(host) = options.trace {
         world.watch(host);
     }
-    let (check, answers, ends) = (Check::default(), BTreeSet::new(), BTreeSet::new());
-    let requests = Requests::new(seed);
-    let (views, contexts) = (BTreeMap::new(), Contexts { are_sent: options.contexts });
-    let mut history =
-        History { world, check, requests, rng, answers, ends, log_read: 0, views, is_fault_free, contexts };
-    let first = if history.rng.chance(0.5) { hosts } else { 1 + history.rng.below(hosts) };
+    let talk = Talk::new(seed, rng, options.contexts);
+    let mut history = History { world, talk, ends: BTreeSet::new(), log_read: 0, is_fault_free };
+    let first = if history.talk.rng.chance(0.5) { hosts } else { 1 + history.talk.rng.below(hosts) };
     for host in 0..first {
         history.start(host);
-        let wait = ms(history.rng.below(500));
+        let wait = ms(history.talk.rng.below(500));
         history.run(wait);
     }
-    let rate = 5.0 + 60.0 * history.rng.unit();
-    let quiet = history.rng.chance(0.1);
-    let end = history.world.now + Duration::from_secs(10 + history.rng.below(25) as u64);
-    while history.world.now < end && history.check.failures.is_empty() {
-        let wait =
-            ms(if history.rng.chance(0.3) { history.rng.below(300) } else { history.rng.below(4_000) });
+    let rate = 5.0 + 60.0 * history.talk.rng.unit();
+    let quiet = history.talk.rng.chance(0.1);
+    let end = history.world.now + Duration::from_secs(10 + history.talk.rng.below(25) as u64);
+    while history.world.now < end && history.talk.check.failures.is_empty() {
+        let wait = ms(if history.talk.rng.chance(0.3) {
+            history.talk.rng.below(300)
+        } else {
+            history.talk.rng.below(4_000)
+        });
         history.talk_for(wait, rate);
         if !quiet {
             history.fault();
         }
-        history.check.overdue(history.world.now);
+        history.talk.check.overdue(history.world.now);
     }
-    if !is_fault_free && history.rng.chance(0.1) {
+    if !is_fault_free && history.talk.rng.chance(0.1) {
         history.block_long();
     } else if !is_fault_free && Rng::from_number(!seed).chance(0.15) {
         history.cut_long();
     }
-    if history.check.failures.is_empty() {
+    let (_, figures, failures) = conclude(history);
+    (figures, failures)
+}
+
+/// Runs the final checks of messaging at the end of another kind of history. No process may be leaving.
+pub fn finish(world: World, talk: Talk) -> (World, Figures, Vec<String>) {
+    let log_read = world.member_events.len();
+    conclude(History { world, talk, ends: BTreeSet::new(), log_read, is_fault_free: false })
+}
+
+fn conclude(mut history: History) -> (World, Figures, Vec<String>) {
+    if history.talk.check.failures.is_empty() {
         history.finish();
     }
-    let History { world, mut check, requests, .. } = history;
+    let History { world, talk: Talk { mut check, requests, .. }, .. } = history;
     let (made, answered) = requests.figures();
     check.figures.count("requests", made);
     check.figures.count("requests answered", answered);
     check.figures.count("senders that may go on", world.drained);
-    check.failures.extend(world.checker.failures);
-    (check.figures, check.failures)
+    check.failures.extend_from_slice(&world.checker.failures);
+    (world, check.figures, check.failures)
 }

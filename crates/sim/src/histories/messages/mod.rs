@@ -5,11 +5,14 @@ mod check;
 mod contexts;
 mod history;
 mod requests;
+mod talk;
 mod topics;
 
 use std::ops::Range;
 
+pub(super) use history::finish;
 pub use history::{Options, run};
+pub(super) use talk::Talk;
 pub use topics::spread;
 
 use crate::histories::{Summary, play};

@@ -85,28 +85,28 @@ const RUMORS: [&str; 7] = [
     "false coin 1",
 ];
 
-struct Draw {
-    rng: Rng,
-    members: usize,
-    length_ms: u64,
-    schedule: Schedule,
+pub(super) struct Draw {
+    pub rng: Rng,
+    pub members: usize,
+    pub length_ms: u64,
+    pub schedule: Schedule,
 }
 
 impl Draw {
-    fn at(&mut self, at_ms: u64, fault: Fault) {
+    pub fn at(&mut self, at_ms: u64, fault: Fault) {
         self.schedule.push(Timed { at_ms: at_ms.min(self.length_ms), fault });
     }
-    fn time(&mut self) -> u64 {
+    pub fn time(&mut self) -> u64 {
         self.rng.below(self.length_ms as usize) as u64
     }
-    fn between(&mut self, range: Range<u64>) -> u64 {
+    pub fn between(&mut self, range: Range<u64>) -> u64 {
         range.start + self.rng.below((range.end - range.start) as usize) as u64
     }
-    fn host(&mut self) -> usize {
+    pub fn host(&mut self) -> usize {
         self.rng.below(self.members)
     }
     /// Hosts of one side of a partition.
-    fn side(&mut self) -> Vec<usize> {
+    pub fn side(&mut self) -> Vec<usize> {
         let size = match self.rng.below(3) {
             0 => 1,
             1 => self.members / 2,
@@ -125,7 +125,7 @@ impl Draw {
             self.at(until, Fault::Heal);
         }
     }
-    fn times(&mut self, most: usize) -> usize {
+    pub fn times(&mut self, most: usize) -> usize {
         1 + self.rng.below(most)
     }
     /// A fault of a random host at a random time.
@@ -138,7 +138,7 @@ impl Draw {
         (0..self.times(most)).for_each(|_| self.once(fault));
     }
     /// Faults of random hosts at random times, and with this chance also their ends, so many ms later.
-    fn spells(
+    pub fn spells(
         &mut self,
         most: usize,
         ends: f64,
@@ -206,6 +206,7 @@ pub fn draw(seed: u64) -> Case {
         hashes: [Hashes::Whole, Hashes::ShortKeys, Hashes::Short][apart.below(3)],
         small_tables: apart.chance(0.3),
         without: None,
+        application: None,
     }
 }
 

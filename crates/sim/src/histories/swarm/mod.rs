@@ -3,6 +3,7 @@
 
 mod draw;
 mod shrink;
+pub mod system;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,6 +65,9 @@ pub struct Case {
     /// The rule that members do without.
     #[serde(skip)]
     pub without: Option<RepairRule>,
+    /// The application that all members run. Without one they only write what the schedule says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub application: Option<system::Application>,
 }
 
 /// [`Hashes`], as a case has them.
@@ -155,19 +159,25 @@ impl Case {
     /// # Errors
     /// The first violated invariant.
     pub fn run_within(&self, bound: Duration, traced: Option<usize>) -> Result<Figures, String> {
+        if let Some(application) = &self.application {
+            return system::run(self, application, bound, traced);
+        }
         let mut world = self.play(traced);
-        check(&world)?;
-        let whole = world.run_until(bound, Duration::from_millis(200), World::is_whole);
-        check(&world)?;
-        let whole = whole.ok_or_else(|| not_whole(&world))?;
-        world.run(STAYS_WHOLE);
-        check(&world)?;
-        stays_whole(&mut world)?;
-        contents(&world)?;
+        let whole = converge(&mut world, bound, &[])?;
         let mut figures = Figures::default();
         figures.count("steps", world.steps as usize);
         figures.time("whole", whole);
         Ok(figures)
+    }
+
+    /// The command that repeats the seed, and this case as JSON for `--case`.
+    pub fn reproduction(&self) -> String {
+        let (seed, faults) = (self.seed, self.schedule.len());
+        let system = if self.application.is_some() { " --system" } else { "" };
+        let json = serde_json::to_string(self).unwrap_or_default();
+        format!(
+            "repeat: cargo run --release -p hearsay-sim -- swarm{system} --seed {seed}\n  or with {faults} faults: --case {json}"
+        )
     }
 
     /// Hash of every step of the run.
@@ -176,6 +186,19 @@ impl Case {
         world.play(&self.schedule, Duration::from_millis(self.length_ms));
         world.trace()
     }
+}
+
+/// Checks that the members converge within `bound`, and on what. Returns how long they took. The values of `other_keys` are not checked.
+fn converge(world: &mut World, bound: Duration, other_keys: &[&[u8]]) -> Result<Duration, String> {
+    check(world)?;
+    let whole = world.run_until(bound, Duration::from_millis(200), World::is_whole);
+    check(world)?;
+    let whole = whole.ok_or_else(|| not_whole(world))?;
+    world.run(STAYS_WHOLE);
+    check(world)?;
+    stays_whole(world)?;
+    contents(world, other_keys)?;
+    Ok(whole)
 }
 
 fn check(world: &World) -> Result<(), String> {
@@ -203,7 +226,7 @@ fn differences(world: &World) -> String {
         }
         (versions.len() > 1).then(|| format!("{name}: {versions:?} "))
     };
-    let members = world.up().map(World::name).filter_map(|name| {
+    let members = world.up().map(|host| world.running_name(host)).filter_map(|name| {
         differing(&name, &|gossip| {
             let member = gossip.member(&name);
             let held = member.map(|m| {
@@ -266,10 +289,10 @@ fn stays_whole(world: &mut World) -> Result<(), String> {
 }
 
 /// Equal roots must mean equal maps, and every value one that was written.
-fn contents(world: &World) -> Result<(), String> {
+fn contents(world: &World, other_keys: &[&[u8]]) -> Result<(), String> {
     let maps = shown(world);
     let Some((first_host, first)) = maps.first() else { return Ok(()) };
-    for entry in first {
+    for entry in first.iter().filter(|entry| !other_keys.contains(&&*entry.key)) {
         let number = std::str::from_utf8(&entry.key).ok().and_then(|k| k.strip_prefix("k/")?.parse().ok());
         if !number.is_some_and(|n| key_name(n).as_bytes() == &*entry.key && is_a_value(n, &entry.value)) {
             return Err(format!("host {first_host} holds what nobody wrote: {entry:?}"));
@@ -305,11 +328,6 @@ fn contents(world: &World) -> Result<(), String> {
         }
         None => Ok(()),
     }
-}
-
-/// The command that repeats one seed.
-pub fn command(seed: u64) -> String {
-    format!("cargo run --release -p hearsay-sim -- swarm --seed {seed} --seeds 1")
 }
 
 #[cfg(test)]

@@ -3,16 +3,13 @@
 use super::Case;
 use crate::fault::Schedule;
 
-/// Runs of a case that shrinking may cost.
-const RUNS_MAX: usize = 600;
-
-/// The smallest case found that still fails in the same way by `fails`.
-pub fn shrink(case: &Case, mut fails: impl FnMut(&Case) -> bool) -> Case {
+/// The smallest case found that still fails in the same way by `fails`, which is called at most `runs_max` times.
+pub fn shrink(case: &Case, runs_max: usize, mut fails: impl FnMut(&Case) -> bool) -> Case {
     let mut best = case.clone();
     let mut runs = 0;
     let mut still = |candidate: &Case| {
         runs += 1;
-        runs <= RUNS_MAX && fails(candidate)
+        runs <= runs_max && fails(candidate)
     };
     loop {
         let before = best.clone();
@@ -107,11 +104,12 @@ mod tests {
             hashes: hearsay_proto::record::Hashes::Whole,
             small_tables: false,
             without: None,
+            application: None,
         };
         let has = |c: &Case, host: usize| {
             c.schedule.iter().any(|t| t.fault == Fault::Crash { host }) && c.members > host
         };
-        let small = shrink(&case, |c| has(c, 3) && has(c, 7));
+        let small = shrink(&case, 600, |c| has(c, 3) && has(c, 7));
         assert_eq!(small.schedule.len(), 2, "{small:?}");
         assert_eq!(small.members, 8);
         assert!(small.length_ms <= 100, "{small:?}");
