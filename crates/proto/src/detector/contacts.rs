@@ -214,16 +214,21 @@ impl Detector {
         self.config.beat_period * 2
     }
 
-    /// How long nobody has been heard, once that is too long to be chance: about 6 s with the preset for a LAN.
+    /// How long no member has been heard or has answered, once that is too long to be chance: about 6 s with the preset for a LAN. A member
+    /// whose own datagrams are dropped still hears the others.
     pub fn long_silence(&self, now: Now) -> Option<Duration> {
-        (self.running && self.is_deaf(now.mono)).then(|| now.mono - self.last_received_at)
+        let unheard = self.is_deaf(now.mono).then(|| now.mono - self.last_received_at);
+        let unanswered = self.unanswered_since(now.mono).map(|since| now.mono - since);
+        unheard.or(unanswered.filter(|time| *time > self.deaf_after())).filter(|_| self.running)
+    }
+
+    fn deaf_after(&self) -> Duration {
+        (self.config.beat_period + self.round_of(None) * self.config.probe_rounds) * 2
     }
 
     /// Whether this member has received nothing for twice the heartbeat period and probe time (`D15`).
     pub(super) fn is_deaf(&self, now: Mono) -> bool {
-        let p = self.round_of(None) * self.config.probe_rounds;
-        now - self.last_received_at > (self.config.beat_period + p) * 2
-            && !self.config.lacks(DetectorRule::DeafFlag)
+        now - self.last_received_at > self.deaf_after() && !self.config.lacks(DetectorRule::DeafFlag)
     }
 
     pub(super) fn start_contacts(&mut self, now: Mono, rng: &mut Rng) {

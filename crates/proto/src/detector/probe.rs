@@ -24,6 +24,9 @@ const ISOLATED_TRIES_MAX: u32 = 7;
 /// Pause after the first probe that nobody answered; the n-th pause is n times as long, up to eight (`D6`).
 const ISOLATED_DELAY: Duration = Duration::from_secs(1);
 
+/// A probe that no member answered counts for this long, which outlasts the longest pause before the next attempt.
+const UNANSWERED_TTL: Duration = Duration::from_secs(15);
+
 /// How often a member that no relay answers looks for others.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 /// It then asks one of so many members, and no more than [`SEARCH_MAX`].
@@ -250,7 +253,7 @@ impl Detector {
 
     /// Decides on a probe whose last round is over (`D6`).
     fn verdict(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
-        let answers = self.answers;
+        let (answers, unanswered_since) = (self.answers, self.unanswered_since(now));
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         // The member left, died or refuted meanwhile.
         let live = roster.live(id).filter(|(_, liveness)| liveness.is_living());
@@ -263,7 +266,9 @@ impl Detector {
         if unseen && answers == probe.answers {
             // Nobody answers at all: this member may be the isolated one.
             self.metrics.isolated += 1;
-            if now - self.answered_at.max(probe.first_began_at) >= self.config.alone_after {
+            let asking_since = self.answered_at.max(probe.first_began_at);
+            self.unanswered = Some((unanswered_since.unwrap_or(asking_since), now));
+            if now - asking_since >= self.config.alone_after {
                 self.declare_alone(now, id);
                 return;
             }
@@ -294,6 +299,11 @@ impl Detector {
             self.keep(id, || Evidence::Probe { phi, pings, relays, relayed });
             self.actions.push_back(DetectorAction::Accuse { id, phi });
         }
+    }
+
+    /// Since when the probes of this member have had no answer from any member, if they still fail.
+    pub(super) fn unanswered_since(&self, now: Mono) -> Option<Mono> {
+        self.unanswered.filter(|(_, at)| now - *at <= UNANSWERED_TTL).map(|(since, _)| since)
     }
 
     /// Asks a part of all members whether they are within reach (`D6`). A member that is cut off together with a few others would

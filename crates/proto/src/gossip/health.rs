@@ -36,7 +36,7 @@ pub struct Lost {
 /// The current health signals. Fields are empty, None or zero if there is nothing to report.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct HealthSignals {
-    /// How long no other member was heard, if that is too long and members are known that have not left.
+    /// How long no other member was heard or has answered, if that is too long and members are known that have not left.
     pub silence: Option<Duration>,
     /// How many other members are living.
     pub others: usize,

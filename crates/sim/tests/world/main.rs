@@ -11,6 +11,7 @@ mod killed;
 mod leaves;
 mod messages;
 mod modes;
+mod one_way;
 mod repairs;
 mod returning;
 mod scenarios;

@@ -1,0 +1,42 @@
+//! Tests what members report when the network fails in one direction. Times are virtual.
+
+use std::time::Duration;
+
+use hearsay_proto::Config;
+use hearsay_proto::gossip::HealthSignals;
+use hearsay_sim::world::World;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn cluster(members: usize) -> World {
+    let mut world = World::new(1, members, Config::lan());
+    world.locks = true;
+    world.start_all(SECOND);
+    world.command(0, |gossip, now| gossip.lock(now, 1, SECOND * 10));
+    world.run(SECOND * 15);
+    world
+}
+
+/// The hosts whose signals match.
+fn reporting(world: &World, matches: impl Fn(&HealthSignals) -> bool) -> Vec<usize> {
+    let members =
+        world.members().filter(|(host, gossip)| matches(&gossip.health_signals(world.clock(*host))));
+    members.map(|(host, _)| host).collect()
+}
+
+#[test]
+fn a_member_that_can_receive_but_not_send_is_isolated() {
+    for (members, mute) in [(3, 0), (3, 1), (3, 2), (5, 4), (12, 0), (12, 7)] {
+        let mut world = cluster(members);
+        let isolated = |world: &World| reporting(world, |signals| signals.silence.is_some());
+        world.network.mute(mute);
+        world.run(SECOND * 20);
+        for second in 0..150 {
+            assert_eq!(isolated(&world), [mute], "{members} members, second {second}");
+            world.run(SECOND);
+        }
+        world.network.heal();
+        world.run(SECOND * 10);
+        assert_eq!(isolated(&world), [0; 0], "{members} members");
+    }
+}
