@@ -40,3 +40,18 @@ fn a_member_that_can_receive_but_not_send_is_isolated() {
         assert_eq!(isolated(&world), [0; 0], "{members} members");
     }
 }
+
+#[test]
+fn both_ends_report_a_link_that_fails_in_one_direction() {
+    for (from, to) in (0..4).flat_map(|from| (0..4).map(move |to| (from, to))).filter(|(from, to)| from != to)
+    {
+        let mut world = cluster(4);
+        let ends = |world: &World| reporting(world, |signals| !signals.unreachable.is_empty());
+        world.network.cut(from, to);
+        world.run(SECOND * 20);
+        assert_eq!(ends(&world), [from.min(to), from.max(to)], "from {from} to {to}");
+        world.network.heal();
+        world.run(SECOND * 3);
+        assert_eq!(ends(&world), [0; 0], "from {from} to {to}");
+    }
+}
