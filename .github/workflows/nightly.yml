@@ -77,6 +77,7 @@ jobs:
       - uses: ./.github/actions/rust
       # Fresh seeds each night; a failure prints its seed, its command and its shrunk schedule.
       - run: cargo run --release --locked -p hearsay-sim -- swarm --seed "${{ github.run_number }}000" --seeds 1000
+      - run: cargo run --release --locked -p hearsay-sim -- swarm --system --seed "${{ github.run_number }}0000" --seeds 3000
       - run: cargo run --release --locked -p hearsay-sim -- starts --seed "${{ github.run_number }}000" --seeds 1000
       - run: cargo run --release --locked -p hearsay-sim -- leaves --seed "${{ github.run_number }}000" --seeds 1000
       - run: cargo run --release --locked -p hearsay-sim -- messages --seed "${{ github.run_number }}0000" --seeds 10000
