@@ -259,7 +259,8 @@ impl Gossip {
         }
         let is_due = now.mono >= progress.at + timeout;
         if is_due && !std::mem::replace(&mut progress.has_probed, true) {
-            for id in members.iter().take(PROBED_MAX) {
+            let me = self.roster.my_id();
+            for id in members.iter().filter(|id| **id != me).take(PROBED_MAX) {
                 self.detector.probe_living(now.mono, *id, &self.roster);
                 // Any datagram from the member ends the probe, which would hide a link that fails only towards it.
                 self.detector.check_link(now.mono, *id);
