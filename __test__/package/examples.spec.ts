@@ -98,7 +98,7 @@ const SAYS = {
 }
 
 /** What a server prints if the example runs for some seconds more after the other one was killed. */
-const LONELY = /^hearsay: \S+: (no other member has been heard from|the seed \S+ does not answer).*\n/gm
+const LONELY = /^hearsay: \S+: (no other member has answered|the seed \S+ does not answer).*\n/gm
 
 for (const [name, lines] of Object.entries(SAYS)) {
   test.serial(`the example ${name} says what it should`, async (t) => {

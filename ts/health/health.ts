@@ -144,7 +144,7 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     'Restart the process. If the machine is not overloaded, please report a bug.',
   ],
   isolated: ({ facts }) => [
-    `no other member has been heard from for ${seconds(facts.silentMs)}; ${facts.living} count as live, ${facts.dead} as dead`,
+    `no other member has answered for ${seconds(facts.silentMs)}; ${facts.living} count as live, ${facts.dead} as dead`,
     facts.living === 0
       ? 'Restart the other members. If they are running, check the network of this machine and the firewall rules for UDP.'
       : 'Check the network of this machine and the firewall rules for UDP. If the other members are down, restart them.',
@@ -184,7 +184,7 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     'Open the TCP port of that member. Data that does not fit in a UDP packet needs TCP.',
   ],
   'member-unreachable': ({ member, address }) => [
-    `${member} at ${address} answers other members, but not this one, so atomic updates and \`spread\` on this member time out`,
+    `${member} at ${address} answers other members, but not this one, so atomic updates, claims, locks and \`spread\` can time out`,
     'Check routes and firewall rules between the two hosts, in both directions, or stop one of the two members.',
   ],
   'idle-connections': ({ address, facts }) => [
