@@ -2,10 +2,8 @@
 import { dispatch } from '../support/programs.mjs'
 
 await dispatch('test:system', import.meta.url, {
-  state: ['./trials/state.mjs', 'shared state with storage, under crashes, pauses and partitions'],
-  locks: ['./trials/locks.mjs', 'locks, leaders and claims, under the same faults'],
-  messages: ['./trials/messages.mjs', 'broadcasts, direct messages and requests, under the same faults'],
-  cache: ['./trials/cache.mjs', 'the cache, under the same faults'],
+  whole: ['./trials/whole.ts', 'all features together, under random faults, limits and load (Linux)'],
+  scenes: ['./trials/scenes/main.ts', 'races of locks, claims and messages that random faults rarely cause'],
   deployed: ['./deployed/main.mjs', "the manual's listings, through a crash and a rolling update"],
   upgrade: ['./upgrade/main.mjs', 'a rolling upgrade from the older package in a directory'],
   netns: ['./netns/main.mjs', 'processes in network namespaces (Linux, root)'],

@@ -184,28 +184,3 @@ test('a port of a foreign program or of another cluster is an error', async (t) 
   t.context.ends.push(() => beside.stop())
   t.is(beside.size, 2)
 })
-
-test('the checks of the scenes with messages notice each broken promise', async (t) => {
-  const { compareLeave, compareMail, overtaken } = await import('./trials/message-checker.mjs' as string)
-  const unsure = { id: 2, code: 'ERR_HEARSAY_UNKNOWN_MEMBER', mayHaveRun: true }
-  t.deepEqual(compareLeave([{ id: 1 }, unsure], [{ id: 1 }]), [
-    'as a member left, request 2 ran 0 times and failed with ERR_HEARSAY_UNKNOWN_MEMBER, mayHaveRun: true',
-  ])
-  t.deepEqual(compareMail([{ id: 1 }, unsure, { id: 3 }, { id: 4 }], [1, 3, 3]), [
-    'send 3 was delivered 2 times',
-    'send 4 was delivered 0 times',
-  ])
-  t.deepEqual(overtaken([0, 2, 4, 3, 1].map((id, at) => ({ id, at }))), { id: 1, by: 3 })
-})
-
-test('what processes say to each other comes once, in order and whole while some are killed, stopped, cut off and replaced', async (t) => {
-  const { trial } = (await import('./trials/messages.mjs' as string)) as {
-    trial(of: object): Promise<{ heard: number; request: number; whole: number; violations: string[] }>
-  }
-  const found = await trial({ rounds: 5, members: 4, seed: 1, longestMs: 1_000 })
-  const { heard, request, whole, violations } = found
-  t.deepEqual(violations, [])
-  // These are held to having heard everything.
-  t.is(whole, 4)
-  t.true(heard > 0 && request > 0)
-})

@@ -1,36 +1,62 @@
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import test from 'ava'
+import { drawPlan, KINDS } from './trials/plan.js'
+import { install, obstacle, runSandboxed } from './trials/sandbox.js'
 
-interface Found {
-  played: Record<string, number>
-  calls: Record<string, number>
-  violations: string[]
-}
+const why = obstacle()
+if (why !== undefined) console.log(`the whole-system test is skipped: ${why}`)
+const sandboxed = why === undefined ? test : test.skip
 
-/** A short run of a trial of __test__/system/trials. */
-async function trial(name: string, rounds: number): Promise<Found> {
-  const { trial } = (await import(`./trials/${name}.mjs`)) as { trial(of: object): Promise<Found> }
-  return trial({ rounds, members: 4, seed: 1, faults: 1, longestMs: 300 })
-}
-
-test('the state of processes that fail and restart ends with the last write, and is there when they are ready', async (t) => {
-  t.timeout(600_000)
-  const { played, calls, violations } = await trial('state', 5)
-  t.deepEqual(violations, [])
-  t.truthy(played['restart after a write'] && played['kill all'] && calls.entries)
+test('a seed determines its plan, and the plans of 300 seeds have every kind of fault', (t) => {
+  t.deepEqual(drawPlan(7), drawPlan(7))
+  const plans = Array.from({ length: 300 }, (_, seed) => drawPlan(seed))
+  const kinds = plans
+    .flatMap(({ episodes }) => episodes)
+    .flatMap(({ condition, event, interrupt }) => [condition?.kind, event?.kind, interrupt && 'interrupt'])
+  t.deepEqual(
+    KINDS.filter((kind) => !kinds.includes(kind)),
+    [],
+  )
+  t.true(plans.some(({ episodes }) => episodes.length === 0))
 })
 
-test('the cache of processes that fail, or start apart and meet, gives no old value after a delete', async (t) => {
-  t.timeout(600_000)
-  const { played, calls, violations } = await trial('cache', 4)
-  t.deepEqual(violations, [])
-  t.truthy(played['start apart and meet'] && calls.get && calls.delete)
-})
-
-test('processes that are killed, stopped, cut off and replaced never write with an old token', async (t) => {
-  const { trial } = (await import('./trials/locks.mjs' as string)) as {
-    trial(of: object): Promise<{ locks: number; violations: string[] }>
-  }
-  const { locks, violations } = await trial({ rounds: 5, members: 4, seed: 1, longestMs: 1_000 })
-  t.deepEqual(violations, [])
-  t.true(locks > 5)
-})
+sandboxed(
+  'all features keep their guarantees together through crashes, deployments, pauses and partitions',
+  async (t) => {
+    // Deadlines grow with the time that the processes wait for a CPU.
+    t.timeout(1_800_000)
+    const root = mkdtempSync(join(tmpdir(), 'hearsay-whole-'))
+    t.teardown(() => rmSync(root, { recursive: true }))
+    const directory = join(root, 'run')
+    mkdirSync(directory)
+    const [seed, kinds] = [5924, ['rolling', 'seeds', 'all', 'pause', 'partition']]
+    const plan = drawPlan(seed, { kinds, episodes: kinds.length })
+    const command = `npm run test:system -- whole --seed ${seed} --faults ${kinds} --episodes ${kinds.length}`
+    const { violations, checked, lines } = await runSandboxed({
+      plan,
+      program: await install(root),
+      directory,
+      command,
+    })
+    t.is(violations.length, 0, lines.join('\n'))
+    const guarantees = [
+      'Last writer wins',
+      'Convergence',
+      'watch',
+      'Atomic update',
+      'Fenced write',
+      'lock: mutual exclusion',
+      'claim',
+      'Counters',
+      'broadcast',
+      'request',
+      'Cache',
+    ]
+    t.deepEqual(
+      guarantees.filter((guarantee) => !checked[guarantee]),
+      [],
+    )
+  },
+)

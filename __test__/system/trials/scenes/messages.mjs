@@ -1,11 +1,11 @@
-// Scenes of `messages.mjs`, each of which provokes one promise in a cluster where nothing else happens. Each returns its violations, and adds to
+// Scenes with messages, each of which provokes one promise in a cluster where nothing else happens. Each returns its violations, and adds to
 // `figures` what happened.
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ask } from '../../support/member-process.mjs'
-import { compareLeave, compareMail, overtaken } from './message-checker.mjs'
+import { ask } from '../../../support/member-process.mjs'
+import { act, freeAddresses, unlessTaken, withCast } from './cast.mjs'
+import { compareLeave, compareMail, overtaken } from './checks.mjs'
 import { Relay } from './relay.mjs'
-import { act, freeAddresses, unlessTaken, withCast } from './scenario-members.mjs'
 
 const WORKER = { role: 'worker' }
 /** So long that no call runs out of time only because the machine is busy. */

@@ -1,8 +1,9 @@
-// Scenes of `locks.mjs` in which members start apart and meet. Each returns its violations, and adds to `figures` what happened.
+// Scenes with locks and claims, each in a cluster of its own. Each returns its violations, and adds to `figures` what happened.
+import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ask } from '../../support/member-process.mjs'
-import { checkMet, checkStart } from './lock-checker.mjs'
-import { act, freeAddresses, unlessTaken, withCast } from './scenario-members.mjs'
+import { ask } from '../../../support/member-process.mjs'
+import { act, freeAddresses, unlessTaken, withCast } from './cast.mjs'
+import { checkMet, checkStart } from './checks.mjs'
 
 const STARTERS = 7
 const STARTS = 10
@@ -11,6 +12,14 @@ const JOBS = Array.from({ length: 20 }, (_, n) => `job/${n}`)
 const MERGE_MS = 30_000
 /** For so long the writes of the leaders are looked at each time. */
 const WATCH_MS = 2_000
+/** A member that requests no lock for this long is idle for the coordinator. */
+const IDLE_MS = 6_000
+/** The longest that free locks may take, besides the time for which the event loop was blocked. */
+const FREE_MS = 3_000
+/** How long members keep their locks while another member leaves. */
+const HOLD_MS = 4_000
+/** `locks.blockedMaxMs` of every second member: the minimum. */
+const BLOCKED_MAX_MS = 1_000
 
 const now = () => Number(process.hrtime.bigint())
 
@@ -18,6 +27,8 @@ function calls(start) {
   let cluster
   let writes = []
   const posts = new Map()
+  let held = []
+  const loop = monitorEventLoopDelay({ resolution: 10 })
   return {
     async start(options) {
       cluster = await start(options)
@@ -42,6 +53,21 @@ function calls(start) {
       }
       posts.set(key, cluster.lead(key, work))
     },
+    /** Takes three free locks concurrently, and keeps them. */
+    async take(prefix) {
+      loop.reset()
+      loop.enable()
+      const began = performance.now()
+      held = await Promise.all([1, 2, 3].map((n) => cluster.lock(`${prefix}/${cluster.self.name}/${n}`)))
+      return { ms: performance.now() - began, blockedMs: loop.max / 1e6 }
+    },
+    async release() {
+      const lost = held.filter(({ valid }) => !valid).length
+      for (const lock of held) await lock.release()
+      return { lost, blockedMs: loop.max / 1e6 }
+    },
+    coordinator: () => cluster.voters().find(({ coordinator }) => coordinator).name,
+    leave: () => cluster.leave(),
     standDown: (key) => posts.get(key).stop(),
     join: (address) => cluster.join([address], { timeoutMs: 60_000 }),
     /** The writes since the last call. */
@@ -122,6 +148,37 @@ export const meet = (draw, figures) =>
       }
       before.push(...since)
     }
+  })
+
+/** Idle members get free locks promptly, and keep them while a member leaves, mostly the coordinator. */
+export const idle = (draw, figures) =>
+  withCast(import.meta.url, async (hire) => {
+    const cast = await hire(5)
+    const seeds = []
+    for (const [n, one] of cast.entries()) {
+      const locks = n % 2 === 0 ? {} : { blockedMaxMs: BLOCKED_MAX_MS }
+      seeds.push(await one.call('start', { name: one.name, seeds, locks }))
+    }
+    await ask(cast, 'take', 'first')
+    await ask(cast, 'release')
+    await sleep(IDLE_MS)
+    const slow = (await ask(cast, 'take', 'free')).filter(
+      ({ ms, blockedMs }) => ms > FREE_MS + 10 * blockedMs,
+    )
+    const coordinator = await cast[0].call('coordinator')
+    const leaver = draw(4) === 0 ? cast[draw(cast.length)] : cast.find(({ name }) => name === coordinator)
+    await leaver.call('leave')
+    await sleep(HOLD_MS)
+    figures.idle++
+    const kept = await ask(
+      cast.filter((one) => one !== leaver),
+      'release',
+    )
+    const losers = kept.filter(({ lost, blockedMs }) => lost > 0 && blockedMs < BLOCKED_MAX_MS / 2)
+    return [
+      ...slow.map(({ ms }) => `three free locks took ${Math.round(ms)} ms`),
+      ...losers.map(({ lost }) => `${lost} locks were lost when ${leaver.name} left`),
+    ]
   })
 
 await act(import.meta.url, calls)

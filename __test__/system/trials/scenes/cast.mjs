@@ -1,16 +1,16 @@
-// Processes for a scene of a trial, which needs a cluster of its own. They have loaded the library before their members start, so a scene decides
+// Processes for a scene, which needs a cluster of its own. They have loaded the library before their members start, so a scene decides
 // to the millisecond when that happens.
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { fileURLToPath } from 'node:url'
-import { isMain } from '../../../scripts/build/tools.mjs'
-import { answer } from '../../support/calls.mjs'
-import { MemberProcess } from '../../support/member-process.mjs'
+import { isMain } from '../../../../scripts/build/tools.mjs'
+import { answer } from '../../../support/calls.mjs'
+import { MemberProcess } from '../../../support/member-process.mjs'
 
 /** If the script at `url` is the program, it answers the calls that `calls` returns. That gets a function that starts a member. */
 export async function act(url, calls) {
   if (!isMain(url)) return
-  const { Cluster } = await import('../../../dist/index.js')
+  const { Cluster } = await import('../../../../dist/index.js')
   // Trials that run at the same time may get each other's former ports.
   const start = (options) =>
     Cluster.start({ cluster: `scene-${process.ppid}`, bind: '127.0.0.1:0', ...options })

@@ -1,0 +1,59 @@
+// The application's use of the cache.
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { cache } from '../../../../ts/cache/index.js'
+import { type Call, now } from '../history.js'
+import { draw, type Workload } from './workload.js'
+
+/** Half of the calls go to the hot keys, so that loads and deletes overlap. On the other keys, an old value is not soon deleted again. */
+const [HOT_KEYS, KEYS] = [4, 40]
+const TAGS = 8
+
+/** Starts the loops. */
+export function startCache(work: Workload, open: typeof cache): void {
+  const { cluster, journal } = work
+  const traits = (key: string) => {
+    const n = Number(key)
+    return { key, tag: `t/${n % TAGS}`, ttlMs: n % 10 === 9 ? 300 : 60_000 }
+  }
+  const values = open<string>(cluster, 'values', {
+    async load(key, loading) {
+      const { tag, ttlMs } = traits(key)
+      const { id } = await journal.record({ op: 'cache load', ...traits(key) }, () => sleep(draw(20)))
+      loading.tags.push(tag)
+      loading.ttlMs = ttlMs
+      return id
+    },
+  })
+  const seen = () => cluster.members().map(({ id }) => id)
+  const forget = (fields: Partial<Call> & { op: string }, act: (call: Call) => Promise<unknown>) =>
+    journal.record(fields, async (call) => {
+      const before = seen()
+      await act(call)
+      call.sees = seen().filter((id) => before.includes(id))
+    })
+  work.every(80, () => {
+    const { key, tag, ttlMs } = traits(String(draw(draw(2) === 0 ? HOT_KEYS : KEYS)))
+    const kind = draw(500)
+    if (kind < 440)
+      return journal.record({ op: 'cache get', key, from: cluster.self.id }, async (call) => {
+        call.value = await values.get(key)
+      })
+    if (kind < 480) return forget({ op: 'cache delete', key }, () => values.delete(key))
+    if (kind < 494)
+      return forget({ op: 'cache set', key, tag, ttlMs }, ({ id }) =>
+        values.set(key, id, { tags: [tag], ttlMs }),
+      )
+    if (kind < 499) return forget({ op: 'cache deleteTag', tag }, () => values.deleteTag(tag))
+    return forget({ op: 'cache clear' }, () => values.clear())
+  })
+
+  work.every(1_500, () => forget({ op: 'cache delete', key: 'unused' }, () => values.delete('unused')))
+
+  // All members read the same new keys, which none deletes.
+  const reports = open<string>(cluster, 'reports', {
+    load: async (key) => (await journal.record({ op: 'cache miss', key }, () => sleep(200))).id,
+  })
+  work.every(1_000, () =>
+    journal.record({ op: 'cache read' }, () => reports.get(String(Math.floor(now() / 2_000)))),
+  )
+}

@@ -1,0 +1,106 @@
+// The application's use of locks, leader election, claims and atomic updates. These calls do not wait for `ready()`.
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Held } from '../../../../ts/index.js'
+import { HOT_KEY } from '../features.js'
+import { type Numbered, now } from '../history.js'
+import { draw, type Workload } from './workload.js'
+
+const COLD_KEYS = 20
+/** How often a holder records that it still has its lock. */
+const HOLD_MS = 25
+const TAGS = { role: 'worker' }
+
+/** Starts the loops. */
+export function startCoordination(work: Workload): void {
+  const { cluster, journal, topology } = work
+
+  const update = (key: string, options: { lock?: Held; ttlMs?: number } = {}) =>
+    journal.record(
+      { op: 'update', key, saw: [], ...(options.lock && { token: options.lock.token }) },
+      (call) => {
+        const next = (old: unknown) => {
+          const { n = 0, by, token } = (old ?? {}) as Partial<Numbered>
+          call.saw?.push(by === undefined ? null : { n, by, token })
+          journal.save(call)
+          // The size varies, because a full member rejects only values that grow.
+          return { n: n + 1, by: call.id, token: call.token, padding: ' '.repeat(draw(200)) }
+        }
+        return cluster.state.update(key, next, options)
+      },
+    )
+  let created = 0
+  work.every(500, () => update(HOT_KEY))
+  work.every(1_000, () => update(`orders/${draw(COLD_KEYS)}`))
+  work.every(2_000, () => update(`new/${journal.run}/${created++}`, { ttlMs: 600_000 }))
+  const current = () => (cluster.state.get(HOT_KEY) as Numbered | undefined)?.n ?? 0
+  work.loop(500, () => journal.note({ op: 'peek', key: HOT_KEY, start: now(), n: current() }))
+
+  /** Records that the lock is held, for as long as it is and `goesOn` returns true. */
+  const hold = async (
+    { key, token, ...held }: Holder,
+    goesOn: () => boolean,
+    untaggedMs?: () => number | undefined,
+  ) => {
+    // The time is read before the check, so the lock was also held at the recorded time.
+    for (let start = now(); held.isValid() && goesOn(); start = now()) {
+      journal.note({ op: 'held', key, token, start, untaggedMs: untaggedMs?.() })
+      await sleep(key.startsWith('own/') ? 10 * HOLD_MS : HOLD_MS)
+    }
+  }
+  const lock = (key: string, ms: number, isFenced: boolean) =>
+    journal.record({ op: 'lock', key }, (call) =>
+      cluster.lock(key, async (held) => {
+        journal.save(Object.assign(call, { began: now(), token: held.token }))
+        const until = now() + ms
+        const holding = hold({ key, token: held.token, isValid: () => held.valid }, () => now() < until)
+        // The lock is not kept until the update is confirmed, so that the update races with the next holder's.
+        if (isFenced) work.track(update(`fenced/${key}`, { lock: held }))
+        await holding
+        call.done = now()
+      }),
+    )
+  work.loop(400, () => lock('resource', 10 + draw(60), draw(2) === 0))
+  work.loop(500, () => lock(`own/${journal.run}`, 3_000, false))
+
+  const task = cluster.lead('task', async (leading) => {
+    const { key, token, signal } = leading
+    const write = async () => {
+      for (; !signal.aborted && !work.stopped.aborted; await sleep(500))
+        await update('fenced/task', { lock: leading })
+    }
+    work.track(write())
+    await hold({ key, token, isValid: () => !signal.aborted }, () => true)
+  })
+
+  /** For how long the leader's loop has slept without the tags. Unlike the clock, this stops while the process is paused. */
+  let untaggedMs: number | undefined = 0
+  work.loop(4_000, () => {
+    untaggedMs = untaggedMs === undefined ? 0 : undefined
+    return journal.record({ op: 'tags' }, () => cluster.updateTags(untaggedMs === undefined ? TAGS : {}))
+  })
+  const slept = () => {
+    if (untaggedMs !== undefined) untaggedMs += HOLD_MS
+    return untaggedMs
+  }
+  const tagged = cluster.lead(
+    'tagged task',
+    ({ key, token, signal }) => hold({ key, token, isValid: () => !signal.aborted }, () => true, slept),
+    { filter: { tags: TAGS } },
+  )
+  work.stopped.addEventListener('abort', () => work.track(Promise.all([task.stop(), tagged.stop()])))
+
+  // More than half of all members must record a claim, so it is granted once even during a partition.
+  const minMembers = (topology.hosts.length >> 1) + 1
+  work.every(1_000, () => {
+    const key = `job/${Math.floor(now() / 2_000)}`
+    return journal.record({ op: 'claim', key }, async (call) => {
+      call.found = !(await cluster.claim(key, { minMembers, timeoutMs: 10_000 }))
+    })
+  })
+}
+
+interface Holder {
+  key: string
+  token: number
+  isValid(): boolean
+}

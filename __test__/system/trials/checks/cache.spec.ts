@@ -1,0 +1,59 @@
+import test from 'ava'
+import type { Call } from '../history.js'
+import { checkCache } from './cache.js'
+import { fault, found, call as made, type Sketch } from './fixture.js'
+
+/** A call of `a` that takes 5 ms. Only `b` reads. */
+const call = (op: string, at: number, more: Partial<Call> = {}) =>
+  made(`cache ${op}`, 'a', at, { tag: 't', ttlMs: 100, sees: ['a', 'b'], end: at + 5, ...more })
+const get = (at: number, value: string, more?: Partial<Call>) =>
+  call('get', at, { run: 'b', from: 'b', value, ...more })
+const load = call('load', 0)
+const unseen = call('delete', 10, { sees: ['a'] })
+const partitioned = [fault('partition', [2], 0, 9_000)]
+const healing = [fault('partition', [2], 0, 18)]
+
+test('histories that keep the guarantee of the cache pass', (t) => {
+  const kept: Record<string, Sketch | Call[]> = {
+    'a get begins during the delete': [load, call('delete', 10), get(12, 'v0')],
+    'a load begins during the delete': [call('delete', 10), call('load', 12), get(20, 'v12')],
+    'two sets overlap': [call('set', 0), call('set', 2), get(20, 'v0')],
+    'other keys are deleted': [
+      load,
+      call('delete', 10, { key: 'other' }),
+      call('deleteTag', 11, { tag: 'other' }),
+      get(20, 'v0'),
+    ],
+    'the delete failed': [load, call('delete', 10, { result: 'ERR_HEARSAY_TIMEOUT' }), get(20, 'v0')],
+    'the reader is on the other side': { calls: [load, unseen, get(20, 'v0')], faults: partitioned },
+    'a partition heals': { calls: [load, call('delete', 10), get(20, 'v0')], faults: healing },
+    'a copy was in transit for long': {
+      calls: [load, get(2_000, 'v0')],
+      faults: [fault('block', [1], 50, 1_990)],
+    },
+    'an owner was paused': { calls: [call('miss', 0), call('miss', 2)], faults: [fault('pause', [0], 1, 2)] },
+  }
+  for (const [name, history] of Object.entries(kept)) t.is(found(checkCache, history), '', name)
+})
+
+test('each violation in the cache is noticed', (t) => {
+  const broken: [RegExp, Sketch | Call[]][] = [
+    ...['delete', 'deleteTag', 'clear', 'set'].map((op): [RegExp, Call[]] => [
+      new RegExp(`5 ms after the cache ${op} v10`),
+      [load, call(op, 10), get(20, 'v0')],
+    ]),
+    [/after the cache delete/, [call('load', 0, { end: 18 }), call('delete', 10), get(20, 'v0')]],
+    [/after the cache delete/, [call('set', 0), call('delete', 10), get(20, 'v0')]],
+    [/after the cache delete/, [load, unseen, get(20, 'v0')]],
+    [/after the cache delete/, { calls: [load, call('delete', 10), get(20, 'v0')], faults: partitioned }],
+    [
+      /after the cache delete/,
+      { calls: [load, call('delete', 10, { sees: ['a', 'b', 'c'] }), get(20, 'v0')], faults: healing },
+    ],
+    [/v7 from 'k', which no member loaded or set/, [load, get(20, 'v7')]],
+    [/v0 from 'other', which no member loaded or set/, [load, get(20, 'v0', { key: 'other' })]],
+    [/1895 ms after its TTL/, [load, get(2_000, 'v0')]],
+    [/loaded 2 times/, [call('miss', 0), call('miss', 2)]],
+  ]
+  for (const [text, history] of broken) t.regex(found(checkCache, history), text)
+})

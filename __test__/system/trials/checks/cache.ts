@@ -1,0 +1,86 @@
+// Checks the cache. A value is the ID of the `cache load` or `cache set` that made it, and these have `key`, `tag` and `ttlMs`. The database
+// changes all the time, so what a load returns is old for every call that begins later.
+//
+// - `cache get` has `key`, `value`, and the member's ID as `from`.
+// - `cache delete` has `key`, and `cache deleteTag` has `tag`. These two, `cache clear` and `cache set` list in `sees` the members that the caller
+//   saw both before and after the call.
+// - `cache miss` is a load of a `key` that is never deleted.
+import { runningMs } from '../delays.js'
+import { type Call, callsOf, groupBy, type History, overlap, type Span } from '../history.js'
+import { type Assumptions, excuseFor } from './assumptions.js'
+import type { Verdict } from './verdict.js'
+
+const CACHE = 'Cache'
+/** A copy outlives its original by the time that it was in transit. */
+const TRANSIT_MS = 1_000
+
+/** A time in which members may not see each other. From `mixesAt` on, they may reach members that they do not see yet. */
+interface Split extends Span {
+  mixesAt: number
+}
+
+function splitsOf(assumptions: Assumptions): Split[] {
+  return assumptions.unsettled.flatMap((span) => {
+    const [fault, ...others] = assumptions.during(span)
+    if (others.length === 0 && fault?.kind === 'pause') return []
+    return [
+      {
+        ...span,
+        mixesAt: others.length === 0 && fault?.kind === 'partition' ? fault.end - TRANSIT_MS : span.start,
+      },
+    ]
+  })
+}
+
+const covers = (call: Call, made: Call): boolean =>
+  call.op === 'cache clear' || (call.op === 'cache deleteTag' ? call.tag === made.tag : call.key === made.key)
+
+/** During a split, a delete binds only the readers that its member sees. While a split heals, these may get old values from the other side. */
+const binds = ({ sees = [] }: Call, get: Call, split: Split, members: number): boolean =>
+  sees.includes(get.from as string) && (get.end < split.mixesAt || sees.length >= members)
+
+export function checkCache(history: History, assumptions: Assumptions, verdict: Verdict): void {
+  const values = new Map(callsOf(history, 'cache load', 'cache set').map((call) => [call.id, call]))
+  const deletes = callsOf(history, 'cache delete', 'cache deleteTag', 'cache clear', 'cache set').filter(
+    ({ result }) => result === 'ok',
+  )
+  const splits = splitsOf(assumptions)
+  const members = history.topology.hosts.length
+  for (const get of callsOf(history, 'cache get').filter(({ result }) => result === 'ok')) {
+    const fail = (text: string) =>
+      verdict.fail(CACHE, get.end, `${get.id} read ${get.value} from '${get.key}', ${text}`)
+    const made = values.get(get.value as string)
+    if (made === undefined || made.key !== get.key || made.start > get.end) {
+      fail('which no member loaded or set')
+      continue
+    }
+    // A `set` that failed may still take effect at any later time.
+    if (made.op === 'cache set' && made.result !== 'ok') continue
+    const madeAt = made.op === 'cache load' ? made.start : made.end
+    const life = { start: made.start, end: get.end }
+    const later = deletes.filter((call) => call.start > madeAt && call.end < get.start && covers(call, made))
+    const during = splits.filter((split) => overlap(split, get))
+    const binding = later.find((call) => during.every((split) => binds(call, get, split, members)))
+    verdict.admits(
+      CACHE,
+      later.length > 0 && binding === undefined ? 'members did not see each other' : undefined,
+    )
+    if (binding !== undefined)
+      fail(`${Math.round(get.start - binding.end)} ms after the ${binding.op} ${binding.id}`)
+
+    const overMs = runningMs(history.delays, { start: made.end, end: get.start }) - (made.ttlMs ?? 0)
+    const isDelayed =
+      excuseFor(assumptions.unsettled, life) !== undefined ||
+      assumptions.during(life, ['block', 'flood']).length > 0
+    if (overMs > TRANSIT_MS && !isDelayed) fail(`${Math.round(overMs)} ms after its TTL`)
+  }
+
+  for (const [key, loads] of groupBy(callsOf(history, 'cache miss'), ({ key }) => key)) {
+    const span = { start: (loads[0] as Call).start, end: (loads.at(-1) as Call).end }
+    const excuse = history.episodes.some((episode) => overlap(episode, span))
+      ? 'a fault can cause another load'
+      : excuseFor(assumptions.unsettled, span)
+    if (verdict.admits(CACHE, excuse) && loads.length > 1)
+      verdict.fail(CACHE, span.end, `'${key}' was loaded ${loads.length} times`)
+  }
+}

@@ -1,0 +1,42 @@
+// Checks that calls fail only for a reason in the schedule, and that no member exits by itself.
+import { type Call, callsOf, type History, overlap, type Run } from '../history.js'
+import { LIMITS } from '../plan.js'
+import { type Assumptions, excuseFor } from './assumptions.js'
+import type { Verdict } from './verdict.js'
+
+const ERRORS = 'Errors'
+/** What a call that waits for other members can get during any fault. */
+const TRANSIENT = ['TIMEOUT', 'NO_QUORUM', 'LOCK_LOST', 'UNKNOWN_MEMBER', 'NO_ANSWER', 'BUSY'].map(
+  (code) => `ERR_HEARSAY_${code}`,
+)
+/** Calls that wait for no other member. */
+const LOCAL = ['set', 'delete', 'ephemeral', 'flush', 'add', 'broadcast']
+
+function isExpected(call: Call, run: Run, history: History, assumptions: Assumptions): boolean {
+  const { op, result = 'ok', token } = call
+  if (result === 'ok' || call.end >= run.stoppedAt) return true
+  const episode = history.episodes.find((span) => overlap(span, call))
+  const hasFault = (kinds: readonly string[]) =>
+    episode !== undefined && assumptions.during(episode, kinds).length > 0
+  if (result === 'ERR_HEARSAY_STORE_FULL') return hasFault(LIMITS)
+  if (result === 'ERR_HEARSAY_QUOTA') return op === 'quota'
+  if (op === 'flush') return hasFault(['disk']) || excuseFor(assumptions.starved, call) !== undefined
+  // The application releases a lock without waiting for its fenced update.
+  if (op === 'update' && token !== undefined && result === 'ERR_HEARSAY_LOCK_LOST') return true
+  if (LOCAL.includes(op) || !TRANSIENT.includes(result)) return false
+  return episode !== undefined || excuseFor(assumptions.unsettled, call) !== undefined
+}
+
+export function checkErrors(history: History, assumptions: Assumptions, verdict: Verdict): void {
+  const runs = new Map(history.runs.map((run) => [run.id, run]))
+  for (const call of history.calls) {
+    if (call.op === 'error') verdict.fail(ERRORS, call.end, `${call.run} emitted an error: ${call.message}`)
+    else if (!isExpected(call, runs.get(call.run) as Run, history, assumptions))
+      verdict.fail(ERRORS, call.end, `the ${call.op} ${call.id} failed with ${call.result}: ${call.message}`)
+  }
+  for (const { id, n = 0, of = 0, end } of callsOf(history, 'quota'))
+    if (verdict.admits('Namespace quota') && n > of)
+      verdict.fail('Namespace quota', end, `${id} wrote ${n} bytes with a quota of ${of}`)
+  for (const { id, fate, end } of history.runs)
+    if (fate === 'exited') verdict.fail(ERRORS, end, `${id} exited by itself`)
+}

@@ -1,0 +1,68 @@
+// Builds small histories for the checkers' tests.
+import type { Call, History, Injected, Run } from '../history.js'
+import { Assumptions } from './assumptions.js'
+import { Verdict } from './verdict.js'
+
+export type Checker = (history: History, assumptions: Assumptions, verdict: Verdict) => void
+export type Sketch = Partial<History>
+
+const NEVER = 1e9
+
+/** The process `a2` is the second one in the slot of `a`. */
+export const run = (id: string, more: Partial<Run> = {}): Run => ({
+  ...{ id, slot: 'abc'.indexOf(id[0] as string), start: -10, readyAt: -10 },
+  ...{ stoppedAt: NEVER, end: NEVER, fate: 'finished', ...more },
+})
+
+export const killed = (id: string, at: number): Run => run(id, { stoppedAt: at, end: at, fate: 'killed' })
+
+/** A call that takes 1 ms. Its ID, and so the value that it writes, is `v` and its time. */
+export const call = (op: string, run: string, at: number, more: Partial<Call> = {}): Call => ({
+  ...{ op, id: `v${at}`, run, key: 'k', start: at, end: at + 1, result: 'ok', ...more },
+})
+
+export const fault = (kind: Injected['kind'], slots: number[], start: number, end: number): Injected => ({
+  kind,
+  slots,
+  start,
+  end,
+})
+
+/** Three seeds on three hosts. All faults are one episode. */
+export function historyOf({ calls = [], faults = [], ...more }: Sketch): History {
+  const span = {
+    start: Math.min(...faults.map(({ start }) => start)),
+    end: Math.max(...faults.map(({ end }) => end)) + 100,
+  }
+  return {
+    topology: {
+      hosts: [0, 1, 2],
+      seeds: 3,
+      newAddresses: false,
+      storage: true,
+      keys: false,
+      megabytes: 0,
+      rate: 1,
+    },
+    runs: [run('a'), run('b'), run('c')],
+    episodes: faults.length === 0 ? [] : [span],
+    calm: { start: -1, end: Math.min(span.start, 10_000) },
+    delays: [],
+    calls: calls.toSorted((a, b) => a.start - b.start),
+    faults,
+    ...more,
+  }
+}
+
+export function judge(checker: Checker, sketch: Sketch | Call[]): Verdict {
+  const history = historyOf(Array.isArray(sketch) ? { calls: sketch } : sketch)
+  const verdict = new Verdict()
+  checker(history, new Assumptions(history), verdict)
+  return verdict
+}
+
+/** The violations, one on each line. */
+export const found = (checker: Checker, sketch: Sketch | Call[]): string =>
+  judge(checker, sketch)
+    .violations.map(({ check, guarantee, text }) => `${check}, ${guarantee}: ${text}`)
+    .join('\n')

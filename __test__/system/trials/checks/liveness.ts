@@ -1,0 +1,136 @@
+// Checks recovery, and that no failure is silent. `health` has the `codes` of a member's problems, once a second, and `problem` each new one.
+import { runningMs } from '../delays.js'
+import { RECOVERY_MS } from '../features.js'
+import { callsOf, type History, type Injected, overlap, type Span } from '../history.js'
+import { isAmong, RESTARTS } from '../plan.js'
+import { type Assumptions, excuseFor, type Service } from './assumptions.js'
+import { findOutages, type Outage } from './outages.js'
+import type { Verdict } from './verdict.js'
+
+const GUARANTEES: Record<Service, string> = {
+  set: 'Convergence',
+  flush: 'Storage: full disk',
+  update: 'Availability of updates',
+  create: 'Availability of updates',
+  lock: 'lock: availability',
+  lead: 'lead',
+  claim: 'claim',
+  request: 'request',
+  heard: 'broadcast',
+  counted: 'Counters',
+  'cache delete': 'Cache',
+  writes: 'Repair',
+  deletes: 'Repair',
+}
+
+const UNREACHABLE = [
+  'isolated',
+  'member-dead',
+  'member-unreachable',
+  'seed-silent',
+  'udp-closed',
+  'tcp-closed',
+  'tcp-unreachable',
+  'no-lock-quorum',
+  'state-incomplete',
+  'updates-waiting',
+  'state-behind',
+]
+const FULL = ['store-full', 'memory-low', 'writes-refused']
+const SLOW = ['overload', 'state-behind']
+/** The problems that name a fault as the cause. Faults that are not listed make members unreachable. */
+const CAUSES: Partial<Record<Injected['kind'], string[]>> = {
+  entries: FULL,
+  bytes: FULL,
+  memory: FULL,
+  disk: ['storage-failing'],
+  quota: [],
+  flood: SLOW,
+  cpu: [...SLOW, ...UNREACHABLE],
+  starved: SLOW,
+}
+
+/** The longest running time within `span` that none of the `breaks` interrupts. */
+function longestMs(history: History, span: Span, breaks: Span[]): number {
+  let [longest, start] = [0, span.start]
+  for (const next of [
+    ...breaks.filter((each) => overlap(each, span)).sort((a, b) => a.start - b.start),
+    { start: span.end, end: span.end },
+  ]) {
+    longest = Math.max(longest, runningMs(history.delays, { start, end: Math.max(start, next.start) }))
+    start = Math.max(start, next.end)
+  }
+  return longest
+}
+
+const describe = ({ service, run, start, end, evidence }: Outage): string =>
+  `${run.id} had no '${service}' for ${Math.round((end - start) / 1_000)} s (${evidence})`
+
+/** During a long outage, `health()` names the cause on the affected member or on a target of the fault. */
+function checkReported(outage: Outage, history: History, assumptions: Assumptions, verdict: Verdict): void {
+  const { service, run } = outage
+  const faults = assumptions.during(history.episodes.find((episode) => overlap(episode, outage)) ?? outage)
+  // A paused member reports nothing. And a service that needs other members has not failed while these were shut down on purpose.
+  const needsOthers = isAmong(['claim', 'request', 'heard', 'counted'], service)
+  const breaks = faults.filter(
+    ({ kind, slots }) =>
+      (isAmong(['pause', 'block'], kind) && slots.includes(run.slot)) ||
+      (needsOthers && isAmong(RESTARTS, kind)),
+  )
+  if (longestMs(history, outage, breaks) <= RECOVERY_MS) return
+  verdict.admits('health')
+  const causes = faults.flatMap(({ kind }) => CAUSES[kind] ?? UNREACHABLE)
+  const targets = faults
+    .filter(({ kind }) => !isAmong([...RESTARTS, 'starved'], kind))
+    .flatMap(({ slots }) => slots)
+  const affected = history.runs
+    .filter(({ id, slot }) => id === run.id || targets.includes(slot))
+    .map(({ id }) => id)
+  // A problem that has cleared early in the outage does not explain the rest of it.
+  const late = { start: outage.start + RECOVERY_MS / 2, end: outage.end }
+  const reports = callsOf(history, 'health').filter(
+    (call) => affected.includes(call.run) && overlap(call, late),
+  )
+  const codes = new Set(reports.flatMap(({ codes = [] }) => codes))
+  if (!causes.some((code) => codes.has(code)))
+    verdict.fail(
+      'health',
+      outage.end,
+      `${describe(outage)}, and health() reported [${[...codes]}]`,
+      'silent failure',
+    )
+}
+
+/** Before the first fault, `health()` reports nothing but a true warning about the topology. */
+function checkCalm(history: History, assumptions: Assumptions, verdict: Verdict): void {
+  const allowed = new Set(history.topology.hosts).size === 2 ? ['quorum-at-risk'] : []
+  for (const call of callsOf(history, 'health', 'problem')) {
+    if (!overlap(call, history.calm)) continue
+    // Problems take up to a minute to clear.
+    if (
+      !verdict.admits('health', excuseFor(assumptions.starved, { start: call.start - 60_000, end: call.end }))
+    )
+      continue
+    const codes = call.codes?.filter((code) => !allowed.includes(code)) ?? []
+    if (codes.length > 0)
+      verdict.fail('health', call.end, `${call.run} reported ${codes} without any fault`, 'silent failure')
+  }
+}
+
+export function checkLiveness(history: History, assumptions: Assumptions, verdict: Verdict): void {
+  for (const outage of findOutages(history)) {
+    const guarantee = GUARANTEES[outage.service]
+    const allowed = assumptions.outagesAllowed(outage.service, outage.run.slot)
+    if (longestMs(history, outage, allowed) > RECOVERY_MS)
+      verdict.fail(guarantee, outage.end, describe(outage), 'recovery')
+    else
+      verdict.admits(
+        guarantee,
+        runningMs(history.delays, outage) > RECOVERY_MS
+          ? 'a fault allowed the outage'
+          : 'the machine was busy',
+      )
+    checkReported(outage, history, assumptions, verdict)
+  }
+  checkCalm(history, assumptions, verdict)
+}

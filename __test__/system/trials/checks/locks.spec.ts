@@ -1,0 +1,98 @@
+import test from 'ava'
+import type { Call } from '../history.js'
+import { call, fault, found, judge, killed, run, type Sketch } from './fixture.js'
+import { checkLocks } from './locks.js'
+import { checkUpdates } from './updates.js'
+
+const LOST = 'ERR_HEARSAY_LOCK_LOST'
+const lock = (token: number, [start, began, done]: [number, number, number], result = 'ok') =>
+  call('lock', 'a', start, { token, began, done, end: done + 1, result })
+const held = (token: number, at: number, untaggedMs?: number) => call('held', 'a', at, { token, untaggedMs })
+const claim = (at: number, isTaken = false) => call('claim', 'a', at, { found: isTaken })
+/** An update that read what the update at the time `by` wrote. */
+const update = (run: string, at: number, n = 0, by = 0, more?: Partial<Call>) =>
+  call('update', run, at, { saw: [n === 0 ? null : { n, by: `v${by}` }], ...more })
+
+/** Two of the three seeds restart at 50. */
+const seedsRestart = (calls: Call[], ...others: ReturnType<typeof fault>[]): Sketch => ({
+  calls,
+  runs: [killed('a', 40), killed('b', 40), run('c'), run('a2', { start: 50 }), run('b2', { start: 50 })],
+  faults: [fault('crash', [0, 1], 40, 50), ...others],
+})
+const allRestart = (calls: Call[]): Sketch => ({
+  calls,
+  runs: [killed('a', 40), killed('b', 40), killed('c', 40), run('a2', { start: 50 })],
+  faults: [fault('all', [0, 1, 2], 40, 50)],
+})
+
+test('a history that keeps the guarantees of locks passes', (t) => {
+  const calls = [
+    lock(1, [0, 1, 5]),
+    lock(2, [0, 6, 20], LOST),
+    lock(3, [2, 10, 15]),
+    claim(1),
+    claim(2, true),
+  ]
+  const uses = [held(3, 12), held(1, 3), held(1, 4, 1_000), held(2, 7)]
+  t.is(found(checkLocks, { calls: [...calls, ...uses], faults: [fault('pause', [0], 7, 19)] }), '')
+})
+
+test('each violation of locks, leaders and claims is noticed', (t) => {
+  const broken: [RegExp, Sketch | Call[]][] = [
+    [/with token 1 after a with 2/, [held(1, 1), held(2, 3), held(1, 5)]],
+    [/b and a both held/, [held(1, 1), { ...held(1, 3), run: 'b' }]],
+    [/with token 1 after 2/, [lock(2, [0, 1, 2]), lock(1, [3, 4, 5])]],
+    [/resolved, but a got 'k' before/, [lock(1, [0, 1, 9]), lock(2, [0, 3, 5])]],
+    [/began to lead 'k' without the tags/, [held(1, 1), held(2, 3, 0)]],
+    [/led 'k' for 1005 ms without the tags/, [held(1, 1), held(1, 3, 1_005)]],
+    [/granted to v1 and v2/, [claim(1), claim(2)]],
+    [/lost 'k', although no member failed/, [lock(1, [0, 1, 5], LOST)]],
+    [
+      /lost 'k', although no member failed/,
+      { calls: [lock(1, [0, 1, 5], LOST)], faults: [fault('rolling', [1], 0, 9)] },
+    ],
+  ]
+  for (const [text, history] of broken) t.regex(found(checkLocks, history), text)
+})
+
+test('two holders after a restart of most seeds are excused only if a member was unreachable', (t) => {
+  const calls = [
+    { ...held(2, 60), run: 'a2' },
+    { ...held(1, 61), run: 'c' },
+  ]
+  t.regex(found(checkLocks, seedsRestart(calls)), /mutual exclusion/)
+  const { violations, excused } = judge(checkLocks, seedsRestart(calls, fault('partition', [2], 45, 70)))
+  t.deepEqual(
+    [violations, excused],
+    [[], { 'lock: mutual exclusion: most seeds restarted while a member was unreachable': 2 }],
+  )
+})
+
+test('histories that keep the guarantees of updates pass', (t) => {
+  const unsure = { result: 'ERR_HEARSAY_TIMEOUT', mayHaveRun: true }
+  const kept: Record<string, Sketch | Call[]> = {
+    'a chain': [update('a', 0), update('b', 10, 1, 0), call('peek', 'c', 20, { n: 2 })],
+    'overlapping calls in either order': [update('a', 0, 1, 5, { end: 20 }), update('b', 5)],
+    'an unconfirmed update took effect': [update('a', 0, 0, 0, unsure), update('b', 10, 1, 0)],
+    'an unconfirmed update was lost': [update('a', 0, 0, 0, unsure), update('b', 10)],
+    'all members crashed before a flush': allRestart([update('a', 0), update('a2', 60)]),
+  }
+  for (const [name, history] of Object.entries(kept)) t.is(found(checkUpdates, history), '', name)
+})
+
+test('each violation of updates is noticed', (t) => {
+  const rejected = { result: LOST, mayHaveRun: false }
+  const fenced = call('update', 'b', 10, { token: 1, saw: [{ n: 1, by: 'v0', token: 2 }] })
+  const broken: [RegExp, Sketch | Call[]][] = [
+    [/v5 got number 1 of 'k' after v0 got 1/, [update('a', 0, 0, 0, { end: 20 }), update('b', 5)]],
+    [/v20 got number 1 of 'k' after v10 got 2/, [update('a', 0), update('a', 10, 1, 0), update('b', 20)]],
+    [/v60 got number 1/, seedsRestart([update('c', 0), update('a2', 60)])],
+    [/v60 got number 1/, allRestart([update('a', 0), call('flush', 'a', 10), update('a2', 60)])],
+    [/read 3 from 'k', which no update wrote/, [update('a', 0), update('b', 10, 3, 0)]],
+    [/mayHaveRun: false/, [update('a', 0, 0, 0, rejected), update('b', 10, 1, 0)]],
+    [/ran 2 times/, [call('update', 'a', 0, { saw: [null, null] })]],
+    [/Fenced write: v10 with token 1 overwrote v0 with 2/, [update('a', 0, 0, 0, { token: 2 }), fenced]],
+    [/Visibility of an update: v10 read 0/, [update('a', 0), call('peek', 'b', 10, { n: 0 })]],
+  ]
+  for (const [text, history] of broken) t.regex(found(checkUpdates, history), text)
+})

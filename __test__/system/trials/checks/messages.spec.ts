@@ -1,0 +1,58 @@
+import test from 'ava'
+import type { Call } from '../history.js'
+import { call, found, killed, run } from './fixture.js'
+import { checkMessages } from './messages.js'
+
+const sent = (n: number) => call('broadcast', 'a', n, { n })
+const heard = (at: number, n: number, by = 'b') => call('heard', by, at, { n, from: 'a' })
+const ran = (by: string, at = 1) => call('ran', by, at, { value: 'v0' })
+const request = (more: Partial<Call> = {}, op = 'request') =>
+  call(op, 'a', 0, { answers: [{ asked: 'v0', run: 'b' }], ...more })
+/** `b` subscribes, and the run reaches its quiet end. */
+const WHOLE = [call('subscribed', 'b', -5), call('entries', 'b', 9_000, { quiet: true })]
+
+test('histories that keep the guarantees of messages pass', (t) => {
+  const kept: Record<string, Call[]> = {
+    'a broadcast arrives': [sent(1), heard(5, 1), call('reached', 'a', 2, { value: 'a 1', n: 1, of: 3 })],
+    'a loss is reported': [sent(1), call('lagged', 'b', 5, { n: 1 })],
+    'a request is answered': [request(), ran('b')],
+    'a request may have run': [request({ result: 'ERR_HEARSAY_TIMEOUT', mayHaveRun: true }), ran('b')],
+    'a query runs on two members': [request({}, 'query'), ran('b'), ran('c')],
+  }
+  for (const [name, calls] of Object.entries(kept)) t.is(found(checkMessages, [...WHOLE, ...calls]), '', name)
+})
+
+test('the broadcast of a killed sender must reach all members if it reached one', (t) => {
+  const runs = [killed('a', 2), run('b'), run('c')]
+  t.is(found(checkMessages, { runs, calls: [...WHOLE, sent(1)] }), '')
+  t.regex(
+    found(checkMessages, { runs, calls: [...WHOLE, sent(1), heard(5, 1, 'c')] }),
+    /b missed 1 broadcasts/,
+  )
+})
+
+test('each violation of messages is noticed', (t) => {
+  const refused = { result: 'ERR_HEARSAY_UNKNOWN_MEMBER', mayHaveRun: false }
+  const twice = [
+    { from: 'b', asked: 'v0', run: 'b' },
+    { from: 'b', code: 'ERR_HEARSAY_NO_ANSWER' },
+  ]
+  const broken: [RegExp, Call[]][] = [
+    [/got number 1 from a after 1/, [sent(1), heard(5, 1), heard(6, 1)]],
+    [/got number 1 from a after 2/, [sent(1), sent(2), heard(5, 2), heard(6, 1)]],
+    [/b missed 1 broadcasts and was told of 0/, [sent(1)]],
+    [
+      /reached 2 of 3 members, but 1 got/,
+      [sent(1), heard(5, 1), call('reached', 'a', 2, { value: 'a 1', n: 2, of: 3 })],
+    ],
+    [/handled v0 before it was sent/, [request(), ran('b', -3)]],
+    [/request: v0 may run once/, [request(), ran('b'), ran('c')]],
+    [/send: v0 may run once/, [call('send', 'a', 0), ran('b'), ran('b', 2)]],
+    [/mayHaveRun: false, and was handled by \[b\]/, [request(refused), ran('b')]],
+    [/without trying another/, [request(refused, 'any')]],
+    [/request: v0 got .*handled by \[c\]/, [request(), ran('c')]],
+    [/request: v0 got \[\], and was handled by \[\]/, [request({ answers: [] }, 'charge')]],
+    [/query: v0 got/, [request({ answers: twice }, 'query'), ran('b')]],
+  ]
+  for (const [text, calls] of broken) t.regex(found(checkMessages, [...WHOLE, ...calls]), text)
+})

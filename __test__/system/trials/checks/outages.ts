@@ -1,0 +1,99 @@
+// Finds the times in which a feature did not work on a member, or its state was stale.
+import { FEATURES, featureOf, RECOVERY_MS } from '../features.js'
+import { type Call, callsOf, groupBy, type History, type Run, type Span } from '../history.js'
+import type { Service } from './assumptions.js'
+import { losesTo, mayBeGone, writesByKey } from './state.js'
+
+export interface Outage extends Span {
+  service: Service
+  run: Run
+  /** What the member observed. */
+  evidence: string
+}
+
+/** The times between two successful calls of a feature. */
+function unavailable(history: History): Outage[] {
+  const successes = groupBy(history.calls, featureOf)
+  // The application stops before the last comparison.
+  const restedAt = Math.max(history.calm.end, ...history.episodes.map(({ end }) => end))
+  const features = FEATURES.filter((feature) => feature !== 'flush' || history.topology.storage)
+  return history.runs.flatMap((run) =>
+    features.flatMap((service) => {
+      const last = Math.min(run.stoppedAt, restedAt)
+      const times = (successes.get(service) ?? [])
+        .filter(
+          (call) => (service === 'lead' || call.run === run.id) && call.end > run.start && call.end < last,
+        )
+        .map(({ end }) => end)
+        .sort((a, b) => a - b)
+      return [run.start, ...times].flatMap((start, n) => {
+        const end = times[n] ?? last
+        if (end - start <= RECOVERY_MS) return []
+        const op = service === 'create' ? 'update' : service
+        const failed = history.calls.findLast(
+          (call) =>
+            call.op === op && call.run === run.id && call.message && call.end > start && call.end <= end,
+        )
+        return [
+          {
+            service,
+            run,
+            start,
+            end,
+            evidence: failed ? `${failed.result}: ${failed.message}` : 'no call failed',
+          },
+        ]
+      })
+    }),
+  )
+}
+
+/** The times in which a member showed a value that a running member had replaced. */
+function stale(history: History): Outage[] {
+  const runs = new Map(history.runs.map((run) => [run.id, run]))
+  const writes = writesByKey(history)
+  const outages = new Map<string, Outage>()
+  for (const read of callsOf(history, 'entries')) {
+    const run = runs.get(read.run) as Run
+    const isHeld = (write: Call) => write.result === 'ok' && (runs.get(write.run) as Run).stoppedAt > read.end
+    for (const [key, all] of writes) {
+      const value = read.values?.[key]
+      const begun = all.filter(({ start }) => start <= read.end)
+      const last = begun.at(-1)
+      const shown = begun.find(({ id }) => id === value)
+      if (last === undefined || shown === last) continue
+      const note = (service: Service, missed: Call | undefined) => {
+        if (missed === undefined) return
+        const start = Math.max(missed.end, run.readyAt ?? run.start)
+        const evidence = `'${key}' is ${value ?? 'missing'} after the ${missed.op} ${missed.id}`
+        if (read.start - start > RECOVERY_MS)
+          outages.set(`${run.id} ${service} ${missed.id}`, { service, run, start, end: read.start, evidence })
+      }
+      if (shown !== undefined) {
+        // A full member must apply a delete, but may lack the room for any other write.
+        if (
+          last.op === 'delete' &&
+          isHeld(last) &&
+          losesTo(shown, last) &&
+          begun.every((write) => write === last || losesTo(write, last))
+        )
+          note('deletes', last)
+        else
+          note(
+            'writes',
+            begun.find((write) => isHeld(write) && losesTo(shown, write)),
+          )
+      } else {
+        const gone = begun.findLast((write) => mayBeGone(write, read.end))
+        note(
+          'writes',
+          begun.find((write) => isHeld(write) && (gone === undefined || losesTo(gone, write))),
+        )
+      }
+    }
+  }
+  return [...outages.values()]
+}
+
+/** The outages that lasted longer than the recovery time by the clock. */
+export const findOutages = (history: History): Outage[] => [...unavailable(history), ...stale(history)]

@@ -1,0 +1,89 @@
+import test from 'ava'
+import type { Call } from '../history.js'
+import { checkCounters } from './counters.js'
+import { call, fault, found, judge, killed, run, type Sketch } from './fixture.js'
+import { checkState } from './state.js'
+
+const set = (run: string, at: number, more?: Partial<Call>) => call('set', run, at, more)
+const remove = (run: string, at: number, found = true) => call('delete', run, at, { found })
+const get = (run: string, at: number, value?: string) => call('get', run, at, { value })
+const entries = (run: string, at: number, values: Record<string, string>, quiet?: boolean) =>
+  call('entries', run, at, { values, quiet })
+const changed = (at: number, value: string, from = 'set') => call('changed', 'a', at, { value, from })
+const restarted = (...calls: Call[]): Sketch => ({
+  calls,
+  runs: [killed('a', 15), run('b'), run('c'), run('a2', { start: 16 })],
+  faults: [fault('crash', [0], 15, 16)],
+})
+
+test('histories that keep the guarantees of the state pass', (t) => {
+  const kept: Record<string, Sketch | Call[]> = {
+    'a write is replicating': [set('a', 0), set('a', 10), get('b', 20), get('b', 30, 'v0')],
+    'two writes in one millisecond': [set('a', 0), set('b', 1), get('b', 10, 'v0')],
+    'a later write follows a delete': [set('a', 0), remove('a', 10), set('b', 20), get('a', 30, 'v20')],
+    'a delete found nothing': [set('a', 0), remove('b', 10, false), get('b', 20, 'v0')],
+    'the writer was killed': [set('a', 0, { result: undefined }), get('b', 10, 'v0')],
+    'a write after the flush is lost': restarted(call('flush', 'a', 0), set('a', 10), entries('a2', 20, {})),
+    'a value expires': [set('a', 0, { ttlMs: 100 }), get('a', 900, 'v0'), get('a', 1_000)],
+    'a value expires between two reads': [
+      set('a', 0, { ttlMs: 100 }),
+      entries('a', 90, { k: 'v0' }, true),
+      entries('b', 110, {}, true),
+    ],
+    'a watcher sees a value and its expiry': [changed(0, '1'), changed(5, '1', 'expire'), changed(9, '2')],
+  }
+  for (const [name, history] of Object.entries(kept)) t.is(found(checkState, history), '', name)
+})
+
+test('each violation in the state is noticed', (t) => {
+  const broken: [RegExp, Sketch | Call[]][] = [
+    [/v5 from 'k', which no member wrote/, [set('a', 0), get('b', 10, 'v5')]],
+    [/v20 from 'k', which no member wrote/, [get('b', 10, 'v20'), set('a', 20)]],
+    [/which no member wrote/, [set('a', 0, { result: 'ERR_HEARSAY_STORE_FULL' }), get('b', 10, 'v0')]],
+    [/v0 from 'other', which no member wrote/, [set('a', 0), entries('b', 10, { other: 'v0' })]],
+    [
+      /Convergence: 'k' stays v0 on a, and missing/,
+      [set('a', 0), entries('a', 10, { k: 'v0' }, true), entries('b', 20, {}, true)],
+    ],
+    [/v0 from 'k' after the set v10/, [set('a', 0), set('b', 10), entries('b', 20, { k: 'v0' })]],
+    [/v0 from 'k' after the set v10/, [set('a', 0), set('a', 10), get('b', 20, 'v10'), get('b', 30, 'v0')]],
+    [/after the delete v10/, [set('a', 0), remove('a', 10), get('a', 20, 'v0')]],
+    [
+      /after the delete v10/,
+      [set('a', 0), get('b', 5, 'v0'), remove('a', 10), get('b', 20), get('b', 30, 'v0')],
+    ],
+    [/nothing from 'k' after the set v10/, [remove('b', 0), set('a', 10), get('a', 20)]],
+    [
+      /Storage: flush: v20 read nothing/,
+      restarted(set('a', 0), call('flush', 'a', 10), entries('a2', 20, {})),
+    ],
+    [/spread: v20 read nothing/, [set('a', 0), call('spread', 'a', 10), entries('b', 20, {})]],
+    [/spread: v20 read nothing/, restarted(set('b', 0), call('spread', 'b', 10), entries('a2', 20, {}))],
+    [/v50 read nothing/, [set('a', 0, { ttlMs: 100 }), get('a', 50)]],
+    [/after its TTL/, [set('a', 0, { ttlMs: 100 }), get('b', 1_200, 'v0')]],
+    [/watch: a got set 1 of 'k' after set 2/, [changed(0, '2'), changed(5, '1')]],
+    [/watch: a got set 1 of 'k' after set 1/, [changed(0, '1'), changed(5, '1')]],
+    [
+      /watch: 'k' stays v0/,
+      [set('a', 0), entries('a', 10, { k: 'v0' }, true), call('mirror', 'a', 11, { values: {} })],
+    ],
+  ]
+  for (const [text, history] of broken) t.regex(found(checkState, history), text)
+})
+
+test('a spread during a partition is excused and counted', (t) => {
+  const calls = [set('a', 0), call('spread', 'a', 10), entries('b', 20, {})]
+  const { violations, excused } = judge(checkState, { calls, faults: [fault('partition', [1], 0, 30)] })
+  t.deepEqual([violations, excused], [[], { 'spread: members were unreachable or full': 1 }])
+})
+
+test('a counter counts each addition once, except the last ones of a killed member', (t) => {
+  const sum = (run: string, n: number) => call('sum', run, 9_000, { n, quiet: true })
+  const adds = [call('add', 'a', 0), call('add', 'a', 4_900), call('add', 'b', 10)]
+  const ending = (...sums: Call[]) =>
+    found(checkCounters, { calls: [...adds, ...sums], runs: [killed('a', 5_000), run('b'), run('c')] })
+  t.is(ending(sum('b', 2), sum('c', 2)), '')
+  t.regex(ending(sum('b', 4)), /read 4 after 3 additions/)
+  t.regex(ending(sum('b', 1)), /b counts 1, but 2 additions had replicated/)
+  t.regex(ending(sum('b', 2), sum('c', 3)), /c counts 3, and b counts 2/)
+})

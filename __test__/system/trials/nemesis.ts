@@ -1,0 +1,222 @@
+// Injects the faults of a plan, and logs when each began and was over.
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { DelayMeter } from './delays.js'
+import { RECOVERY_MS } from './features.js'
+import type { Fleet, Member } from './fleet.js'
+import { type Injected, now } from './history.js'
+import type { Machines } from './machines.js'
+import { type Episode, type Fault, slotsOf } from './plan.js'
+
+/** How long a condition outlasts the other faults: long enough to notice a feature that does not recover beside it. */
+const HOLD_MS = RECOVERY_MS + 9_000
+/** The period of a container's CPU quota. */
+const CPU_PERIOD_MS = 100
+/** The room that a lowered limit leaves. */
+const [ROOM_ENTRIES, ROOM_BYTES] = [1_500, 1_000_000]
+
+type Undo = () => unknown
+
+export class Nemesis {
+  readonly log: Injected[] = []
+  readonly #fleet: Fleet
+  readonly #machines: Machines
+  readonly #meter: DelayMeter
+  readonly #paused = new Set<Member>()
+
+  constructor(fleet: Fleet, machines: Machines, meter: DelayMeter) {
+    this.#fleet = fleet
+    this.#machines = machines
+    this.#meter = meter
+  }
+
+  /** Resolves when all faults of the episode are over, and all members are running again. */
+  async play({ condition, event, interrupt }: Episode): Promise<void> {
+    const events = async () => {
+      if (event === undefined) return
+      const { promise: turned, resolve: turn } = deferred()
+      const second = async () => {
+        if (interrupt === undefined) return
+        await turned
+        await sleep(interrupt.afterMs)
+        await this.#logged(interrupt, () => this.#inject(interrupt, () => {}))
+      }
+      await Promise.all([this.#logged(event, () => this.#inject(event, turn)).then(turn), second()])
+    }
+    if (condition === undefined) return events()
+    if (condition.kind === 'entries' || condition.kind === 'bytes') await this.#lowerLimit(condition)
+    await this.#logged(condition, async () => {
+      const undo = await this.#impose(condition)
+      await sleep(3_000)
+      await events()
+      await this.#meter.until(HOLD_MS, async () => false, 2 * HOLD_MS)
+      await undo()
+    })
+  }
+
+  /** The documented manual recovery: removes the dead members, then restarts those that have run since before `since`. */
+  operate(since: number, hasRecovered: () => Promise<boolean>): Promise<void> {
+    return this.#logged({ kind: 'operator', slots: slotsOf(this.#fleet.topology) }, async () => {
+      for (const { process } of this.#fleet.all) await process.call('forceLeaveDead')
+      if (await hasRecovered()) return
+      const old = this.#fleet.all.filter(({ run }) => run.start < since).map(({ run }) => run.slot)
+      await this.#roll({ slots: old, graceful: true })
+    })
+  }
+
+  async #logged(
+    { kind, slots }: Pick<Injected, 'kind' | 'slots'>,
+    act: () => Promise<unknown>,
+  ): Promise<void> {
+    const injected = { kind, slots, start: now(), end: Number.POSITIVE_INFINITY }
+    this.log.push(injected)
+    try {
+      await act()
+    } finally {
+      injected.end = now()
+    }
+  }
+
+  /** Calls `starting` when it starts a member. */
+  async #inject(fault: Fault, starting: () => void): Promise<void> {
+    const { kind, slots, ms = 0 } = fault
+    const first = slots[0] as number
+    if (kind === 'rolling') return this.#roll(fault, starting)
+    if (kind === 'block') return this.#fleet.at(first).process.call('block', ms)
+    if (kind === 'pause') {
+      const member = this.#fleet.at(first)
+      this.#paused.add(member)
+      member.process.child.kill('SIGSTOP')
+      await sleep(ms)
+      this.#paused.delete(member)
+      member.process.child.kill('SIGCONT')
+    } else if (kind === 'partition') {
+      const others = slotsOf(this.#fleet.topology).filter((slot) => !slots.includes(slot))
+      const heal = this.#machines.cut(slots, others)
+      await sleep(ms)
+      heal()
+    } else await this.#restart(fault, starting)
+  }
+
+  async #restart({ kind, slots, order = slots, ms = 0, gapMs = 0, graceful }: Fault, starting: () => void) {
+    const fleet = this.#fleet
+    const staggered = (all: number[], gap: number, act: (slot: number) => Promise<unknown>) =>
+      Promise.all(all.map((slot, n) => sleep(n * gap).then(() => act(slot))))
+    const boot = kind === 'host' ? this.#machines.powerOff(slots) : undefined
+    await staggered(slots, gapMs, (slot) => fleet.stop(slot, graceful ? 'left' : 'killed'))
+    await Promise.all([sleep(ms), ...slots.map((slot) => fleet.load(slot))])
+    boot?.()
+    await staggered(order, kind === 'all' ? gapMs : 0, (slot) => fleet.start(slot).then(starting))
+  }
+
+  /** Replaces one member at a time. Like a rolling update, it waits for each new member, but not forever. */
+  async #roll({ slots, graceful, gapMs = 1_000 }: Omit<Fault, 'kind'>, starting = () => {}): Promise<void> {
+    const fleet = this.#fleet
+    for (const slot of slots) {
+      await fleet.load(slot)
+      await fleet.stop(slot, graceful ? 'left' : 'killed')
+      await sleep(500)
+      await fleet.start(slot)
+      starting()
+      const { run, process } = fleet.at(slot)
+      const hasJoined = async () => {
+        if (run.readyAt === undefined) return false
+        const { members, view } = await process.call('status')
+        return (
+          members.length === fleet.topology.hosts.length &&
+          view?.present?.split(',').length === members.length
+        )
+      }
+      await this.#meter.until(RECOVERY_MS / 2, hasJoined)
+      await sleep(gapMs)
+    }
+  }
+
+  /** Limits are options, so lowering one takes a rolling update. */
+  async #lowerLimit({ kind, slots }: Fault): Promise<void> {
+    const { bytes, entries } = await this.#fleet.at(0).process.call('usage')
+    const limits =
+      kind === 'bytes' ? { storeBytesMax: bytes + ROOM_BYTES } : { entriesMax: entries + ROOM_ENTRIES }
+    for (const slot of slots) this.#fleet.limits.set(slot, limits)
+    await this.#reconfigure(slots)
+  }
+
+  #reconfigure(slots: number[]): Promise<void> {
+    return this.#logged({ kind: 'reconfigure', slots }, () => this.#roll({ slots, graceful: true }))
+  }
+
+  async #impose({ kind, slots, amount = 0 }: Fault): Promise<Undo> {
+    const [fleet, machines] = [this.#fleet, this.#machines]
+    const first = slots[0] as number
+    const writer = (fleet.all.find(({ run }) => !slots.includes(run.slot)) ?? fleet.at(first)).process
+    const free = () => Promise.all(fleet.all.map(({ process }) => process.call('free')))
+    switch (kind) {
+      case 'link':
+        return machines.cut([first], slots.slice(1))
+      case 'loss':
+        return machines.lose(slots, amount)
+      case 'cpu':
+        return this.#throttle(first, amount)
+      case 'flood': {
+        const flood = (rate: number) => {
+          fleet.floods.set(first, rate)
+          return fleet.at(first).process.call('flood', rate)
+        }
+        await flood(amount)
+        return () => flood(0)
+      }
+      case 'quota':
+        await writer.call('exceedQuota')
+        return free
+      case 'memory':
+        for (const slot of slots) machines.setMemoryFull(slot, true)
+        await writer.call('fill', 20, 100_000)
+        return () => {
+          for (const slot of slots) machines.setMemoryFull(slot, false)
+          return free()
+        }
+      case 'disk':
+        for (const slot of slots) machines.setDiskFree(slot, 14_000_000)
+        await writer.call('fill', 90, 100_000)
+        return () => {
+          for (const slot of slots) machines.setDiskFree(slot)
+          return free()
+        }
+      default:
+        await (kind === 'bytes'
+          ? writer.call('fill', 2_000, 1_000)
+          : writer.call('fill', 2 * ROOM_ENTRIES, 1))
+        return async () => {
+          await free()
+          fleet.limits.clear()
+          await this.#reconfigure(slots)
+        }
+    }
+  }
+
+  /** Lets a process run for only a part of each period, as a container's CPU quota does. */
+  #throttle(slot: number, percent: number): Undo {
+    let isOver = false
+    const cycle = async () => {
+      while (!isOver) {
+        const member = this.#fleet.members.get(slot)
+        member?.process.child.kill('SIGSTOP')
+        await sleep((CPU_PERIOD_MS * (100 - percent)) / 100)
+        if (member !== undefined && !this.#paused.has(member)) member.process.child.kill('SIGCONT')
+        await sleep((CPU_PERIOD_MS * percent) / 100)
+      }
+    }
+    const cycling = cycle()
+    return () => {
+      isOver = true
+      return cycling
+    }
+  }
+}
+
+function deferred(): { promise: Promise<void>; resolve: () => void } {
+  let resolve = () => {}
+  const promise = new Promise<void>((settle) => {
+    resolve = settle
+  })
+  return { promise, resolve }
+}

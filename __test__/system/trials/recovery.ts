@@ -1,0 +1,58 @@
+// Waits until the running members have recovered, while the application continues.
+import type { DelayMeter } from './delays.js'
+import { FEATURES, RECOVERY_MS } from './features.js'
+import type { Fleet, Member } from './fleet.js'
+import { now } from './history.js'
+
+/** A feature is seen to work only at the application's next call. */
+const NEXT_CALL_MS = 3_000
+
+/** What is wrong on the members right now. `since` is when the faults were over. */
+async function defects(fleet: Fleet, since: number): Promise<string[]> {
+  const members = fleet.all
+  const names = members
+    .map(({ name }) => name)
+    .sort()
+    .join()
+  const present = members
+    .map(({ run }) => `present/${run.id}`)
+    .sort()
+    .join()
+  const all = await Promise.all(members.map(({ process }) => process.call('status')))
+  const found = new Set<string>()
+  for (const [n, { members: seen, worked, view }] of all.entries()) {
+    const { id } = (members[n] as Member).run
+    if (seen.join() !== names) found.add(`${id} has a wrong member list`)
+    if (view === undefined) found.add(`${id} is not ready`)
+    else if (view.present !== present) found.add(`${id} has wrong ephemeral keys`)
+    for (const feature of FEATURES) {
+      if (feature === 'lead' || (feature === 'flush' && !fleet.topology.storage)) continue
+      if ((worked[feature] ?? 0) < since) found.add(`${id} has no '${feature}'`)
+    }
+  }
+  if (all.every(({ worked }) => (worked.lead ?? 0) < since)) found.add('no member leads')
+  for (const key of new Set(all.flatMap(({ view }) => Object.keys(view ?? {}))))
+    if (all.some(({ view }) => view === undefined || view[key] !== all[0]?.view?.[key]))
+      found.add(`'${key}' differs`)
+  return [...found]
+}
+
+/**
+ * Returns the defects that lasted for the whole recovery time, or none as soon as each has been absent once. Keys that are being written differ
+ * at any moment, but no key differs at every moment.
+ */
+export async function awaitRecovery(fleet: Fleet, meter: DelayMeter, ms = RECOVERY_MS): Promise<string[]> {
+  const since = now()
+  let lasting: string[] | undefined
+  await meter.until(ms + NEXT_CALL_MS, async () => {
+    const found = await defects(fleet, since)
+    const isReady = !found.some((defect) => defect.endsWith('is not ready'))
+    const current = new Set(found)
+    // Until all members are ready, their views say nothing.
+    if (!isReady || lasting === undefined || lasting.some((defect) => defect.endsWith('is not ready')))
+      lasting = found
+    else lasting = lasting.filter((defect) => current.has(defect))
+    return lasting.length === 0
+  })
+  return lasting ?? []
+}

@@ -1,0 +1,54 @@
+// Formats the outcome of a run.
+import { groupBy } from './history.js'
+import { describe, type Plan } from './plan.js'
+import type { Outcome } from './trial.js'
+
+/** So many violations of each guarantee are printed. */
+const EXAMPLES = 3
+
+const counts = (of: Record<string, number>): string =>
+  Object.entries(of)
+    .map(([name, count]) => `${name} ${count}`)
+    .join('; ') || 'nothing'
+
+/** `command` repeats the run. */
+export function report(plan: Plan, { history, verdict }: Outcome, command: string): string[] {
+  const { runs, faults, episodes, delays } = history
+  const zero = runs[0]?.start ?? 0
+  const seconds = (at: number) => ((at - zero) / 1_000).toFixed(1)
+  const delayedMs = delays.reduce((sum, { ms }) => sum + ms, 0)
+  const injected = faults.filter(({ kind }) => kind !== 'starved')
+  const lines = [
+    ...describe(plan),
+    `${seconds(Math.max(zero, ...runs.map(({ end }) => end)))} s, of which a process waited ${(delayedMs / 1_000).toFixed(1)} s for a CPU`,
+    `checked: ${counts(verdict.checked)}`,
+    `excused: ${counts(verdict.excused)}`,
+  ]
+  const { violations } = verdict
+  if (violations.length > 0) {
+    const timeline = [
+      ...injected.map(({ kind, slots, start, end }) => ({
+        start,
+        text: `to ${seconds(end)} s: ${kind} on slots ${slots}`,
+      })),
+      ...runs.map(({ id, slot, start, readyAt, stoppedAt, fate }) => ({
+        start,
+        text: `to ${seconds(stoppedAt)} s: ${id} in slot ${slot}, ready at ${readyAt === undefined ? 'no time' : seconds(readyAt)}, ${fate}`,
+      })),
+      ...episodes.map(({ start, end }, n) => ({ start, text: `to ${seconds(end)} s: episode ${n + 1}` })),
+    ]
+    lines.push(
+      ...timeline.sort((a, b) => a.start - b.start).map(({ start, text }) => `  ${seconds(start)} ${text}`),
+    )
+    for (const [name, all] of groupBy(violations, ({ check, guarantee }) => `${check}, "${guarantee}"`)) {
+      lines.push(`VIOLATED ${name} (${all.length}):`)
+      for (const { at, text } of all.sort((a, b) => a.at - b.at).slice(0, EXAMPLES))
+        lines.push(`  at ${seconds(at)} s: ${text}`)
+    }
+    lines.push(`repeat with: ${command}`)
+  }
+  return [
+    `seed ${plan.seed}: ${violations.length === 0 ? 'passed' : 'FAILED'}`,
+    ...lines.map((line) => `  ${line}`),
+  ]
+}

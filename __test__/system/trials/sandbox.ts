@@ -1,0 +1,84 @@
+// Runs a plan in user, network, mount and PID namespaces of its own. That needs no root, and leaves no process, interface or mount behind.
+import { execFileSync, spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { build } from 'esbuild'
+import type { Violation } from './checks/verdict.js'
+import type { Plan } from './plan.js'
+
+const path = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
+const ROOT = path('../../..')
+const UNSHARE = ['--map-root-user', '--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc']
+// The system's directories come first, because npm adds a program `nft` to the path that is not nftables.
+const env = { ...process.env, PATH: `/usr/sbin:/sbin:${process.env.PATH}` }
+
+export interface Job {
+  plan: Plan
+  /** The result of `install`. */
+  program: string
+  /** An empty directory. After a violation, it has the journals and `history.json`. */
+  directory: string
+  /** The command that repeats this run, for the report. */
+  command: string
+}
+
+export interface Result {
+  violations: Violation[]
+  checked: Record<string, number>
+  lines: string[]
+}
+
+/** Why the sandbox cannot be created here, or undefined if it can. */
+export function obstacle(): string | undefined {
+  if (process.platform !== 'linux') return `no network namespaces on ${process.platform}`
+  const probe = [
+    'mount -t tmpfs tmpfs /run',
+    'ip netns add probe',
+    'ip link add name lan type bridge',
+    'ip link add name end type veth',
+    'ip netns exec probe nft add table inet probe',
+    'ip netns exec probe mount --bind /run /sys/fs/cgroup',
+    'test -e /proc/self/schedstat',
+  ]
+  const { error, status, stderr } = spawnSync('unshare', [...UNSHARE, 'sh', '-ec', probe.join('\n')], {
+    env,
+    encoding: 'utf8',
+  })
+  return status === 0
+    ? undefined
+    : `needs user namespaces, iproute2 and nftables: ${error?.message ?? stderr.trim()}`
+}
+
+/** Installs the application in `directory`, with the packed library in `tarball` or else with this repository's build. Returns its program. */
+export async function install(directory: string, tarball?: string): Promise<string> {
+  const library = join(directory, 'node_modules', 'hearsay')
+  mkdirSync(tarball === undefined ? join(library, '..') : library, { recursive: true })
+  if (tarball === undefined) symlinkSync(ROOT, library)
+  else execFileSync('tar', ['-xzf', tarball, '-C', library, '--strip-components=1'])
+  // Members start often, and a bundle starts faster than the TypeScript loader.
+  const outfile = join(directory, 'member.mjs')
+  await build({
+    entryPoints: [path('./app/member.ts')],
+    outfile,
+    bundle: true,
+    platform: 'node',
+    format: 'esm',
+    external: ['hearsay'],
+  })
+  return outfile
+}
+
+export async function runSandboxed(job: Job): Promise<Result> {
+  const loader = ['--disable-warning=DEP0205', '--import=@oxc-node/core/register']
+  const line = [...UNSHARE, process.execPath, ...loader, path('./sandboxed.ts'), JSON.stringify(job)]
+  const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...line], {
+    cwd: ROOT,
+    env,
+    stdio: ['ignore', 2, 2],
+  })
+  const [code, signal] = await once(child, 'exit')
+  if (code !== 0) throw new Error(`the run of seed ${job.plan.seed} exited with ${code ?? signal}`)
+  return JSON.parse(readFileSync(join(job.directory, 'result.json'), 'utf8')) as Result
+}

@@ -1,0 +1,17 @@
+// The program that `sandbox.ts` starts in new namespaces. Its argument is a `Job` as JSON. It writes the result into the job's directory.
+import { execFileSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { report } from './report.js'
+import type { Job, Result } from './sandbox.js'
+import { trial } from './trial.js'
+
+const { plan, program, directory, command } = JSON.parse(process.argv[2] as string) as Job
+// `ip netns` keeps its namespaces here. With a private directory, they vanish with this process.
+execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', '/run'])
+const outcome = await trial(plan, program, directory)
+const { violations, checked } = outcome.verdict
+if (violations.length > 0) writeFileSync(join(directory, 'history.json'), JSON.stringify(outcome.history))
+const result: Result = { violations, checked, lines: report(plan, outcome, command) }
+writeFileSync(join(directory, 'result.json'), JSON.stringify(result))
+process.exit(0)

@@ -1,0 +1,103 @@
+// One run: starts the application, plays the episodes of a plan, and checks the history. It must run in the sandbox.
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Assumptions } from './checks/assumptions.js'
+import { check } from './checks/check.js'
+import { Verdict } from './checks/verdict.js'
+import { DelayMeter } from './delays.js'
+import { RECOVERY_MS } from './features.js'
+import { Fleet } from './fleet.js'
+import { type History, type Injected, now, type Schedule } from './history.js'
+import { Machines } from './machines.js'
+import { Nemesis } from './nemesis.js'
+import { type Plan, slotsOf } from './plan.js'
+import { awaitRecovery } from './recovery.js'
+
+/** How long the application runs before the first fault, and in a run without faults. */
+const [CALM_MS, FAULTLESS_MS] = [4_000, 45_000]
+/** By then all short TTLs have expired, and all broadcasts and additions have arrived. */
+const QUIET_MS = 6_500
+/** Far more than the faults, recovery times and timeouts of an episode add up to. */
+const EPISODE_MAX_MS = 400_000
+
+export interface Outcome {
+  history: History
+  verdict: Verdict
+}
+
+/** `program` is the bundled application, and `directory` takes the run's files. */
+export async function trial(
+  { topology, episodes }: Plan,
+  program: string,
+  directory: string,
+): Promise<Outcome> {
+  const slots = slotsOf(topology)
+  const machines = new Machines(topology, directory)
+  const fleet = new Fleet(topology, machines, program, directory)
+  const meter = new DelayMeter(() => fleet.all.map(({ process }) => process.child.pid as number))
+  const nemesis = new Nemesis(fleet, machines, meter)
+  const verdict = new Verdict()
+  const never = Number.POSITIVE_INFINITY
+  const calm = { start: never, end: never }
+  const played: Schedule['episodes'] = []
+  const schedule = (): Schedule => {
+    const starved = meter.delays
+      .filter(({ isPause }) => isPause)
+      .map(({ start, end }): Injected => ({ kind: 'starved', slots, start, end }))
+    const faults = [...nemesis.log, ...starved].sort((a, b) => a.start - b.start)
+    return { topology, runs: fleet.runs, faults, episodes: played, calm, delays: meter.delays }
+  }
+  const hasRecovered = (defects: string[]): boolean => {
+    const text = `after ${RECOVERY_MS / 1_000} s, ${defects.slice(0, 8).join(', ')} (${defects.length} in all)`
+    if (defects.length > 0) verdict.fail('Recovery', now(), text, 'recovery')
+    return defects.length === 0
+  }
+
+  const play = async () => {
+    await Promise.all(slots.map((slot) => fleet.load(slot)))
+    await Promise.all(slots.map((slot) => fleet.start(slot)))
+    if (!hasRecovered(await awaitRecovery(fleet, meter))) return
+    await fleet.at(0).process.call('populate')
+    if (!hasRecovered(await awaitRecovery(fleet, meter))) return
+    calm.start = now()
+    await sleep(episodes.length === 0 ? FAULTLESS_MS : CALM_MS)
+    calm.end = now()
+
+    for (const episode of episodes) {
+      const span = { start: now(), end: never }
+      played.push(span)
+      await nemesis.play(episode)
+      let defects = await awaitRecovery(fleet, meter)
+      if (defects.length > 0 && new Assumptions(schedule()).mayNeedOperator(span)) {
+        await nemesis.operate(span.start, async () => (await awaitRecovery(fleet, meter)).length === 0)
+        defects = await awaitRecovery(fleet, meter)
+      }
+      span.end = now()
+      if (!hasRecovered(defects)) return
+    }
+
+    await Promise.all(fleet.all.map(({ process }) => process.call('rest')))
+    await meter.until(QUIET_MS, async () => false)
+    const areEqual = async () => {
+      const all = await Promise.all(fleet.all.map(({ process }) => process.call('status')))
+      return all.every(({ root }) => root === all[0]?.root)
+    }
+    if (!(await meter.until(RECOVERY_MS, areEqual)))
+      verdict.fail('Convergence', now(), 'the Merkle roots differ although no member writes', 'recovery')
+    await Promise.all(fleet.all.map(({ process }) => process.call('snapshot', true)))
+  }
+
+  let isOver = false
+  const deadline = meter.until((episodes.length + 1) * EPISODE_MAX_MS, async () => isOver)
+  try {
+    const hangs = await Promise.race([play().then(() => false), deadline.then(() => true)])
+    if (hangs) verdict.fail('Recovery', now(), 'a call never settled', 'recovery')
+  } catch (error) {
+    verdict.fail('Errors', now(), `the run could not continue: ${(error as Error).message}`)
+  }
+  isOver = true
+  meter.stop()
+  for (const span of [calm, ...played, ...nemesis.log]) span.end = Math.min(span.end, now())
+  const history = { calls: await fleet.finish(), ...schedule() }
+  check(history, verdict)
+  return { history, verdict }
+}

@@ -1,0 +1,105 @@
+// `npm run test:system -- whole`: runs one application with all features on real processes, under random faults. See CONTRIBUTING.md.
+import { randomInt } from 'node:crypto'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { parseArgs } from 'node:util'
+import { drawPlan, isAmong, KINDS } from './plan.js'
+import { install, obstacle, runSandboxed } from './sandbox.js'
+
+const USAGE = `npm run test:system -- whole [OPTIONS]
+
+  --package FILE  a packed library to test, with its addon (default: this repository's build)
+  --seed N        the seed of the first run; later runs count up (default: random)
+  --minutes N     begin new runs for this long (default: one run)
+  --parallel N    runs at a time (default: 1)
+  --episodes N    episodes of faults in each run (default: 3)
+  --faults A,B    use these kinds instead of drawn ones: none, ${KINDS.join(', ')}
+`
+
+function refuse(message: string): never {
+  process.stderr.write(`${message}\n`)
+  process.exit(2)
+}
+
+function parse() {
+  const text = { type: 'string' } as const
+  const options = {
+    package: text,
+    seed: text,
+    minutes: text,
+    parallel: text,
+    episodes: text,
+    faults: text,
+    help: { type: 'boolean' },
+  } as const
+  try {
+    return parseArgs({ options }).values
+  } catch (error) {
+    return refuse(`${(error as Error).message}\n\n${USAGE}`)
+  }
+}
+
+const values = parse()
+if (values.help) {
+  process.stdout.write(USAGE)
+  process.exit(0)
+}
+
+function integer(name: 'seed' | 'minutes' | 'parallel' | 'episodes', least: number): number | undefined {
+  const text = values[name]
+  if (text === undefined) return undefined
+  if (!/^\d{1,9}$/.test(text) || Number(text) < least)
+    refuse(`--${name} must be an integer from ${least} to 999999999, not '${text}'`)
+  return Number(text)
+}
+
+let seed = integer('seed', 0) ?? randomInt(900_000_000)
+const until = performance.now() + 60_000 * (integer('minutes', 0) ?? 0)
+const [parallel, episodes] = [integer('parallel', 1) ?? 1, integer('episodes', 1)]
+const kinds = values.faults
+  ?.split(',')
+  .map((kind) => kind.trim())
+  .filter((kind) => kind !== 'none')
+for (const kind of kinds ?? []) if (!isAmong(KINDS, kind)) refuse(`there is no fault '${kind}'\n\n${USAGE}`)
+const why = obstacle()
+if (why !== undefined) refuse(`cannot run here: ${why}`)
+
+// npm runs a script in the project's root, but the caller's path is relative to the caller's directory.
+const tarball =
+  values.package === undefined ? undefined : resolve(process.env.INIT_CWD ?? '.', values.package)
+const repeated = Object.entries({ package: tarball, episodes, faults: values.faults }).flatMap(
+  ([name, value]) => (value === undefined ? [] : [` --${name} ${value}`]),
+)
+const root = mkdtempSync(join(tmpdir(), 'hearsay-whole-'))
+const program = await install(root, tarball).catch((error: Error) => {
+  rmSync(root, { recursive: true })
+  return refuse(`cannot install the library: ${error.message}`)
+})
+let passed = 0
+const failed: number[] = []
+
+async function work(): Promise<void> {
+  do {
+    const plan = drawPlan(seed++, { kinds, episodes })
+    const directory = join(root, String(plan.seed))
+    mkdirSync(directory)
+    const command = `npm run test:system -- whole --seed ${plan.seed}${repeated.join('')}`
+    const { violations, lines } = await runSandboxed({ plan, program, directory, command })
+    console.log(lines.join('\n'))
+    if (violations.length > 0) {
+      failed.push(plan.seed)
+      console.log(`  history: ${join(directory, 'history.json')}`)
+    } else {
+      passed++
+      rmSync(directory, { recursive: true })
+    }
+  } while (performance.now() < until)
+}
+
+await Promise.all(Array.from({ length: parallel }, work))
+if (failed.length === 0) rmSync(root, { recursive: true })
+console.log(
+  `${passed} passed, ${failed.length} failed${failed.length > 0 ? `: seeds ${failed.join(', ')}` : ''}`,
+)
+process.exitCode = failed.length === 0 ? 0 : 1
