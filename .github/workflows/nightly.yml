@@ -54,6 +54,30 @@ jobs:
       # A skipped run would be a green one.
       - run: sudo "$(command -v node)" __test__/system/netns/main.mjs --probe
       - run: sudo "$(command -v node)" __test__/system/netns/main.mjs --built --long
+  whole:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          package-manager-cache: false
+      - uses: ./.github/actions/rust
+      - run: npm run setup
+      # Ubuntu lets only root create user namespaces. A failure prints its seed, its schedule and the violated guarantee.
+      - run: sudo "$(command -v node)" __test__/system/main.mjs whole --seed "${{ github.run_number }}000" --minutes 150 --parallel 3
+      - if: failure()
+        run: sudo chmod -R a+rX /tmp/hearsay-whole-*
+      - if: failure()
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: whole-histories
+          path: /tmp/hearsay-whole-*/*/history.json
+      - if: ${{ !cancelled() }}
+        run: npm run test:system -- scenes
   rumors:
     runs-on: ubuntu-24.04
     timeout-minutes: 330

@@ -4,6 +4,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Delay, now, type Span } from './history.js'
 
 const SAMPLE_MS = 1_000
+/** A wait this long before each turn on a CPU is ordinary latency, and extends no deadline. */
+const USUAL_MS = 20
 /** A thread that has waited this long within one sample, with so few turns on a CPU, counts as paused. */
 const [PAUSE_MS, PAUSE_TURNS] = [800, 5]
 
@@ -51,7 +53,7 @@ export class DelayMeter {
       })
       // This timer is late if the whole machine was frozen, which the run queue does not show.
       waited.push({ ms: Math.max(0, end - start - SAMPLE_MS), turns: 1 })
-      const ms = Math.min(end - start, Math.max(...waited.map((each) => each.ms)))
+      const ms = Math.min(end - start, Math.max(0, ...waited.map((each) => each.ms - each.turns * USUAL_MS)))
       const isPause = waited.some((each) => each.ms >= PAUSE_MS && each.turns <= PAUSE_TURNS)
       this.delays.push({ start, end, ms, isPause })
       start = end
@@ -67,7 +69,7 @@ export class DelayMeter {
       const span = { start, end: now() }
       if (await probe()) return true
       if (runningMs(this.delays, span) > ms || span.end - start > wallMs) return false
-      await sleep(500)
+      await sleep(700)
     }
   }
 

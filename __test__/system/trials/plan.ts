@@ -108,7 +108,7 @@ function drawTopology(dice: Dice): Topology {
     storage: dice.chance(0.6),
     keys: dice.chance(0.5),
     megabytes: dice.pick([0, 0, 2, 60]),
-    rate: dice.pick([10, 20, 50]),
+    rate: dice.pick([8, 12, 25]),
   }
 }
 

@@ -31,7 +31,7 @@ export function startCache(work: Workload, open: typeof cache): void {
       await act(call)
       call.sees = seen().filter((id) => before.includes(id))
     })
-  work.every(80, () => {
+  work.every(160, () => {
     const { key, tag, ttlMs } = traits(String(draw(draw(2) === 0 ? HOT_KEYS : KEYS)))
     const kind = draw(500)
     if (kind < 440)

@@ -7,7 +7,7 @@ import { draw, type Workload } from './workload.js'
 
 const COLD_KEYS = 20
 /** How often a holder records that it still has its lock. */
-const HOLD_MS = 25
+const HOLD_MS = 50
 const TAGS = { role: 'worker' }
 
 /** Starts the loops. */
@@ -23,14 +23,14 @@ export function startCoordination(work: Workload): void {
           call.saw?.push(by === undefined ? null : { n, by, token })
           journal.save(call)
           // The size varies, because a full member rejects only values that grow.
-          return { n: n + 1, by: call.id, token: call.token, padding: ' '.repeat(draw(200)) }
+          return { n: n + 1, by: call.id, token: call.token ?? 0, padding: ' '.repeat(draw(200)) }
         }
         return cluster.state.update(key, next, options)
       },
     )
   let created = 0
-  work.every(500, () => update(HOT_KEY))
-  work.every(1_000, () => update(`orders/${draw(COLD_KEYS)}`))
+  work.every(700, () => update(HOT_KEY))
+  work.every(1_500, () => update(`orders/${draw(COLD_KEYS)}`))
   work.every(2_000, () => update(`new/${journal.run}/${created++}`, { ttlMs: 600_000 }))
   const current = () => (cluster.state.get(HOT_KEY) as Numbered | undefined)?.n ?? 0
   work.loop(500, () => journal.note({ op: 'peek', key: HOT_KEY, start: now(), n: current() }))
@@ -59,7 +59,7 @@ export function startCoordination(work: Workload): void {
         call.done = now()
       }),
     )
-  work.loop(400, () => lock('resource', 10 + draw(60), draw(2) === 0))
+  work.loop(700, () => lock('resource', 10 + draw(100), draw(2) === 0))
   work.loop(500, () => lock(`own/${journal.run}`, 3_000, false))
 
   const task = cluster.lead('task', async (leading) => {

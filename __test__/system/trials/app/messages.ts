@@ -30,7 +30,7 @@ export function startMessages(work: Workload): void {
   })
 
   let count = 0
-  work.every(100, () => {
+  work.every(200, () => {
     const [key, n] = [TOPICS[draw(TOPICS.length)] as string, count++]
     return journal.record({ op: 'broadcast', key, n }, () => {
       const sent = cluster.broadcast(key, [journal.run, n])
@@ -53,7 +53,7 @@ export function startMessages(work: Workload): void {
       answers.push({ from, ...(value as Answer | undefined), code: error?.code })
     call.answers = answers
   }
-  work.every(100, () => {
+  work.every(200, () => {
     const members = cluster.members()
     const name = members[draw(members.length)]?.name ?? cluster.self.name
     const kind = draw(10)

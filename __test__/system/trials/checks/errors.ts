@@ -32,7 +32,7 @@ export function checkErrors(history: History, assumptions: Assumptions, verdict:
   for (const call of history.calls) {
     if (call.op === 'error') verdict.fail(ERRORS, call.end, `${call.run} emitted an error: ${call.message}`)
     else if (!isExpected(call, runs.get(call.run) as Run, history, assumptions))
-      verdict.fail(ERRORS, call.end, `the ${call.op} ${call.id} failed with ${call.result}: ${call.message}`)
+      verdict.fail(`${ERRORS}: ${call.result}`, call.end, `the ${call.op} ${call.id} failed with ${call.result}: ${call.message}`)
   }
   for (const { id, n = 0, of = 0, end } of callsOf(history, 'quota'))
     if (verdict.admits('Namespace quota') && n > of)
