@@ -1,5 +1,5 @@
 // Starts and stops the application's processes, one in each slot.
-import type { ChildProcess } from 'node:child_process'
+import type { ChildProcess, SpawnOptions } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ClusterOptions } from '../../../ts/index.js'
@@ -18,7 +18,7 @@ interface Process {
   kill(): Promise<void>
 }
 const { MemberProcess } = (await import('../../support/member-process.mjs' as string)) as {
-  MemberProcess: new (name: string, line: string[]) => Process
+  MemberProcess: new (name: string, line: string[], env: object, options: SpawnOptions) => Process
 }
 
 export interface Member {
@@ -65,11 +65,9 @@ export class Fleet {
   async load(slot: number): Promise<Process> {
     let loaded = this.#loaded.get(slot)
     if (loaded === undefined) {
-      loaded = new MemberProcess(`slot ${slot}`, [
-        ...this.#machines.launcher(slot),
-        process.execPath,
-        this.#program,
-      ])
+      const line = [...this.#machines.launcher(slot), process.execPath, this.#program]
+      // In a session of its own, a process gets its own share of the CPU, as in a container.
+      loaded = new MemberProcess(`slot ${slot}`, line, {}, { stdio: ['ignore', 2, 2, 'ipc'], detached: true })
       this.#loaded.set(slot, loaded)
     }
     await loaded.call('loaded')

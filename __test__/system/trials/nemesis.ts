@@ -176,7 +176,7 @@ export class Nemesis {
         }
       case 'disk':
         for (const slot of slots) machines.setDiskFree(slot, 14_000_000)
-        await writer.call('fill', 90, 100_000)
+        await writer.call('fill', 140, 100_000)
         return () => {
           for (const slot of slots) machines.setDiskFree(slot)
           return free()

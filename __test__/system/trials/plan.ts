@@ -107,7 +107,7 @@ function drawTopology(dice: Dice): Topology {
     newAddresses: dice.chance(0.4),
     storage: dice.chance(0.6),
     keys: dice.chance(0.5),
-    megabytes: dice.pick([0, 0, 2, 60]),
+    megabytes: dice.pick([0, 2, 60]),
     rate: dice.pick([8, 12, 25]),
   }
 }
@@ -133,8 +133,9 @@ function drawFault(kind: Kind, topology: Topology, dice: Dice): Fault {
     case 'seeds':
       return { kind, slots: all.slice(0, topology.seeds), graceful, ms: downtime }
     case 'all': {
-      const gapMs = dice.pick([0, 2_000, 5_000, 8_000])
-      return { kind, slots: dice.some(all), order: dice.some(all), graceful, gapMs, ms: downtime }
+      const gapMs = dice.pick([0, 2_000, 7_000, 7_000])
+      const slots = dice.some(all)
+      return { kind, slots, order: dice.chance(0.5) ? slots : dice.some(all), graceful, gapMs, ms: downtime }
     }
     case 'scale':
       return {
@@ -175,7 +176,7 @@ function drawInterrupt(event: Fault, topology: Topology, dice: Dice): Fault & { 
   const spared = all.filter((slot) => !event.slots.includes(slot))
   const kind =
     spared.length === 0 ? 'partition' : dice.pick(['pause', 'pause', 'partition', 'crash'] as const)
-  const ms = kind === 'crash' ? dice.between(0, 6_000) : dice.pick([6_000, 25_000])
+  const ms = kind === 'crash' ? dice.between(0, 6_000) : dice.pick([6_000, 25_000, 25_000])
   return { kind, slots: dice.some(spared.length === 0 ? all : spared, 1), ms, afterMs: dice.between(0, 400) }
 }
 
@@ -190,9 +191,10 @@ function drawKinds(topology: Topology, dice: Dice): string[] {
   const fitting = (kinds: readonly string[]) => kinds.filter((kind) => fits(kind, topology))
   return [
     ...dice.some(fitting(RESTARTS), dice.between(1, 2)),
-    ...dice.some(['partition', ...DISRUPTIONS], dice.between(0, 2)),
+    ...(dice.chance(0.5) ? ['partition'] : []),
+    ...dice.some(['pause', 'block'], dice.between(0, 1)),
     ...dice.some(fitting(CONDITIONS), dice.between(0, 3)),
-    ...(dice.chance(0.4) ? ['interrupt'] : []),
+    ...(dice.chance(0.5) ? ['interrupt'] : []),
   ]
 }
 

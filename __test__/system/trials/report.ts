@@ -1,9 +1,10 @@
 // Formats the outcome of a run.
+import type { Violation } from './checks/verdict.js'
 import { groupBy } from './history.js'
 import { describe, type Plan } from './plan.js'
 import type { Outcome } from './trial.js'
 
-/** So many violations of each guarantee are printed. */
+/** So many violations are printed for each guarantee and episode. */
 const EXAMPLES = 3
 
 const counts = (of: Record<string, number>): string =>
@@ -40,7 +41,11 @@ export function report(plan: Plan, { history, verdict }: Outcome, command: strin
     lines.push(
       ...timeline.sort((a, b) => a.start - b.start).map(({ start, text }) => `  ${seconds(start)} ${text}`),
     )
-    for (const [name, all] of groupBy(violations, ({ check, guarantee }) => `${check}, "${guarantee}"`)) {
+    const titleOf = ({ check, guarantee, at }: Violation) => {
+      const episode = episodes.findLastIndex(({ start }) => start <= at) + 1
+      return `${check}, "${guarantee}", ${episode === 0 ? 'before any fault' : `from episode ${episode}`}`
+    }
+    for (const [name, all] of groupBy(violations, titleOf)) {
       lines.push(`VIOLATED ${name} (${all.length}):`)
       for (const { at, text } of all.sort((a, b) => a.at - b.at).slice(0, EXAMPLES))
         lines.push(`  at ${seconds(at)} s: ${text}`)

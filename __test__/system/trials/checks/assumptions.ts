@@ -5,10 +5,12 @@ import { isAmong, LIMITS, RESTARTS, slotsOf } from '../plan.js'
 
 /** Faults after which a running member may be unreachable. */
 const ISOLATING = ['partition', 'pause', 'link', 'loss', 'cpu', 'starved']
-/** A seed that started this long before a fault may not have heard from the running members yet. */
+/** Within this time, members have noticed that a process has started, exited or resumed. */
 const CONTACT_MS = 3_000
 /** After a pause, the repair of a full member can wait this long. */
 const FULL_REPAIR_MS = 60_000
+/** Of a sample of about a second. */
+const SLOW_MS = 400
 const NEED_QUORUM = ['update', 'create', 'lock', 'lead', 'claim']
 
 /** What can be unavailable: a feature, or the arrival of other members' writes or deletes. */
@@ -29,6 +31,10 @@ const slotsIn = (items: ({ slots: number[] } | Run)[]): Set<number> =>
 export class Assumptions {
   readonly #schedule: Schedule
   readonly #slots: number[]
+  /** When the machine hardly ran a process, and the time that members need to notice that it runs again. */
+  readonly starved: Excuse[]
+  /** When the machine delayed a process for so long that a short timeout may expire. */
+  readonly slow: Excuse[]
   /** When two groups of voters may exist. */
   readonly secondGroups: Excuse[]
   /** When all members that were certain to have a value may have exited. */
@@ -39,6 +45,9 @@ export class Assumptions {
   constructor(schedule: Schedule) {
     this.#schedule = schedule
     this.#slots = slotsOf(schedule.topology)
+    const reason = 'the machine was busy'
+    this.starved = schedule.faults.filter(({ kind }) => kind === 'starved').map(({ start, end }) => ({ start, end: end + 3 * (end - start), reason }))
+    this.slow = [...this.starved, ...schedule.delays.filter(({ ms }) => ms >= SLOW_MS).map(({ start, end }) => ({ start, end: end + CONTACT_MS, reason }))]
     this.secondGroups = schedule.episodes.flatMap((episode) => this.#secondGroup(episode))
     this.lostValues = schedule.episodes.flatMap((episode) => this.#lostValues(episode))
     this.unsettled = [
@@ -46,13 +55,6 @@ export class Assumptions {
       ...this.starved,
       { start: Number.NEGATIVE_INFINITY, end: schedule.calm.start, reason: 'the cluster was forming' },
     ]
-  }
-
-  /** When the machine hardly ran a process, and the time that members need to notice that it runs again. */
-  get starved(): Excuse[] {
-    return this.#schedule.faults
-      .filter(({ kind }) => kind === 'starved')
-      .map(({ start, end }) => ({ start, end: end + 3 * (end - start), reason: 'the machine was busy' }))
   }
 
   during(span: Span, kinds?: readonly string[]): Injected[] {
@@ -76,9 +78,9 @@ export class Assumptions {
     // Otherwise most voters must exit without a witness.
     const hosts = new Set(this.#schedule.topology.hosts).size
     if (restarts.some(({ kind }) => kind === 'host') && (hosts < 3 || restarts.length > 1)) return true
-    return (
-      this.during(episode, ISOLATING).length > 0 && (slotsIn(restarts).size > 1 || this.#slots.length === 2)
-    )
+    const unseen = this.during(episode, ISOLATING).flatMap(({ start, end }) => this.stoppedIn({ start: start - CONTACT_MS, end }))
+    // There are at least three voters, unless there are only two members.
+    return slotsIn(unseen).size >= Math.min(2, this.#slots.length - 1)
   }
 
   /** When the guarantees allow a service to be unavailable in a slot. */

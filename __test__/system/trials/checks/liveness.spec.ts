@@ -75,7 +75,7 @@ test('a stale value is noticed, and a full member must still apply deletes', (t)
       call(op, 'b', 11_000),
       call('entries', 'a', 55_000, { values: { k: 'v1' } }),
     ]
-    return found(checkLiveness, working('', faults, ...calls, health('a', 50_000, 'store-full')))
+    return found(checkLiveness, working('', faults, ...calls, health('a', 35_000, 'store-full')))
   }
   t.regex(stale('set', throughout('flood', 1)), /recovery, Repair: .*'k' is v1 after the set v11000/)
   t.regex(stale('delete', throughout('entries', 0)), /recovery, Repair: .*after the delete v11000/)
@@ -88,10 +88,10 @@ test('health() must name the cause of a long outage, also of an excused one', (t
   const reporting = (...reports: Call[]) =>
     found(checkLiveness, working('update', throughout('link', 0, 1), ...reports))
   t.regex(reporting(health('a', 50_000)), /^silent failure, health: a had no 'update' .* reported \[\]$/)
-  t.regex(reporting(health('a', 50_000, 'store-filling')), /^silent failure/)
+  t.regex(reporting(health('a', 35_000, 'store-filling')), /^silent failure/)
   t.regex(reporting(health('a', 12_000, 'member-unreachable')), /^silent failure/)
-  t.regex(reporting(health('c', 50_000, 'member-unreachable')), /^silent failure/)
-  t.is(reporting(health('a', 50_000, 'member-unreachable')), '')
+  t.regex(reporting(health('c', 35_000, 'member-unreachable')), /^silent failure/)
+  t.is(reporting(health('a', 35_000, 'member-unreachable')), '')
 })
 
 test('health() must report nothing before the first fault', (t) => {

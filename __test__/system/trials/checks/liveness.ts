@@ -23,6 +23,9 @@ const GUARANTEES: Record<Service, string> = {
   deletes: 'Repair',
 }
 
+/** A member checks its health every two seconds, and the application reads it every second. */
+const REPORT_MS = 3_000
+
 const UNREACHABLE = [
   'isolated',
   'member-dead',
@@ -86,19 +89,13 @@ function checkReported(outage: Outage, history: History, assumptions: Assumption
   const affected = history.runs
     .filter(({ id, slot }) => id === run.id || targets.includes(slot))
     .map(({ id }) => id)
-  // A problem that has cleared early in the outage does not explain the rest of it.
-  const late = { start: outage.start + RECOVERY_MS / 2, end: outage.end }
-  const reports = callsOf(history, 'health').filter(
-    (call) => affected.includes(call.run) && overlap(call, late),
-  )
+  const reports = callsOf(history, 'health').filter((call) => affected.includes(call.run) && overlap(call, outage))
+  const naming = reports.filter(({ codes }) => codes?.some((code) => causes.includes(code)))
+  const silentMs = longestMs(history, outage, [...breaks, ...naming])
+  if (silentMs <= RECOVERY_MS + REPORT_MS) return
   const codes = new Set(reports.flatMap(({ codes = [] }) => codes))
-  if (!causes.some((code) => codes.has(code)))
-    verdict.fail(
-      'health',
-      outage.end,
-      `${describe(outage)}, and health() reported [${[...codes]}]`,
-      'silent failure',
-    )
+  const text = `${describe(outage)}. For ${Math.round(silentMs / 1_000)} s health() named no cause; in all it reported [${[...codes]}]`
+  verdict.fail('health', outage.end, text, 'silent failure')
 }
 
 /** Before the first fault, `health()` reports nothing but a true warning about the topology. */
@@ -108,7 +105,7 @@ function checkCalm(history: History, assumptions: Assumptions, verdict: Verdict)
     if (!overlap(call, history.calm)) continue
     // Problems take up to a minute to clear.
     if (
-      !verdict.admits('health', excuseFor(assumptions.starved, { start: call.start - 60_000, end: call.end }))
+      !verdict.admits('health', excuseFor(assumptions.slow, { start: call.start - 60_000, end: call.end }))
     )
       continue
     const codes = call.codes?.filter((code) => !allowed.includes(code)) ?? []

@@ -68,7 +68,7 @@ function checkKept(history: History, assumptions: Assumptions, verdict: Verdict)
       assumptions.during(episode ?? call).every(({ kind }) => ['rolling', 'quota', 'disk'].includes(kind)) &&
       assumptions.stoppedIn(episode ?? call).every(({ fate }) => fate === 'left') &&
       !assumptions.stoppedIn(call).some(({ id }) => id === call.run)
-    const excuse = isGentle ? excuseFor(assumptions.starved, call) : 'a fault can end a lease'
+    const excuse = isGentle ? excuseFor(assumptions.slow, call) : 'a fault can end a lease'
     if (verdict.admits(KEPT, excuse) && call.result === 'ERR_HEARSAY_LOCK_LOST')
       verdict.fail(KEPT, call.end, `${call.id} lost '${call.key}', although no member failed`)
   }

@@ -29,10 +29,8 @@ function unavailable(history: History): Outage[] {
       return [run.start, ...times].flatMap((start, n) => {
         const end = times[n] ?? last
         if (end - start <= RECOVERY_MS) return []
-        const op = service === 'create' ? 'update' : service
         const failed = history.calls.findLast(
-          (call) =>
-            call.op === op && call.run === run.id && call.message && call.end > start && call.end <= end,
+          (call) =>  call.run === run.id && call.message && call.end > start && call.end <= end && featureOf({ ...call, result: 'ok' }) === service,
         )
         return [
           {
