@@ -46,8 +46,15 @@ export class Assumptions {
     this.#schedule = schedule
     this.#slots = slotsOf(schedule.topology)
     const reason = 'the machine was busy'
-    this.starved = schedule.faults.filter(({ kind }) => kind === 'starved').map(({ start, end }) => ({ start, end: end + 3 * (end - start), reason }))
-    this.slow = [...this.starved, ...schedule.delays.filter(({ ms }) => ms >= SLOW_MS).map(({ start, end }) => ({ start, end: end + CONTACT_MS, reason }))]
+    this.starved = schedule.faults
+      .filter(({ kind }) => kind === 'starved')
+      .map(({ start, end }) => ({ start, end: end + 3 * (end - start), reason }))
+    this.slow = [
+      ...this.starved,
+      ...schedule.delays
+        .filter(({ ms }) => ms >= SLOW_MS)
+        .map(({ start, end }) => ({ start, end: end + CONTACT_MS, reason })),
+    ]
     this.secondGroups = schedule.episodes.flatMap((episode) => this.#secondGroup(episode))
     this.lostValues = schedule.episodes.flatMap((episode) => this.#lostValues(episode))
     this.unsettled = [
@@ -78,7 +85,9 @@ export class Assumptions {
     // Otherwise most voters must exit without a witness.
     const hosts = new Set(this.#schedule.topology.hosts).size
     if (restarts.some(({ kind }) => kind === 'host') && (hosts < 3 || restarts.length > 1)) return true
-    const unseen = this.during(episode, ISOLATING).flatMap(({ start, end }) => this.stoppedIn({ start: start - CONTACT_MS, end }))
+    const unseen = this.during(episode, ISOLATING).flatMap(({ start, end }) =>
+      this.stoppedIn({ start: start - CONTACT_MS, end }),
+    )
     // There are at least three voters, unless there are only two members.
     return slotsIn(unseen).size >= Math.min(2, this.#slots.length - 1)
   }

@@ -24,17 +24,25 @@ function isExpected(call: Call, run: Run, history: History, assumptions: Assumpt
   // The application releases a lock without waiting for its fenced update.
   if (op === 'update' && token !== undefined && result === 'ERR_HEARSAY_LOCK_LOST') return true
   if (LOCAL.includes(op) || !TRANSIENT.includes(result)) return false
-  return episode !== undefined || (excuseFor(assumptions.unsettled, call) ?? excuseFor(assumptions.slow, call)) !== undefined
+  return (
+    episode !== undefined ||
+    (excuseFor(assumptions.unsettled, call) ?? excuseFor(assumptions.slow, call)) !== undefined
+  )
 }
 
 export function checkErrors(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const runs = new Map(history.runs.map((run) => [run.id, run]))
   for (const call of history.calls) {
     if (call.op === 'error') {
-      const isDiskFull = call.codes?.[0] === 'ERR_HEARSAY_STORAGE' && assumptions.during(call, ['disk']).length > 0
+      const isDiskFull =
+        call.codes?.[0] === 'ERR_HEARSAY_STORAGE' && assumptions.during(call, ['disk']).length > 0
       if (!isDiskFull) verdict.fail(ERRORS, call.end, `${call.run} emitted an error: ${call.message}`)
     } else if (!isExpected(call, runs.get(call.run) as Run, history, assumptions))
-      verdict.fail(`${ERRORS}: ${call.result}`, call.end, `the ${call.op} ${call.id} failed with ${call.result}: ${call.message}`)
+      verdict.fail(
+        `${ERRORS}: ${call.result}`,
+        call.end,
+        `the ${call.op} ${call.id} failed with ${call.result}: ${call.message}`,
+      )
   }
   for (const { id, n = 0, of = 0, end } of callsOf(history, 'quota'))
     if (verdict.admits('Namespace quota') && n > of)

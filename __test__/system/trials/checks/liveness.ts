@@ -72,7 +72,9 @@ const describe = ({ service, run, start, end, evidence }: Outage): string =>
 /** During a long outage, `health()` names the cause on the affected member or on a target of the fault. */
 function checkReported(outage: Outage, history: History, assumptions: Assumptions, verdict: Verdict): void {
   const { service, run } = outage
-  const faults = assumptions.during(history.episodes.find((episode) => overlap(episode, outage)) ?? outage)
+  const faults = [outage, ...history.episodes.filter((episode) => overlap(episode, outage))].flatMap((span) =>
+    assumptions.during(span),
+  )
   // A paused member reports nothing. And a service that needs other members has not failed while these were shut down on purpose.
   const needsOthers = isAmong(['claim', 'request', 'heard', 'counted'], service)
   const breaks = faults.filter(
@@ -89,7 +91,9 @@ function checkReported(outage: Outage, history: History, assumptions: Assumption
   const affected = history.runs
     .filter(({ id, slot }) => id === run.id || targets.includes(slot))
     .map(({ id }) => id)
-  const reports = callsOf(history, 'health').filter((call) => affected.includes(call.run) && overlap(call, outage))
+  const reports = callsOf(history, 'health').filter(
+    (call) => affected.includes(call.run) && overlap(call, outage),
+  )
   const naming = reports.filter(({ codes }) => codes?.some((code) => causes.includes(code)))
   const silentMs = longestMs(history, outage, [...breaks, ...naming])
   if (silentMs <= RECOVERY_MS + REPORT_MS) return
@@ -104,9 +108,7 @@ function checkCalm(history: History, assumptions: Assumptions, verdict: Verdict)
   for (const call of callsOf(history, 'health', 'problem')) {
     if (!overlap(call, history.calm)) continue
     // Problems take up to a minute to clear.
-    if (
-      !verdict.admits('health', excuseFor(assumptions.slow, { start: call.start - 60_000, end: call.end }))
-    )
+    if (!verdict.admits('health', excuseFor(assumptions.slow, { start: call.start - 60_000, end: call.end })))
       continue
     const codes = call.codes?.filter((code) => !allowed.includes(code)) ?? []
     if (codes.length > 0)

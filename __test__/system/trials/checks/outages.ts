@@ -30,7 +30,12 @@ function unavailable(history: History): Outage[] {
         const end = times[n] ?? last
         if (end - start <= RECOVERY_MS) return []
         const failed = history.calls.findLast(
-          (call) =>  call.run === run.id && call.message && call.end > start && call.end <= end && featureOf({ ...call, result: 'ok' }) === service,
+          (call) =>
+            call.run === run.id &&
+            call.message &&
+            call.end > start &&
+            call.end <= end &&
+            featureOf({ ...call, result: 'ok' }) === service,
         )
         return [
           {
