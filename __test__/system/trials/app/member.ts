@@ -47,7 +47,10 @@ const calls: Partial<MemberCalls> = {
     // `start` would otherwise wait for the state, and hide a `ready` that comes too early.
     const cluster = await Cluster.start({ ...options, joinTimeoutMs: 10, logger: {} })
     const work = new Workload(cluster, journal, topology)
-    cluster.on('error', ({ code, message }) => journal.note({ op: 'error', codes: [code], message }))
+    cluster.on('error', (error) => {
+      const { code, message } = error as Hearsay.HearsayError
+      journal.note({ op: 'error', codes: [code], message })
+    })
     cluster.on('problem', ({ code, message }) => journal.note({ op: 'problem', codes: [code], message }))
     const health = () =>
       journal.note({ op: 'health', codes: cluster.health().problems.map(({ code }) => code) })

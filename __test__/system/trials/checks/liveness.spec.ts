@@ -10,7 +10,7 @@ const SHAPES: Record<string, Partial<Call>> = {
   update: { key: HOT_KEY },
   create: { op: 'update', key: 'new/1' },
   lead: { op: 'held', key: 'task' },
-  set: { key: 'other' },
+  set: { key: 'other', ttlMs: 1 },
 }
 
 /** All features work on all members every 5 s, except `broken` on `a` from 10 s to 60 s. */
