@@ -174,3 +174,21 @@ fn members_of_two_networks_reach_the_one_between_them_whatever_it_tells() {
     }
     assert_eq!(world.address(0), at("10.1.0.1"));
 }
+
+/// As on Windows, nothing that is sent from a loopback address arrives at an address of another interface.
+#[test]
+fn a_member_on_all_interfaces_joins_a_seed_on_loopback() {
+    for automatic in [true, false] {
+        let mut world = World::new();
+        world.add(&["127.0.0.1"], None, false);
+        world.add(&["10.9.0.1", "127.0.0.2"], Some("127.0.0.1"), automatic);
+        world.run(Duration::from_millis(100));
+        assert_eq!([0, 1].map(|host| world.alive(host)), [2, 2]);
+        world.add(&["127.0.0.3"], Some("127.0.0.1"), false);
+        for _ in 0..10 {
+            world.run(LONG);
+            assert_eq!([0, 1, 2].map(|host| world.alive(host)), [3, 3, 3]);
+        }
+        assert_eq!(world.address(1), at("10.9.0.1"), "other machines still reach it");
+    }
+}

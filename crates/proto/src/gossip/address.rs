@@ -41,6 +41,17 @@ impl Gossip {
         }
     }
 
+    /// Where the HELLO of a newcomer is answered: normally at the address in its record. Some systems deliver nothing from loopback to another
+    /// interface, so a member on loopback answers a local newcomer at its source.
+    pub(super) fn answer_address(&self, recorded: SocketAddr, source: SocketAddr) -> SocketAddr {
+        let is_local = self.roster.me().address().ip().is_loopback() && source.ip().is_loopback();
+        if is_local && !recorded.ip().is_loopback() && source.port() == recorded.port() {
+            source
+        } else {
+            recorded
+        }
+    }
+
     /// Handles the questions and answers about addresses in a datagram. This comes before its other messages, so that the WELCOME for a
     /// newcomer has the right address.
     pub(super) fn handle_reach(
@@ -77,7 +88,7 @@ impl Gossip {
                 for to in recorded.into_iter().filter(|&r| r != from).chain([from]) {
                     self.post_to(to, Message::Reach { asks: false, nonce, to }, Class::Detector);
                 }
-                if is_stranger && claimed.is_some_and(|claimed| claimed != from) {
+                if is_stranger && claimed.is_some_and(|claimed| self.answer_address(claimed, from) != from) {
                     self.send_challenge(now, from, sender);
                 }
             }

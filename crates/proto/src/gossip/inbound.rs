@@ -442,11 +442,12 @@ impl Gossip {
         }
         let (roster, rng) = (&self.roster, &mut self.rng);
         let verdict = self.join.handle_hello(now, cookie, spread, member, from.cluster, roster, rng);
+        let at = self.answer_address(member.address(), from.address);
         match verdict {
             // The newcomer's clock is so far off that it could take over neither records nor entries. The WELCOME tells it the time.
             HelloVerdict::Accept { .. } if self.is_clock_far(now, member, from.wall_ms) => {
                 if let Some(welcome) = self.join.welcome(now, member.id(), 0, &self.roster, &mut self.rng) {
-                    self.send_join_message(now, member.address(), member.address(), welcome);
+                    self.send_join_message(now, member.address(), at, welcome);
                 }
             }
             HelloVerdict::Accept { spread } => {
@@ -456,16 +457,16 @@ impl Gossip {
                 if has_cluster && self.roster.living() == 1 && !self.join.is_joining() {
                     self.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), member.id());
                 }
-                self.admit(now, member, spread);
+                self.admit(now, member, at, spread);
             }
-            HelloVerdict::Reply { message } => self.post_to(member.address(), message, Class::Detector),
+            HelloVerdict::Reply { message } => self.post_to(at, message, Class::Detector),
             HelloVerdict::Drop => {}
         }
     }
 
     /// Lets a newcomer in that has proved its address (`J2`). If no WELCOME may leave yet, the newcomer is not added to the members either:
-    /// others would send heartbeats to a member that does not know them, and declare it dead. It will ask again.
-    pub(super) fn admit(&mut self, now: Now, member: &Member, spread: bool) {
+    /// others would send heartbeats to a member that does not know them, and declare it dead. It will ask again. `at` is where it is answered.
+    pub(super) fn admit(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
         let stranger = self.roster.liveness(member.id()).is_none();
         let bytes = self.store.bytes();
         let welcome = self.join.welcome(now, member.id(), bytes, &self.roster, &mut self.rng);
@@ -479,6 +480,16 @@ impl Gossip {
             }
             return;
         };
+        if at != member.address() {
+            self.observed_addresses.handle_source(
+                now.mono,
+                member.id(),
+                member.address(),
+                at,
+                true,
+                &mut self.rng,
+            );
+        }
         if spread {
             let id = self.roster.hasher().member_rumor(&known.profile);
             self.spread_member(now, known, id, false);
@@ -486,7 +497,7 @@ impl Gossip {
         // A newcomer that crashes before it has sent heartbeats is watched by nobody, so the member that let it in contacts it once.
         self.detector.contact_at(now.mono + NEWCOMER_CONTACT_DELAY, member.id());
         if let Some(welcome) = welcome {
-            self.send_join_message(now, member.address(), member.address(), welcome);
+            self.send_join_message(now, member.address(), at, welcome);
             self.locks_beside_welcome(member.id());
             self.cold_start_beside_welcome(member.id());
         }
