@@ -2,7 +2,7 @@
 //! join by the first (`J10`).
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::messages::Messages;
 use crate::metrics::Count;
 use crate::seal::Sealer;
 use crate::shared::Shared;
-use crate::socket::{DATAGRAM_MAX, Sockets, bind, canonical_address};
+use crate::socket::{DATAGRAM_MAX, Sockets, bind, canonical_address, reachable};
 
 /// The owner of the port has this long to answer: it may still be starting, or it may be leaving, which frees the port.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -62,7 +62,7 @@ pub(crate) async fn bind_beside(
             Ok(sockets) => return Ok((sockets, None)),
             Err(error) => error,
         };
-        let is_taken = matches!(&error, Error::Bind { source, .. } if source.kind() == ErrorKind::AddrInUse);
+        let is_taken = matches!(&error, Error::Bind { source, .. } if may_have_owner(source.kind()));
         if !is_taken || at.port() == 0 {
             return Err(error);
         }
@@ -78,13 +78,10 @@ pub(crate) async fn bind_beside(
     }
 }
 
-/// The address by which this machine reaches a socket that is bound to `bound`.
-fn reachable(bound: SocketAddr) -> SocketAddr {
-    match bound.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), bound.port()),
-        IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), bound.port()),
-        _ => bound,
-    }
+/// Whether this error of a bind may mean that another member has the port. Windows denies access to a port that a member has bound
+/// exclusively for all interfaces.
+fn may_have_owner(kind: ErrorKind) -> bool {
+    kind == ErrorKind::AddrInUse || cfg!(windows) && kind == ErrorKind::PermissionDenied
 }
 
 /// Sends a HELLO without a cookie. Any member answers it with a CHALLENGE to the address in it, and keeps no state for it. The HELLO leaves

@@ -21,6 +21,8 @@ const SEEDS_MAX: usize = 1_024;
 const LOOKUPS_MAX: usize = 16;
 /// Stack of a thread that looks a name up. The system's resolver needs little itself, but its plug-ins may need more.
 const STACK_BYTES: usize = 512 << 10;
+/// Whether a socket on a loopback address can send to another interface of the same machine.
+const LOOPBACK_REACHES_INTERFACES: bool = !cfg!(windows);
 
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 
@@ -210,8 +212,19 @@ fn reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<So
                 "on another machine, and the member is bound to {local}, which is reachable only from this machine: set `bind`, for example to 0.0.0.0:7946"
             ));
         }
+        if !LOOPBACK_REACHES_INTERFACES {
+            return Ok(over_loopback(addresses, local));
+        }
     }
     Ok(addresses)
+}
+
+/// Replaces the addresses of this machine's other interfaces with the loopback address of `local`, and keeps their ports.
+fn over_loopback(addresses: Vec<SocketAddr>, local: SocketAddr) -> Vec<SocketAddr> {
+    let on_loopback = |address: SocketAddr| {
+        if address.ip().is_loopback() { address } else { SocketAddr::new(local.ip(), address.port()) }
+    };
+    addresses.into_iter().map(on_loopback).collect()
 }
 
 #[cfg(test)]
@@ -267,7 +280,19 @@ mod tests {
         let own_addresses =
             interfaces::all().into_iter().map(|(_, interface)| SocketAddr::new(interface.ip, 7));
         let own_addresses: Vec<SocketAddr> = own_addresses.filter(SocketAddr::is_ipv4).collect();
-        assert_eq!(reachable([&own_addresses[..], &[remote]].concat(), local()), Ok(own_addresses));
+        let found = reachable([&own_addresses[..], &[remote]].concat(), local()).unwrap();
+        if LOOPBACK_REACHES_INTERFACES {
+            assert_eq!(found, own_addresses);
+        } else {
+            assert!(found.iter().all(|address| address.ip().is_loopback()), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_seed_on_another_interface_can_be_addressed_over_loopback() {
+        let parse = |texts: [&str; 2]| texts.map(|text| text.parse::<SocketAddr>().unwrap()).to_vec();
+        let found = over_loopback(parse(["192.0.2.1:7", "127.0.0.2:8"]), local());
+        assert_eq!(found, parse(["127.0.0.1:7", "127.0.0.2:8"]));
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! The sockets of one member: UDP and TCP on one port.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ const TRIES: usize = 32;
 /// The range of dynamic ports (RFC 6335) begins here.
 const DYNAMIC_PORT_MIN: u16 = 49_152;
 const BACKLOG: i32 = 256;
+/// Longest wait for a listener on this machine to accept or refuse a connection.
+const LISTENER_TIMEOUT: Duration = Duration::from_millis(100);
 /// Longest IP packet that every path should carry: the least MTU of IPv6.
 #[cfg(unix)]
 const PACKET_BYTES: u32 = 1_280;
@@ -105,6 +107,10 @@ fn bind_once(address: SocketAddr) -> io::Result<Sockets> {
     let udp = std::net::UdpSocket::from(udp);
     let local = udp.local_addr()?;
 
+    // macOS and Windows let a socket bind 127.0.0.1 beside a listener on 0.0.0.0, and then give it that listener's local connections.
+    if !cfg!(target_os = "linux") && has_listener(local)? {
+        return Err(ErrorKind::AddrInUse.into());
+    }
     let tcp = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     prepare(&tcp, address)?;
     // On Unix this only ignores closed connections in TIME_WAIT; on Windows it would share the port.
@@ -114,6 +120,24 @@ fn bind_once(address: SocketAddr) -> io::Result<Sockets> {
     tcp.bind(&local.into())?;
     tcp.listen(BACKLOG)?;
     Ok(Sockets { udp, tcp: tcp.into(), local, receive_buffer_bytes, send_buffer_bytes })
+}
+
+/// Whether a listener on this machine already accepts the connections that a socket bound to `address` would get.
+fn has_listener(address: SocketAddr) -> io::Result<bool> {
+    let to = reachable(address);
+    let probe = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
+    #[cfg(windows)]
+    winsock::send_syn_once(&probe);
+    Ok(probe.connect_timeout(&to.into(), LISTENER_TIMEOUT).is_ok() && probe.peer_addr().is_ok())
+}
+
+/// The address by which this machine reaches a socket that is bound to `bound`.
+pub(crate) fn reachable(bound: SocketAddr) -> SocketAddr {
+    match bound.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), bound.port()),
+        IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), bound.port()),
+        _ => bound,
+    }
 }
 
 fn prepare(socket: &Socket, address: SocketAddr) -> io::Result<()> {
@@ -342,6 +366,30 @@ mod tests {
         let tcp = std::net::TcpListener::bind(loopback(0)).unwrap();
         let error = bind(tcp.local_addr().unwrap()).err().unwrap();
         assert_eq!(error.code(), "ERR_HEARSAY_BIND");
+    }
+
+    #[test]
+    fn a_listener_on_all_interfaces_keeps_its_port_on_loopback() {
+        let tcp = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+        let address = loopback(tcp.local_addr().unwrap().port());
+        assert!(has_listener(address).unwrap());
+        assert_eq!(bind(address).err().unwrap().code(), "ERR_HEARSAY_BIND");
+    }
+
+    #[test]
+    fn a_listener_on_loopback_keeps_its_port_from_the_wildcard_address() {
+        let tcp = std::net::TcpListener::bind(loopback(0)).unwrap();
+        let address = SocketAddr::from(([0, 0, 0, 0], tcp.local_addr().unwrap().port()));
+        assert!(has_listener(address).unwrap());
+        assert_eq!(bind(address).err().unwrap().code(), "ERR_HEARSAY_BIND");
+    }
+
+    #[test]
+    fn a_port_that_refuses_connections_has_no_listener() {
+        // Bound, so that no other test gets the port.
+        let idle = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        idle.bind(&loopback(0).into()).unwrap();
+        assert!(!has_listener(idle.local_addr().unwrap().as_socket().unwrap()).unwrap());
     }
 
     #[cfg(target_os = "linux")]

@@ -1,5 +1,4 @@
 //! Tests that no thread or descriptor of this crate is left when the last member has stopped. It is the only test of its process.
-#![cfg(target_os = "linux")]
 // Clippy allows this only inside test functions, but helpers of tests need it, too.
 #![allow(clippy::unwrap_used)]
 
@@ -26,6 +25,7 @@ fn sockets() -> usize {
     links.filter(|link| link.to_string_lossy().starts_with("socket:")).count()
 }
 
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 #[tokio::test]
 async fn one_thread_while_anybody_lives_and_none_after() {
     for _ in 0..3 {

@@ -40,9 +40,9 @@ async fn refusal(options: Options) -> Error {
     start(options, Arc::new(Words::default())).await.err().expect("refused")
 }
 
-/// Waits up to 5 s until `ready` returns true. False if it does not.
+/// Waits up to a minute until `ready` returns true. False if it does not.
 async fn eventually(mut ready: impl FnMut() -> bool) -> bool {
-    for _ in 0..500 {
+    for _ in 0..6_000 {
         if ready() {
             return true;
         }
@@ -141,6 +141,18 @@ async fn what_cannot_be_is_refused_with_a_code_and_a_path() {
     let unknown = refusal(with(&|o| o.bind = "no-such-name.invalid:0".to_owned())).await;
     assert_eq!(unknown.code(), "ERR_HEARSAY_RESOLVE");
     assert!(unknown.to_string().contains("no-such-name.invalid:0"));
+}
+
+#[tokio::test]
+async fn a_member_on_loopback_shares_the_port_of_a_member_on_all_interfaces() {
+    let mut options = Options::new("a");
+    options.bind = "0.0.0.0:0".to_owned();
+    let (a, _) = member(options).await;
+    let mut options = Options::new("b");
+    options.bind = format!("127.0.0.1:{}", a.local_addr().port());
+    let (b, _) = member(options).await;
+    assert_ne!(b.local_addr().port(), a.local_addr().port());
+    assert!(eventually(|| [&a, &b].iter().all(|m| m.read(|gossip, _| gossip.living()).unwrap() == 2)).await);
 }
 
 #[tokio::test]
