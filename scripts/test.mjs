@@ -48,6 +48,13 @@ function cargoPart(summary, selection, filter = []) {
   }
 }
 
+/** Finds the counts in the last line of a script that uses `tally`. */
+const TALLY = {
+  passed: /^(\d+) passed, /gm,
+  failed: /^\d+ passed, (\d+) failed/gm,
+  skipped: /^\d+ passed, .* (\d+) skipped/gm,
+}
+
 /** The checks that are the same in the quick and the full tier. */
 const CHECKS = {
   biome: {
@@ -98,12 +105,21 @@ const TIERS = {
         component: 'clippy',
         line: [...cargo, 'clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings'],
       },
+      targets: {
+        summary: 'lint of the Rust code for macOS and Windows',
+        needs: install,
+        line: [
+          ...tools.ts,
+          'scripts/build/lint-targets.ts',
+          'aarch64-apple-darwin',
+          'x86_64-pc-windows-msvc',
+        ],
+        ...TALLY,
+      },
       workflows: {
         summary: 'lint of the workflows and of deployment files, where the linters are installed',
         line: [process.execPath, 'scripts/build/lint-workflows.mjs'],
-        passed: /^(\d+) passed, /gm,
-        failed: /^\d+ passed, (\d+) failed/gm,
-        skipped: /^\d+ passed, .* (\d+) skipped/gm,
+        ...TALLY,
       },
       docs: {
         summary: 'every public name is documented',

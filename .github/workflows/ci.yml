@@ -45,6 +45,23 @@ jobs:
           pip install zizmor==1.32.0
           zizmor --offline .github/workflows .github/actions
 
+  targets:
+    name: clippy for every target
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          cache: npm
+      - uses: ./.github/actions/rust
+        with:
+          components: clippy,rust-src
+      - run: npm run lint:targets
+
   minimum-rust:
     name: oldest supported Rust
     runs-on: ubuntu-24.04

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 
 interface Ended {
   code: number
@@ -76,6 +76,39 @@ test('a check that cannot run is counted as skipped in the last line, and not as
   )
   t.is(code, 0)
   t.is(stdout.trim().split('\n').at(-1), '0 passed, 0 failed, 4 skipped')
+})
+
+/** Runs the lint of targets in a new directory, with stand-ins for `rustc` and `cargo` and no installer. Only `installed` has a library. */
+function lintTargets(t: ExecutionContext, installed: string, targets: string[]): Promise<Ended> {
+  const clone = mkdtempSync(join(tmpdir(), 'hearsay-targets-'))
+  t.teardown(() => rmSync(clone, { recursive: true, force: true }))
+  for (const part of ['scripts', 'package.json', 'Cargo.lock'])
+    cpSync(join(scripts, '..', part), join(clone, part), { recursive: true })
+  mkdirSync(join(clone, 'lib/rustlib', installed, 'lib'), { recursive: true })
+  const programs = {
+    rustc: `case $1 in --version) echo rustc 1.0.0 ;; *) echo '${clone}' ;; esac`,
+    cargo: 'case $* in *--target?x86_64-pc-windows-msvc*-D?warnings) exit 101 ;; esac',
+  }
+  for (const [name, text] of Object.entries(programs))
+    writeFileSync(join(clone, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
+  const args = [join(clone, 'scripts/build/lint-targets.ts'), ...targets]
+  return node('--import=@oxc-node/core/register', args, { PATH: clone })
+}
+
+const withShell = process.platform === 'win32' ? test.skip : test
+
+withShell('the lint of a target without a standard library is skipped, and says why', async (t) => {
+  const targets = ['aarch64-apple-darwin', 'x86_64-pc-windows-msvc']
+  const { code, stdout } = await lintTargets(t, 'aarch64-apple-darwin', targets)
+  t.is(code, 0)
+  t.regex(stdout, /^skip x86_64-pc-windows-msvc: cannot get the source .*micromamba.*rustup/m)
+  t.regex(stdout, /^1 passed, 0 failed, 1 skipped$/m)
+})
+
+withShell('a warning for one target fails the lint of all targets', async (t) => {
+  const { code, stdout } = await lintTargets(t, 'x86_64-pc-windows-msvc', [])
+  t.is(code, 1)
+  t.regex(stdout, /^0 passed, 1 failed, 7 skipped$/m)
 })
 
 test('events and counters are the same in Rust and TypeScript', async (t) => {

@@ -1,0 +1,74 @@
+// `npm run lint:targets [-- TARGET...]`: runs clippy on the platform-specific crates and their tests for each target of package.json, with
+// warnings as errors. It links nothing, so it needs no SDK. A target is skipped if its standard library is neither installed nor available
+// as source.
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { stdSource } from './std-source.js'
+import { choose, must, ROOT, run, tally, tools } from './tools.mjs'
+
+const CRATES = ['hearsay-runtime', 'hearsay-addon']
+const read = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
+
+/** Cargo options that avoid compiling C, for which each target would need its own compiler and headers. */
+function withoutC(target: string): string[] {
+  const [, version] = /^name = "ring"\nversion = "(.+)"$/m.exec(read('Cargo.lock')) ?? []
+  // Settings under a crate's `links` name replace its build script.
+  const links = `ring_core_${version?.replaceAll('.', '_')}_`
+  return ['--features', 'blake3/pure', '--config', `target.${target}.${links}.rustc-link-lib=[]`]
+}
+
+/** Lints one target, and returns whether it is clean. With `source`, cargo first checks the standard library from that directory. */
+async function lint(target: string, source?: string): Promise<boolean> {
+  const line = [
+    ...[...tools.cargo, 'clippy', '--quiet', '--locked', '--keep-going', '--no-deps', '--all-targets'],
+    ...CRATES.flatMap((crate) => ['--package', crate]),
+    ...['--target', target, ...withoutC(target)],
+    ...(source === undefined ? [] : ['-Zbuild-std']),
+    // musl links statically by default, which rules out a dynamic library.
+    ...(target.endsWith('musl')
+      ? ['--config', `target.${target}.rustflags="-Ctarget-feature=-crt-static"`]
+      : []),
+    ...['--', '-D', 'warnings'],
+  ]
+  const env = {
+    // All targets share the build scripts and macros here. In `target/debug`, the next variable would make cargo rebuild them each time.
+    CARGO_TARGET_DIR: join(ROOT, 'target', 'lint-targets'),
+    // Allows `-Zbuild-std` on a stable toolchain.
+    RUSTC_BOOTSTRAP: '1',
+    CARGO_INCREMENTAL: '0',
+    // Cargo has no other setting for a source outside the toolchain.
+    ...(source === undefined ? {} : { __CARGO_TESTS_ONLY_SRC_ROOT: source }),
+  }
+  return (await run(line, { toStderr: true, env })).code === 0
+}
+
+async function main(names: string[]): Promise<void> {
+  const targets: string[] = choose(
+    names.join(',') || undefined,
+    JSON.parse(read('package.json')).napi.targets,
+  )
+  const sysroot: string = (await must(['rustc', '--print', 'sysroot'])).trim()
+  const [, version = ''] = (await must(['rustc', '--version'])).split(' ')
+  const clippy = await run([...tools.cargo, 'clippy', '--version'], { quiet: true })
+  if (clippy.code !== 0) await must(['rustup', 'component', 'add', 'clippy'])
+
+  const { say, end } = tally()
+  let source: Awaited<ReturnType<typeof stdSource>> | undefined
+  for (const target of targets) {
+    if (existsSync(join(sysroot, 'lib/rustlib', target, 'lib'))) {
+      say(await lint(target), target)
+      continue
+    }
+    source ??= await stdSource(sysroot, version)
+    if ('directory' in source) say(await lint(target, source.directory), target)
+    else say(undefined, `${target}: cannot get the source of the standard library (${source.missing})`)
+  }
+  end()
+}
+
+try {
+  await main(process.argv.slice(2))
+} catch (error) {
+  console.error(`hearsay: ${error instanceof Error ? error.message : error}`)
+  process.exitCode = 1
+}

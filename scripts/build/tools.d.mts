@@ -1,0 +1,21 @@
+// The types of the functions in tools.mjs that TypeScript files use.
+
+export interface RunOptions {
+  quiet?: boolean
+  silent?: boolean
+  toStderr?: boolean
+  cwd?: string
+  env?: NodeJS.ProcessEnv
+}
+
+export const ROOT: string
+export const tools: Record<'npm' | 'ts' | 'cargo', string[]>
+export function run(
+  line: string[],
+  options?: RunOptions,
+): Promise<{ code: number; output: string; stdout: string }>
+export function must(line: string[], options?: RunOptions): Promise<string>
+export function choose(given: string | undefined, all: string[]): string[]
+export function tally(): { say(ok: boolean | undefined, text: string): void; end(): void }
+export function isFresh(step: string, print: string): boolean
+export function markFresh(step: string, print: string): void
