@@ -48,7 +48,10 @@ test('--http and --json may stand before the command', async (t) => {
     const { code, stdout } = await hearsay([...before, 'kv', 'set', 'k', '5'])
     t.deepEqual([code, JSON.parse(stdout).key], [0, 'k'])
   }
-  t.is((await hearsay(['--http', url, 'lock', 'job', '--', 'sh', '-c', 'exit 3'])).code, 3)
+  t.is(
+    (await hearsay(['--http', url, 'lock', 'job', '--', process.execPath, '-e', 'process.exit(3)'])).code,
+    3,
+  )
   t.regex((await hearsay(['--json'])).stdout, /Usage: hearsay COMMAND/)
 })
 

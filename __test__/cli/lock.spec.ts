@@ -12,6 +12,9 @@ import { hearsay, start } from '../support/cli.js'
 import { unix } from '../support/signals.js'
 import { onTerminal, startOnTerminal } from '../support/terminal.js'
 
+/** A command that prints `runs`. On Windows, `echo` is not a program. */
+const ECHO = ['--', process.execPath, '-p', '"runs"']
+
 test('lock runs nothing through a member that has not found its cluster, and does not join it', async (t) => {
   const nobody = createServer()
   await new Promise<void>((resolve) => nobody.listen(0, '127.0.0.1', resolve))
@@ -20,7 +23,7 @@ test('lock runs nothing through a member that has not found its cluster, and doe
   t.teardown(() => nobody.close())
   await using waits = await Cluster.start({ seeds: [`127.0.0.1:${port}`], joinTimeoutMs: 10, logger: {} })
   const { url } = await waits.listen({ port: 0 })
-  const lock = await hearsay(['lock', 'backup', '--wait', '2', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  const lock = await hearsay(['lock', 'backup', '--wait', '2', ...ECHO], { HEARSAY_HTTP: url })
   t.like(lock, { code: 1, stdout: '' })
   t.regex(lock.stderr, /no lock 'backup': this member has not joined a cluster yet/)
   t.is(waits.members({ liveness: 'all' }).length, 1)
@@ -31,7 +34,7 @@ unix('a command that is ended while it waits for a lock leaves the cluster', asy
   const { url } = await a.listen({ port: 0 })
   await using _held = await a.lock('backup')
   const joined = once(a, 'memberJoined')
-  const lock = start(['lock', 'backup', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  const lock = start(['lock', 'backup', ...ECHO], { HEARSAY_HTTP: url })
   const [{ name }] = await joined
   const gone = new Promise<string>((resolve) => {
     a.on('memberLeft', (member) => resolve(`${member.name} left`))
@@ -65,7 +68,7 @@ unix('a command that ends well has failed if its lock was lost while hearsay sto
 test('a lock command without the keys of the cluster gives up in time, and says what it lacks', async (t) => {
   await using a = await Cluster.start({ keys: [new Uint8Array(32).fill(7)], logger: {} })
   const { url } = await a.listen({ port: 0 })
-  const lock = await hearsay(['lock', 'backup', '--wait', '1', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  const lock = await hearsay(['lock', 'backup', '--wait', '1', ...ECHO], { HEARSAY_HTTP: url })
   t.like(lock, { code: 1, stdout: '' })
   t.regex(lock.stderr, /accepted this member within 5 s; pass the same --keys-file and --cluster/)
 })
@@ -73,7 +76,7 @@ test('a lock command without the keys of the cluster gives up in time, and says 
 test('a lock command that others reach names no missing keys that were never asked for', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
-  const lock = await hearsay(['lock', 'backup', '--bind', '0.0.0.0:0', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  const lock = await hearsay(['lock', 'backup', '--bind', '0.0.0.0:0', ...ECHO], { HEARSAY_HTTP: url })
   t.like(lock, { code: 0, stdout: 'runs\n', stderr: '' })
 })
 
@@ -83,7 +86,7 @@ const hasIPv6 = Object.values(networkInterfaces()).some((all) =>
 ;(hasIPv6 ? test : test.skip)('lock joins a cluster that uses IPv6', async (t) => {
   await using a = await Cluster.start({ bind: '[::1]:0' })
   const { url } = await a.listen({ port: 0 })
-  const lock = await hearsay(['lock', 'backup', 'echo', 'runs'], { HEARSAY_HTTP: url })
+  const lock = await hearsay(['lock', 'backup', ...ECHO], { HEARSAY_HTTP: url })
   t.like(lock, { code: 0, stdout: 'runs\n', stderr: '' })
 })
 
@@ -91,7 +94,7 @@ const hasIPv6 = Object.values(networkInterfaces()).some((all) =>
   'lock picks its address although a seed has white space around it',
   async (t) => {
     await using a = await Cluster.start({ bind: '[::1]:0' })
-    const lock = await hearsay(['lock', '--join', ` ${a.self.address} `, 'backup', 'echo', 'runs'])
+    const lock = await hearsay(['lock', '--join', ` ${a.self.address} `, 'backup', ...ECHO])
     t.like(lock, { code: 0, stdout: 'runs\n', stderr: '' })
   },
 )

@@ -1,11 +1,9 @@
-import { execFile } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import test from 'ava'
+import { must, tools } from '../../scripts/build/tools.mjs'
 
-const exec = promisify(execFile)
 const root = new URL('../../', import.meta.url)
 const manifest = JSON.parse(readFileSync(new URL('package.json', root), 'utf8'))
 /** npm decides by the manifests alone, so packages of nothing else stand for the libraries. */
@@ -13,10 +11,7 @@ test('it installs beside every version of the libraries that its entries serve, 
   const folder = mkdtempSync(join(tmpdir(), 'hearsay-beside-'))
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
   const npm = (cwd: string, ...line: string[]) =>
-    exec('npm', [...line, '--offline', '--no-audit', '--no-fund'], {
-      cwd,
-      shell: process.platform === 'win32',
-    })
+    must([...tools.npm, ...line, '--offline', '--no-audit', '--no-fund'], { cwd })
 
   const library = join(folder, 'library')
   mkdirSync(library)

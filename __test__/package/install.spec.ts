@@ -7,7 +7,6 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
-  symlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -15,6 +14,7 @@ import { delimiter, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
+import { tools } from '../../scripts/build/tools.mjs'
 
 interface Ended {
   code: number
@@ -31,11 +31,11 @@ const QUIET = ['--no-audit', '--no-fund', '--prefer-offline']
 const BUILT = { HEARSAY_BUILT: root }
 
 function run(program: string, args: string[], cwd: string, env: NodeJS.ProcessEnv = {}): Promise<Ended> {
-  const shell = process.platform === 'win32' && program === 'npm'
-  return promisify(execFile)(program, args, {
+  const [file = program, ...first] = program === 'npm' ? tools.npm : [program]
+  return promisify(execFile)(file, [...first, ...args], {
     cwd,
     env: { ...process.env, ...env },
-    shell,
+    shell: process.platform === 'win32' && file === 'npm',
     maxBuffer: 1 << 26,
   }).then(
     ({ stdout, stderr }) => ({ code: 0, stdout, stderr }),
@@ -110,9 +110,9 @@ test.serial('npm installs a working library from a git URL', async (t) => {
 test.serial('npm pack in a clone builds what it packs, and the packed library works', async (t) => {
   t.timeout(1_800_000)
   // The packages of this clone, without its notes of what is built.
-  mkdirSync(join(repository, 'node_modules'))
-  for (const name of readdirSync(join(root, 'node_modules')).filter((name) => name !== '.cache'))
-    symlinkSync(join(root, 'node_modules', name), join(repository, 'node_modules', name), 'junction')
+  // @ts-expect-error: a script without types
+  const { lendPackages } = await import('../../scripts/release/rehearse/clone.mjs')
+  lendPackages(repository)
   const packed = await run('npm', ['pack'], repository, BUILT)
   t.is(packed.code, 0, packed.stderr)
   const name = readdirSync(repository).find((file) => file.endsWith('.tgz')) ?? ''

@@ -18,7 +18,7 @@ async function fetchNode(folder, major) {
   const into = join(folder, `node-${major}`)
   // The package `node` gets its executable by an install script, so it is taken from the package for this platform.
   const os = process.platform === 'win32' ? 'win' : process.platform
-  const name = `node-${os}-${process.arch}`
+  const name = `${os === 'darwin' && process.arch === 'arm64' ? 'node-bin' : 'node'}-${os}-${process.arch}`
   await installPackages(into, [`${name}@${major}`], '--ignore-scripts')
   return join(into, 'node_modules', name, os === 'win' ? 'bin/node.exe' : 'bin/node')
 }

@@ -53,11 +53,11 @@ export async function child(script: string, options: ChildOptions = {}): Promise
     let [stdout, stderr] = ['', '']
     const kill = (): boolean => node.kill('SIGKILL')
     let alive: NodeJS.Timeout | undefined
-    node.stdout.on('data', (data) => {
+    node.stdout.setEncoding('utf8').on('data', (data) => {
       stdout += data
       if (aliveMs !== undefined) alive ??= setTimeout(kill, aliveMs)
     })
-    node.stderr.on('data', (data) => {
+    node.stderr.setEncoding('utf8').on('data', (data) => {
       stderr += data
     })
     if (options.closesStderr) node.stderr.destroy()

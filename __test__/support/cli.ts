@@ -33,11 +33,11 @@ export function start(
   const waiting = new Set<() => void>()
   child.stdin.on('error', () => {})
   child.stdin.end(input)
-  child.stdout.on('data', (data) => {
+  child.stdout.setEncoding('utf8').on('data', (data) => {
     told.stdout += data
     for (const look of waiting) look()
   })
-  child.stderr.on('data', (data) => {
+  child.stderr.setEncoding('utf8').on('data', (data) => {
     told.stderr += data
   })
   const ended = new Promise<Told>((resolve, reject) => {

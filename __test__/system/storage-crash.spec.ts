@@ -33,7 +33,8 @@ test('kill -9 loses nothing that a flush covered, and the generation rises', asy
         writes.push(write)
       }
       await c.state.flush()
-      console.log(JSON.stringify({ writes }))
+      // On macOS a full pipe does not block, and the kill would lose the queued lines.
+      await new Promise((resolve) => process.stdout.write(JSON.stringify({ writes }) + '\\n', resolve))
     }
   `
   const covered = new Map<string, string>()

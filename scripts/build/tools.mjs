@@ -37,9 +37,15 @@ const STAMPS = join(ROOT, 'node_modules', '.cache', 'hearsay')
 // `npm test --silent` silences this npm. It also hands the setting to each npm that is called below it, which would then fail without a word.
 if (process.env.npm_config_loglevel === 'silent') delete process.env.npm_config_loglevel
 
+/** On Windows `npm` is a batch file, and its shell would split a path with spaces. So its script is preferred. */
+const npmScript = [
+  process.env.npm_execpath,
+  join(dirname(process.execPath), 'node_modules/npm/bin/npm-cli.js'),
+].find((path) => path?.endsWith('.js') && existsSync(path))
+
 /** Command lines that need no shell: [program, ...arguments]. */
 export const tools = {
-  npm: process.env.npm_execpath?.endsWith('.js') ? [process.execPath, process.env.npm_execpath] : ['npm'],
+  npm: npmScript === undefined ? ['npm'] : [process.execPath, npmScript],
   napi: [process.execPath, join(ROOT, 'node_modules/@napi-rs/cli/dist/cli.js')],
   tsc: [process.execPath, join(ROOT, 'node_modules/typescript/bin/tsc')],
   ava: [process.execPath, join(ROOT, 'node_modules/ava/entrypoints/cli.mjs')],

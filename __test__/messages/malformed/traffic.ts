@@ -52,7 +52,11 @@ export class Traffic {
     space: Space | undefined,
     handler: (...given: never[]) => unknown,
   ) {
-    const frames = [...String(new Error().stack).matchAll(/\/ts\/([\w/-]+\.ts):(\d+:\d+)/g)]
+    const frames = [
+      ...String(new Error().stack)
+        .replaceAll('\\', '/')
+        .matchAll(/\/ts\/([\w/-]+\.ts):(\d+:\d+)/g),
+    ]
     const [, file, position = ''] = frames.find(([, name]) => !name?.startsWith('messages/')) ?? []
     if (file === undefined) return handler as never
     this.callers.set(file, (this.callers.get(file) ?? new Set<string>()).add(position))

@@ -1,5 +1,14 @@
 // A new clone of this repository, in which a person has done what a release needs.
-import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  copyFileSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { must, ROOT } from '../../build/tools.mjs'
 
@@ -13,8 +22,10 @@ export function date(clone) {
 export function lendPackages(clone) {
   const [from, to] = [ROOT, clone].map((folder) => join(folder, 'node_modules'))
   mkdirSync(to, { recursive: true })
+  // A junction, which Windows allows without privileges, can only point to a directory.
   for (const name of readdirSync(from).filter((name) => name !== '.cache'))
-    symlinkSync(join(from, name), join(to, name), 'junction')
+    if (statSync(join(from, name)).isDirectory()) symlinkSync(join(from, name), join(to, name), 'junction')
+    else copyFileSync(join(from, name), join(to, name))
 }
 
 /** Clones what is committed, and makes a commit on its main that can be released. */
