@@ -1,6 +1,6 @@
 import test, { type ExecutionContext } from 'ava'
 import { Process } from '../support/process.js'
-import { hasSignals, unix } from '../support/signals.js'
+import { unix } from '../support/signals.js'
 import { until } from '../support/until.js'
 
 const server = (t: ExecutionContext, NAME: string, SEED?: string): Promise<Process> =>
@@ -20,7 +20,7 @@ async function loads(servers: readonly Process[]): Promise<number[]> {
   return keys.map((key) => counts.reduce((sum, of) => sum + (of[key] ?? 0), 0))
 }
 
-test('real servers: one load for all, one more for each death, and no old value after a pause', async (t) => {
+test('real servers: one load for all, and one more for each death', async (t) => {
   t.timeout(240_000)
   const a = await server(t, 'a')
   const seed = await a.call<string>('address')
@@ -48,10 +48,15 @@ test('real servers: one load for all, one more for each death, and no old value 
   await get(e)
   await e.end('SIGKILL')
   t.log(`a delete right after a crash took ${Math.round(await a.call<number>('delete', 'key 0'))} ms`)
+})
 
-  // A server stands still until the others take it for dead. What it held is old then.
-  if (!hasSignals) return
+unix('real servers: no old value after a pause', async (t) => {
+  t.timeout(240_000)
+  const a = await server(t, 'a')
+  const seed = await a.call<string>('address')
+  const [b, c] = await Promise.all([server(t, 'b', seed), server(t, 'c', seed)])
   await get(c)
+  // A server stands still until the others take it for dead. What it held is old then.
   c.signal('SIGSTOP')
   await all([a, b], 'write', 2)
   const first = c.call('write', 2)

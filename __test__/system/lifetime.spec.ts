@@ -146,7 +146,11 @@ test('twenty workers are terminated while every kind of call is pending', async 
   t.is(ended.stdout, 'whole\n')
 })
 
-test('memory, descriptors and threads stay flat', async (t) => {
+// The soak test reads the descriptors and threads from /proc.
+const isLinux = process.platform === 'linux'
+if (!isLinux) test.skip('descriptors and threads stay flat', () => {})
+
+test(isLinux ? 'memory, descriptors and threads stay flat' : 'memory stays flat', async (t) => {
   const script = fileURLToPath(new URL('./soak.mjs', import.meta.url))
   const line = ['--expose-gc', script, '--events', '60000', '--cycles', '300']
   const { stdout } = await promisify(execFile)(process.execPath, line, { timeout: 110_000 }).catch(

@@ -1,7 +1,7 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 
 const script = fileURLToPath(new URL('./netns/main.mjs', import.meta.url))
 const built = fileURLToPath(new URL('../../dist/index.js', import.meta.url))
@@ -45,59 +45,58 @@ function run(args: string[]): Promise<{ code: number | null; steps: Step[]; stde
 const why = obstacle()
 const title =
   'five processes in network namespaces: split, one-way cut, loss, kill and leave, stop, another address'
-if (why === undefined) {
-  test(title, async (t) => {
-    t.timeout(110_000)
-    const { code, steps, stderr } = await run(['--short', '--members', '5'])
-    t.deepEqual(
-      steps.filter((step) => step.ok !== true),
-      [],
-      stderr,
-    )
-    t.is(steps.length, 8)
-    t.is(code, 0)
-    const left = spawnSync('ip', ['netns', 'list'], { encoding: 'utf8' }).stdout
-    t.notRegex(left, new RegExp(`hearsay-${process.pid}`))
-  })
+const inNamespaces = (title: string, act: (t: ExecutionContext) => Promise<void>): void =>
+  why === undefined ? test(title, act) : test.skip(`${title} (skipped: ${why})`, act)
 
-  test('members bound to all addresses find each other on the networks that people have', async (t) => {
-    t.timeout(600_000)
-    const { code, steps, stderr } = await run(['--networks', '--short'])
-    t.deepEqual(
-      steps.filter((step) => step.ok !== true),
-      [],
-      stderr,
-    )
-    t.true(steps.length >= 10)
-    t.is(code, 0)
-  })
+inNamespaces(title, async (t) => {
+  t.timeout(110_000)
+  const { code, steps, stderr } = await run(['--short', '--members', '5'])
+  t.deepEqual(
+    steps.filter((step) => step.ok !== true),
+    [],
+    stderr,
+  )
+  t.is(steps.length, 8)
+  t.is(code, 0)
+  const left = spawnSync('ip', ['netns', 'list'], { encoding: 'utf8' }).stdout
+  t.notRegex(left, new RegExp(`hearsay-${process.pid}`))
+})
 
-  test('nobody acts for a cluster that it cannot see, and whatever can run comes up', async (t) => {
-    t.timeout(900_000)
-    const { code, steps, stderr } = await run(['--starts', '--short'])
-    t.deepEqual(
-      steps.filter((step) => step.ok !== true),
-      [],
-      stderr,
-    )
-    t.true(steps.length >= 16)
-    t.is(code, 0)
-  })
+inNamespaces('members bound to all addresses find each other on the networks that people have', async (t) => {
+  t.timeout(600_000)
+  const { code, steps, stderr } = await run(['--networks', '--short'])
+  t.deepEqual(
+    steps.filter((step) => step.ok !== true),
+    [],
+    stderr,
+  )
+  t.true(steps.length >= 10)
+  t.is(code, 0)
+})
 
-  test('a lock has one holder when an address is reused or firewalls reject a newcomer', async (t) => {
-    t.timeout(300_000)
-    const { code, steps, stderr } = await run(['--exits', '--short'])
-    t.deepEqual(
-      steps.filter((step) => step.ok !== true),
-      [],
-      stderr,
-    )
-    t.is(steps.length, 3)
-    t.is(code, 0)
-  })
-} else {
-  test.skip(`${title} (skipped: ${why})`, () => {})
-}
+inNamespaces('nobody acts for a cluster that it cannot see, and whatever can run comes up', async (t) => {
+  t.timeout(900_000)
+  const { code, steps, stderr } = await run(['--starts', '--short'])
+  t.deepEqual(
+    steps.filter((step) => step.ok !== true),
+    [],
+    stderr,
+  )
+  t.true(steps.length >= 16)
+  t.is(code, 0)
+})
+
+inNamespaces('a lock has one holder when an address is reused or firewalls reject a newcomer', async (t) => {
+  t.timeout(300_000)
+  const { code, steps, stderr } = await run(['--exits', '--short'])
+  t.deepEqual(
+    steps.filter((step) => step.ok !== true),
+    [],
+    stderr,
+  )
+  t.is(steps.length, 3)
+  t.is(code, 0)
+})
 
 test('without the rights the run is skipped: it says why, and ends with 0', (t) => {
   const nobody = process.getuid?.() === 0 ? { uid: 65_534 } : {}

@@ -119,7 +119,8 @@ test('worker threads share a port, and a store folder each with its own', async 
   t.is(files.filter((path) => basename(path) === 'hearsay.log').length, 3, files.join())
 })
 
-test('a restart that overlaps: the new process joins through the old one, and then keeps its port for newcomers', async (t) => {
+/** Replaces a process by one with the same options, and starts a third. Returns the options and the replacement, which has taken over the port. */
+async function overlap(t: Context): Promise<[ClusterOptions, Process]> {
   const port = await freePort()
   const path = await mkdtemp(join(tmpdir(), 'hearsay-overlap-'))
   t.context.ends.push(() => rm(path, { recursive: true, force: true }))
@@ -148,7 +149,17 @@ test('a restart that overlaps: the new process joins through the old one, and th
   const third = start(t, options)
   t.like(await third.told, { error: undefined, name: 'app' })
   t.is((await third.ask(members(3))).names.length, 3)
-  if (process.platform !== 'linux') return
+  return [options, young]
+}
+
+test('a restart that overlaps: the new process joins through the old one, and then keeps its port for newcomers', async (t) => {
+  await overlap(t)
+})
+
+const onLinux = process.platform === 'linux' ? test : test.skip
+
+onLinux('the port of a killed process is taken over before its replacement starts', async (t) => {
+  const [options, young] = await overlap(t)
   // The third one takes the port over before a new process has started, so this one does not take itself for the first.
   young.kill()
   const fourth = start(t, options)

@@ -7,13 +7,15 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster, HearsayError, State } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { unix } from '../support/signals.js'
 import { until } from '../support/until.js'
 // @ts-expect-error a script without types
 import { wallClock } from './trials/wall-clock.mjs'
 
 type Three = [Cluster, Cluster, Cluster]
 const increment = (n = 0) => n + 1
-const pausable = process.platform === 'win32' ? test.skip : test
+const directory = mkdtempSync(join(tmpdir(), 'hearsay-update-'))
+test.after.always(() => rmSync(directory, { recursive: true }))
 
 for (const [recipe, aheadS] of [
   ['update', 0],
@@ -22,6 +24,9 @@ for (const [recipe, aheadS] of [
   ['delete', 0],
   ['fenced update', 8],
 ] as const) {
+  // Each test has its own clock, which needs Linux and a C compiler.
+  const clock = aheadS > 0 ? wallClock(mkdtempSync(join(directory, 'clock-'))) : undefined
+  const pausable = aheadS > 0 && clock === undefined ? test.skip : unix
   pausable(
     `a holder that is paused before its ${recipe} overwrites nothing, with a clock ${aheadS} s ahead`,
     async (t) => {
@@ -32,9 +37,6 @@ for (const [recipe, aheadS] of [
           ? cluster.state.update('orders', increment)
           : cluster.lock('orders', (lock) => cluster.state.update('orders', increment, { lock }))
       await add(a)
-      const directory = mkdtempSync(join(tmpdir(), 'hearsay-update-'))
-      t.teardown(() => rmSync(directory, { recursive: true }))
-      const clock = aheadS > 0 ? wallClock(directory) : undefined
       const child = fork(new URL('update-faults.process.ts', import.meta.url), [a.self.address, recipe], {
         env: { ...process.env, ...clock?.env },
         execArgv: ['--import=@oxc-node/core/register'],

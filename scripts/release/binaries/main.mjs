@@ -171,7 +171,7 @@ for (const target of TARGETS) {
         if (ledMs !== undefined) ran += `; a killed leader failed over in ${ledMs} ms`
       } catch (error) {
         if (!(error instanceof Missing)) throw new Error(`${description}: ${error.message}`)
-        ran = `not run: ${error.message}`
+        say(undefined, `${suffix.padEnd(17)} not run: ${error.message}`)
       }
     }
     say(true, `${suffix.padEnd(17)} ${description}; ${ran}`)
