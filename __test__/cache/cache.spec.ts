@@ -141,6 +141,7 @@ test.serial('what a load leaves behind, such as a connection, may ask for its ke
   await using tc = await createTestCluster(1)
   const [only] = tc.clusters as [Cluster]
   let later: Promise<unknown> | undefined
+  let isLoadingOther = false
   let go = (): void => {}
   const asked = new Promise<void>((resolve) => {
     go = resolve
@@ -150,14 +151,17 @@ test.serial('what a load leaves behind, such as a connection, may ask for its ke
     load: async (key) => {
       later ??= asked.then(() => one.get('x'))
       // Until this load has ended, Node.js tells which load a promise was made in.
-      if (key === 'other') await later
+      if (key === 'other') {
+        isLoadingOther = true
+        await later
+      }
       return key
     },
   })
   t.is(await one.get('x'), 'x')
   await sleep(10)
   const other = one.get('other')
-  await sleep(10)
+  await until(() => isLoadingOther)
   go()
   t.is(await later, 'x')
   t.is(await other, 'other')
@@ -662,8 +666,7 @@ for (const [version, Store] of [
     t.deepEqual(await a.get('x'), { n: 2 })
     t.true(await a.has('x'))
     await a.set('short', 1, 30)
-    await sleep(60)
-    t.is(await b.get('short'), undefined)
+    await until(async () => (await b.get('short')) === undefined)
     await b.delete('x')
     t.is(await a.get('x'), undefined)
     await a.set('y', 1)

@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { pino } from 'pino'
 import { Cluster, type Logger } from '../../ts/index.js'
@@ -22,7 +21,8 @@ test('who was declared dead, by whom, and on what evidence', async (t) => {
   const lines: Line[] = []
   const failureDetector = { lines: false }
   await using tc = await createTestCluster(4, () => ({ logger: collect(lines), failureDetector }))
-  await sleep(1_000)
+  // Without heartbeats, the crash would be found by an unanswered handshake, and not by phi.
+  await until(() => tc.clusters.slice(0, 3).every((cluster) => (cluster.phi('m3') ?? 0) > 0))
   await tc.kill(3)
   const of = (message: string) => lines.filter((line) => line.message === message)
   await until(() => of('memberDied').length >= 3)
@@ -48,7 +48,7 @@ test('who saw a process end', async (t) => {
   const lines: Line[] = []
   const failureDetector = { lines: true }
   await using tc = await createTestCluster(4, () => ({ logger: collect(lines), failureDetector }))
-  await sleep(1_000)
+  await until(() => tc.clusters.every((cluster) => cluster.metrics().detector.linesOpened >= 3))
   await tc.kill(3)
   const suspected = () => lines.find((line) => line.message === 'memberSuspected')
   await until(() => suspected() !== undefined)
@@ -65,8 +65,8 @@ test('why an entry was refused, once for all that come within a minute', async (
   await using tc = await createTestCluster(2, (i) =>
     i === 0 ? { logger: collect(lines), limits: { entriesMax: 10 } } : {},
   )
-  const [, b] = tc.clusters
-  for (let n = 0; n < 30; n++) b?.state.set(`k/${n}`, n)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  for (let n = 0; n < 30; n++) b.state.set(`k/${n}`, n)
   const refused = () => lines.filter((line) => line.message === 'rejected a replicated entry')
   await until(() => refused().length > 0)
   t.like(refused()[0], {
@@ -74,7 +74,12 @@ test('why an entry was refused, once for all that come within a minute', async (
     fields: { reason: 'the store is full', writer: 'm1', from: 'm1' },
   })
   t.regex(String(refused()[0]?.fields.key), /^k\/\d+$/)
-  await sleep(500)
+  const full = () => a.health().problems.find((problem) => problem.code === 'store-full')
+  await until(() => Number(full()?.evidence.refused) >= 20)
+  // Events arrive in order, so the log lines of those entries come before this change.
+  const changes = a.state.watch()
+  a.state.set(a.state.keys()[0] ?? '', 'last')
+  await changes.next()
   t.is(refused().length, 1)
 })
 

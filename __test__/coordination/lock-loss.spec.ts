@@ -100,12 +100,29 @@ test('a leader that stood still begins no further round of its loop', async (t) 
   t.deepEqual(rounds, [true, true, true])
 })
 
+/** A member with these tags. `isChecked` resolves when a candidate has read them again and has acted on them. */
+function watchedTags(tags: Record<string, string>): { self: LeadHost['self']; isChecked(): Promise<void> } {
+  let reads = 0
+  return {
+    self() {
+      reads++
+      return { tags } as never
+    },
+    async isChecked() {
+      const before = reads
+      await until(() => reads > before)
+      await new Promise(setImmediate)
+    },
+  }
+}
+
 test('only members with the tags of the filter lead, also when the tags change', async (t) => {
   const { locks } = locksAlone()
   const tags: Record<string, string> = { role: 'worker', zone: 'a' }
+  const { self, isChecked } = watchedTags(tags)
   const host: LeadHost = {
     locks,
-    self: () => ({ tags }) as never,
+    self,
     failed: (_, error) => t.fail(String(error)),
   }
   const reasons: unknown[] = []
@@ -124,11 +141,11 @@ test('only members with the tags of the filter lead, also when the tags change',
   }
   await untilLeads(true)
   tags.zone = 'b'
-  await sleep(1_200)
+  await isChecked()
   t.deepEqual([post.leads, reasons], [true, []], 'other tags do not matter')
   tags.role = 'draining'
   await untilLeads(false)
-  await sleep(1_200)
+  await isChecked()
   t.deepEqual([post.leads, reasons], [false, ['ERR_HEARSAY_LOCK_LOST']])
   tags.role = 'worker'
   await untilLeads(true)
@@ -147,14 +164,15 @@ test('who waits to lead and loses the tags waits no more', async (t) => {
     })
   }
   const tags: Record<string, string> = { role: 'worker' }
-  const host = { locks: { acquire }, self: () => ({ tags }), failed: () => t.fail() } as unknown as LeadHost
+  const { self, isChecked } = watchedTags(tags)
+  const host = { locks: { acquire }, self, failed: () => t.fail() } as unknown as LeadHost
   const control = new AbortController()
   const options = { filter: { tags: { role: 'worker' } }, signal: control.signal }
   const post = lead(host, '', 'task', () => t.fail(), options)
   await until(() => waits.length > 0)
   delete tags.role
   await until(() => waits[0]?.aborted)
-  await sleep(1_200)
+  await isChecked()
   t.is(waits.length, 1)
   tags.role = 'worker'
   await until(() => waits.length !== 1)
@@ -182,15 +200,16 @@ test('a lock is kept with the smallest blockedMaxMs while the event loop turns',
     last = performance.now()
   }, 20)
   // On a busy machine the loop may really stand still for so long, and the lock ends rightly.
-  for (let tries = 0; tries < 20; tries++) {
+  let isKept = false
+  for (let tries = 0; tries < 20 && !isKept; tries++) {
     blocked = 0
     await using held = await cluster.lock('key', { timeoutMs: 60_000 })
     await sleep(3_000)
-    if (held.valid) break
-    if (blocked < 900) t.fail(`lost after the loop was blocked for ${blocked} ms at most`)
+    isKept = held.valid
+    if (!isKept && blocked < 900) t.fail(`lost after the loop was blocked for ${blocked} ms at most`)
   }
   clearInterval(timer)
-  t.pass()
+  t.true(isKept)
 })
 
 test('calls that wait for a lock or a claim keep a process running whose cluster was unref`ed', async (t) => {

@@ -124,8 +124,8 @@ test.serial(
     const blocker = new Int32Array(new SharedArrayBuffer(4))
     while (held.valid) Atomics.wait(blocker, 0, 0, 50)
     await held.release()
-    // The addon's event about the loss must not add a second line.
-    await sleep(100)
+    // The addon's event about the loss must not add a second line. It arrives before the next grant.
+    await a.lock('next', () => {})
     t.like(lines, [{ message: 'lock lost', key: 'key' }])
     t.is(a.metrics().locks.lost, 1)
   },

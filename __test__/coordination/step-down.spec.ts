@@ -54,7 +54,8 @@ test('a member that is about to leave waits for no lock, and takes none', async 
   })
   const held = await b.lock('key')
   const waiting = t.throwsAsync(a.lock('key'), { code: 'ERR_HEARSAY_STOPPED' })
-  await sleep(50)
+  // The coordinator has the waiting request once it has granted a later one.
+  await a.lock('later', () => {})
   const leaving = a.leave({ timeoutMs: 2_000_000_000 })
   await waiting
   await held.release()

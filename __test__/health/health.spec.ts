@@ -43,10 +43,10 @@ test('members whose seeds name only those that are ready get ready', async (t) =
     ),
   )
   t.teardown(() => Promise.all(pods.map((pod) => pod.stop())))
-  while (listed.size < pods.length) {
+  await until(() => {
     for (const pod of pods) if (pod.health().ready) listed.set(pod.self.name, pod.self.address)
-    await sleep(20)
-  }
+    return listed.size === pods.length
+  })
   await Promise.all(pods.map((pod) => pod.waitFor({ members: 3, timeoutMs: 60_000 })))
   t.deepEqual(
     pods.map((pod) => pod.health().healthy),

@@ -1,5 +1,4 @@
 import { once } from 'node:events'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
 import { child } from '../support/child.js'
@@ -8,11 +7,9 @@ import { until } from '../support/until.js'
 
 /** The problem of this code, once the member has it. */
 async function problem(cluster: Cluster, code: ProblemCode): Promise<Problem> {
-  for (;;) {
-    const found = cluster.health().problems.find((one) => one.code === code)
-    if (found !== undefined) return found
-    await sleep(50)
-  }
+  let found: Problem | undefined
+  await until(() => (found = cluster.health().problems.find((one) => one.code === code)), { everyMs: 50 })
+  return found as Problem
 }
 
 const codes = (cluster: Cluster): string[] => cluster.health().problems.map(({ code }) => code)

@@ -41,12 +41,8 @@ test('observe: a live phi where there was none, until it is ended', async (t) =>
     await until(() => (a.phi(unwatched) ?? 0) > 0)
   }
   await live()
-  const samples = new Set<number | null>()
-  for (let i = 0; i < 20; i++) {
-    samples.add(a.phi(unwatched))
-    await sleep(10)
-  }
-  t.true(samples.size > 1, 'it moves')
+  const first = a.phi(unwatched)
+  await until(() => ![first, null].includes(a.phi(unwatched)))
   t.throws(() => a.observe('nobody'), { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
   t.throws(() => a.observe(1 as never), { code: 'ERR_HEARSAY_ARGUMENT' })
   for (const end of ends) end()
@@ -79,7 +75,7 @@ test('logger: lines with the cluster and the name; one that throws does not hurt
     const thrown = []
     process.on('uncaughtException', (error) => thrown.push(error.message))
     const open = await Cluster.start({ name: 'a', bind: '0.0.0.0:0', logger })
-    await new Promise((resolve) => setTimeout(resolve, 20))
+    while (thrown.length === 0) await new Promise(setImmediate)
     console.log(open.size, thrown.join())
     await open.stop()`)
   t.is(ended.stdout, '1 a full disk\n')
@@ -221,10 +217,9 @@ test.serial('a member is observed until all who asked for it have ended that', a
   first()
   first()
   for (let i = 0; i < 50; i++) {
-    if (a.phi(unwatched) === null) return t.fail('the other one still observes it')
+    t.not(a.phi(unwatched), null, 'the other one still observes it')
     await sleep(10)
   }
   second()
   await until(() => a.phi(unwatched) === null)
-  t.pass()
 })

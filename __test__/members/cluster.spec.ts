@@ -1,9 +1,9 @@
 import { once } from 'node:events'
 import { createServer } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type ClusterEvent, HearsayError, type Member } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 test('alone: self, members, size, phi, root, metrics, health', async (t) => {
   await using cluster = await Cluster.start({ name: 'solo', tags: { zone: 'eu', role: 'db' } })
@@ -326,14 +326,17 @@ test('binding to the world without keys logs one warning; a logger hears of it',
 test('a blocked event loop keeps its heartbeats', async (t) => {
   const detector = { heartbeatIntervalMs: 100, patienceMs: 300, minStdDevMs: 10 }
   await using tc = await createTestCluster(3, { failureDetector: detector })
-  await sleep(500)
-  const until = performance.now() + 3_000
-  while (performance.now() < until);
-  await sleep(300)
+  await until(() =>
+    tc.clusters.every((cluster) =>
+      cluster.members().every(({ name }) => name === cluster.self.name || (cluster.phi(name) ?? 0) > 0),
+    ),
+  )
+  const end = performance.now() + 3_000
+  while (performance.now() < end);
+  await until(() => tc.clusters.every((cluster) => cluster.metrics().js.blockedMs > 2_000))
   for (const cluster of tc.clusters) {
     t.is(cluster.size, 3)
     t.is(cluster.metrics().detector.deaths, 0)
     t.is(cluster.metrics().detector.suspicions, 0)
   }
-  t.true((tc.clusters[0]?.metrics().js.blockedMs ?? 0) > 2_000)
 })

@@ -72,14 +72,13 @@ test('what a listener throws comes up after the rest of the batch', async (t) =>
 
 test('an error nobody listens to is logged, not thrown', async (t) => {
   const ended = await child(`
-    const logger = { error: (_, message) => console.log('logged:', message) }
+    const logger = { error: (_, message) => { console.log('logged:', message); setImmediate(() => c.stop()) } }
     const codec = { encode: (v) => Buffer.from(v), decode: () => { throw new Error('broken') } }
     const c = await Cluster.start({ codec, logger })
     await new Promise(setImmediate)
     const changes = c.state.watch()
     c.state.set('k', 'v')
     changes.next()
-    setTimeout(() => c.stop(), 300)
   `)
   t.is(ended.stderr, '')
   t.is(ended.stdout, "logged: the value of 'k' cannot be decoded: broken\n")

@@ -5,11 +5,9 @@ import { until } from '../support/until.js'
 
 /** Waits until a problem with this code is there. */
 async function problem(cluster: Cluster, code: string): Promise<Problem> {
-  for (;;) {
-    const found = cluster.health().problems.find((one) => one.code === code)
-    if (found !== undefined) return found
-    await sleep(50)
-  }
+  let found: Problem | undefined
+  await until(() => (found = cluster.health().problems.find((one) => one.code === code)), { everyMs: 50 })
+  return found as Problem
 }
 
 test('the late answer of a slow seed function is used', async (t) => {

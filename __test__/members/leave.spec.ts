@@ -1,5 +1,4 @@
 import { once } from 'node:events'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { readMembers } from '../../ts/addon/packed.js'
@@ -75,7 +74,8 @@ test('a wait ends when the member it waits for dies', async (t) => {
   const [a] = tc.clusters as [Cluster]
   tc.clusters[2]?.respond('work', () => new Promise(() => {}))
   const long = { timeoutMs: 600_000 }
-  await sleep(100)
+  // Opens the streams before the cut.
+  await a.broadcast('t', 0).reached(long)
   tc.isolate(2)
   const answers = all(a.query('work', null, long))
   const sent = t.throwsAsync(a.send('m2', 't', 1, long), {
@@ -110,7 +110,7 @@ test('who leaves says first what it has broadcast, however slow its streams are'
   for (const n of news) a.broadcast('news', n)
   await a.leave({ timeoutMs: 60_000 })
   // The process has them all, and its subscribers get them in a later turn.
-  for (let turn = 0; turn < 500 && heard.length <= news.length; turn++) await sleep(10)
+  await until(() => heard.length > news.length)
   t.deepEqual(heard, ['hello', ...news])
 })
 

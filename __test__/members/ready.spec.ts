@@ -4,10 +4,10 @@ import { rm } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { Joining } from '../../ts/members/joining.js'
+import { until } from '../support/until.js'
 
 test('a first member without seeds is ready at once, and says so once', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
@@ -121,8 +121,7 @@ test('a first member whose only seed is a proxy without members passes its readi
   await once(proxy, 'listening')
   const { port } = proxy.address() as AddressInfo
   await using cluster = await Cluster.start({ seeds: [`127.0.0.1:${port}`], logger: {} })
-  for (let tries = 0; tries < 450 && !cluster.health().ready; tries++) await sleep(200)
-  t.true(cluster.health().ready)
+  await until(() => cluster.health().ready, { everyMs: 200 })
   await t.throwsAsync(cluster.ready({ timeoutMs: 0 }), { code: 'ERR_HEARSAY_TIMEOUT' })
 })
 

@@ -20,7 +20,11 @@ test.serial(
       tc.clusters[1]?.broadcast('t', n)
     }
     await until(() => heard.every((list) => list.length >= 100))
-    await sleep(300)
+    // A duplicate would come before a later broadcast of its sender.
+    let ends = 0
+    for (const cluster of tc.clusters) cluster.subscribe('end', () => ends++)
+    for (const cluster of tc.clusters.slice(0, 2)) cluster.broadcast('end')
+    await until(() => ends === 6)
     for (const list of heard) {
       t.is(list.length, 100)
       for (const from of ['m0:', 'm1:']) {
@@ -32,7 +36,7 @@ test.serial(
       }
     }
     t.is(tc.clusters[2]?.state.size, 0)
-    t.is(tc.clusters[2]?.metrics().talk.broadcastsDelivered, 100)
+    t.is(tc.clusters[2]?.metrics().talk.broadcastsDelivered, 102)
   },
 )
 
@@ -77,7 +81,7 @@ test('who was cut off gets them after the heal', async (t) => {
   tc.clusters[2]?.subscribe('t', (payload) => heard.push(payload))
   tc.isolate(2)
   for (let n = 0; n < 10; n++) tc.clusters[0]?.broadcast('t', n)
-  await sleep(4_000)
+  await until(() => tc.clusters[0]?.member('m2')?.liveness === 'dead')
   t.deepEqual(heard, [])
   tc.heal()
   await until(() => heard.length === 10)

@@ -113,9 +113,9 @@ test('while all are full, requests run in the order of the calls, whatever refus
   const all = Array.from({ length: 40 }, (_, n) =>
     anyone.request({ tags: {} }, 't', { timeoutMs: 60_000 }, ask(n)),
   )
-  while (refused.size < 38) await sleep(1)
+  await until(() => refused.size >= 38, { everyMs: 1 })
   for (let n = 0; n < all.length; n++) {
-    while (finish.length <= n) await sleep(1)
+    await until(() => finish.length > n, { everyMs: 1 })
     finish[n]?.()
   }
   await Promise.all(all)
@@ -166,7 +166,7 @@ test('requests that wait for a place do not run any more once the cluster has en
   await b.stop()
   finish()
   await Promise.all([first, second])
-  await sleep(10)
+  await new Promise(setImmediate)
   t.deepEqual(runs, ['first'])
 })
 
@@ -246,16 +246,8 @@ async function workers(tc: TestCluster, places: { concurrency: number; queueMax:
   await until(() => a.members({ tags: { role: 'worker' } }).length >= 2)
   const ask = (what: string, timeoutMs = 5_000) =>
     a.request({ tags: { role: 'worker' } }, 'work', what, { timeoutMs })
-  /** Asks one after the other until the first one answers, for 20 s at most. */
-  const first = async () => {
-    const deadline = Date.now() + 20_000
-    let answer: unknown
-    while (answer !== 'b' && Date.now() < deadline) {
-      answer = await ask('short')
-      await sleep(5)
-    }
-    return answer
-  }
+  /** Sends requests until the first worker answers one, for 20 s at most. */
+  const first = () => until(async () => (await ask('short')) === 'b', { timeoutMs: 20_000 })
   return { a, ask, release, first }
 }
 
@@ -267,7 +259,7 @@ test.serial('a member that was full gets requests again when it has dealt with t
   const codes = (await Promise.allSettled(given)).map((one) => one.status === 'rejected' && one.reason.code)
   t.is(codes.filter((code) => code === 'ERR_HEARSAY_BUSY').length, 2)
   release()
-  t.is(await first(), 'b')
+  await t.notThrowsAsync(first())
 })
 
 test.serial(
@@ -282,7 +274,7 @@ test.serial(
     for (let n = 0; n < 100; n++) t.is(await ask('short'), 'c')
     release()
     await long
-    t.is(await first(), 'b')
+    await t.notThrowsAsync(first())
   },
 )
 
@@ -306,7 +298,7 @@ test.serial(
     t.true(answers.filter((answer) => answer === 'a').length > 100)
 
     isBlocked = false
-    while ((await request()) !== 'c') await sleep(1)
+    await until(async () => (await request()) === 'c', { everyMs: 1 })
     const after = await Promise.all(Array.from({ length: 300 }, request))
     t.true(after.filter((answer) => answer === 'c').length > 50)
 

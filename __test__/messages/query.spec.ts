@@ -3,6 +3,7 @@ import test from 'ava'
 import type { Answer, Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { until } from '../support/until.js'
 
 async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
   const list: Answer[] = []
@@ -164,7 +165,8 @@ test('one responder per topic, until it is ended', async (t) => {
 test('wrong arguments, abort, break and stop', async (t) => {
   const tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
-  b.respond('never', () => new Promise(() => {}))
+  let asked = 0
+  b.respond('never', () => new Promise(() => asked++))
   b.respond('q', () => 1)
   t.throws(() => a.query('t'.repeat(257), null), { code: 'ERR_HEARSAY_TOPIC' })
   t.throws(() => a.query('q', { a: [undefined] }), { code: 'ERR_HEARSAY_CODEC' })
@@ -178,7 +180,8 @@ test('wrong arguments, abort, break and stop', async (t) => {
 
   const controller = new AbortController()
   const aborted = all(a.query('never', null, { timeoutMs: 60_000, signal: controller.signal }))
-  setTimeout(() => controller.abort('enough'), 50)
+  await until(() => asked === 1)
+  controller.abort('enough')
   const error = await t.throwsAsync(aborted, { name: 'AbortError' })
   t.is(error?.cause, 'enough')
   await t.throwsAsync(all(a.query('q', null, { signal: AbortSignal.abort() })), { name: 'AbortError' })
@@ -189,7 +192,7 @@ test('wrong arguments, abort, break and stop', async (t) => {
   }
 
   const pending = all(a.query('never', null, { timeoutMs: 60_000 }))
-  await sleep(100)
+  await until(() => asked === 2)
   await tc.stopAll()
   t.deepEqual(await pending, [], 'iterators finish')
   t.throws(() => a.query('q', null), { code: 'ERR_HEARSAY_STOPPED' })

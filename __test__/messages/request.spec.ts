@@ -170,7 +170,7 @@ test('an answer that is too long for mail alone goes over the stream, and no lat
   for (const act of finish) act()
   t.is(finish.length, 1)
   // An unhandled rejection would fail the whole file.
-  await sleep(50)
+  await new Promise(setImmediate)
 })
 
 test('a request is for one run of a member: the next one under its name and address never has it', async (t) => {

@@ -1,8 +1,8 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { until } from '../support/until.js'
 
 test('to one member only, at most once, though datagrams are lost', async (t) => {
   await using tc = await createTestCluster(3)
@@ -15,7 +15,9 @@ test('to one member only, at most once, though datagrams are lost', async (t) =>
   const numbers = Array.from({ length: 50 }, (_, n) => n)
   await Promise.all(numbers.map((n) => a.send('m1', 'jobs', n, { timeoutMs: 20_000 })))
   tc.heal()
-  await sleep(300)
+  // A duplicate that is still queued comes before this message.
+  const last = new Promise((resolve) => b.subscribe('last', resolve))
+  await Promise.all([last, a.send('m1', 'last', 1, { timeoutMs: 60_000 })])
   heard.sort((x, y) => Number((x as unknown[])[1]) - Number((y as unknown[])[1]))
   t.deepEqual(
     heard,
@@ -33,7 +35,7 @@ test('300 kB; to oneself; to a member that does not subscribe', async (t) => {
   await a.send('m0', 'own', { to: 'me' })
   t.deepEqual(await own, ['m0', { to: 'me' }])
   await a.send('m1', 'nobody listens', 1)
-  await sleep(50)
+  await until(() => lengths.length > 0)
   t.deepEqual(lengths, [300_000])
 })
 
@@ -86,7 +88,7 @@ test.serial('thousands of messages that were sent in one turn all arrive', async
     Array.from({ length: 10_000 }, () => from.send(to.self.name, 'mail', 1)),
   )
   await Promise.all(sent)
-  for (let i = 0; i < 1_000 && received < sent.length; i++) await sleep(10)
+  await until(() => received >= sent.length)
   t.is(received, sent.length)
 })
 
@@ -98,12 +100,8 @@ test('messages that come while a member starts wait for its subscribers, in orde
   for (const name of ['new-1', 'new-2', 'new-3']) {
     await using member = await Cluster.start({ name, seeds: [old.self.address] })
     const heard: unknown[] = []
-    const three = new Promise<void>((resolve) => {
-      const take = (payload: unknown) => heard.push(payload) === 3 && resolve()
-      member.subscribe('a', take)
-      member.subscribe('b', take)
-    })
-    await Promise.race([three, sleep(10_000)])
+    for (const topic of ['a', 'b']) member.subscribe(topic, (payload) => heard.push(payload))
+    await until(() => heard.length >= 3)
     t.deepEqual(heard, [1, 2, 3])
   }
 })

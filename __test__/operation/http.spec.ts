@@ -398,8 +398,8 @@ test('a client that reads nothing is let go, and the member goes on', async (t) 
   const closed = new Promise((resolve) => socket.once('close', resolve))
   socket.on('error', () => {})
   socket.write(`GET /v1/watch HTTP/1.1\r\nHost: localhost\r\n\r\n`)
-  socket.pause()
-  await sleep(200)
+  // The watch has begun once its headers arrive.
+  await new Promise((resolve) => socket.once('data', () => resolve(socket.pause())))
   const value = 'x'.repeat(500_000)
   for (let n = 0; n < 60; n++) {
     a.state.set(`k${n}`, value)

@@ -40,8 +40,10 @@ function traffic(clusters: readonly Cluster[]) {
   const count = async () => {
     running = false
     await Promise.all(work)
-    const each = () => heard.every(([count]) => count === broadcasts)
-    for (let n = 0; n < 500 && !each(); n++) await sleep(20)
+    const each = () =>
+      heard.every(([count]) => count >= broadcasts) &&
+      heard.reduce((sum, [, count]) => sum + count, 0) >= sends
+    await until(each)
     return { heard, broadcasts, sends }
   }
   return { more, count }
@@ -124,7 +126,7 @@ test('a rotation under load loses no request and no broadcast, and runs none twi
   await Promise.all(callers)
   const sent = logs.map((log) => Array.from({ length: log.sent }, (_, n) => n))
   const hasAll = () => logs.every(({ heard }) => heard.flat().length >= answered)
-  for (let n = 0; n < 3_000 && !hasAll(); n++) await sleep(20)
+  await until(hasAll)
   for (const [at, { heard, ran }] of logs.entries()) {
     t.deepEqual(heard, sent)
     t.deepEqual(
@@ -143,11 +145,11 @@ test('a member that was unreachable during a rotation gets the broadcasts of the
   await until(() => heard.length >= 1)
   tc.cut(0, 1)
   a.broadcast('all', 'under the old key')
-  await sleep(0)
+  await new Promise(setImmediate)
   for (const cluster of [a, b]) await cluster.rotateKeys([NEW])
   a.broadcast('all', 'under the new key')
   tc.heal()
-  for (let n = 0; n < 3_000 && heard.length < 3; n++) await sleep(20)
+  await until(() => heard.length >= 3)
   t.deepEqual(heard, ['before', 'under the old key', 'under the new key'])
 })
 

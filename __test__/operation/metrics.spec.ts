@@ -209,13 +209,13 @@ needing('prometheus')('a real Prometheus scrapes /metrics with a token', async (
   const ended = new Promise((resolve) => server.once('exit', resolve))
   try {
     let found: { metric: Record<string, string>; value: [number, string] }[] = []
-    const deadline = performance.now() + 60_000
-    while (found.length === 0 && performance.now() < deadline) {
-      await sleep(250)
+    const isScraped = async (): Promise<boolean> => {
       const query = encodeURIComponent('hearsay_members{liveness="alive"}')
       const answer = await fetch(`http://${own}/api/v1/query?query=${query}`).catch(() => undefined)
       if (answer?.ok) found = ((await answer.json()) as { data: { result: typeof found } }).data.result
+      return found.length > 0
     }
+    await until(isScraped, { everyMs: 250 })
     t.is(found[0]?.value[1], '2')
     t.is(found[0]?.metric.job, 'hearsay')
   } finally {

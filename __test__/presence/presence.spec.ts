@@ -7,6 +7,7 @@ import { Rooms, Seat } from '../../ts/presence/rooms.js'
 import { read, type UpdateBatch } from '../../ts/presence/wire.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { until as poll } from '../support/until.js'
 
 const GRACE_MS = 300
 
@@ -19,11 +20,8 @@ async function online({ clusters }: TestCluster): Promise<Presence<string>[]> {
 
 /** Resolves when `look` gives what is wanted. */
 async function until<T>(t: import('ava').ExecutionContext, look: () => T, wanted: T): Promise<void> {
-  const end = performance.now() + 30_000
-  while (JSON.stringify(look()) !== JSON.stringify(wanted)) {
-    if (performance.now() > end) return void t.deepEqual(look(), wanted)
-    await new Promise((resolve) => setTimeout(resolve, 5))
-  }
+  // After a timeout, the assertion shows the difference.
+  await poll(() => JSON.stringify(look()) === JSON.stringify(wanted)).catch(() => {})
   t.deepEqual(look(), wanted)
 }
 
@@ -182,8 +180,7 @@ test('messages that are too long for the cluster are told of', async (t) => {
   t.teardown(() => process.off('warning', warned))
   // Random names, as messages are compressed.
   for (let i = 0; i < 1_000; i++) one.add('lobby', randomBytes(100).toString('hex'))
-  while (!warnings.some((text) => text.includes('limits.valueBytesMax')))
-    await new Promise((resolve) => setTimeout(resolve, 5))
+  await poll(() => warnings.some((text) => text.includes('limits.valueBytesMax')))
   t.is(one.count('lobby'), 1_000)
 })
 

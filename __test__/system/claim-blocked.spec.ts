@@ -1,5 +1,4 @@
 import { setTimeout } from 'node:timers'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { SilentMembers } from '../../ts/coordination/silent.js'
 import { Cluster } from '../../ts/index.js'
@@ -47,7 +46,7 @@ test('a member that answers nothing is left out until it answers', async (t) => 
   await until(() => answers.length !== 1)
   t.true(silent.has('blocked'))
   answers[1]?.(true)
-  await sleep(0)
+  await new Promise(setImmediate)
   t.deepEqual([silent.has('blocked'), silent.size], [false, 0])
   silent.doubt('doubted')
   t.is(answers.length, 3)

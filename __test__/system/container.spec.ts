@@ -1,12 +1,13 @@
 // Members under a container's memory limit. In a mount namespace of its own, a member sees a directory in place of /sys/fs/cgroup.
+
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { Process } from '../support/process.js'
+import { until } from '../support/until.js'
 
 const SCRIPT = new URL('./container.process.ts', import.meta.url)
 const MEGABYTE = 1_000_000
@@ -20,14 +21,6 @@ const mounting = (directory: string) => [
 const [program = '', ...probe] = mounting(tmpdir())
 const onLinux = process.platform === 'linux' ? test.serial : test.serial.skip
 const inContainer = spawnSync(program, [...probe, 'true']).status === 0 ? test.serial : test.serial.skip
-
-async function until(t: ExecutionContext, what: string, holds: () => boolean | Promise<boolean>) {
-  const deadline = Date.now() + 60_000
-  while (!(await holds())) {
-    if (Date.now() > deadline) t.fail(what)
-    await sleep(100)
-  }
-}
 
 async function contained(t: ExecutionContext) {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-cgroup-'))
@@ -59,7 +52,7 @@ onLinux('deleting keys returns their memory to the system', async (t) => {
     const full = await member.call<number>('usedBytes')
     await member.call('deleteNineOfTen', count)
     const freed = async () => full - (await member.call<number>('usedBytes'))
-    await until(t, `memory of ${bytes} B values is kept`, async () => (await freed()) > (count * bytes) / 2)
+    await until(async () => (await freed()) > (count * bytes) / 2, { everyMs: 100 })
     t.is(await member.call('size'), count / 10)
   }
 })
@@ -75,7 +68,7 @@ inContainer(
     setUsed(LIMIT - MEGABYTE)
     for (let i = 0; i < 400; i++) writer.state.set(`key/${i}`, 'x'.repeat(20_000))
     const warning = () => writer.health().problems.find(({ code }) => code === 'writes-refused')
-    await until(t, 'the writer is not warned', () => warning() !== undefined)
+    await until(() => warning() !== undefined, { everyMs: 100 })
     t.like(warning(), { member: 'small', severity: 'warning' })
     const problems = await member.call<string[]>('problems')
     t.true(problems.includes('memory-low') && problems.includes('store-full'), problems.join())
@@ -83,6 +76,6 @@ inContainer(
     await t.throwsAsync(member.call('write', 1, 30_000), { message: /this container has 1 MB/ })
 
     setUsed(0)
-    await until(t, 'the member does not catch up', async () => (await member.call('size')) === 400)
+    await until(async () => (await member.call('size')) === 400, { everyMs: 100 })
   },
 )
