@@ -43,7 +43,8 @@ async function attempt(project, { files, runs }) {
     delimiter,
   )
   for (const { line, says, env } of runs) {
-    const limited = process.platform === 'win32' ? line : ['timeout', String(WITHIN_S), ...line]
+    // macOS has no `timeout`, and that of Windows is another program.
+    const limited = process.platform === 'linux' ? ['timeout', String(WITHIN_S), ...line] : line
     const { code, output } = await run(limited, { cwd: project, quiet: true, env: { ...env, PATH } })
     if (code !== 0 || (says !== undefined && !says.test(output))) {
       const end = output.trim().split('\n').slice(-30).join('\n')
