@@ -56,7 +56,9 @@ impl World {
         let mut gossip = Gossip::new(Config::lan(), identity, [host as u8 + 1; 32], self.clock()).unwrap();
         let ips: Vec<IpAddr> = ips.iter().map(|ip| ip.parse().unwrap()).collect();
         if automatic {
-            let interfaces = ips.iter().map(|&ip| Interface { ip, prefix: 24 }).collect();
+            // The runtime leaves out loopback, too.
+            let interfaces =
+                ips.iter().filter(|ip| !ip.is_loopback()).map(|&ip| Interface { ip, prefix: 24 }).collect();
             let (why, by_seed) = ("guessed".to_owned(), false);
             gossip.handle_local(
                 self.clock(),
