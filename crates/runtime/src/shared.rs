@@ -12,6 +12,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::error::Error;
 use crate::evidence::Evidence;
+use crate::fair_mutex::FairMutex;
 use crate::faults::Faults;
 use crate::lock::{lock, panic_text};
 use crate::metrics::Counters;
@@ -40,7 +41,7 @@ pub(crate) struct Saved {
 
 /// The state machine of one member behind its lock, and what the threads around it need.
 pub(crate) struct Shared {
-    gossip: Mutex<Gossip>,
+    gossip: FairMutex<Gossip>,
     /// When the clock of the state machine showed 0.
     pub(crate) origin: Instant,
     /// Tells the driver that the state machine has changed, or that the member is to stop.
@@ -105,7 +106,7 @@ impl Shared {
         // Entries that expired while the member was away count as changes, but a flush need not wait for them.
         let saved = Saved { through: parts.gossip.persisted(), failure: None };
         Shared {
-            gossip: Mutex::new(parts.gossip),
+            gossip: FairMutex::new(parts.gossip),
             origin: parts.origin,
             wake: Signal::default(),
             is_polling: AtomicBool::new(false),
@@ -141,7 +142,7 @@ impl Shared {
     /// [`Shared::with`] without the bookkeeping around an input. Only for reads that do not depend on a lease.
     pub(crate) fn locked<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
         let result = catch_unwind(AssertUnwindSafe(|| {
-            let mut gossip = lock(&self.gossip);
+            let mut gossip = self.gossip.lock();
             (!self.is_stopping()).then(|| f(&mut gossip, now_since(self.origin)))
         }));
         match result {
@@ -154,9 +155,14 @@ impl Shared {
         }
     }
 
+    /// Lets a call that has waited long for the state machine go first. The driver calls this between two inputs.
+    pub(crate) fn give_way(&self) {
+        self.gossip.give_way();
+    }
+
     /// Like [`Shared::with`], but also works while the member stops. `None` if `f` panics.
     pub(crate) fn at_end<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Option<R> {
-        let result = catch_unwind(AssertUnwindSafe(|| f(&mut lock(&self.gossip), now_since(self.origin))));
+        let result = catch_unwind(AssertUnwindSafe(|| f(&mut self.gossip.lock(), now_since(self.origin))));
         result.map_err(|payload| self.fail(panic_text(payload.as_ref()))).ok()
     }
 

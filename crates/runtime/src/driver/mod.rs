@@ -352,6 +352,7 @@ impl Driver {
             });
             self.carry_out();
             self.messages.handle_engine(self.buffers.for_messenger.drain(..));
+            self.shared.give_way();
             let Ok(wait) = turned else { return };
             if let Some(wait) = wait {
                 self.deadline = wait;

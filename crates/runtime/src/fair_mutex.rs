@@ -1,0 +1,83 @@
+//! A mutex whose busiest user can give way. The standard mutex lets the driver lock it again before a waiting thread has woken, so a `set`
+//! could wait through a whole series of repair messages. Strict fairness would instead cost a context switch for each contended call.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use crate::lock::lock;
+
+/// The driver gives way to a thread that has waited for this long, and at most this often.
+const WAIT_MAX: Duration = Duration::from_millis(2);
+/// For how long it gives way. That is enough for some hundred calls.
+const PAUSE: Duration = Duration::from_millis(1);
+const NO_WAITER: u64 = u64::MAX;
+
+pub(crate) struct FairMutex<T> {
+    inner: Mutex<T>,
+    origin: Instant,
+    /// When the latest waiting thread began to wait, in nanoseconds since `origin`.
+    waiting_since: AtomicU64,
+    /// When the last pause ended, in the same unit.
+    paused_until: AtomicU64,
+}
+
+impl<T> FairMutex<T> {
+    pub(crate) fn new(value: T) -> FairMutex<T> {
+        let (waiting_since, paused_until) = (AtomicU64::new(NO_WAITER), AtomicU64::new(0));
+        FairMutex { inner: Mutex::new(value), origin: Instant::now(), waiting_since, paused_until }
+    }
+
+    fn nanos(&self) -> u64 {
+        u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(NO_WAITER)
+    }
+
+    /// Locks, also after a panic.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        if let Ok(guard) = self.inner.try_lock() {
+            return guard;
+        }
+        let since = self.nanos();
+        self.waiting_since.store(since, Ordering::Relaxed);
+        let guard = lock(&self.inner);
+        // Another thread may have begun to wait meanwhile.
+        let _ = self.waiting_since.compare_exchange(since, NO_WAITER, Ordering::Relaxed, Ordering::Relaxed);
+        guard
+    }
+
+    fn is_starving(&self) -> bool {
+        let since = self.waiting_since.load(Ordering::Relaxed).max(self.paused_until.load(Ordering::Relaxed));
+        since != NO_WAITER && Duration::from_nanos(self.nanos().saturating_sub(since)) >= WAIT_MAX
+    }
+
+    /// Blocks this thread briefly if another one has waited long for the mutex. The caller must not hold it.
+    pub(crate) fn give_way(&self) {
+        if self.is_starving() {
+            std::thread::sleep(PAUSE);
+            self.paused_until.store(self.nanos(), Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_thread_that_still_waits_counts_as_starving() {
+        let mutex = FairMutex::new(0);
+        std::thread::scope(|scope| {
+            let guard = mutex.lock();
+            std::thread::sleep(WAIT_MAX);
+            assert!(!mutex.is_starving());
+            scope.spawn(|| *mutex.lock() += 1);
+            let end = Instant::now() + Duration::from_secs(60);
+            while !mutex.is_starving() {
+                assert!(Instant::now() < end, "the waiting thread was not noticed");
+                std::thread::sleep(PAUSE);
+            }
+            drop(guard);
+        });
+        assert_eq!((mutex.is_starving(), *mutex.lock()), (false, 1));
+    }
+}
