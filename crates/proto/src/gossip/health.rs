@@ -193,7 +193,8 @@ impl Gossip {
                 .map(|(address, name)| (name.clone(), *address))
                 .collect(),
             backlog: self.backlog_age(now),
-            store_full: self.store.refuses(),
+            // Any overwrite makes a store accept entries for a moment, although it still has no room for the missing ones.
+            store_full: self.store.refuses() || self.skips_repair(now),
             filling: self.store.filling(now.mono),
             filled_by: self.store.filled_by(),
             quotas_reached: self.store.quotas_reached(),

@@ -97,3 +97,24 @@ fn the_writer_of_a_refused_session_is_notified() {
     world.run(secs(2));
     assert_eq!(refusers(&world, 0), 1);
 }
+
+#[test]
+fn an_overwrite_does_not_hide_that_a_member_has_no_room_for_a_missing_key() {
+    let mut small = config();
+    small.limits.store_bytes_max = 1_024;
+    let mut world = World::new();
+    world.add_with(config(), "a", Tags::new(), 0);
+    let b = world.add_with(small, "b", Tags::new(), 0);
+    world.join(b, 0);
+    world.run(secs(15));
+    ["held", "missing"].into_iter().for_each(|key| write(&mut world, key, &"1".repeat(600)));
+    world.run_until(secs(30), |w| w.hosts[b].gossip.skips_repair(w.now_of(b)));
+    let is_full = |world: &World| world.hosts[b].gossip.health_signals(world.now_of(b)).store_full;
+    write(&mut world, "held", &"2".repeat(600));
+    world.run(secs(1));
+    assert!(value(&world, b, "held").is_some_and(|held| held.starts_with('2')));
+    assert!(is_full(&world) && !world.hosts[b].gossip.store.refuses());
+    write(&mut world, "held", "3");
+    world.run_until(secs(30), |w| value(w, b, "missing").is_some());
+    assert!(!is_full(&world));
+}
