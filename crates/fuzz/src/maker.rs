@@ -182,7 +182,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 47] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 48] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -239,6 +239,10 @@ const MESSAGES: [fn(&mut Maker) -> Message; 47] = [
         Message::SavedVoters(report)
     },
     |m| Message::GroupsMerged { confirmed: m.any() },
+    |m| {
+        let (skips_offers, skips_wants) = (m.any(), m.any());
+        Message::PartialList { skips_offers, skips_wants, seq: m.any(), settled: m.any(), ranges: m.any() }
+    },
     |m| Message::Locks(m.any()),
 ];
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::entry::{Entry, Key};
+use crate::entry::{Entry, Key, Version};
 use crate::member::MemberId;
 use crate::metrics::MessagingMetrics;
 use crate::output::{CallError, Event};
@@ -120,6 +120,8 @@ pub struct ReplicationAcks {
     open_questions: BTreeMap<RumorId, BTreeSet<MemberId>>,
     /// The same questions in the order in which they came.
     questions_by_time: VecDeque<(Mono, RumorId, MemberId)>,
+    /// Questions of POLL_KEYS that this member could not answer yet, by key hash, requester and id, with the version and their time.
+    open_keys: BTreeMap<(u64, MemberId, RumorId), (Version, Mono)>,
     /// How many POLLs may be sent now.
     tokens: u32,
     tokens_at: Mono,
@@ -234,9 +236,29 @@ impl ReplicationAcks {
         }
     }
 
-    /// Whether this member owes an answer to anybody.
+    /// Records that `to` has asked for keys that this member has only in older versions. It will answer when a new enough one comes.
+    pub fn record_key_query(&mut self, now: Mono, to: MemberId, keys: &[PolledKey]) {
+        self.open_keys.retain(|_, (_, since)| *since + PENDING_QUERY_TTL > now);
+        for key in keys.iter().take(QUESTIONS_MAX.saturating_sub(self.open_keys.len())) {
+            self.open_keys.insert((key.key_hash, to, key.id()), (key.version, now));
+        }
+    }
+
+    /// Whether this member owes an answer to any member.
     pub fn has_open_questions(&self) -> bool {
-        !self.open_questions.is_empty()
+        !self.open_questions.is_empty() || !self.open_keys.is_empty()
+    }
+
+    /// Called when a version of a key has come. Returns the members that asked for it or an older one, each with the id to confirm.
+    pub fn take_key_requesters(&mut self, key_hash: u64, version: Version) -> Vec<(MemberId, RumorId)> {
+        let first = (key_hash, MemberId(0), RumorId { bucket: 0, tag: 0 });
+        let of_key = self.open_keys.range(first..).take_while(|((hash, ..), _)| *hash == key_hash);
+        let answered: Vec<(MemberId, RumorId)> =
+            of_key.filter(|(_, (asked, _))| *asked <= version).map(|((_, to, id), _)| (*to, *id)).collect();
+        for (to, id) in &answered {
+            self.open_keys.remove(&(key_hash, *to, *id));
+        }
+        answered
     }
 
     /// Called when a version has come. Returns the members that are to be told so.

@@ -67,7 +67,11 @@ impl Gossip {
             self.acks.handle_changed(entry, || hasher.entry_rumor(entry));
         }
         if self.acks.has_open_questions() {
-            let id = self.roster.hasher().entry_rumor(entry);
+            let hash = self.roster.hasher().entry(entry);
+            for (to, asked) in self.acks.take_key_requesters(hash.key_hash, entry.version) {
+                self.post(to, Message::Seen(vec![asked]), Class::Entries);
+            }
+            let id = hash.rumor();
             for to in self.acks.take_requesters(id) {
                 self.handover_confirmed(to, entry);
                 self.post(to, Message::Seen(vec![id]), Class::Entries);
@@ -88,10 +92,12 @@ impl Gossip {
         }
     }
 
-    /// POLL_KEYS: confirms the versions that this member holds or has replaced.
-    pub(super) fn handle_poll_keys(&mut self, from: MemberId, keys: &[PolledKey]) {
-        let is_held = |key: &&PolledKey| self.store.version_at(key.key_hash) >= Some(key.version);
-        let seen: Vec<RumorId> = keys.iter().filter(is_held).map(PolledKey::id).collect();
+    /// POLL_KEYS: confirms the versions that this member holds or has replaced, and the others when they arrive.
+    pub(super) fn handle_poll_keys(&mut self, now: Now, from: MemberId, keys: &[PolledKey]) {
+        let (held, missing): (Vec<PolledKey>, Vec<PolledKey>) =
+            keys.iter().partition(|key| self.store.version_at(key.key_hash) >= Some(key.version));
+        self.acks.record_key_query(now.mono, from, &missing);
+        let seen: Vec<RumorId> = held.iter().map(PolledKey::id).collect();
         if !seen.is_empty() {
             self.post(from, Message::Seen(seen), Class::Entries);
         }

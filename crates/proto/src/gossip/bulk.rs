@@ -54,6 +54,7 @@ pub(super) fn is_of_session(message: &Message) -> bool {
         Message::Walk { .. }
             | Message::Diff { .. }
             | Message::List { .. }
+            | Message::PartialList { .. }
             | Message::IHave { repair: true, .. }
             | Message::Want { repair: true, .. }
             | Message::Record { .. }
@@ -126,6 +127,7 @@ pub(super) fn shed_entries(messages: &mut Vec<Message>) -> bool {
         // A RELAY describes all records of its datagram, so none of them can stay without the others.
         Message::Relay { .. } | Message::Record { .. } | Message::IHave { .. } if has_entry => false,
         Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. } => false,
+        Message::PartialList { .. } => false,
         _ => true,
     });
     messages.len() < before

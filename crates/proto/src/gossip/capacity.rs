@@ -19,10 +19,12 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 const NOTICE_TTL: Duration = Duration::from_secs(15);
 /// A writer is notified for this long after its last entry was refused, unless the store has room again.
 const WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
-/// A member without room pauses anti-entropy for this long after a session, because each session fetches the refused entries again. The
+/// A member without room pauses anti-entropy for this long after a session, because each session fetches refused entries again. The
 /// pause doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// After this many refused entries, running sessions fetch no more missing keys. Fewer may just be values that are too large.
+const REFUSED_MAX: usize = 512;
 
 /// A pause of anti-entropy.
 #[derive(Clone, Copy)]
@@ -32,6 +34,8 @@ struct Pause {
     length: Duration,
     /// The store has room again below this many bytes. Any overwrite makes a store accept entries for a moment, which does not count.
     room_below: usize,
+    /// How many entries were refused during this pause.
+    refused: usize,
 }
 
 pub(super) struct Capacity {
@@ -86,18 +90,23 @@ impl Gossip {
         self.last_pause().filter(lacks_room).is_some_and(|pause| now.mono < pause.since + pause.length)
     }
 
+    /// Whether running sessions repair only the keys that this member holds.
+    pub(super) fn skips_missing(&self, now: Now) -> bool {
+        self.capacity.pause.is_some_and(|pause| pause.refused >= REFUSED_MAX) && self.skips_repair(now)
+    }
+
     /// Begins or extends a pause, because a session found an entry for which this member has no room.
     pub(super) fn pause_repair(&mut self, now: Now) {
-        let length = match self.last_pause().map(|pause| (now.mono.since(pause.since), pause.length)) {
-            Some((passed, length)) if passed < length => length,
-            Some((passed, length)) if passed < length + PAUSE_MAX => (length * 2).min(PAUSE_MAX),
-            _ => PAUSE_MIN,
+        let (length, refused) = match self.last_pause().map(|pause| (now.mono.since(pause.since), pause)) {
+            Some((passed, last)) if passed < last.length => (last.length, last.refused.saturating_add(1)),
+            Some((passed, last)) if passed < last.length + PAUSE_MAX => ((last.length * 2).min(PAUSE_MAX), 1),
+            _ => (PAUSE_MIN, 1),
         };
         let bytes = self.store.bytes();
         let is_at_limit = bytes + self.config.limits.value_bytes_max >= self.config.limits.store_bytes_max;
         let room_below =
             if is_at_limit && !self.capacity.is_memory_exhausted { bytes - bytes / 64 } else { usize::MAX };
-        self.capacity.pause = Some(Pause { since: now.mono, length, room_below });
+        self.capacity.pause = Some(Pause { since: now.mono, length, room_below, refused });
         self.sync.handle_no_room();
     }
 

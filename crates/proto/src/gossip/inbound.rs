@@ -10,7 +10,7 @@ use super::records::{Source, Trees, find_record, for_sending};
 use crate::budget::Class;
 use crate::detector::AckMatch;
 use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
-use crate::member::{Claim, Liveness, Member, MemberId};
+use crate::member::{Claim, Liveness, Member, MemberId, READS_PARTIAL_LISTS};
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
 use crate::sync::{self, Comparison, Mine};
@@ -110,7 +110,10 @@ impl Gossip {
             || decoded.messages.iter().any(|m| {
                 matches!(
                     m,
-                    Message::Walk { .. } | Message::List { .. } | Message::Record { hop: HOP_COLD, .. }
+                    Message::Walk { .. }
+                        | Message::List { .. }
+                        | Message::PartialList { .. }
+                        | Message::Record { hop: HOP_COLD, .. }
                 )
             });
         if repairs {
@@ -228,12 +231,18 @@ impl Gossip {
             Message::Want { repair, ids, .. } => self.handle_want(now, from.id, repair, &ids),
             Message::Pull { tree, cursor } => self.handle_pull(now, from.id, tree, cursor),
             Message::Page(page) => self.handle_page(now, from, &page),
-            Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. }
+            Message::Walk { tree: Tree::Entries, .. }
+            | Message::List { tree: Tree::Entries, .. }
+            | Message::PartialList { .. }
                 if !self.may_exchange_old(now, from.id) =>
             {
                 self.post(from.id, Message::Busy { tree: Some(Tree::Entries), id: None }, Class::Repair);
             }
-            Message::Walk { .. } | Message::Diff { .. } | Message::List { .. } => {
+            Message::Walk { .. }
+            | Message::Diff { .. }
+            | Message::List { .. }
+            | Message::PartialList { .. } => {
+                self.sync.set_skips_missing(self.skips_missing(now));
                 let mut trees =
                     Trees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
                 let synced = self.staleness.last_synced(now, from.id, &self.roster);
@@ -246,7 +255,7 @@ impl Gossip {
             }
             Message::Busy { .. } => {}
             Message::Poll(ids) => self.handle_poll(now, from.id, ids),
-            Message::PollKeys(keys) => self.handle_poll_keys(from.id, &keys),
+            Message::PollKeys(keys) => self.handle_poll_keys(now, from.id, &keys),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
             Message::Reserve { key_hash, stamp, held } => {
                 self.handle_reserve(now, from.id, key_hash, stamp, held)
@@ -418,6 +427,10 @@ impl Gossip {
             members: flags.members,
             entries,
             quick: self.heal.may_skip_confirmation(now.mono),
+            reads_partial_lists: self
+                .roster
+                .profile(from)
+                .is_some_and(|of| of.revision & READS_PARTIAL_LISTS != 0),
         };
         self.sync.handle_comparison(now, &comparison, &mut self.rng);
     }
@@ -534,8 +547,9 @@ impl Gossip {
 
     fn handle_ihave(&mut self, now: Now, from: MemberId, repair: bool, large: bool, ids: &[RumorId]) {
         self.roster.index_rumors();
+        // A session looks up the ids of small records itself, and a frame has thousands of them.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
-            ids.iter().partition(|&&id| self.knows(id, large));
+            ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows(id, large));
         // A member that hands its entries over would take bandwidth from heirs, and then owe its own heir more.
         if large && (repair || !self.hands_over()) {
             for &id in &unknown {

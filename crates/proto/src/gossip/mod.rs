@@ -69,7 +69,7 @@ use crate::entry::{Key, Version};
 use crate::join::Join;
 use crate::member::{
     CHECKS_RECEIVER, Generation, HAS_LOGS, Incarnation, Liveness, Member, MemberId, Profile, QUERIES_BY_LOG,
-    RESERVES_STAMPS, SERVES_MANY, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
+    READS_PARTIAL_LISTS, RESERVES_STAMPS, SERVES_MANY, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
@@ -216,8 +216,8 @@ impl Gossip {
         let ahead = now.wall.0.saturating_add(GENERATION_AHEAD_MAX.as_millis() as u64);
         let next = identity.generation_stored.map(|g| g.0.saturating_add(1));
         let stored = next.filter(|next| *next <= ahead).unwrap_or(0);
-        let shortens =
-            if config.anti_entropy.lacks(RepairRule::ShortTombstones) { 0 } else { SHORTENS_TOMBSTONES };
+        let is_older_release = config.anti_entropy.lacks(RepairRule::ShortTombstones);
+        let repairs = if is_older_release { 0 } else { SHORTENS_TOMBSTONES | READS_PARTIAL_LISTS };
         let profile = Profile {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
@@ -227,7 +227,7 @@ impl Gossip {
                 | CHECKS_RECEIVER
                 | SERVES_MANY
                 | RESERVES_STAMPS
-                | shortens
+                | repairs
                 | voters::capabilities(&config)
                 | bulk::capabilities(&config),
             address: identity.address,

@@ -452,6 +452,7 @@ impl Gossip {
 
     pub(super) fn sync_timeout(&mut self, now: Now) {
         self.sync.set_rtt(self.detector.rtt_max_recent());
+        self.sync.set_skips_missing(self.skips_missing(now));
         let mut trees = Trees { store: &mut self.store, roster: &self.roster, index: &mut self.index };
         self.sync.handle_timeout(now, &mut trees, &mut self.rng);
     }

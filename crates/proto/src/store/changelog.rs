@@ -104,6 +104,8 @@ impl ChangeLog {
     fn chain(&self, chain: usize) -> impl Iterator<Item = (usize, Logged<'_>)> {
         let at = |number: u32| {
             let offset = Some(number.checked_sub(self.base)? as usize).filter(|at| *at >= self.dropped)?;
+            #[cfg(test)]
+            super::READS.set(super::READS.get() + 1);
             let block = self.blocks.get(offset / BLOCK)?;
             let slot = block.slots.get(offset % BLOCK)?;
             Some((offset, Logged { key_hash: slot.key_hash, second: slot.second, slot, block }))

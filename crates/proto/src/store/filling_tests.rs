@@ -1,4 +1,4 @@
-//! The warning before the store is full, and the memory of expired values.
+//! The warning before the store is full, and expiry under load.
 
 use super::*;
 use crate::entry::NAMESPACED;
@@ -123,4 +123,18 @@ fn defragmenting_moves_each_large_value_once_and_changes_nothing() {
     assert_eq!((steps, &before), (10, &after));
     assert!(before.iter().zip(&after).all(|(old, new)| !Arc::ptr_eq(&old.value, &new.value)));
     s.audit().unwrap();
+}
+
+#[test]
+fn past_seconds_can_be_compared_although_writes_leave_no_time_for_the_timer() {
+    let (mut writer, mut reader) = (store(usize::MAX, usize::MAX), store(usize::MAX, usize::MAX));
+    for n in 0..8_000 {
+        let entry = set(&mut writer, n, n, 1, Some(500));
+        reader.merge(at(n), &entry);
+    }
+    let (now, settled) = (at(8_000), at(5_000).wall.second());
+    assert!(writer.len().max(reader.len()) <= 800, "{} and {} values", writer.len(), reader.len());
+    assert!(writer.view(now, settled).is_some() && reader.view(now, settled).is_some());
+    assert_eq!(writer.settled_root(now, settled), reader.settled_root(now, settled));
+    assert_eq!(writer.handle_timeout(now).len(), 7_501, "watchers learn of each expiry");
 }

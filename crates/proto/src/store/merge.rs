@@ -91,7 +91,9 @@ impl Store {
         if !self.clock.observe(now.wall, entry.version.stamp) {
             return MergedEntry::Refused(RefusedEntry::Ahead);
         }
-        self.merge_checked(now, entry, hash, meta)
+        let merged = self.merge_checked(now, entry, hash, meta);
+        self.end_overdue(now);
+        merged
     }
 
     /// The rest of [`Store::merge`], once size and stamp are known to be good.

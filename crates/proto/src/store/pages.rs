@@ -161,6 +161,8 @@ pub(super) struct Pages {
 
 impl Pages {
     fn parse<'a>(&'a self, key_hash: u64, bytes: &'a [u8]) -> Option<Row<'a>> {
+        #[cfg(test)]
+        super::READS.set(super::READS.get() + 1);
         let number_at = |at| bytes_at(bytes, at).map(u64::from_le_bytes);
         let meta = meta_of(bytes)?;
         let (ttl_ms, at) =

@@ -4,6 +4,7 @@ mod fetch;
 mod lag;
 mod lanes;
 mod outgoing;
+mod passes;
 mod reannounce;
 mod respond;
 mod schedule;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use self::fetch::{FetchQueue, WantsByMember};
 use self::lanes::{Lane, record_wait};
 use self::outgoing::Outgoing;
+use self::passes::Scope;
 use self::reannounce::Reannouncements;
 pub use self::schedule::Comparison;
 use self::schedule::{Plan, Schedule};
@@ -165,6 +167,8 @@ pub struct Sync {
     lanes: BTreeMap<MemberId, Lane>,
     failed_lanes: Recent<MemberId>,
     learnt: usize,
+    /// This member has no room for keys that it lacks.
+    skips_missing: bool,
     /// Versions of this member that were newer than the records it asked for, to be announced to the peer.
     reannounced: Reannouncements,
     /// Number of the first request of the next session.
@@ -192,6 +196,7 @@ impl Sync {
             lanes: BTreeMap::new(),
             failed_lanes: Recent::new(lanes::FAILED_MAX, lanes::FAILED_FOR),
             learnt: 0,
+            skips_missing: false,
             reannounced: Reannouncements::default(),
             seq: rng.u32(),
             served: BTreeMap::new(),
@@ -205,6 +210,11 @@ impl Sync {
     /// Sets the longest recent round trip, from which follows how long to wait for an answer ([`answer_wait`]).
     pub fn set_rtt(&mut self, rtt_max: Duration) {
         self.datagram_wait = answer_wait(rtt_max);
+    }
+
+    /// Sets whether sessions leave out the keys that this member lacks, because it has no room for them (`S12`).
+    pub fn set_skips_missing(&mut self, skips_missing: bool) {
+        self.skips_missing = skips_missing;
     }
 
     /// An ACK brought the result of a comparison (`S2`).
@@ -264,14 +274,20 @@ impl Sync {
         synced: Option<Second>,
         replicas: &mut dyn Replicas,
     ) {
+        let mut scope = Scope::default();
         let (seq, tree, settled, is_list) = match *message {
             Message::Diff { seq, settled, ref items, .. } => {
                 return self.handle_diff(now, from, seq, settled, items, replicas);
             }
             Message::Walk { seq, tree, settled, .. } => (seq, tree, settled, false),
             Message::List { seq, tree, settled, .. } => (seq, tree, settled, true),
+            Message::PartialList { skips_offers, skips_wants, seq, settled, .. } => {
+                scope = Scope { skips_offers, skips_wants };
+                (seq, Tree::Entries, settled, true)
+            }
             _ => return,
         };
+        scope.skips_wants |= tree == Tree::Entries && self.skips_missing;
         if !self.admits(now, from, tree) {
             return;
         }
@@ -280,7 +296,7 @@ impl Sync {
             self.metrics.requests_dropped += 1;
             return;
         }
-        let head = respond::Head { seq, tree, settled, synced, options: self.schedule.options };
+        let head = respond::Head { seq, tree, settled, synced, scope, options: self.schedule.options };
         let (wait, room) = (record_wait(&self.lanes, self.datagram_wait)(from), self.room_to(from));
         // On a lane the requester asks for the rest as soon as it has the answer.
         let answers_max = if self.lanes.contains_key(&from) { 1 } else { respond::ANSWERS_MAX };
@@ -293,7 +309,7 @@ impl Sync {
             (Some(view), Message::Walk { salt, items, .. }) => {
                 respond::walk(&head, &*view, *salt, items, room)
             }
-            (Some(view), Message::List { ranges, .. }) => {
+            (Some(view), Message::List { ranges, .. } | Message::PartialList { ranges, .. }) => {
                 respond::list(&head, &*view, ranges, room, answers_max, &mut admit)
             }
             _ => vec![vec![Message::Busy { tree: Some(tree), id: None }]],
@@ -405,6 +421,7 @@ impl Sync {
         self.fetches.add(from, &unknown);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
             session.whole &= self.fetches.dropped == dropped;
+            session.announced += unknown.len() as u64;
         }
         self.pump_needs(now);
         if large {
@@ -436,6 +453,7 @@ impl Sync {
         self.handle_reply(now, peer);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == peer) {
             session.moved += u64::from(news);
+            session.progressed_at = now.mono;
         }
         // The request may have gone to another peer that announced the record too.
         if let Some(session) = &mut self.session {
@@ -536,9 +554,12 @@ impl Sync {
         self.start(now, replicas, rng);
     }
 
-    /// Lets the session compare a later second. If the member lists wait for a session, it keeps its second, and so ends within seconds.
+    /// Updates the scope of the session, and lets it compare a later second. If the member lists wait for a session, it keeps its second,
+    /// and so ends within seconds.
     fn advance(&mut self, now: Now) {
-        if let Some(session) = self.session.as_mut().filter(|_| !self.schedule.has_plan(Tree::Members)) {
+        let Some(session) = &mut self.session else { return };
+        session.update_scope(now.mono, self.skips_missing);
+        if !self.schedule.has_plan(Tree::Members) {
             session.advance(now.mono);
         }
     }

@@ -214,6 +214,7 @@ impl Sync {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == to) {
             session.moved += moved;
             session.served += served;
+            session.progressed_at = now.mono;
             let written = messages.iter().filter_map(|message| match message {
                 Message::Record { record: Record::Entry(entry), .. } => Some(entry.version.stamp.second()),
                 _ => None,

@@ -4,9 +4,10 @@
 //! only what was lost is asked again. Its items: `level` 3, `index` k: range k of the LIST, `bitmap`: how many WANTs follow
 //! from it; then, if the datagram settles only part of the range, `level` 1: first, `level` 0: last bucket settled (`bitmap`).
 
+use super::passes::Scope;
 use crate::config::{AntiEntropy, RepairRule};
 use crate::member::Claim;
-use crate::merkle::{LEVEL_MAX, differing, list_level};
+use crate::merkle::{BUCKETS, LEVEL_MAX, differing, list_level};
 use crate::record::{RumorId, Tree};
 use crate::replica::{Offer, Replica, WRITTEN_SINCE};
 use crate::time::Second;
@@ -15,13 +16,17 @@ use crate::wire::{CLAIMS_MAX, DiffItem, ListRange, ListTag, Message, WalkItem, c
 /// Most datagrams in answer to one request.
 pub(super) const ANSWERS_MAX: usize = 8;
 /// Most nodes for whose children one answer has digests. It bounds the time for a request on a lane; the requester walks the other nodes.
-const DIGESTED_MAX: usize = 512;
+const DIGESTED_MAX: usize = 256;
 const DIFF_HEAD: usize = 12;
 const DIFF_ITEM: usize = 6;
 const IDS_HEAD: usize = 4;
 const ID: usize = 6;
-/// Buckets listed at a time: an answer may be full long before the end of a wide range.
+/// An answer ends after this many records of this member were compared, which bounds the time under the engine's mutex. The requester
+/// lists the rest again.
+const COMPARED_MAX: usize = 4_096;
+/// Most buckets listed at a time, and about how many records: an answer may be full long before the end of a wide range.
 const SLICE_BUCKETS: usize = 128;
+const SLICE_RECORDS: usize = 512;
 
 pub(super) struct Head {
     pub seq: u32,
@@ -29,6 +34,7 @@ pub(super) struct Head {
     pub settled: Second,
     /// The second up to which the requester knows all entries of this member, as far as this member knows.
     pub synced: Option<Second>,
+    pub scope: Scope,
     pub options: AntiEntropy,
 }
 
@@ -102,6 +108,13 @@ impl Parcel {
             + self.acks.len() * DIFF_ITEM
     }
 
+    /// Reports that the buckets from `from` to just before `end` of range `k` are compared, if there are any.
+    fn settle_part(&mut self, k: usize, wants: u16, from: u16, end: u16) {
+        if from < end {
+            self.acks.extend([ack(3, k, wants), ack(1, 0, from), ack(0, 0, end - 1)]);
+        }
+    }
+
     fn messages(self, head: &Head, admit: &mut dyn FnMut(&[RumorId]) -> Vec<RumorId>) -> Vec<Message> {
         let mut messages = Vec::new();
         for (large, ids) in [(false, self.have), (true, self.large)] {
@@ -152,6 +165,9 @@ fn compare(head: &Head, view: &dyn Replica, mine: &[ListTag], theirs: &[ListTag]
     };
     mine.retain(|tag| !is_recent(all_theirs, tag) || view.is_ambiguous(tag));
     theirs.retain(|tag| !is_recent(all, tag) && (head.tree != Tree::Entries || tag.version != WRITTEN_SINCE));
+    let holds = |list: &[ListTag], tag: &ListTag| list.binary_search_by_key(&tag.tag, |t| t.tag).is_ok();
+    mine.retain(|tag| !head.scope.skips_offers || holds(all_theirs, tag));
+    theirs.retain(|tag| !head.scope.skips_wants || holds(all, tag));
     let has = |these: &[ListTag], all: &[ListTag], tag: u16| {
         let these = if head.options.lacks(RepairRule::Lists) { all } else { these };
         these.iter().any(|t| t.tag == tag)
@@ -197,33 +213,33 @@ pub(super) fn list(
 ) -> Vec<Vec<Message>> {
     let mut parcels: Vec<Vec<Message>> = Vec::new();
     let mut parcel = Parcel::default();
+    let (width, mut compared) = ((SLICE_RECORDS * BUCKETS / view.count().max(1)).clamp(1, SLICE_BUCKETS), 0);
     for (k, range) in ranges.iter().enumerate() {
-        let slices = (u32::from(range.first)..=u32::from(range.last)).step_by(SLICE_BUCKETS).map(|first| {
-            let last = first.saturating_add(SLICE_BUCKETS as u32 - 1).min(u32::from(range.last));
-            (first as u16, last as u16)
-        });
-        let differences = slices.flat_map(|(first, last)| {
-            let from = range.tags.partition_point(|t| t.bucket < first);
-            let to = range.tags.partition_point(|t| t.bucket <= last);
-            differences(head, view, &view.list(first, last), range.tags.get(from..to).unwrap_or(&[]))
-        });
         // First bucket of this range not settled by an earlier datagram, wants of this range in this one.
         let (mut from, mut wants) = (range.first, 0u16);
-        for (bucket, found) in differences {
-            if parcel.bytes() + found.bytes() + 3 * DIFF_ITEM + 4 * IDS_HEAD > room
-                && (from < bucket || !parcel.acks.is_empty())
-            {
-                if from < bucket {
-                    parcel.acks.extend([ack(3, k, wants), ack(1, 0, from), ack(0, 0, bucket - 1)]);
-                }
-                parcels.push(std::mem::take(&mut parcel).messages(head, admit));
-                if parcels.len() == answers_max {
-                    return parcels;
-                }
-                (from, wants) = (bucket, 0);
+        for first in (range.first..=range.last).step_by(width) {
+            if compared >= COMPARED_MAX {
+                parcel.settle_part(k, wants, from, first);
+                parcels.extend((!parcel.acks.is_empty()).then(|| parcel.messages(head, admit)));
+                return parcels;
             }
-            wants = wants.saturating_add(found.wants.len() as u16);
-            put(&mut parcel, found, room.saturating_sub(3 * DIFF_ITEM + 4 * IDS_HEAD));
+            let last = first.saturating_add(width as u16 - 1).min(range.last);
+            let (mine, theirs) = (view.list(first, last), tags_within(range, first, last));
+            compared += mine.len().max(1);
+            for (bucket, found) in differences(head, view, &mine, theirs) {
+                if parcel.bytes() + found.bytes() + 3 * DIFF_ITEM + 4 * IDS_HEAD > room
+                    && (from < bucket || !parcel.acks.is_empty())
+                {
+                    parcel.settle_part(k, wants, from, bucket);
+                    parcels.push(std::mem::take(&mut parcel).messages(head, admit));
+                    if parcels.len() == answers_max {
+                        return parcels;
+                    }
+                    (from, wants) = (bucket, 0);
+                }
+                wants = wants.saturating_add(found.wants.len() as u16);
+                put(&mut parcel, found, room.saturating_sub(3 * DIFF_ITEM + 4 * IDS_HEAD));
+            }
         }
         parcel.acks.push(ack(3, k, wants));
         if from > range.first {
@@ -240,6 +256,13 @@ pub(super) fn list(
         parcels.push(parcel.messages(head, admit));
     }
     parcels
+}
+
+/// The records of a range that lie in the buckets from `first` to `last`.
+fn tags_within(range: &ListRange, first: u16, last: u16) -> &[ListTag] {
+    let from = range.tags.partition_point(|t| t.bucket < first);
+    let to = range.tags.partition_point(|t| t.bucket <= last);
+    range.tags.get(from..to).unwrap_or(&[])
 }
 
 /// Adds the findings of one bucket to a datagram. What does not fit an empty datagram is left to the next session.

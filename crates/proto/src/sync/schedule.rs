@@ -41,6 +41,8 @@ pub struct Comparison {
     pub entries: Compared,
     /// The difference needs no second comparison (`S2`).
     pub quick: bool,
+    /// The peer answers PARTIAL_LIST (`S13`).
+    pub reads_partial_lists: bool,
 }
 
 /// A session that is to begin.
@@ -56,6 +58,8 @@ pub(super) struct Plan {
     pub far: bool,
     /// Sessions have not removed this difference, so the buckets that differ are exchanged whole (`S8`).
     pub full: bool,
+    /// The peer answers PARTIAL_LIST.
+    pub reads_partial_lists: bool,
     pub at: Mono,
 }
 
@@ -125,7 +129,8 @@ impl Schedule {
             self.confirms.remove(&key);
             let jitter = if quick { QUICK_JITTER } else { self.options.session_jitter };
             let at = now + rng.up_to(jitter);
-            let plan = Plan { tree, peer: c.peer, settled, root, quick, far, full: false, at };
+            let Comparison { peer, reads_partial_lists, .. } = *c;
+            let plan = Plan { tree, peer, settled, root, quick, far, full: false, reads_partial_lists, at };
             let slot = &mut self.plans[tree as usize];
             if slot.is_none_or(|old| quick && !old.quick) {
                 *slot = Some(plan);

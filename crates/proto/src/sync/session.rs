@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::lanes::{FRAME_ROOM, Route};
+use super::lanes::Route;
+use super::passes::{Pass, Scope};
 use super::schedule::Plan;
-use crate::merkle::{LEVEL_MAX, bucket_range, differing, list_level};
+use crate::merkle::{BUCKETS, LEVEL_MAX, bucket_range, differing, list_level};
 use crate::record::{RumorId, Tree};
 use crate::replica::{Replica, WRITTEN_SINCE};
 use crate::time::{Mono, Second};
@@ -15,7 +16,10 @@ use crate::wire::{DiffItem, ListRange, Message, WalkItem, message_bytes};
 /// Most requests under way.
 const WINDOW: usize = 32;
 /// Most requests under way on a lane. Each answer announces up to 4,000 records, and all must fit the fetch queue.
-const LANE_WINDOW: usize = 6;
+const LANE_WINDOW: usize = 8;
+/// Most bytes of a request on a lane, and most requests made at once. Both bound the time for which repair holds the engine's mutex.
+const LANE_ROOM: usize = 12_000;
+const LANE_BURST: u32 = 2;
 /// A session asks for a lane when this many nodes wait to be compared, or when the peer has promised to ask for this many records.
 const LARGE_FROM: usize = 1_024;
 /// Most requests sent at once, and the time between two after that, so that a peer answers them all.
@@ -23,12 +27,14 @@ const BURST: u32 = 16;
 const BURST_INTERVAL: Duration = Duration::from_micros(500);
 /// Most repetitions of a request, each after twice the time.
 const TRIES: u32 = 3;
-/// How often a request begins anew after all its repetitions, if the peer answered others meanwhile.
+/// How often a request begins anew after all its repetitions, if the peer sent something meanwhile but the session made no progress.
 const ROUNDS: u32 = 4;
 const WALK_HEAD: usize = 16;
 const WALK_ITEM: usize = 67;
 const LIST_HEAD: usize = 12;
 const RANGE_HEAD: usize = 6;
+/// About how many records are listed at a time. A range can be much larger, if the store has grown since the session began.
+const LISTED_MAX: usize = 2_048;
 /// Most buckets of which a full session exchanges all records.
 const FULL_BUCKETS_MAX: usize = 64;
 /// Time after which a session ends that waits for records and gets none.
@@ -101,6 +107,13 @@ pub(super) struct Session {
     pub served: u64,
     /// When the peer last sent something that belongs to the session.
     pub received_at: Mono,
+    /// When a request was last answered, or a record moved.
+    pub progressed_at: Mono,
+    /// Number of records that the peer has announced and this member lacks.
+    pub announced: u64,
+    pass: Pass,
+    /// This member has no room for keys that it lacks.
+    skips_missing: bool,
 }
 
 impl Session {
@@ -131,6 +144,10 @@ impl Session {
             promised: 0,
             served: 0,
             received_at: now,
+            progressed_at: now,
+            announced: 0,
+            pass: Pass::default(),
+            skips_missing: false,
         };
         session.expand_node(0, 0);
         session
@@ -144,6 +161,22 @@ impl Session {
         }
     }
 
+    /// Decides which keys the next lists leave out (`S13`). `skips_missing`: this member has no room for keys that it lacks.
+    pub fn update_scope(&mut self, now: Mono, skips_missing: bool) {
+        if self.plan.tree != Tree::Entries || self.plan.full || !self.plan.reads_partial_lists {
+            return;
+        }
+        self.skips_missing = skips_missing;
+        self.findings.lacks_room |= skips_missing;
+        if self.pass.is_split_due(now.since(self.started_at), self.announced + self.promised) {
+            let unanswered = self.requests.values().flat_map(|request| match &request.requested {
+                RequestKind::List(left) => left.as_slice(),
+                RequestKind::Walk(_) => &[],
+            });
+            self.pass = Pass::First { later: unanswered.flatten().chain(&self.lists).copied().collect() };
+        }
+    }
+
     /// Whether the session has found so many differences that a lane is worth its connection (`S9`).
     pub fn is_large(&self) -> bool {
         let open = self.walks.len() + self.lists.len() + self.promised.saturating_sub(self.served) as usize;
@@ -151,7 +184,7 @@ impl Session {
     }
 
     fn room(&self) -> usize {
-        if self.route == Route::Lane { FRAME_ROOM } else { self.datagram_room }
+        if self.route == Route::Lane { LANE_ROOM } else { self.datagram_room }
     }
 
     fn window(&self) -> usize {
@@ -160,6 +193,10 @@ impl Session {
 
     /// Whether every request is answered, so that all differences are found.
     pub fn is_found(&self) -> bool {
+        self.is_pass_done() && !self.pass.has_later()
+    }
+
+    fn is_pass_done(&self) -> bool {
         self.walks.is_empty() && self.lists.is_empty() && self.requests.is_empty()
     }
 
@@ -178,6 +215,9 @@ impl Session {
 
     /// Requests to send now.
     pub fn pump(&mut self, now: Mono, wait: Duration, view: &dyn Replica) -> Vec<Message> {
+        if self.is_pass_done() {
+            self.lists = self.pass.take_later();
+        }
         let mut messages = Vec::new();
         while self.requests.len() < self.window() && self.next_request() <= now {
             let Some((message, requested)) = self.next(view) else { break };
@@ -192,7 +232,8 @@ impl Session {
 
     /// When the next new request may leave.
     fn next_request(&self) -> Mono {
-        Mono(self.next_burst_at.0.saturating_sub((BURST_INTERVAL * (BURST - 1)).as_nanos() as u64))
+        let burst = if self.route == Route::Lane { LANE_BURST } else { BURST };
+        Mono(self.next_burst_at.0.saturating_sub((BURST_INTERVAL * (burst - 1)).as_nanos() as u64))
     }
 
     /// Records a request that leaves under the next number.
@@ -226,7 +267,15 @@ impl Session {
     }
 
     fn list(&self, ranges: Vec<ListRange>) -> Message {
-        Message::List { seq: self.seq, tree: self.plan.tree, settled: self.settled, ranges }
+        let (seq, settled) = (self.seq, self.settled);
+        match self.pass.scope(self.skips_missing) {
+            Scope { skips_offers: false, skips_wants: false } => {
+                Message::List { seq, tree: self.plan.tree, settled, ranges }
+            }
+            Scope { skips_offers, skips_wants } => {
+                Message::PartialList { skips_offers, skips_wants, seq, settled, ranges }
+            }
+        }
     }
 
     /// The next bucket of a full session: any of those that differ, since a bucket that stays different must not keep others waiting.
@@ -255,7 +304,12 @@ impl Session {
             return ranges;
         }
         let mut bytes = LIST_HEAD;
-        while let Some((first, last)) = self.lists.pop_front() {
+        let width = u16::try_from(LISTED_MAX * BUCKETS / view.count().max(1)).unwrap_or(u16::MAX);
+        while let Some((first, end)) = self.lists.pop_front() {
+            let last = end.min(first.saturating_add(width));
+            if last < end {
+                self.lists.push_front((last + 1, end));
+            }
             let mut tags = view.list(first, last);
             let (head, each) = if first == last { (RANGE_HEAD, 6) } else { (RANGE_HEAD + 1, 7) };
             // A step between buckets takes more than one byte where they are sparse.
@@ -306,7 +360,7 @@ impl Session {
         view: &dyn Replica,
     ) {
         let Some(mut request) = self.requests.remove(&seq) else { return };
-        self.received_at = now;
+        (self.received_at, self.progressed_at) = (now, now);
         request.deadline = now + wait;
         request.since = now;
         request.tries = 0;
@@ -373,7 +427,9 @@ impl Session {
     /// Lists the buckets of a node that differs if it lies deep enough, or else goes on to its children.
     fn expand_node(&mut self, level: u8, index: u16) {
         if level >= self.list_level {
-            self.lists.push_back(bucket_range(level, index).into_inner());
+            let range = bucket_range(level, index).into_inner();
+            self.lists.push_back(range);
+            self.pass.record(range);
         } else {
             self.walks.push_back((level, index));
         }
@@ -391,9 +447,10 @@ impl Session {
                 if self.received_at <= request.since {
                     return None;
                 }
+                // A peer that is short of bandwidth drops requests. Giving them up would skip the same keys in every session.
+                request.rounds = if self.progressed_at > request.since { 0 } else { request.rounds + 1 };
                 request.tries = 0;
                 request.since = now;
-                request.rounds += 1;
                 if request.rounds > ROUNDS {
                     self.whole = false;
                     continue;
@@ -439,7 +496,7 @@ impl Session {
         let requests = self.requests.values().map(|r| r.deadline);
         let held_back =
             self.requests.len() < self.window() && !(self.walks.is_empty() && self.lists.is_empty());
-        let held_back = held_back && !crowded;
+        let held_back = (held_back || self.is_pass_done() && self.pass.has_later()) && !crowded;
         requests.chain(held_back.then(|| self.next_request())).min().unwrap_or(Mono::FAR)
     }
 }

@@ -542,6 +542,18 @@ messages! {
         },
         /// Accompanies BEAT and ACK: the unsynced sender waits for the state of these dead members, which may still be running (`J1`).
         61 "awaits" Awaits(members: Vec<MemberId> as Rest<AWAITS_MAX>),
+        /// Like LIST for entries, but leaves out keys that only one of the two members has (`S13`). Its size is that of a LIST.
+        62 "partial_list" PartialList {
+            (
+                /// The receiver must not announce keys that the sender lacks.
+                skips_offers,
+                /// The receiver must not request keys that it lacks itself.
+                skips_wants
+            ),
+            seq: u32,
+            settled: Second,
+            ranges: Vec<ListRange> as Rest,
+        },
         /// Accompanies a POLL for keys that were overwritten, whose ids the receiver may never see; answered by SEEN. 3 B, and 28 B for each key.
         63 "poll_keys" PollKeys(keys: Vec<PolledKey> as Rest<POLLED_KEYS_MAX>),
         /// Reports the voters of the newest saved term, and whether the sender still waits for their directories (`U12`).

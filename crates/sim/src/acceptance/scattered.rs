@@ -52,6 +52,7 @@ fn is_repair(message: &Message) -> bool {
         message,
         Message::Walk { tree: Tree::Entries, .. }
             | Message::List { tree: Tree::Entries, .. }
+            | Message::PartialList { .. }
             | Message::Diff { tree: Tree::Entries, .. }
             | Message::IHave { repair: true, .. }
             | Message::Want { repair: true, .. }

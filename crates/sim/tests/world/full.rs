@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
+use hearsay_proto::config::RepairRule;
 use hearsay_sim::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -85,4 +86,62 @@ fn a_member_that_lacks_keys_repairs_the_ones_it_holds_and_fetches_the_rest_when_
         // Deletes free bytes, but their tombstones count as entries.
         assert_eq!(world.run_until(SECOND * 15, SECOND, World::roots_equal).is_some(), is_by_bytes, "{what}");
     }
+}
+
+/// Host `full` has [`KEYS`] keys and lacks 80,000, on links of 100 kB/s.
+fn far_behind(full: usize, others: impl Fn(&mut Config)) -> World {
+    let mut slow = Config::lan();
+    slow.bytes_per_second_max = 100_000;
+    let mut small = slow.clone();
+    small.limits.entries_max = KEYS;
+    others(&mut slow);
+    let mut world = filled(slow, full, small);
+    for n in 0..80_000 {
+        world.write((full + 1 + n % 2) % 3, &format!("more/{n}"), [1; 8]);
+        world.run(SECOND / 500);
+    }
+    world
+}
+
+#[test]
+fn slow_a_full_member_that_lacks_most_keys_gets_its_deletes_quickly_over_a_slow_link() {
+    for full in [0, 2] {
+        let mut world = far_behind(full, |_| ());
+        miss_changes(&mut world, full);
+        let took = world.run_until(SECOND * 600, SECOND, |w| has_changes(w, full));
+        let bytes = |world: &World| world.sum(|metrics| metrics.sync.bytes_sent);
+        let before = bytes(&world);
+        world.run(SECOND * 300);
+        let per_second = (bytes(&world) - before) / 300;
+        println!("host {full}: {took:?}, then {per_second} B/s");
+        assert!(took.is_some_and(|took| took <= SECOND * 30), "host {full}: {took:?}");
+        assert!(per_second < 100_000, "host {full}: {per_second} B/s for repair");
+    }
+}
+
+#[test]
+fn slow_sessions_without_partial_lists_reach_the_last_keys_of_a_full_member() {
+    for full in [0, 2] {
+        let mut world =
+            far_behind(full, |config| config.anti_entropy.without = Some(RepairRule::ShortTombstones));
+        miss_changes(&mut world, full);
+        let took = world.run_until(SECOND * 600, SECOND, |w| has_changes(w, full));
+        println!("host {full}: {took:?}");
+        assert!(took.is_some(), "host {full}");
+    }
+}
+
+#[test]
+fn overwrites_do_not_end_the_pause_of_a_member_that_is_full_by_bytes() {
+    const EXTRA: usize = 300;
+    let mut small = limited(true);
+    small.limits.store_bytes_max += ENTRY_BYTES / 2;
+    let mut world = filled(Config::lan(), 2, small);
+    (KEYS..KEYS + EXTRA).for_each(|n| world.write(0, &key(n), [1; 100]));
+    for n in 0..3_000 {
+        world.write(0, &key(n % KEYS), [2; 100]);
+        world.run(SECOND / 10);
+    }
+    let fetched = world.gossip(2).unwrap().metrics(world.clock(2)).sync.records_received;
+    assert!(fetched <= 15 * EXTRA as u64, "{fetched} records fetched in vain");
 }

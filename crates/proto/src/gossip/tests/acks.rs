@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use super::network::World;
+use super::network::{World, address};
 use crate::Config;
 use crate::border::ToEngine;
+use crate::entry::{Entry, Version};
 use crate::output::{CallError, Event};
+use crate::time::Stamp;
+use crate::wire::{HOP_COLD, Message, PolledKey};
 
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -161,4 +164,23 @@ fn a_leave_lasts_until_messages_have_finished_or_its_time_is_over() {
     let mut net = members(2, 6);
     net.command(1, |g, now| g.leave(now, secs(30)));
     assert!(net.run_until(secs(2), |net| left(net, 1)) < secs(1));
+}
+
+#[test]
+fn a_member_that_is_asked_too_early_confirms_when_a_newer_version_arrives() {
+    let mut net = World::joined(2);
+    let [asked, newer] = [0, 1].map(|later| {
+        let stamp = Stamp(Stamp::at(net.now_of(0).wall).0 + later);
+        let version = Version { stamp, writer: net.id(0) };
+        Entry { key: b"k"[..].into(), value: b"1"[..].into(), version, tombstone: false, ttl_ms: None }
+    });
+    let hash = net.hosts[0].gossip.roster.hasher().entry(&asked);
+    let key = PolledKey { key_hash: hash.key_hash, version: asked.version, tag: hash.tag };
+    let seen = |net: &World| net.hosts[1].gossip.metrics(net.now_of(1)).messages.sent[20];
+    net.inject(1, net.id(0), address(0), &[Message::PollKeys(vec![key])]);
+    net.run(ms(100));
+    assert_eq!(seen(&net), 0);
+    net.inject(1, net.id(0), address(0), &[Message::entry(HOP_COLD, newer.into())]);
+    net.run(ms(100));
+    assert_eq!(seen(&net), 1);
 }

@@ -11,6 +11,7 @@ mod locks;
 mod meeting;
 mod network;
 mod newcomers;
+mod repair;
 mod rewritten;
 mod room;
 mod writes;

@@ -57,6 +57,8 @@ pub struct World {
     pub stray: Vec<(SocketAddr, Vec<u8>)>,
     /// Datagrams sent by all, by kind of their first message.
     pub kinds: BTreeMap<u8, u64>,
+    /// Most hashes and reads of the store in one input that sent or received something for anti-entropy.
+    pub repair_work_max: usize,
 }
 
 pub fn config() -> Config {
@@ -76,6 +78,7 @@ impl World {
             rng: Rng::from_number(1),
             stray: Vec::new(),
             kinds: BTreeMap::new(),
+            repair_work_max: 0,
         }
     }
 
@@ -132,8 +135,17 @@ impl World {
 
     pub fn command<R>(&mut self, host: usize, f: impl FnOnce(&mut Gossip, Now) -> R) -> R {
         let now = self.now_of(host);
+        let work = || crate::merkle::HASHES.get() + crate::store::READS.get();
+        let repaired = |world: &World| {
+            let metrics = world.hosts[host].gossip.sync.metrics();
+            metrics.bytes_sent + metrics.bytes_received
+        };
+        let (work_before, repaired_before) = (work(), repaired(self));
         let result = f(&mut self.hosts[host].gossip, now);
         self.drain(host);
+        if repaired(self) > repaired_before {
+            self.repair_work_max = self.repair_work_max.max(work() - work_before);
+        }
         result
     }
 
@@ -226,7 +238,8 @@ impl World {
         self.cut.extend(others.map(|other| (host.min(other), host.max(other))));
     }
 
-    fn pass(&mut self, time: Duration) {
+    /// Lets time pass without an audit.
+    pub fn pass(&mut self, time: Duration) {
         let end = self.mono + time;
         loop {
             let due = (0..self.hosts.len()).filter(|&h| self.hosts[h].up).min_by_key(|&h| self.hosts[h].wait);

@@ -32,6 +32,8 @@ struct Peer {
     sync: Sync,
     budget: Budget,
     ended: Vec<(Tree, u64, bool)>,
+    /// How many of these sessions count as a match.
+    completed: usize,
     beats: Vec<MemberId>,
 }
 
@@ -99,7 +101,7 @@ fn kind(message: &Message) -> &'static str {
     match message {
         Message::Walk { .. } => "walk",
         Message::Diff { .. } => "diff",
-        Message::List { .. } => "list",
+        Message::List { .. } | Message::PartialList { .. } => "list",
         Message::IHave { .. } => "ihave",
         Message::Want { .. } => "want",
         Message::Record { .. } => "record",
@@ -143,6 +145,7 @@ impl Net {
                     sync,
                     budget: Budget::new(config.datagram_rate(), Mono(0)),
                     ended: Vec::new(),
+                    completed: 0,
                     beats: Vec::new(),
                 }
             })
@@ -207,7 +210,8 @@ impl Net {
                     self.send(i, to, messages);
                 }
                 SyncAction::ConfirmBeat { to } => self.peers[i].beats.push(to),
-                SyncAction::SessionEnded { tree, moved, whole, .. } => {
+                SyncAction::SessionEnded { tree, moved, whole, complete, .. } => {
+                    self.peers[i].completed += usize::from(complete);
                     self.peers[i].ended.push((tree, moved, whole))
                 }
             }
@@ -220,7 +224,10 @@ impl Net {
         let p = &mut self.peers[to];
         let mut both = Both(&mut p.store, &p.roster, &mut p.index);
         match message {
-            Message::Walk { .. } | Message::Diff { .. } | Message::List { .. } => {
+            Message::Walk { .. }
+            | Message::Diff { .. }
+            | Message::List { .. }
+            | Message::PartialList { .. } => {
                 p.sync.handle_message(now, from_id, &message, self.synced, &mut both);
             }
             Message::Busy { tree: Some(tree), .. } => p.sync.handle_busy(now, from_id, tree),
@@ -315,8 +322,16 @@ impl Net {
             Roots { members: own.members, entries: own.entries.unwrap_or(0), living: own.living as u16 };
         let theirs = mine(&mut self.peers[b]);
         let (members, entries) = compare(Some(&roots), Some(&theirs));
-        let comparison =
-            Comparison { peer: self.peers[b].id, sent_at: now.mono, roots, settled, members, entries, quick };
+        let comparison = Comparison {
+            peer: self.peers[b].id,
+            sent_at: now.mono,
+            roots,
+            settled,
+            members,
+            entries,
+            quick,
+            reads_partial_lists: true,
+        };
         self.peers[a].sync.handle_comparison(now, &comparison, &mut self.rng);
         (members, entries)
     }

@@ -85,7 +85,17 @@ fn useless_sessions_are_held_off_longer_and_longer() {
     let mut rng = Rng::from_number(1);
     let mut at = Mono(1_000_000_000_000);
     let (tree, peer, settled) = (Tree::Entries, MemberId(1), Second(9));
-    let session = Plan { tree, peer, settled, root: 1, quick: false, far: false, full: false, at };
+    let session = Plan {
+        tree,
+        peer,
+        settled,
+        root: 1,
+        quick: false,
+        far: false,
+        full: false,
+        reads_partial_lists: true,
+        at,
+    };
     let mut gaps = Vec::new();
     for _ in 0..6 {
         let ended = at;
@@ -94,6 +104,7 @@ fn useless_sessions_are_held_off_longer_and_longer() {
             at = at + Duration::from_millis(100);
             let roots = Roots { members: 0, entries: 1, living: 2 };
             let comparison = Comparison {
+                reads_partial_lists: true,
                 peer: MemberId(1),
                 sent_at: at,
                 roots,
@@ -321,4 +332,21 @@ fn a_session_that_only_waits_to_be_asked_ends_after_eight_waits() {
     assert!(net.is_equal() && net.peers[0].sync.session.is_some());
     net.run(Duration::from_millis(30));
     assert_eq!(net.peers[0].ended, [(Tree::Entries, 10, true)]);
+}
+
+#[test]
+fn a_session_is_no_match_if_a_large_record_found_no_room() {
+    for lacks_room in [false, true] {
+        let mut net = Net::new(2, 0.0, 15);
+        net.differ(1_000, 10);
+        net.compare(0, 1, true);
+        while net.peers[0].sync.session.is_none() {
+            net.run(Duration::from_micros(100));
+        }
+        if lacks_room {
+            net.peers[0].sync.handle_no_room();
+        }
+        net.run(Duration::from_secs(1));
+        assert_eq!((net.peers[0].ended.len(), net.peers[0].completed), (1, usize::from(!lacks_room)));
+    }
 }

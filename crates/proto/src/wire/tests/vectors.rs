@@ -170,6 +170,13 @@ fn messages() -> Vec<Message> {
             former_ids: vec![id],
         }),
         Message::GroupsMerged { confirmed: true },
+        Message::PartialList {
+            skips_offers: true,
+            skips_wants: false,
+            seq,
+            settled,
+            ranges: vec![ListRange { first: 0, last: 400, tags: Vec::new() }],
+        },
     ];
     messages.extend(
         lock_bodies()
