@@ -322,7 +322,7 @@ counters! {
 }
 
 /// Kinds of messages below this number are counted separately. All others count as kind 0.
-pub const KINDS: usize = 64;
+pub const KINDS: usize = 80;
 
 /// How many messages of each kind were sent and received.
 #[derive(Clone, Copy, PartialEq, Debug)]

@@ -57,5 +57,6 @@ mod tests {
         let distinct: std::collections::BTreeSet<_> = names.iter().collect();
         assert_eq!(names.len(), distinct.len());
         assert!(names.len() >= 25);
+        assert_eq!((KINDS..256).find_map(kind_name), None, "every kind has its own counter");
     }
 }
