@@ -21,6 +21,8 @@ export interface Starter<C> {
   start(): Promise<C>
   /** Calls `listener` once, as soon as the cluster runs. Does not start it. */
   whenStarted(listener: (cluster: C) => void): void
+  /** Calls `listener` for each later start, until the returned function is called. Only for a cluster that can be replaced. */
+  follow?(listener: (cluster: C) => void): () => void
 }
 
 export const starters: WeakMap<object, Starter<unknown>> = perProcess('starters', () => new WeakMap())
@@ -66,6 +68,7 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
   #current: { cluster: C; opened: T } | undefined
   #isStarting = false
   #retry: Timer | undefined
+  #unfollow: (() => void) | undefined
 
   /** Throws `ERR_HEARSAY_ARGUMENT` if `source` is neither a cluster nor a function. */
   constructor(source: ClusterSource<C>, open: (cluster: C) => T) {
@@ -121,9 +124,14 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
     const isOpen = this.#isOpen
     if (isOpen) listener.detach = attach(this.opened as T)
     this.#listeners.add(listener)
+    // Listeners make no calls, so they would otherwise stay on a member that has left.
+    this.#unfollow ??= this.#starter?.follow?.((cluster) => attempt(() => this.#adopt(cluster)))
     if (!isOpen && starts) void this.#start()
     return () => {
       if (this.#listeners.delete(listener)) listener.detach?.()
+      if (this.#listeners.size > 0) return
+      this.#unfollow?.()
+      this.#unfollow = undefined
     }
   }
 

@@ -38,9 +38,10 @@ interface Slot {
   /** The leave of the previous member, which still has the port and the name. */
   leaving?: Promise<unknown>
   listeners: ((cluster: Cluster) => void)[]
+  followers: Set<(cluster: Cluster) => void>
 }
 
-const slot = perProcess<Slot>('member', () => ({ listeners: [] }))
+const slot = perProcess<Slot>('member', () => ({ listeners: [], followers: new Set() }))
 
 /** The options that decide which cluster a member joins. */
 const IDENTITY = ['bind', 'advertise', 'seeds', 'keys', 'cluster', 'name'] as const
@@ -48,16 +49,33 @@ const IDENTITY = ['bind', 'advertise', 'seeds', 'keys', 'cluster', 'name'] as co
 /** @internal The options of this process's member, from `lazyCluster` or the environment; undefined if there are none. */
 export const configuredOptions = (): ClusterOptions | undefined => slot.options ?? environmentOptions()
 
-function announce(): void {
+function announcedMember(): Cluster | undefined {
   const { cluster, isProvisional } = slot.start ?? {}
-  if (cluster === undefined || isProvisional || !isRunning(cluster)) return
-  for (const listener of slot.listeners.splice(0)) listener(cluster)
+  return cluster !== undefined && !isProvisional && isRunning(cluster) ? cluster : undefined
+}
+
+/** @internal This process's member once a pending start has finished; undefined if none runs. Does not start it. */
+export async function currentMember(): Promise<Cluster | undefined> {
+  await slot.start?.started.catch(() => {})
+  return announcedMember()
+}
+
+function announce(): void {
+  const cluster = announcedMember()
+  if (cluster === undefined) return
+  for (const listener of [...slot.listeners.splice(0), ...slot.followers]) listener(cluster)
+}
+
+function followMember(listener: (cluster: Cluster) => void): () => void {
+  slot.followers.add(listener)
+  return () => slot.followers.delete(listener)
 }
 
 /** @internal Calls `listener` once, as soon as this process's member runs. Does not start it. */
 export function whenMemberStarted(listener: (cluster: Cluster) => void): void {
-  slot.listeners.push(listener)
-  announce()
+  const cluster = announcedMember()
+  if (cluster === undefined) slot.listeners.push(listener)
+  else listener(cluster)
 }
 
 function begin(configured: ClusterOptions | undefined): Start {
@@ -166,6 +184,6 @@ export function lazyCluster<S extends SchemaShape = NoSchema>(options?: ClusterO
     return started
   }
   const lazy = Object.assign(start, { leave })
-  starters.set(lazy, { start, whenStarted: whenMemberStarted })
+  starters.set(lazy, { start, whenStarted: whenMemberStarted, follow: followMember })
   return lazy as unknown as LazyCluster<S>
 }
