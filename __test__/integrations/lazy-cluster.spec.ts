@@ -85,6 +85,13 @@ test.serial('after leave an integration uses a new member, and after a shutdown 
   t.is(await cluster(), second)
 })
 
+test.serial('getCluster waits for a member that is starting, and starts none', async (t) => {
+  const cluster = lazyCluster({ bind: '127.0.0.1:0' })
+  t.is(await getCluster(), undefined)
+  const starting = cluster()
+  t.is(await getCluster(), await starting)
+})
+
 test.serial('a cluster that is passed to setCluster becomes the member of the process', async (t) => {
   await using own = await Cluster.start({ bind: '127.0.0.1:0' })
   await setCluster(own)

@@ -1,17 +1,29 @@
 // The sources and `dist` are two copies of hearsay, like the bundles of one framework process.
 import { createRequire } from 'node:module'
+import { promisify } from 'node:util'
+import * as hocuspocus from '@hocuspocus/server'
+import { NestFactory } from '@nestjs/core'
 import { context, createContextKey } from '@opentelemetry/api'
+import { Aedes } from 'aedes'
 import test from 'ava'
+import { interval, lastValueFrom, map, take, toArray } from 'rxjs'
+import { Server } from 'socket.io'
 import { cache } from '../../ts/cache/index.js'
 import { AbortError } from '../../ts/common/errors.js'
 import { outsideTrace } from '../../ts/common/untraced.js'
 import { counters } from '../../ts/counters/index.js'
-import { Cluster, HearsayError } from '../../ts/index.js'
+import { Cluster, HearsayError, lazyCluster } from '../../ts/index.js'
 import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
+import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
+import { HearsayEmitter, HearsayPersistence } from '../../ts/integrations/mqemitter.js'
+import { HearsayModule } from '../../ts/integrations/nestjs.js'
+import { HearsayClient, HearsayServer } from '../../ts/integrations/nestjs-microservices.js'
 import { instrument } from '../../ts/integrations/opentelemetry.js'
 import { HearsayEvents } from '../../ts/integrations/pubsub.js'
+import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { leaveNow } from '../../ts/operation/leave-now.js'
 import { presence } from '../../ts/presence/index.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 const load = (entry: string) => createRequire(import.meta.url)(`../../dist/${entry}.cjs`)
@@ -20,6 +32,11 @@ const copy: typeof import('../../ts/index.js') &
   typeof import('../../ts/counters/index.js') &
   typeof import('../../ts/presence/index.js') &
   typeof import('../../ts/integrations/graphql-subscriptions.js') &
+  typeof import('../../ts/integrations/hocuspocus.js') &
+  typeof import('../../ts/integrations/mqemitter.js') &
+  typeof import('../../ts/integrations/nestjs.js') &
+  typeof import('../../ts/integrations/nestjs-microservices.js') &
+  typeof import('../../ts/integrations/socket-io.js') &
   typeof import('../../ts/integrations/opentelemetry.js') &
   typeof import('../../ts/integrations/pubsub.js') = {
   ...load('index'),
@@ -27,6 +44,11 @@ const copy: typeof import('../../ts/index.js') &
   ...load('counters/index'),
   ...load('presence/index'),
   ...load('integrations/graphql-subscriptions'),
+  ...load('integrations/hocuspocus'),
+  ...load('integrations/mqemitter'),
+  ...load('integrations/nestjs'),
+  ...load('integrations/nestjs-microservices'),
+  ...load('integrations/socket-io'),
   ...load('integrations/opentelemetry'),
   ...load('integrations/pubsub'),
 }
@@ -110,4 +132,125 @@ test('instanceof recognizes the errors of another copy, and still tells classes 
     ),
     [['HearsayError'], ['AbortError'], ['HearsayError', 'Special'], [], []],
   )
+})
+
+test('Socket.IO servers of two copies find each other and a server of another member', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const options = { requestsTimeout: 60_000, heartbeatTimeout: 600_000 }
+  const adapters = [createAdapter(a, options), copy.createAdapter(a, options), createAdapter(b, options)]
+  const servers = adapters.map((adapter, n) =>
+    new Server({ adapter })
+      .of('/')
+      .on('who', (bytes: Buffer, answer: (text: string) => void) => answer(`${n} ${bytes.toString()}`)),
+  )
+  const askFrom = async (n: number, others: number) => {
+    await until(async () => (await servers[n]?.adapter.serverCount()) === others + 1)
+    return (await servers[n]?.serverSideEmitWithAck('who', Buffer.from('asked')))?.sort()
+  }
+  t.deepEqual(await askFrom(1, 2), ['0 asked', '2 asked'])
+  t.deepEqual(await askFrom(2, 2), ['0 asked', '1 asked'])
+  await servers[0]?.adapter.close()
+  t.deepEqual(await askFrom(2, 1), ['1 asked'])
+})
+
+test('MQTT brokers of two copies get each message once, also with an emitter of the other copy', async (t) => {
+  await using cluster = await Cluster.start()
+  const brokers = await Promise.all([
+    Aedes.createBroker({
+      mq: new HearsayEmitter(cluster),
+      persistence: new copy.HearsayPersistence(cluster),
+    }),
+    Aedes.createBroker({
+      mq: new copy.HearsayEmitter(cluster),
+      persistence: new HearsayPersistence(cluster),
+    }),
+  ])
+  const heard: string[][] = [[], []]
+  for (const [n, broker] of brokers.entries()) {
+    const hear = ({ payload }: { payload: unknown }, done: () => void): void => {
+      heard[n]?.push(String(payload))
+      done()
+    }
+    await new Promise<void>((subscribed) => broker.subscribe('room/+', hear, subscribed))
+  }
+  for (const [n, broker] of brokers.entries()) {
+    const packet = { cmd: 'publish', topic: `room/${n}`, payload: Buffer.from(`${n}`), qos: 1, retain: true }
+    await promisify(broker.publish).call(broker, packet as never)
+    await until(() => heard.every(({ length }) => length > n))
+  }
+  t.deepEqual(heard, [
+    ['0', '1'],
+    ['0', '1'],
+  ])
+  await Promise.all(brokers.map((broker) => promisify(broker.close).call(broker)))
+})
+
+test('Hocuspocus servers of two copies share a document with each other and with another member', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const open = async (Documents: typeof HearsayDocuments, cluster: Cluster) => {
+    const extensions = [new Documents(cluster, hocuspocus, { timeoutMs: 60_000 })]
+    const connection = await new hocuspocus.Hocuspocus({ extensions }).openDirectConnection('notes')
+    const text = connection.document?.getText('text')
+    const append = (word: string) => connection.transact(() => text?.insert(text.length, word))
+    return { connection, append, has: (words: string) => until(() => text?.toString() === words) }
+  }
+  const first = await open(HearsayDocuments, a)
+  await first.append('1')
+  const second = await open(copy.HearsayDocuments, a)
+  t.is(second.connection.document?.getText('text').toString(), '1')
+  await second.append('2')
+  await first.has('12')
+
+  // The remaining server answers for the member.
+  await first.connection.disconnect()
+  await second.append('3')
+  const remote = await open(HearsayDocuments, b)
+  await remote.has('123')
+  await remote.append('4')
+  await second.has('1234')
+  await Promise.all([second, remote].map(({ connection }) => connection.disconnect()))
+})
+
+test('NestJS services of two copies stream their observables from one member', async (t) => {
+  await using cluster = await Cluster.start()
+  const servers = [new HearsayServer(cluster), new copy.HearsayServer(cluster)]
+  for (const [n, server] of servers.entries()) {
+    server.addHandler(`count ${n}`, async () =>
+      interval(1).pipe(
+        take(3),
+        map((value) => `${n} ${value}`),
+      ),
+    )
+    t.is(await new Promise((listening) => server.listen(listening)), undefined)
+  }
+  const client = new copy.HearsayClient(cluster)
+  const all = (pattern: string) => lastValueFrom(client.send(pattern, {}).pipe(toArray()))
+  t.deepEqual(await Promise.all([all('count 0'), all('count 1')]), [
+    ['0 0', '0 1', '0 2'],
+    ['1 0', '1 1', '1 2'],
+  ])
+  await servers[0]?.close()
+  t.deepEqual(await all('count 1'), ['1 0', '1 1', '1 2'])
+
+  // A pattern has one handler in a process. The rejected server must leave none of its other handlers behind.
+  const duplicate = new HearsayServer(cluster)
+  for (const pattern of ['other', 'count 1']) duplicate.addHandler(pattern, async () => 'duplicate')
+  t.like(await new Promise((listening) => duplicate.listen(listening)), { code: 'ERR_HEARSAY_ARGUMENT' })
+  const hasty = new HearsayClient(cluster, { timeoutMs: 100 })
+  await t.throwsAsync(lastValueFrom(hasty.send('other', {})), { instanceOf: HearsayError })
+})
+
+test('NestJS modules of two copies provide the one member of lazyCluster', async (t) => {
+  const imports = [
+    HearsayModule.forRoot(lazyCluster({ bind: '127.0.0.1:0' })),
+    copy.HearsayModule.forRoot(copy.lazyCluster()),
+  ]
+  const options = { logger: false, abortOnError: false } as const
+  const app = await NestFactory.createApplicationContext({ module: class App {}, imports }, options)
+  const cluster = app.get(Cluster)
+  t.is(app.get(copy.Cluster), cluster)
+  await app.close()
+  t.false(cluster.health().live)
 })

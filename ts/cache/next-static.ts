@@ -6,7 +6,13 @@ import { HearsayError, messageOf } from '../common/errors.js'
 import { checkVersion, HOSTS } from '../common/supported.js'
 import { performance } from '../common/timers.js'
 import { isBuild } from '../first-use.js'
-import { adoptMember, configuredOptions, runningMember, whenMemberStarted } from '../lazy-cluster.js'
+import {
+  adoptMember,
+  configuredOptions,
+  currentMember,
+  runningMember,
+  whenMemberStarted,
+} from '../lazy-cluster.js'
 import { type Durations, SharedTags } from './next-tags.js'
 
 /** The `cacheHandler` interface of Next.js. */
@@ -105,9 +111,9 @@ function follow(cluster: Cluster): void {
   })
 }
 
-/** The cluster over which tags are shared. */
-export function getCluster(): Cluster | undefined {
-  return globals[SHARED]?.cluster
+/** The cluster over which tags are shared, or will be from the first request on. That request can run while the member starts. */
+export async function getCluster(): Promise<Cluster | undefined> {
+  return globals[SHARED]?.cluster ?? currentMember()
 }
 
 /** The cache that Next.js uses if none is configured: memory and the files of the build. */

@@ -31,6 +31,7 @@ import type { Namespace } from '../namespace.js'
 import { broadcastParts, isPart, isTooLarge, Parts, sendParts } from './common/parts.js'
 import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
+import { type LocalCopies, localCopiesOf, type Receive } from './hocuspocus/copies.js'
 import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspocus/wire.js'
 
 checkVersion('@hocuspocus/server')
@@ -76,7 +77,10 @@ export interface DocumentsOptions {
 interface Open {
   name: string
   topic: string
+  /** The topic on which servers fetch the document. */
+  stateTopic: string
   document: Document
+  receive: Receive
   /** Messages of other servers that wait until the document has been read from the database; undefined after that. */
   queued: { messages: [bytes: Buffer, from: string][]; bytes: number } | undefined
   /** The encoded context of the last change that had one, from any server. */
@@ -120,6 +124,7 @@ export class HearsayDocuments implements Extension {
   #cluster!: AnyCluster
   #space!: Namespace
   #inbound!: Inbound
+  #copies!: LocalCopies
   readonly #detach: () => void
   readonly #module: HocuspocusModule
   readonly #isVersion3: boolean
@@ -130,8 +135,6 @@ export class HearsayDocuments implements Extension {
   readonly #left = new WeakSet<Document>()
   /** Documents whose last store has started and not succeeded. */
   readonly #storing = new WeakSet<Document>()
-  /** Replies that were sent. */
-  #replies = 0
   /** After a partition or an overflow this server may lack changes. */
   readonly #renew = (): void => {
     for (const open of this.#open.values()) void this.#fetch(open)
@@ -159,6 +162,10 @@ export class HearsayDocuments implements Extension {
     this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: values })
     this.#inbound = new Inbound(this.#space)
+    this.#copies = localCopiesOf(cluster, name)
+    // These documents were opened on an earlier member of `lazyCluster`.
+    for (const open of this.#open.values()) this.#listen(open)
+    this.#renew()
     cluster.on('memberRevived', this.#renew).on('lagged', this.#renew)
     return () => cluster.off('memberRevived', this.#renew).off('lagged', this.#renew)
   }
@@ -169,12 +176,14 @@ export class HearsayDocuments implements Extension {
    * A server that no longer has the document has finished storing it by then, and later changes arrive by subscription.
    */
   async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
-    if (this.#member.opened === undefined) await this.#member.use(() => {})
+    if (this.#member.running === undefined) await this.#member.use(() => {})
     this.#close(this.#open.get(name))
     const open: Open = {
       name,
       topic: topicOf(this.#space, name),
+      stateTopic: topicOf(this.#space, STATE + name),
       document,
+      receive: (bytes, from) => this.#take(open, bytes, from),
       queued: { messages: [], bytes: 0 },
       context: undefined,
       gap: { missing: '', pauseMs: 0, nextAt: 0 },
@@ -198,10 +207,7 @@ export class HearsayDocuments implements Extension {
         const bytes = isBuffer(payload) ? payload : parts.add(payload)
         if (bytes !== undefined && from !== own) void this.#take(open, bytes, from)
       }),
-      this.#inbound.respond(topicOf(this.#space, STATE + open.name), isBuffer, async (message, { from }) => {
-        if (from !== own) await this.#take(open, message, from)
-        return true
-      }),
+      this.#copies.add(open.stateTopic, open.receive),
     )
   }
 
@@ -218,14 +224,14 @@ export class HearsayDocuments implements Extension {
       open.context = context ?? open.context
       const message = this.#message(name).createSyncMessage().writeUpdate(update).toUint8Array()
       // The others answer a fetch by asking for what they lack, and replies may have any size.
-      if (!this.#publish(open.topic, withContext(message, context))) void this.#fetch(open)
+      if (!this.#publish(name, withContext(message, context))) void this.#fetch(open)
     }
     const moved = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
       // Version 3 gives no origin to what came from other servers.
       if (isForeign(origin) || origin === undefined) return
       const clients = [added, updated, removed].flatMap((some) => some ?? [])
       const message = this.#message(name).createAwarenessUpdateMessage(document.awareness, clients)
-      this.#publish(open.topic, message.toUint8Array())
+      this.#publish(name, message.toUint8Array())
     }
     document.on('update', changed)
     document.awareness.on('update', moved)
@@ -261,7 +267,7 @@ export class HearsayDocuments implements Extension {
     open.isOutdated = open.isFetching
     if (open.isFetching) return
     open.isFetching = true
-    const [topic, options] = [topicOf(this.#space, STATE + name), { timeoutMs: this.#timeoutMs }]
+    const options = { timeoutMs: this.#timeoutMs }
     const messages = [
       this.#message(name).createSyncMessage().writeFirstSyncStepFor(document),
       this.#message(name).writeQueryAwareness(),
@@ -269,8 +275,10 @@ export class HearsayDocuments implements Extension {
     try {
       await Promise.all(
         messages.map(async (message) => {
+          const bytes = Buffer.from(message.toUint8Array())
+          await this.#copies.deliver(open.stateTopic, bytes, open.receive)
           // Each answers when this server has all that it lacked.
-          for await (const _ of this.#space.query(topic, Buffer.from(message.toUint8Array()), options));
+          for await (const _ of this.#space.query(open.stateTopic, bytes, options));
         }),
       )
     } catch {
@@ -342,9 +350,10 @@ export class HearsayDocuments implements Extension {
 
   async #reply(open: Open, to: string, replies: readonly Uint8Array[]): Promise<void> {
     for (const reply of replies) {
-      const id = `${this.#cluster.self.name} ${++this.#replies}`
+      const bytes = withContext(reply, open.context)
+      if (to === this.#copies.self) await this.#copies.deliver(open.stateTopic, bytes, open.receive)
       // A server that is gone needs no answer.
-      await sendParts(this.#space, to, open.topic, id, withContext(reply, open.context)).catch(() => {})
+      else await sendParts(this.#space, to, open.topic, this.#copies.nextReplyId(), bytes).catch(() => {})
     }
   }
 
@@ -362,10 +371,7 @@ export class HearsayDocuments implements Extension {
     documentName: name,
     payload,
   }: beforeBroadcastStatelessPayload): Promise<void> {
-    this.#publish(
-      topicOf(this.#space, name),
-      this.#message(name).writeBroadcastStateless(payload).toUint8Array(),
-    )
+    this.#publish(name, this.#message(name).writeBroadcastStateless(payload).toUint8Array())
   }
 
   /**
@@ -440,8 +446,11 @@ export class HearsayDocuments implements Extension {
   }
 
   /** Broadcasts a message. Returns false if it is too large even for parts, the broadcast queue is full, or the cluster has stopped. */
-  #publish(topic: string, message: Uint8Array): boolean {
+  #publish(name: string, message: Uint8Array): boolean {
     const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
+    const open = this.#open.get(name)
+    if (open !== undefined) void this.#copies.deliver(open.stateTopic, bytes, open.receive)
+    const topic = open?.topic ?? topicOf(this.#space, name)
     try {
       this.#space.broadcast(topic, bytes)
       return true

@@ -22,15 +22,13 @@ import type { AnyOptions } from '../messages/balancer.js'
 import type { RespondOptions } from '../messages/responders.js'
 import { type Channel, channelOn } from './common/channel.js'
 import { topicOf } from './common/topic.js'
+import { END, NEXT, streamRouterOf } from './nestjs/streams.js'
 
 checkVersion('@nestjs/microservices')
 
 /** Prefixes of topics; the pattern of a handler follows. */
 const MESSAGE = 'message '
 const EVENT = 'event '
-/** Topics by which a client asks for the next value of an observable, and ends the observable. */
-const NEXT = 'next'
-const END = 'end'
 /** How long a server waits for the next value before it answers without one; then the client asks again. */
 const LONG_POLL_MS = 10_000
 /** The same for the first value. It is short, because a client can end an observable only after this answer. */
@@ -148,7 +146,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   /** Stops taking messages and events. */
   readonly #ends: (() => void)[] = []
   readonly #streams = new Map<number, Outbox>()
-  /** The number of the last observable. The first is random: a client of an earlier run of this member must not meet another's observable. */
+  /** The number of the last observable. The first is random: numbers must differ from those of other servers, and of earlier runs. */
   #last = randomInt(2 ** 47)
   /** Messages and events that are being handled. */
   #active = 0
@@ -178,16 +176,18 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
         if (isEventHandler) this.#subscribe(channel, pattern)
         else this.#respond(channel, pattern)
       }
-      const ends = [
-        channel.inbound.respond(NEXT, isCount, (stream) => this.#next(channel.cluster, stream, LONG_POLL_MS)),
-        channel.inbound.subscribe(END, isCount, (stream) => this.#forget(stream)),
-      ]
+      const remove = streamRouterOf(channel.cluster, channel.space.name).add({
+        has: (stream) => this.#streams.has(stream),
+        next: (stream) => this.#next(channel.cluster, stream, LONG_POLL_MS),
+        cancel: (stream) => this.#forget(stream),
+      })
       this.#endStreams = () => {
-        for (const end of ends) end()
+        remove()
         for (const stream of [...this.#streams.keys()]) this.#forget(stream)
       }
       callback()
     } catch (error) {
+      for (const end of this.#ends.splice(0)) end()
       callback(error)
     }
   }

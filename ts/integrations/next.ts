@@ -30,7 +30,7 @@ export async function setCluster(cluster: ClusterSource<Cluster>): Promise<void>
   else if (node?.isBuild() === false) node.setCluster(await cluster())
 }
 
-/** Resolves with the cluster that shares revalidations, or `undefined` if none has started. */
+/** Resolves with the cluster that shares revalidations, and waits if it is starting. Resolves with `undefined` if there is none. */
 export async function getCluster(): Promise<Cluster | undefined> {
   return (await onNode())?.getCluster()
 }
@@ -83,9 +83,12 @@ export interface NextConfig {
   [option: string]: any
 }
 
-/** A Next.js configuration, or a function that returns one. */
-// biome-ignore lint/suspicious/noExplicitAny: Next.js gives the phase, and the default configuration
-export type NextConfigSource = NextConfig | ((...given: any[]) => NextConfig | Promise<NextConfig>)
+/** A Next.js configuration, a promise of one, or a function that returns either. */
+export type NextConfigSource =
+  | NextConfig
+  | Promise<NextConfig>
+  // biome-ignore lint/suspicious/noExplicitAny: Next.js gives the phase, and the default configuration
+  | ((...given: any[]) => NextConfig | Promise<NextConfig>)
 
 /**
  * Wraps a Next.js configuration, so that all instances share `'use cache'` entries and revalidations.
@@ -102,7 +105,7 @@ export type NextConfigSource = NextConfig | ((...given: any[]) => NextConfig | P
  */
 export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]) => Promise<NextConfig> {
   return async (...given) => {
-    const own = typeof config === 'function' ? await config(...given) : config
+    const own = await (typeof config === 'function' ? config(...given) : config)
     const handler = (await onNode())?.handlerPath()
     return {
       ...own,

@@ -139,10 +139,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** These two are set when the cluster runs. */
   #hub!: Hub
   #rooms!: Rooms
-  /** False until a cluster that starts on first use runs, and its other servers are known. */
-  #isJoined: boolean
+  /** The hub whose other servers are known. */
+  #joined: Hub | undefined
   #joining: Promise<void> | undefined
-  #hasHadClient = false
+  #stopRetrying: (() => void) | undefined
   #closing: Promise<void> | undefined
   /** Whether Socket.IO has called `init`, as it does from 4.8.2. */
   #isInitialised = false
@@ -169,7 +169,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const { recoveryBytesMax = 16_000_000 } = options
     super(namespace)
     this.#hubs = hubs
-    this.#isJoined = hubs.running !== undefined
+    this.#joined = hubs.running
     this.#requestsMs = requestsTimeout
     this.#silentMs = heartbeatTimeout
     const recovery = namespace.server.opts.connectionStateRecovery
@@ -184,12 +184,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     })
   }
 
+  /** False until a cluster that starts on first use runs, and its other servers are known. False again after that member has stopped. */
+  get #isJoined(): boolean {
+    return this.#joined !== undefined && this.#joined === this.#hubs.running
+  }
+
   /** Connects this adapter to the other servers. Returns the function that disconnects it. */
   #attach(hub: Hub, heartbeatMs: number): () => void {
     const receive = (message: Numbered, { from }: { from: string }): void => this.#receive(message, from)
     const rooms = new Rooms(hub.space, hub.inbound, this.#topic, receive)
     const enter = (room: unknown): void => this.#enter(room)
     const leave = (room: unknown): void => rooms.leave(room)
+    // The servers that an earlier member knew may be gone.
+    this.forget(() => true)
     this.#hub = hub
     this.#rooms = rooms
     const ends = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
@@ -214,10 +221,11 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** Starts a cluster that starts on first use, and meets its servers. Without them, the first `fetchSockets` would find nobody. */
   #join(): Promise<void> {
     this.#joining ??= this.#hubs
-      .use((hub) => hub.introduceToAll(this, this.#requestsMs))
+      .use((hub) => hub.introduceToAll(this, this.#requestsMs).then(() => hub))
       .then(
-        () => {
-          this.#isJoined = true
+        (hub) => {
+          this.#joined = hub
+          this.#joining = undefined
         },
         (error) => {
           this.#joining = undefined
@@ -233,10 +241,12 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#isInitialised = true
   }
 
-  /** The first client starts the cluster, and keeps retrying if that fails: it may only ever receive. */
+  /** A new client starts the cluster, and keeps retrying if that fails: it may only ever receive. */
   override addAll(id: string, rooms: Set<Room>): void {
-    if (!this.#isJoined && !this.#hasHadClient) this.#ends.push(this.#hubs.listen(() => () => {}))
-    this.#hasHadClient = true
+    if (!this.sids.has(id) && this.#hubs.running === undefined) {
+      this.#stopRetrying?.()
+      this.#stopRetrying = this.#hubs.listen(() => () => {})
+    }
     super.addAll(id, rooms)
   }
 
@@ -246,10 +256,11 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   async #close(): Promise<void> {
-    const isAttached = this.#hubs.opened !== undefined
+    const isAttached = this.#hubs.running !== undefined
     const left = isAttached && this.#leave()
     if (isAttached) this.publish({ type: MessageType.ADAPTER_CLOSE })
     clearInterval(this.#looking)
+    this.#stopRetrying?.()
     for (const end of this.#ends) end()
     await left
     this.#recovery?.close()
@@ -637,6 +648,9 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       copies: new BoundedMap(COPIES_MAX),
     })
     const server = getOrMake(this.#servers, uid, begin)
+    // A server keeps its uid when `lazyCluster` replaces its member. Messages of the old member can arrive late.
+    if (server.from !== from && this.#hub.isLive(from))
+      Object.assign(server, { from, run: this.#hub.idOf(from) })
     server.at = performance.now()
     return server
   }

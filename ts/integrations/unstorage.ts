@@ -176,7 +176,17 @@ function overState(options: DriverOptions): Omit<HearsayDriver, 'name'> {
       const end = new AbortController()
       watchers.add(end)
       // The callback's errors are caught inside: this one only says that the watch was stopped.
-      reportChanges(await open(), callback, end.signal).catch(() => {})
+      const report = (items: Items): void => void reportChanges(items, callback, end.signal).catch(() => {})
+      report(await open())
+      let watched = lazy?.opened
+      const unfollow = end.signal.aborted
+        ? undefined
+        : lazy?.listen((member) => {
+            if (member !== watched) open().then(report, () => {})
+            watched = member
+            return () => {}
+          }, false)
+      end.signal.addEventListener('abort', () => unfollow?.())
       return () => {
         watchers.delete(end)
         end.abort()

@@ -97,6 +97,12 @@ export class Hub {
     return this.#cluster.member(name)?.id
   }
 
+  /** Whether a member has neither left nor been declared dead. */
+  isLive(name: string): boolean {
+    const liveness = this.#cluster.member(name)?.liveness
+    return liveness !== 'left' && liveness !== 'dead'
+  }
+
   /** When a member last sent something. */
   lastSeenAt(member: string): number {
     return this.#lastSeen.get(member) ?? Number.NEGATIVE_INFINITY
@@ -116,7 +122,9 @@ export class Hub {
 
   /** Introduces an adapter to all members. Resolves when it knows their servers, or after `timeoutMs`. */
   async introduceToAll(adapter: HubAdapter, timeoutMs: number): Promise<void> {
-    const sent = this.#cluster.members({ liveness: 'alive' }).map(({ name }) => this.#send(name, [adapter]))
+    // After the member has stopped, the server continues alone.
+    const members = attempt(() => this.#cluster.members({ liveness: 'alive' })) ?? []
+    const sent = members.map(({ name }) => this.#send(name, [adapter]))
     await within(Promise.all(sent), timeoutMs, 'a member has not answered').catch(() => {})
   }
 

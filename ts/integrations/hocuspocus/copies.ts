@@ -1,0 +1,67 @@
+import type { AnyCluster } from '../../any-cluster.js'
+import { getOrMake } from '../../common/maps.js'
+import { isBuffer } from '../../common/shapes.js'
+import { Inbound } from '../../messages/inbound.js'
+import { shared } from '../common/shared.js'
+import { values } from '../common/values.js'
+
+/** Passes a message of the member `from` to one open copy of a document. Resolves when the sender has the replies. Never rejects. */
+export type Receive = (message: Buffer, from: string) => Promise<void>
+
+interface Copies {
+  receivers: Set<Receive>
+  stopResponding(): void
+}
+
+/**
+ * The open copies of documents in this process, by the topic on which they are fetched. Several bundles or a hot reload can each run a
+ * Hocuspocus server, but a member has only one responder for a topic.
+ */
+export class LocalCopies {
+  readonly #inbound: Inbound
+  /** The name of this member. */
+  readonly self: string
+  readonly #open = new Map<string, Copies>()
+  #replies = 0
+
+  constructor(cluster: AnyCluster, name: string) {
+    this.#inbound = new Inbound(cluster.namespace(name, { codec: values }))
+    this.self = cluster.self.name
+  }
+
+  /** Adds a copy, which then gets the fetches of other members. Returns the function that removes it. */
+  add(topic: string, receive: Receive): () => void {
+    const answer = async (message: Buffer, { from }: { from: string }): Promise<true> => {
+      if (from !== this.self) await this.deliver(topic, message, undefined, from)
+      return true
+    }
+    const { receivers, stopResponding } = getOrMake(this.#open, topic, () => ({
+      receivers: new Set<Receive>(),
+      stopResponding: this.#inbound.respond(topic, isBuffer, answer),
+    }))
+    receivers.add(receive)
+    return () => {
+      if (!receivers.delete(receive) || receivers.size > 0) return
+      this.#open.delete(topic)
+      stopResponding()
+    }
+  }
+
+  /** Passes a message to all copies except its sender. */
+  async deliver(topic: string, message: Buffer, sender?: Receive, from: string = this.self): Promise<void> {
+    const others = [...(this.#open.get(topic)?.receivers ?? [])].filter((one) => one !== sender)
+    // A local sender can be inside a transaction of Yjs, which replies must not enter.
+    if (sender !== undefined) await Promise.resolve()
+    await Promise.all(others.map((receive) => receive(message, from)))
+  }
+
+  /** An ID for a reply in parts, which is unique in the cluster. */
+  nextReplyId(): string {
+    return `${this.self} ${++this.#replies}`
+  }
+}
+
+export const localCopiesOf: (cluster: AnyCluster, name: string) => LocalCopies = shared(
+  'hocuspocus',
+  (cluster, name) => new LocalCopies(cluster, name),
+)

@@ -1,0 +1,52 @@
+import type { AnyCluster } from '../../any-cluster.js'
+import { isCount } from '../../common/shapes.js'
+import { Inbound } from '../../messages/inbound.js'
+import { shared } from '../common/shared.js'
+import { values } from '../common/values.js'
+
+/** Topics by which a client requests the next value of an observable, and cancels the observable. */
+export const NEXT = 'next'
+export const END = 'end'
+
+/** The observables of one server, by their numbers. */
+export interface StreamOwner {
+  has(stream: number): boolean
+  /** The reply to a request for the next value. For an unknown observable, it is an error. */
+  next(stream: number): unknown
+  cancel(stream: number): void
+}
+
+/** Routes the requests for values to the servers of this process, because a member has only one responder for a topic. */
+export class StreamRouter {
+  readonly #inbound: Inbound
+  readonly #owners = new Set<StreamOwner>()
+  #ends: (() => void)[] = []
+
+  constructor(cluster: AnyCluster, name: string) {
+    this.#inbound = new Inbound(cluster.namespace(name, { codec: values }))
+  }
+
+  /** Adds a server. Returns the function that removes it. */
+  add(owner: StreamOwner): () => void {
+    if (this.#owners.size === 0) {
+      this.#ends = [
+        this.#inbound.respond(NEXT, isCount, (stream) => this.#ownerOf(stream)?.next(stream)),
+        this.#inbound.subscribe(END, isCount, (stream) => this.#ownerOf(stream)?.cancel(stream)),
+      ]
+    }
+    this.#owners.add(owner)
+    return () => {
+      if (this.#owners.delete(owner) && this.#owners.size === 0) for (const end of this.#ends) end()
+    }
+  }
+
+  #ownerOf(stream: number): StreamOwner | undefined {
+    const owners = [...this.#owners]
+    return owners.find((owner) => owner.has(stream)) ?? owners[0]
+  }
+}
+
+export const streamRouterOf: (cluster: AnyCluster, name: string) => StreamRouter = shared(
+  'nestjs streams',
+  (cluster, name) => new StreamRouter(cluster, name),
+)
