@@ -13,12 +13,16 @@ export const HOST_TESTS = {
   },
   'socket.io-adapter': { specs: ['socket-io', 'socket-io-input', 'socket-io-lifecycle'] },
   '@nestjs/core': {
-    specs: ['nestjs'],
+    specs: ['nestjs', 'nestjs-app'],
     scenarios: ['nestjs'],
     companions: ['@nestjs/common', '@nestjs/platform-express'],
   },
-  '@nestjs/microservices': { specs: ['nestjs'], scenarios: ['nestjs'] },
-  '@nestjs/platform-socket.io': { scenarios: ['nestjs'], companions: ['@nestjs/websockets'] },
+  '@nestjs/microservices': { specs: ['nestjs', 'nestjs-app'], scenarios: ['nestjs'] },
+  '@nestjs/platform-socket.io': {
+    specs: ['nestjs-app'],
+    scenarios: ['nestjs'],
+    companions: ['@nestjs/websockets'],
+  },
   'express-session': { specs: ['express-session'], scenarios: ['sessions'] },
   'better-auth': {
     specs: ['better-auth', 'better-auth-plugins'],
@@ -32,11 +36,11 @@ export const HOST_TESTS = {
   'node-cron': { specs: ['node-cron'], scenarios: ['node-cron'] },
   'graphql-subscriptions': { specs: ['pubsub'], scenarios: ['graphql-subscriptions'] },
   'resumable-stream': { specs: ['pubsub-replay'] },
-  mqemitter: { specs: ['pubsub', 'mqtt-persistence'], scenarios: ['mercurius'] },
+  mqemitter: { specs: ['pubsub', 'mqtt-persistence', 'mqtt-limits'], scenarios: ['mercurius', 'mqtt'] },
   '@hocuspocus/server': {
     specs: ['hocuspocus'],
     scenarios: ['hocuspocus'],
-    companions: ['@hocuspocus/extension-database', '@hocuspocus/provider'],
+    companions: ['@hocuspocus/common', '@hocuspocus/extension-database', '@hocuspocus/provider'],
   },
   '@opentelemetry/api': {
     specs: ['opentelemetry'],

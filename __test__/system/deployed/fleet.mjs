@@ -40,8 +40,9 @@ async function freePort() {
 
 /**
  * A scenario has `checks` (its summary), `files`, and `run(fleet)`. Optional: `packages` to install with `installFlags`, `node` (the
- * oldest major version), `build` (arguments of node), `database` (its operations), `launch(directory, name)` for another command than `server.mjs`, `status(server)` for a server without
- * agent.mjs, and `exitCode` after SIGTERM.
+ * oldest major version), `build` (arguments of node), `database` (its operations, or a function of the project's directory that returns them),
+ * `launch(directory, name)` for another command than `server.mjs`, `status(server)` for a server without
+ * agent.mjs, and `exitCode` after SIGTERM (one, or a list).
  */
 export class Fleet {
   /** The servers that the load balancer sends requests to, oldest first. */
@@ -132,6 +133,12 @@ export class Fleet {
       server.address = (await status()).address
       await this.#converged()
     }
+    // Nitro reloads in a new thread. A second member in one thread may be standalone, so that the cluster does not list it.
+    assert.equal(
+      server.starts.count(),
+      server.starts.threads(),
+      'members that the development server started',
+    )
   }
 
   /** Runs a write that is guaranteed to be visible everywhere when it resolves, provided that all servers answer within 500 ms. */
@@ -236,7 +243,8 @@ export class Fleet {
     server.child.kill(signal)
     if (signal === 'SIGKILL') return server.exited
     const exit = () => server.child.exitCode ?? server.child.signalCode
-    await eventually(`exit of ${server.name}`, exit, this.scenario.exitCode ?? 0)
+    await eventually(`exit of ${server.name}`, () => exit() !== null)
+    assert.ok([this.scenario.exitCode ?? 0].flat().includes(exit()), `${server.name} exited with ${exit()}`)
   }
 
   async #query(server, { query, operation, args }) {

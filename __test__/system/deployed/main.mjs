@@ -38,6 +38,7 @@ for (const name of names) {
     }
     const directory = join(root, name)
     await createProject(directory, tarball, scenario)
+    if (typeof scenario.database === 'function') scenario.database = await scenario.database(directory)
     fleet = new Fleet(directory, scenario)
     await fleet.run()
     say(true, `${name}: ${scenario.checks} (${fleet.summary()})`)

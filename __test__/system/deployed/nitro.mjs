@@ -1,24 +1,31 @@
 // What the scenarios of Nitro 2, Nitro 3 and Nuxt have in common.
+import assert from 'node:assert/strict'
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { temporary } from '../../../scripts/build/tools.mjs'
-import { post, storedItems } from './clients.mjs'
+import { post, request, storedItems } from './clients.mjs'
 
 /**
  * @param {string} name
  * @param {string} plugin the manual's plugin
- * @param {string} [imports] what routes have to import
+ * @param {{ command: string, prerendered?: string, imports?: string }} host its command line, the path that its build renders, and what
+ *   routes have to import
  */
-export function nitroScenario(name, plugin, imports = '') {
+export function nitroScenario(name, plugin, { command, prerendered = '/banner', imports = '' }) {
   /** @type {string | undefined} */
   let image
   /** @param {number} edition */
   const status = (edition) => `${imports}import { lazyCluster } from 'hearsay'
+import { hearsayStorage } from 'hearsay/better-auth'
+import { HearsayEvents } from 'hearsay/pubsub'
+const [sessions, events] = [hearsayStorage(lazyCluster()), new HearsayEvents(lazyCluster())]
 export default defineEventHandler(async () => {
+  await Promise.all([sessions.get('token'), events.publish('status', null), useStorage('shared').getItem('banner')])
   const cluster = await lazyCluster()()
   return { edition: ${edition}, ready: cluster.health().ready, address: cluster.self.address, members: cluster.members().map((one) => one.address) }
 })`
   return {
+    build: [command, 'build'],
     files: {
       'server/plugins/storage.ts': plugin,
       'server/routes/storage.post.ts': `${imports}export default defineEventHandler(async (event) => {
@@ -26,8 +33,8 @@ export default defineEventHandler(async () => {
   return { result: await useStorage('shared')[method](...args) }
 })`,
       'server/routes/status.post.ts': status(0),
+      'server/routes/banner.ts': `${imports}export default defineEventHandler(async () => (await useStorage('shared').getItem('banner')) ?? 'no banner')`,
     },
-    reloaded: { file: 'server/routes/status.post.ts', text: status },
     // The output runs away from node_modules, as in a container image.
     /** @param {string} directory */
     launch(directory) {
@@ -40,12 +47,15 @@ export default defineEventHandler(async () => {
     /** @param {{ url: string }} server */
     status: async (server) => JSON.parse(await post(`${server.url}/status`)),
     /** @param {import('./fleet.mjs').Fleet} fleet */
-    run: (fleet) =>
-      fleet.disrupt(
-        storedItems(
-          fleet,
-          async (server, ...args) => JSON.parse(await post(`${server.url}/storage`, args)).result,
-        ),
-      ),
+    async run(fleet) {
+      assert.match(await request(`${fleet.pick().url}${prerendered}`), /no banner/)
+      const call = async (server, ...args) => JSON.parse(await post(`${server.url}/storage`, args)).result
+      await fleet.disrupt(storedItems(fleet, call))
+      await fleet.hotReload({
+        line: (port) => [command, 'dev', '--host', '127.0.0.1', '--port', port],
+        file: 'server/routes/status.post.ts',
+        text: status,
+      })
+    },
   }
 }

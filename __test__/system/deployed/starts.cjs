@@ -1,5 +1,6 @@
 // Preloaded into builds and servers: appends a line to the file STARTS_FILE for each member that a process starts. Only members open ports.
 const { appendFileSync } = require('node:fs')
+const { threadId } = require('node:worker_threads')
 
 const dlopen = process.dlopen
 /** @type {typeof process.dlopen} */
@@ -9,7 +10,7 @@ process.dlopen = (module, ...rest) => {
   if (NativeCluster === undefined) return
   /** @param {unknown[]} given */
   const start = (...given) => {
-    appendFileSync(process.env.STARTS_FILE, `${process.pid}\n`)
+    appendFileSync(process.env.STARTS_FILE, `${process.pid} ${threadId}\n`)
     return NativeCluster.start(...given)
   }
   module.exports.NativeCluster = Object.create(NativeCluster, { start: { value: start } })

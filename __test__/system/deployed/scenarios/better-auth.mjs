@@ -1,14 +1,10 @@
 import assert from 'node:assert/strict'
-import { memoryAdapter } from 'better-auth/adapters/memory'
-import { admin } from 'better-auth/plugins'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { isDatabaseFailure, retry } from '../database.mjs'
 import { eventually } from '../fleet.mjs'
 import { listing } from '../listing.mjs'
 
-const adapter = memoryAdapter({ user: [], session: [], account: [], verification: [] })({
-  plugins: [admin()],
-})
-const METHODS = Object.keys(adapter).filter((name) => typeof adapter[name] === 'function')
 /** better-auth replaces some errors of its database by its own. */
 const isTransient = (error) => isDatabaseFailure(error) || /Failed to (create|get)/i.test(error.message)
 
@@ -16,13 +12,20 @@ export default {
   checks:
     'a reset link works once, and role changes, revocations, deleted API keys and rate limits reach every server',
   packages: ['@better-auth/api-key@1.7.29', 'better-auth@1.7.30'],
-  database: adapter,
+  // The schema depends on the version of better-auth that the project has.
+  /** @param {string} directory */
+  database: async (directory) => (await import(pathToFileURL(join(directory, 'adapter.mjs')))).default,
   files: {
+    'adapter.mjs': `import { memoryAdapter } from 'better-auth/adapters/memory'
+import { admin } from 'better-auth/plugins'
+export default memoryAdapter({ user: [], session: [], account: [], verification: [] })({ plugins: [admin()] })`,
     'server.mjs': `import { apiKey } from '@better-auth/api-key'
 import { admin } from 'better-auth/plugins'
 import { faults } from 'hearsay/testing'
 import { query, serve } from './agent.mjs'
-const remote = Object.fromEntries(${JSON.stringify(METHODS)}.map((method) => [method, (...args) => query(method, ...args)]))
+import local from './adapter.mjs'
+const methods = Object.keys(local).filter((name) => typeof local[name] === 'function')
+const remote = Object.fromEntries(methods.map((method) => [method, (...args) => query(method, ...args)]))
 const adapter = { ...remote, id: 'remote', transaction: (work) => work(adapter) }
 const database = () => adapter
 let mailed

@@ -7,12 +7,15 @@ const IDS = ['1', '2', '3', '4', '5', '6']
 
 export default {
   checks: 'no get or keyv read returns an old value after a delete or set, also with loads in flight',
+  packages: ['@nestjs/cache-manager@12.0.5'],
   database: { find: (id) => rows.get(id) ?? null },
   files: {
-    'keyv.mjs': `import { createCache } from 'cache-manager'
-const CacheModule = { register: createCache }
+    'keyv.mjs': `import 'reflect-metadata'
+import { CACHE_MANAGER, CacheModule } from '@nestjs/cache-manager'
+import { NestFactory } from '@nestjs/core'
 const { cluster } = globalThis
-${listing('cache.md', 'KeyvStore')}
+${listing('cache.md', 'KeyvStore', { 'CacheModule.register': 'const registered = CacheModule.register' })}
+export const manager = (await NestFactory.createApplicationContext(registered, { logger: ['error'] })).get(CACHE_MANAGER)
 export { keyv }`,
     'server.mjs': `import { Cluster } from 'hearsay'
 import { query, serve } from './agent.mjs'
@@ -22,11 +25,12 @@ const db = { users: { find: async (id) => (id === '42' ? {} : query('find', id))
 const changes = {}
 ${listing('cache.md', "cache(cluster, 'users'")}
 globalThis.cluster = cluster
-const { keyv } = await import('./keyv.mjs')
+const { keyv, manager } = await import('./keyv.mjs')
 serve(cluster, {
   get: (id) => users.get(id),
   delete: (id) => users.delete(id),
   keyv: (method, ...args) => keyv[method](...args),
+  manager: (method, ...args) => manager[method](...args),
 })`,
   },
   async run(fleet) {
@@ -53,5 +57,7 @@ serve(cluster, {
     })
     await fleet.pick().call('keyv', 'set', 'last', 1)
     assert.deepEqual(await fleet.each((server) => server.call('keyv', 'get', 'last')), [1, 1, 1])
+    await fleet.pick().call('manager', 'set', 'last', 2)
+    assert.deepEqual(await fleet.each((server) => server.call('manager', 'get', 'last')), [2, 2, 2])
   },
 }

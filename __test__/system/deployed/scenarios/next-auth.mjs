@@ -25,14 +25,16 @@ let image
 
 export default {
   checks:
-    'with better-auth, unstorage and a proxy, the standalone output is one member, and so is a server after hot reloads',
+    'with better-auth, unstorage, a cache handler and a proxy, the standalone output is one member, and so is a server after hot reloads',
   packages: [...next.packages, 'better-auth@1.7.30', 'unstorage@1.17.6'],
   files: {
     'next.config.mjs': listing(PAGE, 'withHearsay', {
-      'cacheComponents: true': "output: 'standalone', turbopack: { root: import.meta.dirname }",
+      'cacheComponents: true':
+        "output: 'standalone', turbopack: { root: import.meta.dirname }, cacheHandlers: { remote: import.meta.dirname + '/cache-handler.mjs' }",
     }),
     'cluster.js': listing(PAGE, '// cluster.js'),
     'instrumentation.js': listing(PAGE, '// instrumentation.js'),
+    'cache-handler.mjs': listing('cache.md', 'nextUseCacheHandler'),
     'auth.js': auth(0),
     'proxy.js': `import { auth } from './auth.js'
 export async function proxy(request) {

@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '../../../../scripts/build/tools.mjs'
@@ -35,8 +36,10 @@ export async function POST() {
     return { line: [join(directory, 'node_modules/next/dist/bin/next'), 'start', '-H', '127.0.0.1'], cwd }
   },
   status: async (server) => JSON.parse(await post(`${server.url}/status`)),
-  exitCode: 143,
+  // Next.js 16.0 exits with 0.
+  exitCode: [143, 0],
   async run(fleet) {
+    for (const { log } of fleet.servers) assert.doesNotMatch(log, /Error/, 'the first request failed')
     let revalidatedAt = 0
     const allAreFresh = () =>
       fleet.each((server) =>

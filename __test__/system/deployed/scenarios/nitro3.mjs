@@ -6,15 +6,23 @@ const STORAGE = "import { useStorage } from 'nitro/storage'\n"
 const base = nitroScenario(
   'nitro3',
   `import { definePlugin } from 'nitro'\n${STORAGE}${listing(PAGE, 'defineNitroPlugin', { defineNitroPlugin: 'definePlugin' })}`,
-  `import { defineEventHandler, readBody } from 'nitro/h3'\n${STORAGE}`,
+  {
+    command: 'node_modules/.bin/nitro',
+    imports: `import { defineEventHandler, readBody } from 'nitro/h3'\n${STORAGE}`,
+  },
 )
 
 export default {
   ...base,
-  checks: 'the output of Nitro 3 has the binary, and every server has each write',
+  checks:
+    'the output of Nitro 3 has the binary, every server has each write, and a server is one member, also after hot reloads',
   node: 24,
   packages: ['nitro@3.0.261103-rc', 'rolldown@1'],
   installFlags: [],
-  files: { ...base.files, 'nitro.config.mjs': listing(PAGE, 'traceDeps') },
-  build: ['node_modules/.bin/nitro', 'build'],
+  files: {
+    ...base.files,
+    'nitro.config.mjs': listing(PAGE, 'traceDeps', {
+      traceDeps: "prerender: { routes: ['/banner'] }, traceDeps",
+    }),
+  },
 }

@@ -1,10 +1,10 @@
-import assert from 'node:assert/strict'
-import { request } from '../clients.mjs'
 import { listing } from '../listing.mjs'
 import { nitroScenario } from '../nitro.mjs'
 
-const NUXT = 'node_modules/nuxt/bin/nuxt.mjs'
-const base = nitroScenario('nuxt', listing('integrations/unstorage.md', 'defineNitroPlugin'))
+const base = nitroScenario('nuxt', listing('integrations/unstorage.md', 'defineNitroPlugin'), {
+  command: 'node_modules/nuxt/bin/nuxt.mjs',
+  prerendered: '/',
+})
 
 export default {
   ...base,
@@ -23,18 +23,8 @@ export default {
   routeRules: { '/': { prerender: true } },
 })`,
     'app/app.vue': `<script setup>
-const { data } = await useFetch('/api/banner')
+const { data } = await useFetch('/banner')
 </script>
 <template><p>{{ data }}</p></template>`,
-    'server/api/banner.ts': `export default defineEventHandler(async () => (await useStorage('shared').getItem('banner')) ?? 'no banner')`,
-  },
-  build: [NUXT, 'build'],
-  async run(fleet) {
-    assert.match(await request(fleet.pick().url), /no banner/)
-    await base.run(fleet)
-    await fleet.hotReload({
-      line: (port) => [NUXT, 'dev', '--host', '127.0.0.1', '--port', port],
-      ...base.reloaded,
-    })
   },
 }
