@@ -4,7 +4,9 @@ import { eventually } from '../fleet.mjs'
 import { listing } from '../listing.mjs'
 
 const HOSTS = ['express', 'connect', 'fastify', 'nest-fastify']
-const [create, mount, , createRouted, route, routeInNest] = listing('http.md', 'requireAdmin').split('\n')
+const lines = listing('http.md', 'requireAdmin').split('\n')
+/** The listing has alternatives for several frameworks. @param {string} start */
+const linesWith = (start) => lines.filter((line) => line.startsWith(start)).join('\n')
 
 export default {
   checks:
@@ -26,21 +28,20 @@ function requireAdmin(request, response, next) {
   const raw = response.raw ?? response
   raw.writeHead(401).end()
 }
-${create}
-${createRouted}
+${linesWith('const ')}
 const hosts = { express: express(), connect: connect() }
 for (const app of Object.values(hosts)) {
   app.use(compression({ threshold: 0 })).use(express.json())
-  ${mount}
+  ${linesWith('app.use')}
 }
 {
   const app = Fastify()
-  ${route}
+  ${linesWith('app.all')}
   hosts.fastify = (await app.ready()).routing
 }
 {
   const app = await NestFactory.create({ module: class App {} }, new FastifyAdapter(), { logger: ['error'] })
-  ${routeInNest}
+  ${linesWith('app.getHttpAdapter')}
   await app.init()
   hosts['nest-fastify'] = (await app.getHttpAdapter().getInstance().ready()).routing
 }
