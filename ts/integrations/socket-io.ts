@@ -521,7 +521,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       if (!this.#isJoined) await this.#join()
       return this.#send(message)
     } catch (error) {
-      if (this.#isJoined) this.#failed(error)
+      if (this.#joined !== undefined) this.#failed(error)
       return this.#recovery?.offset ?? ''
     }
   }
