@@ -39,7 +39,9 @@ export default {
     'provider.mjs': "export * from '@hocuspocus/provider'",
     'server.mjs': `import { query, started } from './agent.mjs'
 const fetch = ({ documentName }) => query('fetch', documentName)
-const store = ({ documentName, state }) => query('store', documentName, state)
+// Early releases of Hocuspocus 3, which have no saveMutex, exit with an unhandled rejection if a store fails.
+const store = (data) =>
+  query('store', data.documentName, data.state).catch((error) => data.document.saveMutex ? Promise.reject(error) : store(data))
 ${listing('integrations/hocuspocus.md', 'HearsayDocuments', { 'port: 8080': "port: Number(process.env.PORT), address: '127.0.0.1'" })}
 started(cluster)`,
   },
