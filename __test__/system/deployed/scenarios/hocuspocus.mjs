@@ -25,6 +25,8 @@ function storedText() {
 export default {
   checks: 'a user who reloads onto another server loses no change, and the database ends with all of them',
   packages: [
+    // Later releases of version 3 break its early providers.
+    '@hocuspocus/common@4.8.0',
     '@hocuspocus/extension-database@4.7.0',
     '@hocuspocus/provider@4.8.0',
     '@hocuspocus/server@4.8.0',
@@ -37,7 +39,9 @@ export default {
     'provider.mjs': "export * from '@hocuspocus/provider'",
     'server.mjs': `import { query, started } from './agent.mjs'
 const fetch = ({ documentName }) => query('fetch', documentName)
-const store = ({ documentName, state }) => query('store', documentName, state)
+// Early releases of Hocuspocus 3, which have no saveMutex, exit with an unhandled rejection if a store fails.
+const store = (data) =>
+  query('store', data.documentName, data.state).catch((error) => data.document.saveMutex ? Promise.reject(error) : store(data))
 ${listing('integrations/hocuspocus.md', 'HearsayDocuments', { 'port: 8080': "port: Number(process.env.PORT), address: '127.0.0.1'" })}
 started(cluster)`,
   },
