@@ -318,7 +318,7 @@ impl World {
 
     /// Name of the member that runs on a host, which differs from [`World::name`] with [`World::random_names`].
     pub fn running_name(&self, host: usize) -> String {
-        let me = self.gossip(host).and_then(Gossip::me);
+        let me = self.hosts.get(host).and_then(|host| host.gossip.as_ref()?.me());
         me.filter(|_| self.random_names).map_or_else(|| World::name(host), |me| me.name().to_string())
     }
 

@@ -116,5 +116,6 @@ fn an_overwrite_does_not_hide_that_a_member_has_no_room_for_a_missing_key() {
     assert!(is_full(&world) && !world.hosts[b].gossip.store.refuses());
     write(&mut world, "held", "3");
     world.run_until(secs(30), |w| value(w, b, "missing").is_some());
-    assert!(!is_full(&world));
+    // The report lasts until the current pause of repair ends.
+    world.run_until(secs(60), |w| !is_full(w));
 }

@@ -51,8 +51,7 @@ fn slow_the_work_for_one_repair_message_is_bounded_at_30_000_writes_a_second() {
         let fetched = world.hosts[1 - writer].gossip.sync.metrics().records_received;
         assert!(fetched >= 60_000, "{fetched} records");
         // The store and the change log each have about 260,000 rows.
-        println!("writer {writer}: {} hashes and reads", world.repair_work_max);
-        assert!(world.repair_work_max <= 100_000, "writer {writer}: {}", world.repair_work_max);
+        assert!(world.repair_work_max <= 75_000, "writer {writer}: {}", world.repair_work_max);
     }
 }
 
@@ -68,7 +67,6 @@ fn slow_a_long_repair_brings_deletes_before_most_missing_keys_in_bounded_steps()
         world.cut.clear();
         world.run_until(secs(30), |w| tokens(w, reader) == 0);
         let fetched = world.hosts[reader].gossip.len();
-        println!("writer {writer}: {fetched} keys first, {} hashes and reads", world.repair_work_max);
         assert!(fetched < MISSING / 2, "writer {writer}: {fetched} keys came before the last delete");
         world.run_until(secs(30), |w| w.hosts[reader].gossip.len() == MISSING);
         let sent = world.hosts[writer].gossip.sync.metrics().records_sent as usize;
