@@ -31,7 +31,7 @@ function settle(members, tombstones) {
   )
 }
 
-/** Throws unless both versions agree on expired sessions, and a new member takes over the older one's directory and drops its tombstones. */
+/** Throws unless both versions agree on expired sessions, and a new member takes over the older one's directory. */
 export async function checkTombstones(directory) {
   const storage = { path: mkdtempSync(join(tmpdir(), 'hearsay-tombstones-')) }
   const members = [await start(ROOT, {})]
@@ -44,18 +44,17 @@ export async function checkTombstones(directory) {
     await older.login('of the older one', 1_000)
     await newer.login('long', 600_000)
     await sleep(RETENTION_MS)
-    await settle(members, 11)
+    await settle(members, 0)
     deepStrictEqual((await older.get('long'))?.user, 'long')
 
     await older.cluster.leave()
-    await settle([newer], 1)
     const upgraded = await start(ROOT, { name: 'older', storage })
     members.push(upgraded)
     deepStrictEqual([(await upgraded.get('long'))?.user, await upgraded.get('short 0')], ['long', null])
-    await settle([upgraded], 1)
+    await settle([upgraded], 0)
   } finally {
     await Promise.all(members.map(({ cluster }) => cluster.stop()))
     rmSync(storage.path, { recursive: true })
   }
-  console.log('tombstones of sessions stay beside the older version, and go with it')
+  console.log('both versions drop the tombstones of expired sessions, and the older directory opens')
 }

@@ -62,7 +62,7 @@ async function exchange(members, codec) {
   return messages
 }
 
-/** An error has its message at every caller, and a cause only between members of this version. */
+/** An error has its message and its cause at every caller. */
 async function checkErrors(from, members, payload) {
   const errors = []
   for (const { name } of members) {
@@ -71,10 +71,10 @@ async function checkErrors(from, members, payload) {
   for await (const answer of from.cluster.query('fails', payload)) errors.push([answer.from, answer.error])
   deepStrictEqual(errors.length, members.length * 2)
   for (const [name, { code, message, cause }] of errors) {
-    const hasCause = from.isNew && members.find((member) => member.name === name).isNew
     deepStrictEqual(
       [code, message, cause && [cause.name, cause.code]],
-      ['ERR_HEARSAY_RESPONDER', 'sold out', hasCause ? ['RangeError', 'E_STOCK'] : undefined],
+      ['ERR_HEARSAY_RESPONDER', 'sold out', ['RangeError', 'E_STOCK']],
+      `the error of ${name} at ${from.name} differs`,
     )
   }
 }
@@ -107,7 +107,7 @@ export async function checkTracing(older, newer) {
       for (const name of ['a', 'b', 'c']) await start(name, true)
       await start('d', false)
       let messages = await exchange(members, codec)
-      // A rollback: the name of a member that could unwrap now belongs to one that cannot.
+      // A rollback: an instrumented member is replaced by an older one under the same name.
       await members.splice(2, 1)[0].cluster.leave()
       await start('c', false)
       const { id } = members.at(-1).cluster.self
