@@ -56,7 +56,7 @@ unix('real servers: no old value after a pause', async (t) => {
   const seed = await a.call<string>('address')
   const [b, c] = await Promise.all([server(t, 'b', seed), server(t, 'c', seed)])
   await get(c)
-  // A server stands still until the others take it for dead. What it held is old then.
+  // A server is paused until the others declare it dead, so its entries are stale when it resumes.
   c.signal('SIGSTOP')
   await all([a, b], 'write', 2)
   const first = c.call('write', 2)
