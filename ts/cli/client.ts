@@ -88,7 +88,12 @@ export class Client {
    * Resolves when an answer begins. That may take as long as it needs while the process answers other requests. `silent` is aborted if it
    * does not, as the system accepts connections also for a process that is stopped or blocked.
    */
-  async #fetch(path: string, options: RequestOptions, silent: AbortController): Promise<Response> {
+  async #fetch(
+    path: string,
+    options: RequestOptions,
+    silent: AbortController,
+    headers: Record<string, string> = {},
+  ): Promise<Response> {
     // The error of `fetch` for such a header would show the token.
     if (/[^\x20-\x7e]/.test(this.#token ?? ''))
       throw new UsageError('HEARSAY_TOKEN and HEARSAY_READ_TOKEN must be one line of ASCII')
@@ -104,6 +109,7 @@ export class Client {
       response = await fetch(url, {
         method: options.method ?? 'GET',
         headers: {
+          ...headers,
           ...(this.#token === undefined ? {} : { authorization: `Bearer ${this.#token}` }),
           ...(options.body === undefined ? {} : { 'content-type': 'application/json' }),
         },
@@ -144,7 +150,10 @@ export class Client {
    * Resolves with the JSON of the response. Rejects with an {@link ErrorAnswer}, or with an error that explains why there was no response.
    */
   async request<T>(path: string, options: RequestOptions = {}): Promise<T> {
-    return (await (await this.#fetch(path, options, new AbortController())).json()) as T
+    // After a blocked event loop, a member closes an idle connection even if the next request has arrived on it. Streams must not send
+    // this header, because `fetch` then takes a broken connection for their end.
+    const response = await this.#fetch(path, options, new AbortController(), { connection: 'close' })
+    return (await response.json()) as T
   }
 
   /** Gives the server-sent events of an answer as they arrive. Ends when the member leaves. */

@@ -1,0 +1,24 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo, Socket } from 'node:net'
+import { setImmediate } from 'node:timers/promises'
+import test from 'ava'
+import { Client } from '../../ts/cli/client.js'
+
+test('a command does not depend on idle connections, which a busy member closes', async (t) => {
+  const used = new WeakSet<Socket>()
+  const server = createServer(({ socket }, response) => {
+    if (used.has(socket)) socket.destroy()
+    else response.end('true')
+    used.add(socket)
+  })
+  t.teardown(() => void server.close().closeAllConnections())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const { signal } = new AbortController()
+  const client = new Client(`127.0.0.1:${(server.address() as AddressInfo).port}`, undefined, () => signal)
+  for (let i = 0; i < 5; i++) {
+    t.true(await client.request('v1/restore', { method: 'POST', body: {} }))
+    // The connection returns to the pool in the next turn.
+    await setImmediate()
+  }
+})
