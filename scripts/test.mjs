@@ -20,6 +20,7 @@ const git = ['git', '-c', 'safe.directory=*']
  * @property {RegExp} [passed] with `failed`, finds the numbers of tests in the output; without them the part counts as one test
  * @property {RegExp} [failed]
  * @property {RegExp} [skipped]
+ * @property {RegExp} [failure] finds the report of each failed test, which the summary repeats
  * @property {string} [hint] what to do if it fails, where its own output does not say so
  * @property {string} [component] the cargo subcommand, if a minimal Rust installation lacks it; rustup then adds it
  */
@@ -33,6 +34,7 @@ const avaPart = (summary, needs, args, env) => ({
   passed: /^# pass (\d+)/gm,
   failed: /^# fail (\d+)/gm,
   skipped: /^# skip (\d+)/gm,
+  failure: /^not ok .*(?:\r?\n {2}.*){0,14}/gm,
 })
 
 /** @returns {Part} */
@@ -45,6 +47,7 @@ function cargoPart(summary, selection, filter = []) {
     passed: /^test result: .*?(\d+) passed;/gm,
     failed: /^test result: .*? (\d+) failed;/gm,
     skipped: /^test result: .*? (\d+) ignored;/gm,
+    failure: /^---- .* stdout ----(?:\r?\n.*){0,4}/gm,
   }
 }
 
@@ -163,8 +166,8 @@ const sum = (text, pattern) =>
 
 /** The result of each part that has finished. */
 const rows = []
-const record = (name, { passed = 0, failed = 0, skipped = 0 }, began = performance.now()) =>
-  rows.push({ name, passed, failed, skipped, seconds: (performance.now() - began) / 1_000 })
+const record = (name, { passed = 0, failed = 0, skipped = 0, reports = [] }, began = performance.now()) =>
+  rows.push({ name, passed, failed, skipped, reports, seconds: (performance.now() - began) / 1_000 })
 
 /**
  * Runs a part and counts its tests. If it fails without naming a failed test, that is one failure.
@@ -174,7 +177,7 @@ const record = (name, { passed = 0, failed = 0, skipped = 0 }, began = performan
  * @param {{ env?: NodeJS.ProcessEnv, buffers?: boolean }} options `buffers`: print the output only when the part has finished
  */
 async function runPart(name, part, { env, buffers = false }) {
-  const { line, hint, component, passed, failed, skipped } = part
+  const { line, hint, component, passed, failed, skipped, failure } = part
   // Without git there is nothing to compare.
   if (name === 'drift' && !(await succeeds([...git, 'rev-parse', '--is-inside-work-tree'])))
     return record(name, { skipped: 1 })
@@ -189,11 +192,9 @@ async function runPart(name, part, { env, buffers = false }) {
   const ok = passed === undefined ? Number(code === 0) : sum(output, passed)
   const bad = failed === undefined ? 0 : sum(output, failed)
   const left = skipped === undefined ? 0 : sum(output, skipped)
-  record(
-    name,
-    { passed: ok, failed: Math.max(bad, Number(code !== 0 || ok + bad + left === 0)), skipped: left },
-    began,
-  )
+  const reports = (failure && output.match(failure)) ?? []
+  const failures = Math.max(bad, Number(code !== 0 || ok + bad + left === 0))
+  record(name, { passed: ok, failed: failures, skipped: left, reports }, began)
 }
 
 /** Runs the set-up that these parts need. Returns its environment variables, or undefined if it fails. */
@@ -249,7 +250,13 @@ function resume(file) {
   return checks.map(({ name }) => name)
 }
 
+/** The number of failed tests whose reports the summary repeats. */
+const REPORTS_MAX = 10
+
 function report() {
+  // The original reports are thousands of lines further up, and a CI page may show only the end.
+  for (const text of rows.flatMap(({ reports = [] }) => reports).slice(0, REPORTS_MAX))
+    process.stderr.write(`\n${text.replace(/^(.{300}).+/gm, '$1…')}\n`)
   process.stderr.write('\n')
   const total = { passed: 0, failed: 0, skipped: 0 }
   for (const { name, passed, failed, skipped, seconds, repeated } of rows) {
