@@ -23,8 +23,8 @@ const OTHERS_QUIET_DELAY: Duration = Duration::from_secs(5);
 const REVIVAL_FAST_SYNC_TTL: Duration = Duration::from_secs(60);
 /// The same for this long after this member has joined, because then many members lack the same entries.
 const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
-/// A member that was cut off declares the others dead. For this long after its return, such a verdict is taken to be from its own absence.
-const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
+/// A suspicion that arrives within this time after a long silence dates from that silence.
+const SILENCE_TTL: Duration = Duration::from_secs(5);
 /// Most members that are remembered because they came back.
 const REVIVED_MAX: usize = 1_024;
 
@@ -39,6 +39,10 @@ pub(super) struct Heal {
     /// When a member that counted as dead last came back, or this member refuted that it is dead.
     back_at: Option<Mono>,
     joined_at: Option<Mono>,
+    /// When this member last heard a live peer after a silence in which it may have been declared dead.
+    silence_ended_at: Option<Mono>,
+    /// The failure detector's patience: no member is declared dead sooner after it was heard.
+    patience: Duration,
     /// What this member may lack, because those who could hold locks did not see it.
     missed: Option<Missed>,
     /// As [`Missed::until`], but only equal entries with a voter clear it, however long that takes (`U8`).
@@ -61,13 +65,15 @@ struct CurrentHeal {
 }
 
 impl Heal {
-    pub(super) fn new() -> Heal {
+    pub(super) fn new(patience: Duration) -> Heal {
         let revived = Recent::new(REVIVED_MAX, REVIVAL_FAST_SYNC_TTL);
         Heal {
             current: None,
             revived,
             back_at: None,
             joined_at: None,
+            silence_ended_at: None,
+            patience,
             missed: None,
             missed_updates_until: None,
         }
@@ -77,6 +83,15 @@ impl Heal {
     pub(super) fn record_back(&mut self, now: Mono, id: MemberId) {
         self.back_at = Some(now);
         self.revived.insert(now, id, Some(now));
+    }
+
+    pub(super) fn record_silence_end(&mut self, now: Mono) {
+        self.silence_ended_at = Some(now);
+    }
+
+    /// Whether this member was cut off or paused just now, for so long that others may have declared it dead.
+    pub(super) fn was_silent(&self, now: Mono) -> bool {
+        self.silence_ended_at.is_some_and(|at| at + SILENCE_TTL > now)
     }
 
     /// This member has refuted that it is dead.
@@ -95,10 +110,11 @@ impl Heal {
         self.missed_updates_until = Some(clock.plus(1));
     }
 
-    /// Records that `id` has declared this member dead or did not know it. Ignored if `id` itself has only just returned.
+    /// Records that `id` has declared this member dead or did not know it. Ignored if `id` has only just returned and
+    /// this member was not silent, because a member that was cut off declares all others dead.
     pub(super) fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
         let back_at = self.revived.iter(now).find(|(known, _)| **known == id).and_then(|(_, at)| *at);
-        if back_at.is_none_or(|at| at + STALE_VERDICT_TTL <= now) {
+        if back_at.is_none_or(|at| at + self.patience <= now) || self.was_silent(now) {
             self.revived.insert(now, id, None);
             self.record_missed(now, clock);
         }

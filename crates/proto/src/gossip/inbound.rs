@@ -85,6 +85,9 @@ impl Gossip {
             return;
         }
         if let Some(recorded) = self.roster.profile(sender).map(|p| p.address) {
+            if self.detector.silence(now) >= self.config.detector.patience && self.roster.is_living(sender) {
+                self.heal.record_silence_end(now.mono);
+            }
             self.detector.handle_sender_alive(now, sender);
             self.send_accusation(now, sender);
             self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);

@@ -281,7 +281,7 @@ impl Gossip {
             clock: clock::Clock::default(),
             reports: health::Reports::default(),
             capacity: capacity::Capacity::default(),
-            heal: Heal::new(),
+            heal: Heal::new(config.detector.patience),
             leave: Leave::No,
             handover: handover::Handover::default(),
             handshakes: handshakes::Handshakes::default(),

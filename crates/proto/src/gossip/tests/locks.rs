@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use super::network::{World, address};
+use super::network::{World, address, config};
+
 use crate::Seed;
-use crate::member::HAS_LOCKS;
+use crate::member::{HAS_LOCKS, Tags};
 use crate::output::Event;
+use crate::rng::Rng;
 
 fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
@@ -136,5 +138,101 @@ fn slow_who_was_out_of_sight_of_lock_holders_is_whole_once_it_has_what_they_wrot
             assert!(lacked, "the repair takes a moment");
             assert!(world.hosts.iter().all(|h| h.gossip.may_lock(world.now_of(0))));
         }
+    }
+}
+
+/// Five members with a group of voters. `patience` gives that of each host, in seconds.
+fn voters(patience: [u64; 5]) -> World {
+    let mut world = World::new();
+    for (name, patience) in ["a", "b", "c", "d", "e"].into_iter().zip(patience) {
+        let mut config = config();
+        config.detector.patience = secs(patience);
+        let host = world.add_with(config, name, Tags::new(), 0);
+        start(&mut world, host, 5);
+    }
+    world.run(secs(8));
+    assert!(gets_a_lock(&mut world, 4));
+    world
+}
+
+/// Waits until host 1 has declared host 0 dead, and then writes a key there.
+fn write_without_first(world: &mut World) {
+    world.run_until(secs(30), |world| world.hosts[1].gossip.living() == 4);
+    world.command(1, |g, now| g.set(now, b"k", b"v".as_slice().into(), None)).unwrap();
+    world.run(Duration::from_millis(10));
+}
+
+/// Once the writer sees host 0 again, that may lock only when it has the key.
+fn assert_catches_up_first(world: &mut World) {
+    let may_lock = |world: &World| world.hosts[0].gossip.may_lock(world.now_of(0));
+    let has_key = |world: &World| world.hosts[0].gossip.get(world.now_of(0), b"k").is_some();
+    world.run_until(secs(30), |world| world.hosts[1].gossip.living() == 5);
+    world.run(Duration::from_millis(2));
+    assert!(!has_key(world), "the repair takes a moment");
+    world.run_until(secs(10), may_lock);
+    assert!(has_key(world));
+}
+
+#[test]
+fn a_member_that_refutes_only_a_suspicion_after_a_partition_catches_up_before_it_locks() {
+    let mut world = voters([2, 2, 30, 2, 2]);
+    world.isolate(0);
+    write_without_first(&mut world);
+    world.cut.remove(&(0, 2));
+    assert_catches_up_first(&mut world);
+}
+
+#[test]
+fn a_member_whose_refutations_were_lost_catches_up_before_it_locks() {
+    let mut world = voters([2; 5]);
+    world.muted = Some(0);
+    write_without_first(&mut world);
+    world.muted = None;
+    assert_catches_up_first(&mut world);
+}
+
+#[test]
+fn the_verdict_of_a_seed_that_has_just_answered_makes_a_member_catch_up_before_it_locks() {
+    let mut world = voters([2; 5]);
+    start(&mut world, 0, 5);
+    world.run(Duration::from_millis(100));
+    world.muted = Some(0);
+    write_without_first(&mut world);
+    world.muted = None;
+    assert_catches_up_first(&mut world);
+}
+
+/// After a short partition the members disagree on who is suspect or dead, and their claims arrive in any order.
+#[test]
+fn slow_a_lock_is_usable_after_a_short_partition_only_with_the_writes_made_meanwhile() {
+    let is_granted = |world: &World, wanted| {
+        let is_grant = |e: &Event| matches!(e, Event::LockGranted { request, .. } if *request == wanted);
+        world.hosts[0].events.iter().any(is_grant)
+    };
+    let all_vote = |world: &World| {
+        world.hosts.iter().all(|h| h.gossip.locks_state().is_some_and(|state| state.voters.len() == 5))
+    };
+    for seed in 0..100 {
+        let mut world = World::new();
+        world.rng = Rng::from_number(seed);
+        for name in ["a", "b", "c", "d", "e"] {
+            let mut config = config();
+            // The timers of a busy member run late.
+            config.detector.patience = secs(2) + world.rng.up_to(Duration::from_millis(seed % 2 * 600));
+            let host = world.add_with(config, name, Tags::new(), 0);
+            start(&mut world, host, 5);
+        }
+        world.run(Duration::from_millis(20 + seed % 100));
+        world.command(0, |g, now| g.lock(now, 2, secs(20))).unwrap();
+        world.run_until(secs(20), all_vote);
+        world.isolate(0);
+        write_without_first(&mut world);
+        let delay = world.rng.up_to(Duration::from_millis(200));
+        world.run(delay);
+        let wanted = world.command(0, |g, now| g.lock(now, 1, secs(60))).unwrap();
+        world.cut.clear();
+        world.run_until(secs(60), |world| is_granted(world, wanted));
+        let (gossip, now) = (&world.hosts[0].gossip, world.now_of(0));
+        assert!(!gossip.may_lock(now) || gossip.get(now, b"k").is_some(), "seed {seed}");
     }
 }

@@ -48,6 +48,8 @@ pub struct World {
     order: u64,
     /// Pairs that hear nothing of each other.
     pub cut: BTreeSet<(usize, usize)>,
+    /// A host whose datagrams are all lost. It still receives.
+    pub muted: Option<usize>,
     /// Share of the datagrams that are lost.
     pub loss: f64,
     /// How long a frame takes, which includes the time that a slow receiver needs to read it.
@@ -73,6 +75,7 @@ impl World {
             queue: BTreeMap::new(),
             order: 0,
             cut: BTreeSet::new(),
+            muted: None,
             loss: 0.0,
             frame_delay: DELAY,
             rng: Rng::from_number(1),
@@ -175,6 +178,7 @@ impl World {
                     *self.kinds.entry(buf[HEADER_BYTES]).or_default() += 1;
                     self.hosts[host].longest = self.hosts[host].longest.max(buf.len());
                     match self.hosts.iter().position(|h| h.address == to) {
+                        Some(_) if self.muted == Some(host) => {}
                         Some(to) if self.passes(host, to) && !self.rng.chance(self.loss) => {
                             self.put(DELAY, to, Parcel::Datagram(from, buf.clone()));
                         }
