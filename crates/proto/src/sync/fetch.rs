@@ -57,6 +57,10 @@ pub(super) struct FetchQueue {
     open: BTreeMap<MemberId, usize>,
     last_arrived_at: Mono,
     pub dropped: u64,
+    /// The peer of this member's session. No other peer takes over its records, because the session would end before they arrive.
+    pub session_peer: Option<MemberId>,
+    /// How many records of a session's peer were given up.
+    pub abandoned: u64,
 }
 
 impl FetchQueue {
@@ -90,13 +94,16 @@ impl FetchQueue {
 
     /// If this record is already asked for or queued, asks `peer` for it from now on. False if it is neither.
     fn retarget(&mut self, peer: MemberId, id: RumorId) -> bool {
-        let old = match (self.pending.get_mut(&id), self.queued.get_mut(&id)) {
-            (Some(pending), _) => std::mem::replace(&mut pending.peer, peer),
-            (None, Some(target)) => std::mem::replace(target, peer),
+        let target = match (self.pending.get_mut(&id), self.queued.get_mut(&id)) {
+            (Some(pending), _) => &mut pending.peer,
+            (None, Some(target)) => target,
             (None, None) => return false,
         };
-        self.count(old, false);
-        self.count(peer, true);
+        if Some(*target) != self.session_peer {
+            let old = std::mem::replace(target, peer);
+            self.count(old, false);
+            self.count(peer, true);
+        }
         true
     }
 
@@ -199,6 +206,7 @@ impl FetchQueue {
                 self.queue.push_back((id, pending.trips.saturating_add(1)));
                 self.queued.insert(id, pending.peer);
             } else {
+                self.abandoned += u64::from(Some(pending.peer) == self.session_peer);
                 self.count(pending.peer, false);
             }
         }

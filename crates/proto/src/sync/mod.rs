@@ -546,7 +546,11 @@ impl Sync {
             self.actions.push_back(SyncAction::ConfirmBeat { to });
         }
         self.reannounced.handle_timeout(now.mono, self.wait());
+        let abandoned = self.fetches.abandoned;
         let asks = self.fetches.handle_timeout(now.mono, record_wait(&self.lanes, self.datagram_wait));
+        if let Some(session) = &mut self.session {
+            session.whole &= self.fetches.abandoned == abandoned;
+        }
         self.request(asks);
         self.pump_needs(now);
         self.repeat(now, replicas);
@@ -609,6 +613,7 @@ impl Sync {
             self.schedule.last_start_at = Some(now.mono);
             self.metrics.sessions += 1;
             self.learnt = 0;
+            self.fetches.session_peer = Some(plan.peer);
             self.session = Some(session);
             self.send_requests(requests);
         }
@@ -626,6 +631,7 @@ impl Sync {
 
     fn end(&mut self, now: Now, whole: bool) {
         let Some(session) = self.session.take() else { return };
+        self.fetches.session_peer = None;
         let Findings { is_busy, has_rejected, lacks_room, .. } = session.findings;
         let complete = whole
             && !lacks_room

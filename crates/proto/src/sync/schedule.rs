@@ -73,6 +73,8 @@ struct Confirm {
 struct Hold {
     until: Mono,
     length: Duration,
+    /// The peer of the session that caused it.
+    peer: Option<MemberId>,
 }
 
 pub(super) struct Schedule {
@@ -108,6 +110,10 @@ impl Schedule {
                 Compared::Not => {
                     if tree == Tree::Entries {
                         self.differences.record_uncompared(c.peer);
+                        // A full peer wants no records, which must not delay the sessions with other peers.
+                        if self.holds[tree as usize].peer == Some(c.peer) {
+                            self.release(tree);
+                        }
                     }
                     continue;
                 }
@@ -215,6 +221,7 @@ impl Schedule {
         if !is_transient && (full || moved == 0 && whole && !quick) {
             hold.length = (hold.length * 2).clamp(HOLD_MIN, HOLD_MAX);
             hold.until = now + hold.length;
+            hold.peer = Some(peer);
         } else if moved > 0 {
             *hold = Hold::default();
         } else if !whole {

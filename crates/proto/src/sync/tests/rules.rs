@@ -350,3 +350,60 @@ fn a_session_is_no_match_if_a_large_record_found_no_room() {
         assert_eq!((net.peers[0].ended.len(), net.peers[0].completed), (1, usize::from(!lacks_room)));
     }
 }
+
+/// Runs a session of member 0 with member 1 until it waits for records, and returns the IDs of those.
+fn await_records(net: &mut Net) -> Vec<RumorId> {
+    net.differ(300, 0);
+    let missing: Vec<_> = (400..410).map(|key| entry(key, 0)).collect();
+    missing.iter().for_each(|entry| net.put(1, entry));
+    net.compare(0, 1, true);
+    while net.peers[0].sync.fetches.open(net.peers[1].id) < missing.len() {
+        net.run(Duration::from_micros(50));
+    }
+    missing.iter().map(|entry| net.hasher.entry_rumor(entry)).collect()
+}
+
+#[test]
+fn a_session_is_no_match_before_records_arrive_that_another_peer_announces_too() {
+    let mut net = Net::new(3, 0.0, 34);
+    let ids = await_records(&mut net);
+    net.receive(2, 0, Message::IHave { repair: true, large: false, ids });
+    while net.peers[0].completed == 0 {
+        net.run(Duration::from_micros(50));
+        assert!(net.peers[0].sync.session.is_some() || net.peers[0].completed == 1);
+    }
+    assert_eq!(net.peers[0].store.len(), 310);
+}
+
+#[test]
+fn a_session_is_no_match_if_a_record_was_given_up() {
+    let mut net = Net::new(2, 0.0, 35);
+    await_records(&mut net);
+    net.loss = 1.0;
+    net.queue.retain(|_, (_, _, messages)| messages.iter().all(|m| !matches!(kind(m), "want" | "record")));
+    while net.peers[0].sync.session.is_some() {
+        // The peer keeps the session alive with other messages.
+        net.receive(1, 0, Message::IHave { repair: true, large: false, ids: Vec::new() });
+        net.run(Duration::from_millis(10));
+    }
+    assert!(net.peers[0].store.len() < 310);
+    assert_eq!(net.peers[0].completed, 0);
+}
+
+#[test]
+fn a_hold_off_ends_when_its_peer_turns_out_to_be_full() {
+    let mut net = Net::new(2, 0.0, 36);
+    let (now, settled, peer) = (net.now(), net.settled(), net.peers[1].id);
+    let schedule = &mut net.peers[0].sync.schedule;
+    let (tree, at) = (Tree::Entries, now.mono);
+    let (quick, far, full, reads_partial_lists) = (false, false, false, true);
+    let plan = Plan { tree, peer, settled, root: 0, quick, far, full, reads_partial_lists, at };
+    schedule.ended(at, &plan, 0, true, &Findings::default());
+    assert!(schedule.is_held(at, tree));
+    let roots = Roots { members: 0, entries: 0, living: 2 };
+    let (members, entries) = (Compared::Equal, Compared::Not);
+    let comparison =
+        Comparison { peer, sent_at: at, roots, settled, members, entries, quick, reads_partial_lists };
+    schedule.handle_comparison(at, &comparison, None, &mut net.rng);
+    assert!(!schedule.is_held(at, tree));
+}
