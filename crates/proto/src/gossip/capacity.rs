@@ -23,6 +23,8 @@ const WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
 /// pause doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A member still reports a full store for this long after a pause, until the next session finds that it has no room.
+const REPORT_GRACE: Duration = Duration::from_secs(10);
 /// After this many refused entries, running sessions fetch no more missing keys. Fewer may just be values that are too large.
 const REFUSED_MAX: usize = 512;
 
@@ -36,6 +38,8 @@ struct Pause {
     room_below: usize,
     /// How many entries were refused during this pause.
     refused: usize,
+    /// The member that sent the last refused entry.
+    peer: MemberId,
 }
 
 pub(super) struct Capacity {
@@ -86,8 +90,23 @@ impl Gossip {
     /// Whether this member takes part in no new session for entries. A full member only pauses, because it needs the deletes and
     /// overwrites of the keys that it holds, and these may free room.
     pub(super) fn skips_repair(&self, now: Now) -> bool {
-        let lacks_room = |pause: &Pause| self.store.is_full() || self.store.bytes() >= pause.room_below;
-        self.last_pause().filter(lacks_room).is_some_and(|pause| now.mono < pause.since + pause.length)
+        self.last_pause()
+            .is_some_and(|pause| self.lacks_room(&pause) && now.mono < pause.since + pause.length)
+    }
+
+    fn lacks_room(&self, pause: &Pause) -> bool {
+        self.store.is_full() || self.store.bytes() >= pause.room_below
+    }
+
+    /// Whether the store refuses entries, or has no room for missing ones. Any overwrite makes a store accept entries for a moment.
+    pub(super) fn is_store_full(&self, now: Now) -> bool {
+        let is_recent = |pause: &Pause| now.mono < pause.since + pause.length + REPORT_GRACE;
+        self.store.refuses() || self.capacity.pause.is_some_and(|p| self.lacks_room(&p) && is_recent(&p))
+    }
+
+    /// Ends the pause that an entry of `peer` caused, because this member now has all entries of that peer.
+    pub(super) fn end_pause(&mut self, peer: MemberId) {
+        self.capacity.pause.take_if(|pause| pause.peer == peer);
     }
 
     /// Whether running sessions repair only the keys that this member holds.
@@ -96,7 +115,7 @@ impl Gossip {
     }
 
     /// Begins or extends a pause, because a session found an entry for which this member has no room.
-    pub(super) fn pause_repair(&mut self, now: Now) {
+    pub(super) fn pause_repair(&mut self, now: Now, peer: MemberId) {
         let (length, refused) = match self.last_pause().map(|pause| (now.mono.since(pause.since), pause)) {
             Some((passed, last)) if passed < last.length => (last.length, last.refused.saturating_add(1)),
             Some((passed, last)) if passed < last.length + PAUSE_MAX => ((last.length * 2).min(PAUSE_MAX), 1),
@@ -106,7 +125,7 @@ impl Gossip {
         let is_at_limit = bytes + self.config.limits.value_bytes_max >= self.config.limits.store_bytes_max;
         let room_below =
             if is_at_limit && !self.capacity.is_memory_exhausted { bytes - bytes / 64 } else { usize::MAX };
-        self.capacity.pause = Some(Pause { since: now.mono, length, room_below, refused });
+        self.capacity.pause = Some(Pause { since: now.mono, length, room_below, refused, peer });
         self.sync.handle_no_room();
     }
 

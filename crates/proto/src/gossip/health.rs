@@ -193,8 +193,7 @@ impl Gossip {
                 .map(|(address, name)| (name.clone(), *address))
                 .collect(),
             backlog: self.backlog_age(now),
-            // Any overwrite makes a store accept entries for a moment, although it still has no room for the missing ones.
-            store_full: self.store.refuses() || self.skips_repair(now),
+            store_full: self.is_store_full(now),
             filling: self.store.filling(now.mono),
             filled_by: self.store.filled_by(),
             quotas_reached: self.store.quotas_reached(),

@@ -264,7 +264,7 @@ impl Gossip {
         };
         let arrived = self.record_arrived(now, rumor, fate);
         if fate == Fate::NoRoom && (arrived.wanted || matches!(source, Source::Repair(_))) {
-            self.pause_repair(now);
+            self.pause_repair(now, from);
         }
         if let Source::Relay(span) = source
             && !matches!(merged, MergedEntry::Stale { .. })

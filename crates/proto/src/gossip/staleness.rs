@@ -20,6 +20,7 @@ impl Gossip {
             self.heal.record_voter_match(settled);
         }
         self.cold_start.record_match(peer, settled);
+        self.end_pause(peer);
         // If this member's clock is far behind, it refuses newer entries, so a match for such a second does not show that it has all.
         if settled <= now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32) {
             self.join.handle_match(now, peer, settled, how);

@@ -114,8 +114,13 @@ fn an_overwrite_does_not_hide_that_a_member_has_no_room_for_a_missing_key() {
     world.run(secs(1));
     assert!(value(&world, b, "held").is_some_and(|held| held.starts_with('2')));
     assert!(is_full(&world) && !world.hosts[b].gossip.store.refuses());
+    for step in 0..1_500 {
+        world.command(b, |g, now| g.set(now, b"held", vec![b'2'; 600].into(), None)).unwrap();
+        world.pass(Duration::from_millis(50));
+        let gauge = world.hosts[b].gossip.metrics(world.now_of(b)).gauges.store_full;
+        assert!(is_full(&world) && gauge == 1, "also between two pauses, step {step}");
+    }
     write(&mut world, "held", "3");
     world.run_until(secs(30), |w| value(w, b, "missing").is_some());
-    // The report lasts until the current pause of repair ends.
-    world.run_until(secs(60), |w| !is_full(w));
+    world.run_until(secs(1), |w| !is_full(w));
 }
