@@ -3,7 +3,7 @@
 // as source.
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { stdSource } from './std-source.js'
+import { buildStdEnv, stdSource, sysroot } from './std-source.js'
 import { choose, must, ROOT, run, tally, tools } from './tools.mjs'
 
 const CRATES = ['hearsay-runtime', 'hearsay-addon']
@@ -31,13 +31,10 @@ async function lint(target: string, source?: string): Promise<boolean> {
     ...['--', '-D', 'warnings'],
   ]
   const env = {
-    // All targets share the build scripts and macros here. In `target/debug`, the next variable would make cargo rebuild them each time.
+    // All targets share the build scripts and macros here. In `target/debug`, `RUSTC_BOOTSTRAP` would make cargo rebuild them each time.
     CARGO_TARGET_DIR: join(ROOT, 'target', 'lint-targets'),
-    // Allows `-Zbuild-std` on a stable toolchain.
-    RUSTC_BOOTSTRAP: '1',
     CARGO_INCREMENTAL: '0',
-    // Cargo has no other setting for a source outside the toolchain.
-    ...(source === undefined ? {} : { __CARGO_TESTS_ONLY_SRC_ROOT: source }),
+    ...(source === undefined ? {} : buildStdEnv(source)),
   }
   return (await run(line, { toStderr: true, env })).code === 0
 }
@@ -47,19 +44,18 @@ async function main(names: string[]): Promise<void> {
     names.join(',') || undefined,
     JSON.parse(read('package.json')).napi.targets,
   )
-  const sysroot: string = (await must(['rustc', '--print', 'sysroot'])).trim()
-  const [, version = ''] = (await must(['rustc', '--version'])).split(' ')
+  const installed = join(await sysroot(), 'lib/rustlib')
   const clippy = await run([...tools.cargo, 'clippy', '--version'], { quiet: true })
   if (clippy.code !== 0) await must(['rustup', 'component', 'add', 'clippy'])
 
   const { say, end } = tally()
   let source: Awaited<ReturnType<typeof stdSource>> | undefined
   for (const target of targets) {
-    if (existsSync(join(sysroot, 'lib/rustlib', target, 'lib'))) {
+    if (existsSync(join(installed, target, 'lib'))) {
       say(await lint(target), target)
       continue
     }
-    source ??= await stdSource(sysroot, version)
+    source ??= await stdSource()
     if ('directory' in source) say(await lint(target, source.directory), target)
     else say(undefined, `${target}: cannot get the source of the standard library (${source.missing})`)
   }

@@ -1,9 +1,20 @@
-// Finds or fetches the source of Rust's standard library, from which cargo can check code for a target that is not installed.
+// Finds or fetches the source of Rust's standard library, from which cargo can build code for a target that is not installed.
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { isFresh, markFresh, ROOT, run } from './tools.mjs'
+import { isFresh, markFresh, must, ROOT, run } from './tools.mjs'
 
 const libraryIn = (prefix: string): string => join(prefix, 'lib/rustlib/src/rust/library')
+
+/** The directory of the active toolchain. */
+export const sysroot = async (): Promise<string> => (await must(['rustc', '--print', 'sysroot'])).trim()
+
+/** The variables with which `cargo -Zbuild-std` compiles the source in `directory`. */
+export const buildStdEnv = (directory: string): NodeJS.ProcessEnv => ({
+  // Allows the option on a stable toolchain.
+  RUSTC_BOOTSTRAP: '1',
+  // Cargo has no other setting for a source outside the toolchain.
+  __CARGO_TESTS_ONLY_SRC_ROOT: directory,
+})
 
 /** Runs an installer, and returns the last line of its output if it fails. */
 async function failureOf(line: string[], env: NodeJS.ProcessEnv = {}): Promise<string | undefined> {
@@ -15,13 +26,11 @@ async function failureOf(line: string[], env: NodeJS.ProcessEnv = {}): Promise<s
  * Returns the source directory for this toolchain, or the reason why the source is unavailable. It tries conda-forge before rustup,
  * because rustup changes the toolchain.
  */
-export async function stdSource(
-  sysroot: string,
-  version: string,
-): Promise<{ directory: string } | { missing: string }> {
-  const installed = libraryIn(sysroot)
+export async function stdSource(): Promise<{ directory: string } | { missing: string }> {
+  const installed = libraryIn(await sysroot())
   if (existsSync(installed)) return { directory: installed }
 
+  const [, version = ''] = (await must(['rustc', '--version'])).split(' ')
   const prefix = join(ROOT, '.cache', `rust-src-${version}`)
   const fetched = libraryIn(prefix)
   if (existsSync(fetched) && isFresh('rust-src', version)) return { directory: fetched }

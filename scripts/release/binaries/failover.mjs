@@ -1,13 +1,18 @@
 // `node failover.mjs RESULT.json`: checks crash detection and failover with default options, on the system that runs it. It imports only
 // `hearsay` and writes its result to a file, so that it also runs under Wine, where Node.js has no standard output.
+// `--node=JSON` gives the command line that starts Node.js, as an array.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
 import { Cluster } from 'hearsay'
 
 const timeoutMs = 60_000
-const [, script, resultFile, seed] = process.argv
+const [, script] = process.argv
+const { values, positionals } = parseArgs({ options: { node: { type: 'string' } }, allowPositionals: true })
+const [resultFile, seed] = positionals
+const [program, ...programArgs] = values.node === undefined ? [process.execPath] : JSON.parse(values.node)
 const untilAborted = ({ signal }) => once(signal, 'abort')
 
 async function until(what, holds) {
@@ -18,7 +23,7 @@ async function until(what, holds) {
 
 /** Runs `work` while a child process lives. */
 async function withChild(args, work) {
-  const child = spawn(process.execPath, args, { stdio: 'ignore' })
+  const child = spawn(program, [...programArgs, ...args], { stdio: 'ignore' })
   try {
     await once(child, 'spawn')
     return await work(child)

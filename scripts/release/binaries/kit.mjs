@@ -1,8 +1,9 @@
 // Fetches what is needed to build and run binaries for other platforms, once, into .cache/binaries: zig from PyPI, emulators and C
-// libraries from Debian's packages, Node.js for other platforms from npm and PyPI, and Rust's standard library by rustup. What cannot be
-// fetched throws `Missing` with the reason.
+// libraries from Debian's packages, Node.js for other platforms from npm and PyPI, and Rust's standard library or its source. What
+// cannot be fetched throws `Missing` with the reason.
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { buildStdEnv, stdSource } from '../../build/std-source.js'
 import { ROOT, run, tools, which } from '../../build/tools.mjs'
 
 export const CACHE = join(ROOT, '.cache', 'binaries')
@@ -82,11 +83,18 @@ export async function zig() {
   return { program: join(folder, 'bin', 'cargo-zigbuild'), python, folder }
 }
 
-/** Installs Rust's standard library for a target. */
+/**
+ * Installs Rust's standard library for a target, or else its source. Returns the options and variables that cargo then needs.
+ *
+ * @param {string} triple
+ * @returns {Promise<{ options: string[], env: NodeJS.ProcessEnv }>}
+ */
 export async function rust(triple) {
-  const rustup = which('rustup')
-  if (rustup === undefined) throw new Missing('no rustup to fetch the standard library with')
-  await need(`standard library of ${triple}`, [rustup, 'target', 'add', triple])
+  const added = await run(['rustup', 'target', 'add', triple], { quiet: true, silent: true })
+  if (added.code === 0) return { options: [], env: {} }
+  const source = await stdSource()
+  if ('missing' in source) throw new Missing(`standard library of ${triple}: ${source.missing}`)
+  return { options: ['-Zbuild-std'], env: buildStdEnv(source.directory) }
 }
 
 /** Creates an import library of Node.js for Windows, with the functions that napi-sys calls. */

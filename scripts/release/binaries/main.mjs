@@ -28,9 +28,10 @@ async function build({ triple, stand = triple, glibc }) {
   if (process.platform !== 'linux' || process.arch !== 'x64')
     throw new Missing('builds are made on an x64 Linux')
   const { program, folder } = await zig()
-  await rust(stand)
+  const std = await rust(stand)
   const windows = stand.includes('windows')
   const extra = {
+    ...std.env,
     PATH: [join(folder, 'bin'), process.env.PATH].join(delimiter),
     PYTHONPATH: folder,
     CARGO_TARGET_DIR: TARGET_DIR,
@@ -40,7 +41,7 @@ async function build({ triple, stand = triple, glibc }) {
   }
   const wanted = glibc === undefined ? stand : `${stand}.${glibc}`
   const options = ['--profile', 'addon', '-p', 'hearsay-addon', '--target', wanted]
-  const line = [program, 'zigbuild', '--locked', ...options]
+  const line = [program, 'zigbuild', '--locked', ...std.options, ...options]
   const { code, output } = await run(line, { quiet: true, env: extra })
   if (code !== 0) throw new Error(`the build failed:\n${output}`)
   const name = windows ? 'hearsay.dll' : stand.includes('darwin') ? 'libhearsay.dylib' : 'libhearsay.so'
@@ -92,6 +93,17 @@ const { platform, arch, version } = process
 writeFileSync(process.argv[2], JSON.stringify({ on, platform, arch, version, ms: Math.round(performance.now() - began) }))
 `
 
+/** The README's example, with its output written to the result file. */
+function example() {
+  const [, code] = /```ts\r?\n([\s\S]*?)```/.exec(readFileSync(join(ROOT, 'README.md'), 'utf8'))
+  return `import { writeFileSync } from 'node:fs'
+const lines = []
+console.log = (...words) => lines.push(words.join(' '))
+${code}
+writeFileSync(process.argv[2], JSON.stringify(lines))
+`
+}
+
 /** Installs a binary together with the library, and runs the smoke test with a Node.js for its platform. Returns the result. */
 async function smoke({ suffix, run: how }, file) {
   const started = await runner(how)
@@ -111,12 +123,13 @@ async function smoke({ suffix, run: how }, file) {
   writeFileSync(join(app, 'package.json'), '{"private":true}')
   writeFileSync(join(app, 'smoke.mjs'), SMOKE)
   cpSync(join(ROOT, 'scripts/release/binaries/failover.mjs'), join(app, 'failover.mjs'))
-  const resultOf = async (name) => {
+  writeFileSync(join(app, 'example.mjs'), example())
+  const resultOf = async (name, ...args) => {
     const resultFile = join(app, `${name}.json`)
     const limit = ['timeout', '--kill-after=5', String(SMOKE_MS / 1000)]
     const line =
       started.tree === undefined
-        ? [...limit, ...started, join(app, `${name}.mjs`), resultFile]
+        ? [...limit, ...started, join(app, `${name}.mjs`), resultFile, ...args]
         : [...limit, ...inWine(started, `/tmp/app-${suffix}`, name)]
     const { code, output } = await run(line, { quiet: true, cwd: app })
     // Under wine there is no standard output, so the result is always written to a file.
@@ -124,9 +137,10 @@ async function smoke({ suffix, run: how }, file) {
     return JSON.parse(readFileSync(resultFile, 'utf8'))
   }
   const result = await resultOf('smoke')
-  // A Node.js that is started through an emulator or a loader cannot start a copy of itself.
-  if (how !== 'native' && how !== 'wine') return result
-  const failover = await resultOf('failover')
+  const printed = (await resultOf('example')).join('\n')
+  if (!/^beta true\nhello\ntoken \d+$/.test(printed)) throw new Error(`the example printed:\n${printed}`)
+  // A Node.js that is started through an emulator or a loader needs the same to start a copy of itself.
+  const failover = await resultOf('failover', `--node=${JSON.stringify(started)}`)
   if (failover.witnessed !== 1 || !failover.isPortFree)
     throw new Error(`failover: ${JSON.stringify(failover)}`)
   return { ...result, ...failover }
@@ -168,7 +182,7 @@ for (const target of TARGETS) {
       try {
         const { version, platform, arch, ms, ledMs } = await smoke(target, file)
         ran = `two members joined and one came back from its disk on Node ${version} ${platform} ${arch} (${target.run}) in ${ms} ms`
-        if (ledMs !== undefined) ran += `; a killed leader failed over in ${ledMs} ms`
+        ran += `; the README's example ran, and a killed leader failed over in ${ledMs} ms`
       } catch (error) {
         if (!(error instanceof Missing)) throw new Error(`${description}: ${error.message}`)
         say(undefined, `${suffix.padEnd(17)} not run: ${error.message}`)
