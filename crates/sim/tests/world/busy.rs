@@ -205,7 +205,12 @@ fn slow_spread_resolves_for_a_key_that_is_overwritten_all_the_time() {
         busy.run(SECOND * 3);
         for _ in 0..20 {
             let before = busy.world.sum(|metrics| metrics.messaging.seen_received);
-            busy.world.command(0, |gossip, now| gossip.spread(now, b"load/0", None, 2, SECOND).unwrap());
+            // The awaited version is replaced before it is sent, so no other member ever has it.
+            busy.world.command(0, |gossip, now| {
+                gossip.set(now, b"load/0", [1; 8].into(), None).unwrap();
+                gossip.spread(now, b"load/0", None, 2, SECOND).unwrap();
+                gossip.set(now, b"load/0", [2; 8].into(), None).unwrap();
+            });
             let is_confirmed = |world: &World| world.sum(|m| m.messaging.seen_received) == before + 2;
             assert!(busy.run_until(SECOND * 3 / 10, is_confirmed), "{per_second} writes a second");
         }
