@@ -77,7 +77,8 @@ test('what JSON would drop or replace is refused with its path, everything else 
     [new URLSearchParams('a=1'), 'URLSearchParams'],
     [new FormData(), 'FormData'],
     [/x/, 'RegExp'],
-    [[1].values(), 'Array Iterator'],
+    // Node.js 22 has added the class `Iterator`.
+    [[1].values(), 'Iterator' in globalThis ? 'Iterator' : 'Array Iterator'],
     [Promise.resolve(1), 'Promise'],
     [{ account: new Account() }, 'Account at account'],
   ]

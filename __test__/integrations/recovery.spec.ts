@@ -1,7 +1,11 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
+import { performance } from '../../ts/common/timers.js'
 import { type Broken, Recovery, wantedOf } from '../../ts/integrations/socket-io/recovery.js'
 import { until } from '../support/until.js'
+
+// Recovery compares ages, so a pause of this process between two calls would change its results.
+let now = 0
+performance.now = () => now
 
 const ALL = { rooms: [], except: [] }
 const take = (recovery: Recovery, pid: string, offset: string): Broken | undefined => {
@@ -79,10 +83,10 @@ test('a server that has not heard all of it restores nothing', (t) => {
   t.is(restored(gap, first), undefined)
 })
 
-test.serial('a client of a new server is not sent what was emitted before that server started', async (t) => {
+test('a client of a new server is not sent what was emitted before that server started', (t) => {
   const [old, expired] = [new Recovery('b', 60_000), new Recovery('c', 60_000, 1_000)]
   for (const n of [1, 2, 3, 4]) for (const one of [old, expired]) one.keep('x', n, [`x${n}`], ALL)
-  await sleep(1_000)
+  now += 1_000
   const young = new Recovery('a', 60_000)
   const offset = young.keep('a', 1, ['a1'], ALL)
   for (const one of [old, expired]) {
@@ -99,11 +103,11 @@ test.serial('a client of a new server is not sent what was emitted before that s
   }
 })
 
-test('a server that started after a missed packet restores nothing, also if it never heard its sender', async (t) => {
+test('a server that started after a missed packet restores nothing, also if it never heard its sender', (t) => {
   const a = new Recovery('a', 60_000)
   const [first = '', second = ''] = [1, 2].map((n) => a.keep('x', n, [n], ALL))
   a.keep('x', 3, [3], { rooms: ['another'], except: [] })
-  await sleep(5)
+  now += 5
   const late = new Recovery('b', 60_000)
   const restored = (offset: string): unknown => {
     a.persist(session('p'))
@@ -123,8 +127,9 @@ test('packets take no more memory than they may, and none when their time is ove
   const short = new Recovery('a', 10)
   short.keep('a', 1, ['x'.repeat(1_000)], ALL)
   t.true(short.bytes > 1_000)
-  await until(() => short.bytes <= 0, { everyMs: 50 })
-  t.pass('nothing came later, and yet the memory is free')
+  // No later packet frees the memory here, only the timer.
+  now += 10
+  await until(() => short.bytes === 0, { everyMs: 50 })
 })
 
 test('rooms decide, and the table has an end', (t) => {
