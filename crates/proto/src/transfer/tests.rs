@@ -801,6 +801,23 @@ fn what_a_session_finds_waits_for_its_turn_and_is_not_dropped() {
 }
 
 #[test]
+fn a_record_is_outstanding_for_a_session_whoever_else_has_announced_it() {
+    let mut a = Side::new(1, 3);
+    let most = Config::lan().limits.wants_max;
+    let ids: Vec<RumorId> =
+        (0..=most as u64).map(|n| a.roster.hasher().entry_rumor(&entry(n, 10_000))).collect();
+    a.announced(0, 3, ids[0]);
+    a.transfer.handle_announced(at(0), MemberId(2), ids[0], true, &a.roster);
+    assert!(a.transfer.is_repaired_by(MemberId(2)), "a rumor announced it first");
+    a.transfer.handle_arrived(at(1), ids[0], &a.roster);
+    ids[..most].iter().for_each(|id| a.announced(1, 3, *id));
+    for peer in [2, 3] {
+        a.transfer.handle_announced(at(1), MemberId(peer), ids[most], true, &a.roster);
+    }
+    assert!(a.transfer.is_repaired_by(MemberId(2)), "it waits, and another session announced it last");
+}
+
+#[test]
 fn records_whose_announcers_are_gone_are_given_up_at_once() {
     let mut a = Side::new(1, 3);
     let most = Config::lan().limits.wants_max;

@@ -77,6 +77,7 @@ impl Transfer {
         take_out(&mut self.waiting, &id);
         let at = now.mono;
         let want = self.wants.entry(id).or_insert_with(|| Want::new(at, from, repair));
+        want.repair |= repair;
         let is_new = !want.announcers.contains(&from);
         if is_new {
             want.strikes = 0;
@@ -113,7 +114,8 @@ impl Transfer {
     /// Whether records are missing that the member `id` announced in an anti-entropy session (`S5`).
     pub fn is_repaired_by(&self, id: MemberId) -> bool {
         self.wants.values().any(|want| want.repair && want.announcers.contains(&id))
-            || self.waiting.values().any(|from| *from == id)
+            // Only the latest announcer of a waiting record is known.
+            || !self.waiting.is_empty()
     }
 
     /// When the next record is to be asked for.
