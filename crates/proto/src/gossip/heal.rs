@@ -23,8 +23,10 @@ const OTHERS_QUIET_DELAY: Duration = Duration::from_secs(5);
 const REVIVAL_FAST_SYNC_TTL: Duration = Duration::from_secs(60);
 /// The same for this long after this member has joined, because then many members lack the same entries.
 const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
-/// A suspicion that arrives within this time after a long silence dates from that silence.
-const SILENCE_TTL: Duration = Duration::from_secs(5);
+/// A member that was cut off declares the others dead. For this long after its return, such a verdict is taken to be from its own absence.
+const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
+/// An accusation that arrives within this time after this member was cut off dates from then.
+const CUT_OFF_TTL: Duration = Duration::from_secs(5);
 /// Most members that are remembered because they came back.
 const REVIVED_MAX: usize = 1_024;
 
@@ -34,15 +36,13 @@ const QUIET_DELAY: Duration = Duration::from_secs(1);
 /// Members that came back, and the current heal, if there is one.
 pub(super) struct Heal {
     current: Option<CurrentHeal>,
-    /// Members from the other side of a recent partition, each with the time of its return if it was dead or unknown here.
-    revived: Recent<MemberId, Option<Mono>>,
+    /// Members from the other side of a recent partition, each with the time until which its verdicts are outdated.
+    revived: Recent<MemberId, Mono>,
     /// When a member that counted as dead last came back, or this member refuted that it is dead.
     back_at: Option<Mono>,
     joined_at: Option<Mono>,
-    /// When this member last heard a live peer after a silence in which it may have been declared dead.
-    silence_ended_at: Option<Mono>,
-    /// The failure detector's patience: no member is declared dead sooner after it was heard.
-    patience: Duration,
+    /// When this member last seemed cut off from most others, which may have declared it dead.
+    cut_off_at: Option<Mono>,
     /// What this member may lack, because those who could hold locks did not see it.
     missed: Option<Missed>,
     /// As [`Missed::until`], but only equal entries with a voter clear it, however long that takes (`U8`).
@@ -65,33 +65,39 @@ struct CurrentHeal {
 }
 
 impl Heal {
-    pub(super) fn new(patience: Duration) -> Heal {
+    pub(super) fn new() -> Heal {
         let revived = Recent::new(REVIVED_MAX, REVIVAL_FAST_SYNC_TTL);
         Heal {
             current: None,
             revived,
             back_at: None,
             joined_at: None,
-            silence_ended_at: None,
-            patience,
+            cut_off_at: None,
             missed: None,
             missed_updates_until: None,
         }
     }
 
-    /// A member came back, or old entries may be exchanged with it again.
+    /// A member that counted as dead came back.
     pub(super) fn record_back(&mut self, now: Mono, id: MemberId) {
         self.back_at = Some(now);
-        self.revived.insert(now, id, Some(now));
+        self.revived.insert(now, id, now + STALE_VERDICT_TTL);
     }
 
-    pub(super) fn record_silence_end(&mut self, now: Mono) {
-        self.silence_ended_at = Some(now);
+    /// A seed has answered, or old entries may be exchanged with a member again. It needs at least `patience` for a new verdict.
+    pub(super) fn record_contact(&mut self, now: Mono, id: MemberId, patience: Duration) {
+        self.back_at = Some(now);
+        let until = self.verdicts_outdated_until(now, id).max(now + patience.min(STALE_VERDICT_TTL));
+        self.revived.insert(now, id, until);
     }
 
-    /// Whether this member was cut off or paused just now, for so long that others may have declared it dead.
-    pub(super) fn was_silent(&self, now: Mono) -> bool {
-        self.silence_ended_at.is_some_and(|at| at + SILENCE_TTL > now)
+    fn verdicts_outdated_until(&self, now: Mono, id: MemberId) -> Mono {
+        self.revived.iter(now).find(|(known, _)| **known == id).map_or(now, |(_, until)| *until)
+    }
+
+    /// Whether this member was cut off or paused just now, so that others may have declared it dead.
+    pub(super) fn was_cut_off(&self, now: Mono) -> bool {
+        self.cut_off_at.is_some_and(|at| at + CUT_OFF_TTL > now)
     }
 
     /// This member has refuted that it is dead.
@@ -111,11 +117,10 @@ impl Heal {
     }
 
     /// Records that `id` has declared this member dead or did not know it. Ignored if `id` has only just returned and
-    /// this member was not silent, because a member that was cut off declares all others dead.
+    /// this member was not cut off itself, because a member that was cut off declares all others dead.
     pub(super) fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
-        let back_at = self.revived.iter(now).find(|(known, _)| **known == id).and_then(|(_, at)| *at);
-        if back_at.is_none_or(|at| at + self.patience <= now) || self.was_silent(now) {
-            self.revived.insert(now, id, None);
+        if self.verdicts_outdated_until(now, id) <= now || self.was_cut_off(now) {
+            self.revived.insert(now, id, now);
             self.record_missed(now, clock);
         }
     }
@@ -180,6 +185,15 @@ impl Heal {
 }
 
 impl Gossip {
+    /// Records whether this member was cut off until now. Call it for a datagram of a live member, before the failure detector sees it.
+    pub(super) fn check_cut_off(&mut self, now: Now) {
+        let (alive, living) = (self.roster.alive(), self.roster.living());
+        let is_minority = alive < living && 2 * alive <= living + self.roster.dead();
+        if is_minority || self.detector.silence(now) >= self.config.detector.patience {
+            self.heal.cut_off_at = Some(now.mono);
+        }
+    }
+
     /// Records that both Merkle roots equal those of `peer`.
     pub(crate) fn record_equal(&mut self, now: Now, peer: MemberId) {
         let quiet =

@@ -85,8 +85,8 @@ impl Gossip {
             return;
         }
         if let Some(recorded) = self.roster.profile(sender).map(|p| p.address) {
-            if self.detector.silence(now) >= self.config.detector.patience && self.roster.is_living(sender) {
-                self.heal.record_silence_end(now.mono);
+            if self.roster.is_living(sender) {
+                self.check_cut_off(now);
             }
             self.detector.handle_sender_alive(now, sender);
             self.send_accusation(now, sender);
@@ -539,7 +539,7 @@ impl Gossip {
             }
             WelcomeVerdict::Contact => {
                 self.merge_member(now, member, Source::Rumor(0));
-                self.heal.record_back(now.mono, member.id());
+                self.heal.record_contact(now.mono, member.id(), self.config.detector.patience);
                 self.detector.contact(now, member.id());
             }
             WelcomeVerdict::Readmitted => {

@@ -281,7 +281,7 @@ impl Gossip {
             clock: clock::Clock::default(),
             reports: health::Reports::default(),
             capacity: capacity::Capacity::default(),
-            heal: Heal::new(config.detector.patience),
+            heal: Heal::new(),
             leave: Leave::No,
             handover: handover::Handover::default(),
             handshakes: handshakes::Handshakes::default(),

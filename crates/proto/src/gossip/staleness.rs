@@ -66,7 +66,7 @@ impl Gossip {
         }
         match verdict {
             Reconciliation::Agree if asked && !self.join.is_joining() => {
-                self.heal.record_back(now.mono, from);
+                self.heal.record_contact(now.mono, from, self.config.detector.patience);
                 self.detector.confirm(now, from);
             }
             Reconciliation::Later | Reconciliation::Agree | Reconciliation::Win => {}

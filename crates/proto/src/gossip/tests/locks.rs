@@ -1,5 +1,6 @@
 //! When the first lock of a cluster is granted, though seeds are missing: the names of members that have ended are often gone, too.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::network::{World, address, config};
@@ -157,7 +158,9 @@ fn voters(patience: [u64; 5]) -> World {
 
 /// Waits until host 1 has declared host 0 dead, and then writes a key there.
 fn write_without_first(world: &mut World) {
-    world.run_until(secs(30), |world| world.hosts[1].gossip.living() == 4);
+    world.run_until(secs(30), |world| {
+        world.hosts[1].gossip.member("a").is_some_and(|a| !a.liveness.is_living())
+    });
     world.command(1, |g, now| g.set(now, b"k", b"v".as_slice().into(), None)).unwrap();
     world.run(Duration::from_millis(10));
 }
@@ -166,7 +169,9 @@ fn write_without_first(world: &mut World) {
 fn assert_catches_up_first(world: &mut World) {
     let may_lock = |world: &World| world.hosts[0].gossip.may_lock(world.now_of(0));
     let has_key = |world: &World| world.hosts[0].gossip.get(world.now_of(0), b"k").is_some();
-    world.run_until(secs(30), |world| world.hosts[1].gossip.living() == 5);
+    world.run_until(secs(30), |world| {
+        world.hosts[1].gossip.member("a").is_some_and(|a| a.liveness.is_living())
+    });
     world.run(Duration::from_millis(2));
     assert!(!has_key(world), "the repair takes a moment");
     world.run_until(secs(10), may_lock);
@@ -179,6 +184,25 @@ fn a_member_that_refutes_only_a_suspicion_after_a_partition_catches_up_before_it
     world.isolate(0);
     write_without_first(&mut world);
     world.cut.remove(&(0, 2));
+    assert_catches_up_first(&mut world);
+}
+
+#[test]
+fn a_member_of_a_minority_that_refutes_only_a_suspicion_catches_up_before_it_locks() {
+    let mut world = voters([30, 2, 30, 2, 30]);
+    world.cut = BTreeSet::from([(0, 1), (0, 2), (0, 3), (1, 4), (2, 4), (3, 4)]);
+    write_without_first(&mut world);
+    world.cut.remove(&(0, 2));
+    assert_catches_up_first(&mut world);
+}
+
+#[test]
+fn a_member_that_could_not_send_and_gets_no_verdict_catches_up_before_it_locks() {
+    let mut world = voters([2, 2, 30, 2, 2]);
+    world.muted = Some(0);
+    world.cut = BTreeSet::from([(0, 1), (0, 3), (0, 4)]);
+    write_without_first(&mut world);
+    world.muted = None;
     assert_catches_up_first(&mut world);
 }
 
