@@ -1,4 +1,4 @@
-//! When the first lock of a cluster is granted, though seeds are missing: the names of members that have ended are often gone, too.
+//! Tests when a member may lock: the first lock of a cluster with missing seeds, and locks after a partition.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
