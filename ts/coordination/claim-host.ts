@@ -2,7 +2,7 @@ import { withoutQuotas } from '../addon/natives.js'
 import { readMember, readMembers } from '../addon/packed.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { integer, object } from '../common/check.js'
-import { attempt, callAddon, codeOf, throwIfAborted } from '../common/errors.js'
+import { attempt, callAddon, throwIfAborted } from '../common/errors.js'
 import type { Member } from '../common/member.js'
 import { either, isAnything, isString, listOf, oneOf, recordOf } from '../common/shapes.js'
 import { after, performance, sleep } from '../common/timers.js'
@@ -13,6 +13,7 @@ import type { NativeCluster } from '../native.js'
 import type { State } from '../state/state.js'
 import { type ClaimRequest, Claims, type ClaimsHost, type Verdict } from './claim.js'
 import { ClaimBatcher } from './claim-batch.js'
+import { CLAIM_TOPIC, ClaimRoutes } from './claim-routes.js'
 import { checkKey } from './lock.js'
 import type { ClusterRing } from './ring.js'
 import { SilentMembers } from './silent.js'
@@ -24,15 +25,11 @@ const claimOptions = object({
   signal,
 })
 
-/** Topic of the requests that members send each other about claims. */
-const TOPIC = 'claim'
 /** Defaults of `ttlMs` and `timeoutMs`. */
 const DEFAULT_TTL_MS = 3_600_000
 const DEFAULT_TIMEOUT_MS = 30_000
 /** How long the list of live members is cached. When a blocked event loop resumes, other work runs before the member events arrive. */
 const MEMBERS_TTL_MS = 250
-/** Timeout of one probe of a silent member. A pending probe keeps the process alive. */
-const PROBE_TIMEOUT_MS = 5_000
 
 /** Options of `claim`. */
 export interface ClaimOptions extends WaitOptions {
@@ -61,16 +58,25 @@ export interface ClaimParts {
 export class Claiming {
   readonly #parts: ClaimParts
   readonly #inbound: Inbound
+  readonly #routes: ClaimRoutes
   readonly #batcher: ClaimBatcher
   readonly #claims: Claims
 
   constructor(parts: ClaimParts) {
     this.#parts = parts
     this.#inbound = new Inbound(parts.namespace)
+    this.#routes = new ClaimRoutes({
+      inbound: this.#inbound,
+      probe: { ask: 'wants', key: '', id: `${parts.name} /0` } satisfies ClaimRequest,
+      relays: () =>
+        readMembers(parts.native().members())
+          .filter((member) => isLive(member) && member.name !== parts.name)
+          .map(({ name }) => name),
+    })
     this.#batcher = new ClaimBatcher((member, request, timeoutMs) =>
-      this.#inbound.request(member, TOPIC, request, listOf(isVerdict), { timeoutMs }),
+      this.#routes.request(member, request, listOf(isVerdict), { timeoutMs }),
     )
-    this.#claims = new Claims(hostOf(parts, this.#inbound, this.#batcher))
+    this.#claims = new Claims(hostOf(parts, this.#inbound, this.#routes, this.#batcher))
   }
 
   /** Answers the requests of other members about claims. */
@@ -78,7 +84,8 @@ export class Claiming {
     callAddon(this.#parts.native(), (native) => native.shortenTombstones(this.#parts.namespace.name))
     const answer = (request: unknown): Promise<Verdict> | Verdict =>
       this.#inbound.accepts(request, isClaimRequest) ? this.#claims.answer(request) : 'later'
-    this.#inbound.respond(TOPIC, isAnything, (request) =>
+    this.#routes.serve()
+    this.#inbound.respond(CLAIM_TOPIC, isAnything, (request) =>
       Array.isArray(request) ? Promise.all(request.map(answer)) : answer(request),
     )
   }
@@ -108,7 +115,7 @@ export class Claiming {
 }
 
 /** Gives {@link Claims} access to the cluster. */
-function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): ClaimsHost {
+function hostOf(parts: ClaimParts, inbound: Inbound, routes: ClaimRoutes, batcher: ClaimBatcher): ClaimsHost {
   const { name, namespace } = parts
   let ring: ClusterRing | undefined
   /** The living members, the oldest first. */
@@ -124,13 +131,7 @@ function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): Cla
     return known.members
   }
   const later = (ms: number, act: () => void): (() => void) => after(ms, () => attempt(act)).unref().cancel
-  const nothing = { ask: 'wants', key: '', id: `${name} /0` } satisfies ClaimRequest
-  const probe = (member: string): Promise<boolean> =>
-    namespace.request(member, TOPIC, nothing, { timeoutMs: PROBE_TIMEOUT_MS }).then(
-      () => true,
-      (error) => codeOf(error) !== 'ERR_HEARSAY_TIMEOUT',
-    )
-  const silent = new SilentMembers(probe, later)
+  const silent = new SilentMembers((member) => routes.probe(member), later)
   return {
     name,
     now: () => performance.now(),
@@ -154,7 +155,7 @@ function hostOf(parts: ClaimParts, inbound: Inbound, batcher: ClaimBatcher): Cla
     request(member, request, timeoutMs, signal) {
       if (request.ask !== 'claim') return silent.until(member, batcher.request(member, request, timeoutMs))
       // A claim is answered only when other members have agreed, and would hold up the answers to the rest of a batch.
-      const answer = inbound.request(member, TOPIC, request, isVerdict, { timeoutMs, signal })
+      const answer = routes.request(member, request, isVerdict, { timeoutMs, signal })
       return silent.until(member, answer)
     },
     silent: () => silent.size,

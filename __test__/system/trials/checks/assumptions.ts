@@ -123,8 +123,7 @@ export class Assumptions {
       case 'disk':
         return isTarget && service === 'flush'
       case 'link':
-        if (service === 'claim') return true
-        return isTarget && service !== 'lead' && isAmong([...NEED_QUORUM, 'cache delete'], service)
+        return isTarget && isAmong(['update', 'create', 'lock', 'cache delete'], service)
       case 'cpu':
         return isTarget || isAmong(['update', 'create', 'writes', 'deletes'], service)
       case 'entries':

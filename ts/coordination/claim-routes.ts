@@ -1,0 +1,177 @@
+import { codeOf, deferred } from '../common/errors.js'
+import { isAnything, isCount, isString, recordOf, type Shape, tupleOf } from '../common/shapes.js'
+import { after } from '../common/timers.js'
+import type { Inbound } from '../messages/inbound.js'
+
+/** Topic of the requests that members send each other about claims. */
+export const CLAIM_TOPIC = 'claim'
+/** Topic of a request to forward one of those. */
+const RELAY_TOPIC = 'claim-relay'
+/** Timeout of one probe. A pending probe keeps the process alive. */
+const PROBE_TIMEOUT_MS = 5_000
+/** How long a probe waits on the current route before it tries others. */
+const REROUTE_DELAY_MS = 1_000
+/** Number of members that one probe tries as relays. */
+const RELAYS_TRIED = 3
+/** Maximum time for which a relay waits for an answer. */
+const RELAY_TIMEOUT_MAX_MS = 20_000
+
+interface RequestOptions {
+  timeoutMs: number
+  signal?: AbortSignal | undefined
+}
+
+interface Relayed {
+  to: string
+  request: unknown
+  timeoutMs: number
+}
+
+const isRelayed = recordOf<Relayed>({ to: isString, request: isAnything, timeoutMs: isCount })
+
+/** What {@link ClaimRoutes} needs of its cluster. */
+export interface RoutesHost {
+  inbound: Inbound
+  /** A request that changes nothing. */
+  probe: unknown
+  /** The other live members. */
+  relays(): string[]
+}
+
+/**
+ * Sends requests about claims, through a third member while the direct link is down (`C8`). Otherwise the two
+ * ends of a failed link would exclude each other, and disagree with all other members about the ring.
+ */
+export class ClaimRoutes {
+  readonly #host: RoutesHost
+  /** The relay for each member whose direct link is down. */
+  readonly #relays = new Map<string, string>()
+  /** Members whose direct link is being probed while a relay is in use. */
+  readonly #rechecking = new Set<string>()
+  /** Requests in flight. Those on a route that turns out to be down are rejected. */
+  readonly #inFlight = new Set<{ member: string; relay: string | undefined; reject(error: Error): void }>()
+
+  constructor(host: RoutesHost) {
+    this.#host = host
+  }
+
+  /** Forwards the requests of other members. A relay always sends directly, so that no request can loop. */
+  serve(): void {
+    const { inbound } = this.#host
+    inbound.respond(RELAY_TOPIC, isRelayed, ({ to, request, timeoutMs }) => {
+      const options = { timeoutMs: Math.min(timeoutMs, RELAY_TIMEOUT_MAX_MS) }
+      // Throwing would report this member's responder as failing.
+      return inbound.request(to, CLAIM_TOPIC, request, isAnything, options).then(
+        (answer) => [true, answer],
+        (error) => [false, codeOf(error) ?? ''],
+      )
+    })
+  }
+
+  /** Rejects as `cluster.request` does, and also if the request's route turns out to be down. */
+  async request<T>(member: string, request: unknown, shape: Shape<T>, options: RequestOptions): Promise<T> {
+    const relay = this.#relays.get(member)
+    if (relay !== undefined) this.#recheck(member)
+    const { promise, reject } = deferred<never>()
+    const entry = { member, relay, reject }
+    this.#inFlight.add(entry)
+    try {
+      const answer = await Promise.race([this.#send(member, relay, request, options), promise])
+      if (!shape(answer)) throw this.#host.inbound.drop()
+      return answer
+    } catch (error) {
+      const hasRelayFailed = relay !== undefined && !options.signal?.aborted
+      if (hasRelayFailed && this.#relays.get(member) === relay) this.#relays.delete(member)
+      throw error
+    } finally {
+      this.#inFlight.delete(entry)
+    }
+  }
+
+  /**
+   * Resolves to true if the member answers on any route or is gone, and to false after a timeout. If another
+   * route answers before the current one, later requests take it.
+   */
+  async probe(member: string): Promise<boolean> {
+    const current = this.#relays.get(member)
+    const result = deferred<boolean>()
+    let isSettled = false
+    const settle = (isReachable: boolean): void => {
+      isSettled = true
+      result.resolve(isReachable)
+    }
+    const tryRoute = async (relay: string | undefined): Promise<void> => {
+      await this.#probeBy(member, relay)
+      if (!isSettled) this.#reroute(member, relay)
+      settle(true)
+    }
+    const timer = after(REROUTE_DELAY_MS, () => {
+      for (const relay of [undefined, ...this.#candidates(member)]) {
+        if (relay !== current) tryRoute(relay).catch(() => {})
+      }
+    }).unref()
+    this.#probeBy(member, current).then(
+      () => settle(true),
+      (error) => {
+        if (current !== undefined && this.#relays.get(member) === current) this.#relays.delete(member)
+        settle(current === undefined && codeOf(error) !== 'ERR_HEARSAY_TIMEOUT')
+      },
+    )
+    return result.promise.finally(timer.cancel)
+  }
+
+  /** Random relays, so that repeated probes get past members that cannot forward. */
+  #candidates(member: string): string[] {
+    try {
+      const left = this.#host.relays().filter((relay) => relay !== member)
+      const pick = (): string[] => left.splice(Math.floor(Math.random() * left.length), 1)
+      return Array.from({ length: RELAYS_TRIED }, pick).flat()
+    } catch (error) {
+      if (codeOf(error) === 'ERR_HEARSAY_STOPPED') return []
+      throw error
+    }
+  }
+
+  #reroute(member: string, relay: string | undefined): void {
+    if (relay === undefined) this.#relays.delete(member)
+    else this.#relays.set(member, relay)
+    // The caller retries with a new attempt. Resending would make the owner decide one attempt twice.
+    for (const entry of this.#inFlight) {
+      if (entry.member === member && entry.relay !== relay) entry.reject(new Error(`no route to ${member}`))
+    }
+  }
+
+  /** Stops using the relay once the direct link works again, or the member is gone. */
+  #recheck(member: string): void {
+    if (this.#rechecking.has(member)) return
+    this.#rechecking.add(member)
+    void this.#probeBy(member, undefined)
+      .then(
+        () => true,
+        (error) => codeOf(error) !== 'ERR_HEARSAY_TIMEOUT',
+      )
+      .then((isOver) => {
+        this.#rechecking.delete(member)
+        if (isOver) this.#relays.delete(member)
+      })
+  }
+
+  #probeBy(member: string, relay: string | undefined): Promise<unknown> {
+    return this.#send(member, relay, this.#host.probe, { timeoutMs: PROBE_TIMEOUT_MS })
+  }
+
+  async #send(
+    to: string,
+    relay: string | undefined,
+    request: unknown,
+    options: RequestOptions,
+  ): Promise<unknown> {
+    const { inbound } = this.#host
+    if (relay === undefined) return inbound.request(to, CLAIM_TOPIC, request, isAnything, options)
+    const relayed: Relayed = { to, request, timeoutMs: options.timeoutMs }
+    const shape = tupleOf<[unknown, unknown]>(isAnything, isAnything)
+    const [isAnswered, answer] = await inbound.request(relay, RELAY_TOPIC, relayed, shape, options)
+    if (isAnswered !== true) throw new Error(`${relay} could not reach ${to}: ${answer}`)
+    return answer
+  }
+}
