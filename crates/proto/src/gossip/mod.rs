@@ -19,21 +19,26 @@ mod actions;
 mod address;
 mod beats;
 mod bulk;
+#[path = "../health/capacity.rs"]
 mod capacity;
 mod claims;
+#[path = "../health/clock.rs"]
 mod clock;
 mod cold_start;
 mod commands;
 mod ephemeral;
 mod frames;
+#[path = "../handover/mod.rs"]
 mod handover;
 mod handshakes;
+#[path = "../health/heal.rs"]
 mod heal;
 mod health;
 mod inbound;
 mod leave;
 mod lines;
 mod locks;
+#[path = "../health/logging.rs"]
 mod logging;
 mod messages;
 mod mtu;
@@ -42,13 +47,16 @@ mod outbound;
 mod persistence;
 mod ready;
 mod records;
+#[path = "../health/replaced.rs"]
 mod replaced;
 mod retention;
+#[path = "../exits/seeds.rs"]
 mod seed_check;
 mod snapshot;
 mod staleness;
 #[cfg(test)]
 mod tests;
+#[path = "../updates/mod.rs"]
 mod updates;
 mod voters;
 
