@@ -16,6 +16,7 @@ pub mod config;
 mod detector;
 pub mod entry;
 pub mod gossip;
+mod health;
 mod join;
 pub mod log_record;
 pub mod member;

@@ -1,37 +1,17 @@
-//! Health signals, from which the host derives the health of this member and its network.
+//! Connects [`Health`](crate::health::Health) to the engine, and collects the signals from which the host derives this member's health.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
-use super::clock::ClockOff;
 use crate::budget::Class;
-use crate::member::{Liveness, Member, MemberId};
-use crate::output::StreamId;
+use crate::health::{ClockOff, Lost, live_peers};
+use crate::member::{Member, MemberId};
+use crate::output::{Event, StreamId};
 use crate::store::{Filling, Quota, Usage};
-use crate::tables::Recent;
-use crate::time::{Mono, Now};
+use crate::time::Now;
 use crate::wire::{self, Cluster, Framing, Header, Message};
-
-/// Most reports of each kind that are remembered. When full, the oldest makes room.
-const REPORTS_MAX: usize = 64;
-
-/// A report is remembered for this long. Its sender repeats it each 30 s while the cause lasts.
-const REPORT_TTL: Duration = Duration::from_secs(90);
-
-/// Most dead members that are named.
-const LOST_MAX: usize = 64;
-
-/// A member that is dead and has no successor.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Lost {
-    pub name: Arc<str>,
-    pub address: SocketAddr,
-    /// Time since this member learned of the death.
-    pub lasting: Duration,
-}
 
 /// The current health signals. Fields are empty, None or zero if there is nothing to report.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -85,152 +65,64 @@ pub struct HealthSignals {
     pub full_members: Vec<Arc<str>>,
 }
 
-/// The addresses and names of the live members.
-#[derive(Default)]
-struct LiveAddresses {
-    addresses: BTreeSet<SocketAddr>,
-    names: BTreeSet<Arc<str>>,
-}
-
-impl LiveAddresses {
-    /// Whether a living member has this address, or runs under this name at another one.
-    fn has(&self, address: &SocketAddr, name: &Arc<str>) -> bool {
-        self.addresses.contains(address) || self.names.contains(name)
-    }
-}
-
-/// Reports of other members about this one.
-pub(super) struct Reports {
-    /// Members that cannot open a stream to this one.
-    no_stream: Recent<MemberId>,
-    /// Processes whose datagrams do not arrive here, though their streams do, with their names.
-    no_datagram: Recent<SocketAddr, Arc<str>>,
-    /// Processes that were refused, or seeds that refused this member, because too many members live.
-    full: Recent<SocketAddr, Option<Arc<str>>>,
-    /// Entries of other members, or of the disk, that were refused because the store is full.
-    pub(super) entries_refused: u64,
-}
-
-impl Default for Reports {
-    fn default() -> Reports {
-        Reports {
-            no_stream: Recent::new(REPORTS_MAX, REPORT_TTL),
-            no_datagram: Recent::new(REPORTS_MAX, REPORT_TTL),
-            full: Recent::new(REPORTS_MAX, REPORT_TTL),
-            entries_refused: 0,
-        }
-    }
-}
-
-impl Reports {
-    /// Name, length and limit of all tables.
-    pub(super) fn tables(&self) -> [(&'static str, usize, usize); 3] {
-        [
-            self.no_stream.size("reports of streams"),
-            self.no_datagram.size("reports of datagrams"),
-            self.full.size("refusals of newcomers"),
-        ]
-    }
-}
-
 impl Gossip {
     /// The signals from which the host derives the health of this member.
     pub fn health_signals(&self, now: Now) -> HealthSignals {
-        let others = self.roster.living() - usize::from(self.roster.is_living(self.roster.my_id()));
+        let others = live_peers(&self.roster);
         let dead = self.roster.dead();
         // That nobody is heard says nothing about the network if all others have certainly ended.
         let may_be_heard = || others > 0 || self.roster.dead_ids().any(|id| !self.detector.was_gone(id));
         let silence = self.detector.long_silence(now).filter(|_| may_be_heard());
-        let name = |id: MemberId| self.name_of(id);
-        let clocks = self.clock.wrong_clocks(now.mono).into_iter().map(|off| {
-            let name = match &off {
-                ClockOff::Mine(_) => None,
-                ClockOff::Member(id, _) | ClockOff::Unclear(id, _) => name(*id),
-                ClockOff::Far(name, ..) => Some(Arc::clone(name)),
-            };
-            (off, name)
-        });
-        let living = self.live_addresses();
-        let refused_as_full = || self.reports.full.iter(now.mono);
-        let is_heard = |address: &SocketAddr| {
-            self.clock.is_far(now.mono, address) || refused_as_full().any(|(at, _)| at == address)
-        };
-        let mut silent_seeds = self.join.silent_seeds(&self.roster);
-        silent_seeds.retain(|address| !is_heard(address));
-        // Some members may have the same wrong keys, and have found only each other. Those that are fewer than the rest are taken to be at fault.
-        let outnumber = |seeds: &[SocketAddr]| others == 0 || seeds.len() > others + 1;
-        if others > 0 && outnumber(&silent_seeds) {
-            silent_seeds.retain(|&address| self.living_at(address).is_none());
-        }
-        if !outnumber(&silent_seeds) {
-            silent_seeds.clear();
-        }
+        let health = &self.health;
+        let findings = health.reports.findings(now, &self.roster, |at| health.is_unjoinable(now.mono, at));
         HealthSignals {
             silence,
             others,
             dead,
-            lost: self.lost(now, &living),
+            lost: findings.lost,
             stamps_ahead: self.stamps_ahead(now),
             joined: self.may_serve(),
             late: now.mono.since(self.waits_until.min(now.mono)),
-            clocks: clocks.collect(),
-            silent_seeds,
+            clocks: health.clocks.named_wrong_clocks(now.mono, &self.roster),
+            silent_seeds: health.silent_seeds(now.mono, self.join.silent_seeds(&self.roster), &self.roster),
             unresolved_seeds: if others == 0 { self.join.unresolved_seeds() } else { Vec::new() },
             waits: self.join.waits_for_seeds(),
             unreachable: (self.detector.unreachable(now))
                 .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))
                 .collect(),
-            no_stream: self.reports.no_stream.iter(now.mono).filter_map(|(id, ())| name(*id)).collect(),
-            no_datagram: (self.reports.no_datagram.iter(now.mono))
-                .filter(|(address, name)| !is_heard(address) && !living.has(address, name))
-                .map(|(address, name)| (name.clone(), *address))
-                .collect(),
-            refused_as_full: refused_as_full()
-                .filter(|(address, name)| match name {
-                    Some(name) => !living.has(address, name),
-                    None => others == 0,
-                })
-                .map(|(address, name)| (name.clone(), *address))
-                .collect(),
+            no_stream: findings.no_stream,
+            no_datagram: findings.no_datagram,
+            refused_as_full: findings.refused_as_full,
             backlog: self.backlog_age(now),
             store_full: self.is_store_full(now),
             filling: self.store.filling(now.mono),
             filled_by: self.store.filled_by(),
             quotas_reached: self.store.quotas_reached(),
             store_bytes: self.store.bytes(),
-            entries_refused: self.reports.entries_refused,
-            full_members: self.full_members(now),
+            entries_refused: health.capacity.entries_refused(),
+            full_members: health.capacity.full_members(now.mono, &self.roster),
         }
     }
 
-    /// Addresses and names of the living members, if there is anything to compare with them.
-    fn live_addresses(&self) -> LiveAddresses {
-        let reports = &self.reports;
-        let are_none =
-            reports.no_datagram.iter(Mono(0)).next().is_none() && reports.full.iter(Mono(0)).next().is_none();
-        if self.roster.dead() == 0 && are_none {
-            return LiveAddresses::default();
-        }
-        let profiles = || self.roster.living_ids().filter_map(|id| self.roster.profile(id));
-        LiveAddresses {
-            addresses: profiles().map(|p| p.address).collect(),
-            names: profiles().map(|p| Arc::clone(&p.name)).collect(),
+    /// Records whether this member was partitioned or paused until now. Call it for each datagram of a live member, before the failure detector sees that datagram.
+    pub(super) fn check_cut_off(&mut self, now: Now) {
+        let was_silent = self.detector.silence(now) >= self.config.detector.patience;
+        self.health.heal.check_cut_off(now.mono, &self.roster, was_silent);
+    }
+
+    /// Records that both Merkle roots equal those of `peer`, which may complete the healing of a partition.
+    pub(super) fn record_equal(&mut self, now: Now, peer: MemberId) {
+        if self.health.heal.is_completed_by(now.mono, peer) {
+            self.end_heal(now);
         }
     }
 
-    fn lost(&self, now: Now, living: &LiveAddresses) -> Vec<Lost> {
-        if self.roster.dead() == 0 {
-            return Vec::new();
+    /// Emits [`Event::PartitionHealed`] if a partition was healing.
+    pub(super) fn end_heal(&mut self, now: Now) {
+        let metrics = self.sync_metrics();
+        if let Some(healed) = self.health.heal.finish(now.mono, metrics) {
+            self.emit(Event::PartitionHealed(healed));
         }
-        let replaced = self.replaced(now);
-        let is_lost = |id| self.roster.liveness(id) == Some(Liveness::Dead) && !replaced.contains(&id);
-        let dead = self.roster.gone().filter(|(id, _)| is_lost(*id));
-        let lost = dead.filter_map(|(id, since)| {
-            let profile = self.roster.profile(id)?;
-            let (name, address) = (Arc::clone(&profile.name), profile.address);
-            (!living.has(&address, &name)).then(|| Lost { name, address, lasting: now.mono.since(since) })
-        });
-        lost.take(LOST_MAX).collect()
     }
 
     /// The time since this member learned that the member with this id is dead or has left.
@@ -284,7 +176,11 @@ impl Gossip {
 
     /// A newcomer that would fit this cluster finds no room in the list of members.
     pub(crate) fn refuse_as_full(&mut self, now: Now, newcomer: &Member) {
-        self.reports.full.insert(now.mono, newcomer.address(), Some(newcomer.name().clone()));
+        self.health.reports.record_refused_as_full(
+            now.mono,
+            newcomer.address(),
+            Some(newcomer.name().clone()),
+        );
         let refusal = Cluster { refused: true, full: true, ..Cluster::default() };
         self.post_to(newcomer.address(), Message::Cluster(refusal), Class::Detector);
     }
@@ -293,19 +189,15 @@ impl Gossip {
     pub(crate) fn handle_full(&mut self, now: Now, from: SocketAddr) {
         if self.join.has_pending_hello(now, from) {
             self.join.record_unjoinable(now.mono);
-            self.reports.full.insert(now.mono, from, None);
+            self.health.reports.record_refused_as_full(now.mono, from, None);
         }
-    }
-
-    pub(crate) fn handle_no_stream(&mut self, now: Now, from: MemberId) {
-        self.reports.no_stream.insert(now.mono, from, ());
     }
 
     /// INQUIRY, from a member or from a process that cannot become one: answers it.
     pub(crate) fn handle_inquiry(&mut self, now: Now, stream: StreamId, name: Arc<str>, address: SocketAddr) {
         // The datagrams of a living member do arrive. It may ask because streams failed before.
         if self.living_at(address).is_none() {
-            self.reports.no_datagram.insert(now.mono, address, name);
+            self.health.reports.record_no_datagram(now.mono, address, name);
         }
         self.send_frame(now, stream, &[Message::Noted { wall_ms: now.wall.0 }]);
     }

@@ -51,7 +51,7 @@ impl Gossip {
     /// behind them are answered in time, and the sender's clock is ignored.
     pub fn handle_late_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
-            self.ignore_clocks(now.mono);
+            self.health.clocks.ignore_stale(now.mono);
             self.take_datagram(now, from, plain, true);
             self.run_actions(now);
         }
@@ -280,8 +280,8 @@ impl Gossip {
             }
             Message::History { living, table } => self.handle_history(now, from.id, living, &table),
             Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
-            Message::NoStream => self.handle_no_stream(now, from.id),
-            Message::StoreFull => self.handle_store_full(now, from.id),
+            Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
+            Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),
             Message::SavedVoters(report) => self.handle_saved_voters(now, from.id, &report),
             Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
@@ -429,7 +429,7 @@ impl Gossip {
             settled,
             members: flags.members,
             entries,
-            quick: self.heal.may_skip_confirmation(now.mono),
+            quick: self.health.heal.may_skip_confirmation(now.mono),
             reads_partial_lists: self
                 .roster
                 .profile(from)
@@ -461,7 +461,7 @@ impl Gossip {
         let at = self.answer_address(member.address(), from.address);
         match verdict {
             // The newcomer's clock is so far off that it could take over neither records nor entries. The WELCOME tells it the time.
-            HelloVerdict::Accept { .. } if self.is_clock_far(now, member, from.wall_ms) => {
+            HelloVerdict::Accept { .. } if self.health.clocks.check_far(now, member, from.wall_ms) => {
                 if let Some(welcome) = self.join.welcome(now, member.id(), 0, &self.roster, &mut self.rng) {
                     self.send_join_message(now, member.address(), at, welcome);
                 }
@@ -471,7 +471,11 @@ impl Gossip {
                 // joining will copy the state anyway.
                 let has_cluster = from.is_ready && from.cluster.is_some_and(|told| !told.ids.is_empty());
                 if has_cluster && self.roster.living() == 1 && !self.join.is_joining() {
-                    self.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), member.id());
+                    self.health.heal.record_unseen_by(
+                        now.mono,
+                        self.advertised_clock(now).second(),
+                        member.id(),
+                    );
                 }
                 self.admit(now, member, at, spread);
             }
@@ -527,7 +531,9 @@ impl Gossip {
         peers: &[(MemberId, SocketAddr)],
     ) {
         let Some(cluster) = from.cluster else { return };
-        if self.join.has_pending_hello(now, from.address) && self.is_clock_far(now, member, from.wall_ms) {
+        if self.join.has_pending_hello(now, from.address)
+            && self.health.clocks.check_far(now, member, from.wall_ms)
+        {
             self.join.record_unjoinable(now.mono);
             return;
         }
@@ -539,7 +545,7 @@ impl Gossip {
             }
             WelcomeVerdict::Contact => {
                 self.merge_member(now, member, Source::Rumor(0));
-                self.heal.record_contact(now.mono, member.id(), self.config.detector.patience);
+                self.health.heal.record_contact(now.mono, member.id(), self.config.detector.patience);
                 self.detector.contact(now, member.id());
             }
             WelcomeVerdict::Readmitted => {
@@ -628,11 +634,11 @@ impl Gossip {
         if self.join.handle_page(now, from, page, &self.roster) == PullProgress::Ignored {
             return;
         }
-        let refused = self.reports.entries_refused;
+        let refused = self.health.capacity.entries_refused();
         for record in &page.records {
             self.handle_record(now, from, record, Source::Page);
         }
-        if self.reports.entries_refused > refused {
+        if self.health.capacity.entries_refused() > refused {
             self.join.handle_no_room(now);
         }
         for claim in &page.claims {

@@ -19,10 +19,8 @@ mod actions;
 mod address;
 mod beats;
 mod bulk;
-#[path = "../health/capacity.rs"]
 mod capacity;
 mod claims;
-#[path = "../health/clock.rs"]
 mod clock;
 mod cold_start;
 mod commands;
@@ -31,14 +29,11 @@ mod frames;
 #[path = "../handover/mod.rs"]
 mod handover;
 mod handshakes;
-#[path = "../health/heal.rs"]
-mod heal;
 mod health;
 mod inbound;
 mod leave;
 mod lines;
 mod locks;
-#[path = "../health/logging.rs"]
 mod logging;
 mod messages;
 mod mtu;
@@ -47,8 +42,6 @@ mod outbound;
 mod persistence;
 mod ready;
 mod records;
-#[path = "../health/replaced.rs"]
-mod replaced;
 mod retention;
 #[path = "../exits/seeds.rs"]
 mod seed_check;
@@ -74,6 +67,8 @@ pub use crate::config::Seed;
 use crate::config::{Config, RepairRule};
 use crate::detector::Detector;
 use crate::entry::{Key, Version};
+pub use crate::health::ClockOff;
+use crate::health::Health;
 use crate::join::Join;
 use crate::member::{
     CHECKS_RECEIVER, Generation, HAS_LOGS, Incarnation, Liveness, Member, MemberId, Profile, QUERIES_BY_LOG,
@@ -97,9 +92,7 @@ use crate::transfer::Transfer;
 use crate::wire;
 
 use beats::Beats;
-pub use clock::ClockOff;
 pub use handshakes::{SaltedVerdict, StreamReceiver};
-use heal::Heal;
 pub use health::HealthSignals;
 use leave::Leave;
 pub use lines::LineEnd;
@@ -188,7 +181,6 @@ pub struct Gossip {
     waits_until: Mono,
     traffic: Traffic,
     messages: MessageCounts,
-    logging: logging::Logging,
     /// What the engine itself counts for the metrics of these components.
     detector_counts: DetectorMetrics,
     rumor_counts: RumorMetrics,
@@ -197,10 +189,7 @@ pub struct Gossip {
     is_watched: bool,
     notice_limiter: NoticeLimiter,
     beats: Beats,
-    clock: clock::Clock,
-    reports: health::Reports,
-    capacity: capacity::Capacity,
-    heal: Heal,
+    health: Health,
     leave: Leave,
     handover: handover::Handover,
     handshakes: handshakes::Handshakes,
@@ -279,17 +268,13 @@ impl Gossip {
             waits_until: now.mono,
             traffic: Traffic::default(),
             messages: MessageCounts::default(),
-            logging: logging::Logging::default(),
             detector_counts: DetectorMetrics::default(),
             rumor_counts: RumorMetrics::default(),
             changes: 0,
             is_watched: true,
             notice_limiter: NoticeLimiter::new(),
             beats: Beats::default(),
-            clock: clock::Clock::default(),
-            reports: health::Reports::default(),
-            capacity: capacity::Capacity::default(),
-            heal: Heal::new(),
+            health: Health::new(&config),
             leave: Leave::No,
             handover: handover::Handover::default(),
             handshakes: handshakes::Handshakes::default(),
@@ -320,7 +305,7 @@ impl Gossip {
         self.store.deadline() => self.expire(now),
         self.renewal_deadline() => self.renew_ephemerals(now),
         self.roster.deadline() => self.forget_members(now),
-        self.heal.deadline() => self.end_heal(now),
+        self.health.heal.deadline() => self.end_heal(now),
         self.locking.deadline() => self.locks_timeout(now),
         self.calls_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
         self.split_brain_deadline() => self.split_brain_timeout(now),
@@ -349,7 +334,7 @@ impl Gossip {
     /// The next thing that the host has to do. The bytes for `Transmit` and `Send` are put into `buf`, which is cleared first.
     pub fn poll_output(&mut self, now: Now, buf: &mut Vec<u8>) -> Output {
         buf.clear();
-        self.record_lateness(now.mono);
+        self.health.clocks.check_pause(now.mono, self.waits_until);
         // A component whose deadline stays in the past must not keep the host busy: after a few passes it waits for a millisecond.
         let mut passes = 0;
         loop {
@@ -445,9 +430,7 @@ impl Gossip {
     fn audit_tables(&self) -> Result<(), String> {
         let tables = [
             ("observed addresses", self.observed_addresses.len(), OBSERVED_MAX),
-            self.heal.size(),
             self.beats.size(),
-            ("clocks", self.clock.len(), clock::DRIFTS_MAX),
             ("outbox", self.outbox.len, outbound::OUTBOX_MAX),
             ("waits for confirmation", self.acks.len(), crate::acks::WAITERS_MAX),
         ];
@@ -455,7 +438,7 @@ impl Gossip {
             .staleness
             .tables()
             .into_iter()
-            .chain(self.reports.tables())
+            .chain(self.health.tables())
             .chain(self.notice_limiter.tables());
         let strangers =
             ("members never synchronised", self.staleness.strangers(), self.config.limits.members_max);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::health::CLOCK_SEND_INTERVAL;
 use crate::member::MemberId;
 use crate::tables::Recent;
 use crate::time::Mono;
@@ -27,7 +28,7 @@ const INTERVALS: [(&str, Duration); 4] = [
     ("notices", Duration::from_millis(200)),
     ("successors", Duration::from_secs(1)),
     ("moved", Duration::from_secs(10)),
-    ("told clocks", super::clock::CLOCK_SEND_INTERVAL),
+    ("told clocks", CLOCK_SEND_INTERVAL),
 ];
 
 pub(super) struct NoticeLimiter([Recent<MemberId>; 4]);

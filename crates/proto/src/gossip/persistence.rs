@@ -81,7 +81,9 @@ impl Gossip {
             Write::Entry { key_hash, entry } => {
                 self.staleness.handle_accepted(entry.version.stamp);
                 let fits = hash.is_some_and(|hash| self.store.restore(now, *key_hash, entry, hash));
-                self.reports.entries_refused += u64::from(!fits);
+                if !fits {
+                    self.health.capacity.count_refused();
+                }
             }
             Write::NoMember(_) | Write::NoEntry { .. } => {}
         }

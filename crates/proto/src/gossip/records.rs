@@ -220,7 +220,7 @@ impl Gossip {
         self.staleness.handle_forgotten(old);
         self.update_tombstone_keepers(old);
         self.rumors.drop_claim(old);
-        self.heal.forget(old);
+        self.health.heal.forget(old);
         self.relay.forget(old);
         self.locks_replaced(now, old);
         self.observed_addresses.forget(old);
@@ -313,6 +313,9 @@ impl Gossip {
             MergedEntry::Refused(RefusedEntry::Old) if Retention::is_marked(version.writer) => {}
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
+                if why == RefusedEntry::Full {
+                    self.record_no_room(now, self.writer_of(version));
+                }
                 self.log_refusal(now, from, entry, why);
                 self.updates_rejected(now, entry, why);
             }

@@ -15,12 +15,12 @@ impl Gossip {
     /// Records that this member's entries equalled those of `peer` as of the second `settled`.
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
         self.staleness.handle_match(now, peer, settled, &self.roster);
-        self.heal.record_match(now.mono, peer, settled);
+        self.health.heal.record_match(now.mono, peer, settled);
         if self.vouches_for_updates(peer) {
-            self.heal.record_voter_match(settled);
+            self.health.heal.record_voter_match(settled);
         }
         self.cold_start.record_match(peer, settled);
-        self.end_pause(peer);
+        self.health.capacity.end_pause(peer);
         // If this member's clock is far behind, it refuses newer entries, so a match for such a second does not show that it has all.
         if settled <= now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32) {
             self.join.handle_match(now, peer, settled, how);
@@ -66,7 +66,7 @@ impl Gossip {
         }
         match verdict {
             Reconciliation::Agree if asked && !self.join.is_joining() => {
-                self.heal.record_contact(now.mono, from, self.config.detector.patience);
+                self.health.heal.record_contact(now.mono, from, self.config.detector.patience);
                 self.detector.confirm(now, from);
             }
             Reconciliation::Later | Reconciliation::Agree | Reconciliation::Win => {}

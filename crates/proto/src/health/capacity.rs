@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Gossip;
-use crate::budget::Class;
+use hearsay_base::Backoff;
+
+use super::heal::Heal;
+use crate::config::Config;
 use crate::member::MemberId;
-use crate::store::{HeapUse, Intake};
+use crate::roster::Roster;
 use crate::tables::Recent;
-use crate::time::{Mono, Now};
-use crate::wire::Message;
+use crate::time::Mono;
 
 /// Most members in each table. When full, the oldest makes room.
 const MEMBERS_MAX: usize = 256;
@@ -21,7 +22,7 @@ const NOTICE_TTL: Duration = Duration::from_secs(15);
 const WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
 /// A member without room pauses anti-entropy for this long after a session, because each session fetches refused entries again. The
 /// pause doubles up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE: Backoff = Backoff::new(Duration::from_secs(5), PAUSE_MAX);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A member still reports a full store for this long after a pause, until the next session finds that it has no room.
 const REPORT_GRACE: Duration = Duration::from_secs(10);
@@ -42,128 +43,130 @@ struct Pause {
     peer: MemberId,
 }
 
-pub(super) struct Capacity {
-    /// Members whose entries this member has refused.
-    refused_writers: Recent<MemberId>,
-    /// Those of them that were notified lately.
-    notified: Recent<MemberId>,
-    /// Members that refuse entries of this member.
-    full_members: Recent<MemberId>,
-    pause: Option<Pause>,
-    is_memory_exhausted: bool,
+/// How full the store is.
+#[derive(Clone, Copy)]
+pub struct StoreLevel {
+    /// The size of all keys and values.
+    pub bytes: usize,
+    pub is_full: bool,
 }
 
-impl Default for Capacity {
-    fn default() -> Capacity {
+impl Pause {
+    fn lacks_room(&self, store: StoreLevel) -> bool {
+        store.is_full || store.bytes >= self.room_below
+    }
+}
+
+/// Tracks the entries that a full store rejects, on this member and on its peers.
+pub struct Capacity {
+    /// Members whose entries this member has rejected.
+    refused_writers: Recent<MemberId>,
+    /// The writers that were notified within [`NOTICE_INTERVAL`].
+    notified: Recent<MemberId>,
+    /// Members that reject the entries of this member.
+    full_members: Recent<MemberId>,
+    /// The number of replicated or restored entries that were rejected since the store became full.
+    entries_refused: u64,
+    pause: Option<Pause>,
+    is_memory_exhausted: bool,
+    /// From this size on, the store cannot take a value of the maximum size.
+    limit_bytes: usize,
+}
+
+impl Capacity {
+    pub(super) fn new(config: &Config) -> Capacity {
         Capacity {
             refused_writers: Recent::new(MEMBERS_MAX, WRITER_TTL),
             notified: Recent::new(MEMBERS_MAX, NOTICE_INTERVAL),
             full_members: Recent::new(MEMBERS_MAX, NOTICE_TTL),
+            entries_refused: 0,
             pause: None,
             is_memory_exhausted: false,
+            limit_bytes: config.limits.store_bytes_max.saturating_sub(config.limits.value_bytes_max),
         }
     }
-}
 
-impl Gossip {
-    /// While memory is exhausted, entries of others by which the store would grow are refused, as at `limits.storeBytesMax`.
     pub fn set_memory_exhausted(&mut self, is_exhausted: bool) {
-        self.capacity.is_memory_exhausted = is_exhausted;
-        self.store.set_memory_exhausted(is_exhausted);
-    }
-
-    /// The entries of others that were stored since the previous call.
-    pub fn take_intake(&mut self) -> Intake {
-        self.store.take_intake()
-    }
-
-    /// How much memory the store takes, and has taken since the previous call.
-    pub fn take_heap_use(&mut self) -> HeapUse {
-        self.store.take_heap_use()
+        self.is_memory_exhausted = is_exhausted;
     }
 
     /// The last pause, unless a member has come back since: this member may have missed deletes during the partition.
-    fn last_pause(&self) -> Option<Pause> {
-        self.capacity.pause.filter(|pause| !self.heal.has_returned_since(pause.since))
+    fn last_pause(&self, heal: &Heal) -> Option<Pause> {
+        self.pause.filter(|pause| !heal.has_returned_since(pause.since))
     }
 
-    /// Whether this member takes part in no new session for entries. A full member only pauses, because it needs the deletes and
-    /// overwrites of the keys that it holds, and these may free room.
-    pub(super) fn skips_repair(&self, now: Now) -> bool {
-        self.last_pause()
-            .is_some_and(|pause| self.lacks_room(&pause) && now.mono < pause.since + pause.length)
-    }
-
-    fn lacks_room(&self, pause: &Pause) -> bool {
-        self.store.is_full() || self.store.bytes() >= pause.room_below
-    }
-
-    /// Whether the store refuses entries, or has no room for missing ones. Any overwrite makes a store accept entries for a moment.
-    pub(super) fn is_store_full(&self, now: Now) -> bool {
-        let is_recent = |pause: &Pause| now.mono < pause.since + pause.length + REPORT_GRACE;
-        self.store.refuses() || self.capacity.pause.is_some_and(|p| self.lacks_room(&p) && is_recent(&p))
-    }
-
-    /// Ends the pause that an entry of `peer` caused, because this member now has all entries of that peer.
-    pub(super) fn end_pause(&mut self, peer: MemberId) {
-        self.capacity.pause.take_if(|pause| pause.peer == peer);
+    /// Whether this member takes part in no new anti-entropy session for entries. A full member only pauses, because it needs the deletes and overwrites of the keys that it holds, and these may free space.
+    pub fn skips_repair(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
+        self.last_pause(heal).is_some_and(|pause| pause.lacks_room(store) && now < pause.since + pause.length)
     }
 
     /// Whether running sessions repair only the keys that this member holds.
-    pub(super) fn skips_missing(&self, now: Now) -> bool {
-        self.capacity.pause.is_some_and(|pause| pause.refused >= REFUSED_MAX) && self.skips_repair(now)
+    pub fn skips_missing(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
+        self.pause.is_some_and(|pause| pause.refused >= REFUSED_MAX) && self.skips_repair(now, store, heal)
     }
 
-    /// Begins or extends a pause, because a session found an entry for which this member has no room.
-    pub(super) fn pause_repair(&mut self, now: Now, peer: MemberId) {
-        let (length, refused) = match self.last_pause().map(|pause| (now.mono.since(pause.since), pause)) {
+    /// Whether a recent session found entries that still do not fit in the store.
+    pub fn has_missing_entries(&self, now: Mono, store: StoreLevel) -> bool {
+        self.pause
+            .is_some_and(|pause| pause.lacks_room(store) && now < pause.since + pause.length + REPORT_GRACE)
+    }
+
+    /// Begins or extends a pause, because a session with `peer` found an entry that does not fit in the store.
+    pub fn pause_repair(&mut self, now: Mono, peer: MemberId, store: StoreLevel, heal: &Heal) {
+        let (length, refused) = match self.last_pause(heal).map(|pause| (now.since(pause.since), pause)) {
             Some((passed, last)) if passed < last.length => (last.length, last.refused.saturating_add(1)),
-            Some((passed, last)) if passed < last.length + PAUSE_MAX => ((last.length * 2).min(PAUSE_MAX), 1),
-            _ => (PAUSE_MIN, 1),
+            Some((passed, last)) if passed < last.length + PAUSE_MAX => (PAUSE.next(last.length), 1),
+            _ => (PAUSE.first(), 1),
         };
-        let bytes = self.store.bytes();
-        let is_at_limit = bytes + self.config.limits.value_bytes_max >= self.config.limits.store_bytes_max;
-        let room_below =
-            if is_at_limit && !self.capacity.is_memory_exhausted { bytes - bytes / 64 } else { usize::MAX };
-        self.capacity.pause = Some(Pause { since: now.mono, length, room_below, refused, peer });
-        self.sync.handle_no_room();
+        let is_at_limit = store.bytes >= self.limit_bytes && !self.is_memory_exhausted;
+        let room_below = if is_at_limit { store.bytes - store.bytes / 64 } else { usize::MAX };
+        self.pause = Some(Pause { since: now, length, room_below, refused, peer });
     }
 
-    /// Counts an entry that was refused for lack of room, and notifies its writer.
-    pub(super) fn record_no_room(&mut self, now: Now, writer: MemberId) {
-        self.reports.entries_refused += 1;
-        if self.roster.is_living(writer) {
-            self.capacity.refused_writers.insert(now.mono, writer, ());
-            self.notify_writer(now, writer);
+    /// Cancels the pause that an entry of `peer` caused, because this member has all entries of that peer.
+    pub fn end_pause(&mut self, peer: MemberId) {
+        self.pause.take_if(|pause| pause.peer == peer);
+    }
+
+    pub fn entries_refused(&self) -> u64 {
+        self.entries_refused
+    }
+
+    /// Counts an entry that did not fit in the store.
+    pub fn count_refused(&mut self) {
+        self.entries_refused += 1;
+    }
+
+    /// Counts a replicated entry that did not fit in the store. Returns whether its writer must be sent STORE_FULL.
+    pub fn record_refused(&mut self, now: Mono, writer: MemberId, roster: &Roster) -> bool {
+        self.count_refused();
+        if !roster.is_living(writer) {
+            return false;
         }
+        self.refused_writers.insert(now, writer, ());
+        self.notified.insert_new(now, writer)
     }
 
-    fn notify_writer(&mut self, now: Now, writer: MemberId) {
-        if self.roster.is_living(writer) && self.capacity.notified.insert_new(now.mono, writer) {
-            self.post(writer, Message::StoreFull, Class::Members);
-        }
+    /// Returns the writers of rejected entries that must be sent STORE_FULL again.
+    pub fn take_due_notices(&mut self, now: Mono, roster: &Roster) -> Vec<MemberId> {
+        let writers = self.refused_writers.iter(now).map(|(id, ())| *id);
+        writers.filter(|id| roster.is_living(*id) && self.notified.insert_new(now, *id)).collect()
     }
 
-    /// Notifies the writers of refused entries again, if that is due. The host calls this every second or two while the store is full.
-    pub fn repeat_refusals(&mut self, now: Now) {
-        let writers: Vec<MemberId> =
-            self.capacity.refused_writers.iter(now.mono).map(|(id, ())| *id).collect();
-        writers.into_iter().for_each(|writer| self.notify_writer(now, writer));
-    }
-
-    /// Forgets that entries were refused, because the store has room again and anti-entropy brings them.
+    /// Resets the count of rejected entries and stops notifying their writers.
     pub fn forget_refusals(&mut self) {
-        self.reports.entries_refused = 0;
-        self.capacity.refused_writers = Recent::new(MEMBERS_MAX, WRITER_TTL);
+        self.entries_refused = 0;
+        self.refused_writers = Recent::new(MEMBERS_MAX, WRITER_TTL);
     }
 
-    pub(super) fn handle_store_full(&mut self, now: Now, from: MemberId) {
-        self.capacity.full_members.insert(now.mono, from, ());
+    /// Handles STORE_FULL: `from` rejects the entries of this member.
+    pub fn record_full_member(&mut self, now: Mono, from: MemberId) {
+        self.full_members.insert(now, from, ());
     }
 
-    /// The live members that refuse entries of this member for lack of room.
-    pub(super) fn full_members(&self, now: Now) -> Vec<Arc<str>> {
-        let ids = self.capacity.full_members.iter(now.mono).map(|(id, ())| *id);
-        ids.filter(|id| self.roster.is_living(*id)).filter_map(|id| self.name_of(id)).collect()
+    /// The names of the live members that reject this member's entries because their store is full.
+    pub fn full_members(&self, now: Mono, roster: &Roster) -> Vec<Arc<str>> {
+        let ids = self.full_members.iter(now).map(|(id, ())| *id).filter(|id| roster.is_living(*id));
+        ids.filter_map(|id| roster.profile(id)).map(|profile| profile.name.clone()).collect()
     }
 }

@@ -5,16 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Gossip;
-use super::notice_limiter::Notice;
-use crate::budget::Class;
-use crate::join::JoinAction;
-use crate::member::{Generation, Member, MemberId};
-use crate::output::Event;
-use crate::roster::GENERATION_AHEAD_MAX;
+use crate::member::{Member, MemberId};
+use crate::roster::{GENERATION_AHEAD_MAX, Roster};
 use crate::tables::{Recent, make_room};
-use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, Stamp, millis};
-use crate::wire::Message;
+use crate::time::{Mono, Now, millis};
 
 /// A clock that is off by more than this is wrong, and users are told.
 const WRONG_MS: u64 = 10_000;
@@ -23,13 +17,13 @@ const WRONG_MS: u64 = 10_000;
 const AGREE_MS: u64 = 5_000;
 
 /// Most members whose clocks are compared. When full, the one that was not heard for longest makes room.
-pub(super) const DRIFTS_MAX: usize = 64;
+const DRIFTS_MAX: usize = 64;
 
 /// If a member's clock has moved by less than this, the clocks are not compared anew.
 const DRIFT_STEP_MS: u64 = 50;
 
 /// A member that gets heartbeats from another one and sends it none tells it its clock this often.
-pub(super) const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
+pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Clocks that differ without a majority are reported after this time, because at a start not all clocks have been heard yet.
 const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
@@ -83,8 +77,16 @@ pub enum ClockOff {
     Far(Arc<str>, SocketAddr, i64),
 }
 
+/// The offset of this member's clock after a comparison.
+pub struct OwnOffset {
+    /// How far the clock is ahead of the majority's, in milliseconds.
+    pub off_ms: i64,
+    /// Whether the clock is wrong and the user must be notified. It is set once, until the clock has been correct again.
+    pub is_newly_wrong: bool,
+}
+
 /// The clocks of other members in comparison with this member's.
-pub(super) struct Clock {
+pub struct Clocks {
     drifts: BTreeMap<MemberId, Drift>,
     /// Until then datagrams may arrive that have waited for this process, because it stood still. Their clocks are those of before.
     stale_until: Mono,
@@ -99,10 +101,10 @@ pub(super) struct Clock {
     is_reported: bool,
 }
 
-impl Default for Clock {
-    fn default() -> Clock {
+impl Default for Clocks {
+    fn default() -> Clocks {
         let far_clocks = Recent::new(FAR_CLOCKS_MAX, FAR_CLOCKS_TTL);
-        Clock {
+        Clocks {
             drifts: BTreeMap::new(),
             stale_until: Mono(0),
             steady_since: None,
@@ -131,25 +133,25 @@ fn median(sorted: &[i64]) -> i64 {
     sorted.get(sorted.len() / 2).copied().unwrap_or(0)
 }
 
-impl Clock {
+impl Clocks {
     /// How far this member's clock is ahead of that of the majority, in milliseconds. Without a majority it is compared with the median of
     /// the others; without others the result is 0.
-    pub(super) fn off_ms(&self) -> i64 {
+    pub fn off_ms(&self) -> i64 {
         self.off_ms
     }
 
-    /// How many members' clocks are compared.
-    pub(super) fn len(&self) -> usize {
-        self.drifts.len()
+    /// The name, length and limit of the table of clocks.
+    pub(super) fn size(&self) -> (&'static str, usize, usize) {
+        ("clocks", self.drifts.len(), DRIFTS_MAX)
     }
 
     #[cfg(test)]
-    pub(super) fn knows(&self, id: MemberId) -> bool {
+    pub fn knows(&self, id: MemberId) -> bool {
         self.drifts.contains_key(&id)
     }
 
     /// Forgets the clock of a member that is gone.
-    pub(super) fn forget(&mut self, now: Mono, id: MemberId) {
+    pub fn forget(&mut self, now: Mono, id: MemberId) {
         if self.drifts.remove(&id).is_some() {
             self.compare(now);
         }
@@ -203,7 +205,7 @@ impl Clock {
     }
 
     /// Clocks that are over 10 s off.
-    pub(super) fn wrong_clocks(&self, now: Mono) -> Vec<ClockOff> {
+    fn wrong_clocks(&self, now: Mono) -> Vec<ClockOff> {
         let mut wrong = self.wrong_members(now);
         wrong.extend(
             self.far_clocks.iter(now).map(|(at, (name, ms))| ClockOff::Far(Arc::clone(name), *at, *ms)),
@@ -231,93 +233,68 @@ impl Clock {
             }
         }
     }
-}
 
-impl Gossip {
-    /// Whether the clocks of this member and another one are so far apart that one of them would refuse the other's record. Health reports
-    /// name such a process for a minute.
-    pub(crate) fn is_clock_far(&mut self, now: Now, member: &Member, wall_ms: Option<u64>) -> bool {
+    /// The clocks that are over 10 s off, each with the name of its member.
+    pub fn named_wrong_clocks(&self, now: Mono, roster: &Roster) -> Vec<(ClockOff, Option<Arc<str>>)> {
+        let name_of = |off: &ClockOff| match off {
+            ClockOff::Mine(_) => None,
+            ClockOff::Member(id, _) | ClockOff::Unclear(id, _) => roster.profile(*id).map(|p| p.name.clone()),
+            ClockOff::Far(name, ..) => Some(Arc::clone(name)),
+        };
+        let named = self.wrong_clocks(now).into_iter().map(|off| {
+            let name = name_of(&off);
+            (off, name)
+        });
+        named.collect()
+    }
+
+    /// Returns whether a joining process and this member would reject each other's records, because their clocks are too far apart. Health reports name such a process for a minute.
+    pub fn check_far(&mut self, now: Now, member: &Member, wall_ms: Option<u64>) -> bool {
         let Some(wall_ms) = wall_ms else { return false };
         let off_ms = (now.wall.0 as i64).saturating_sub(wall_ms as i64);
         let is_far = u128::from(off_ms.unsigned_abs()) > GENERATION_AHEAD_MAX.as_millis();
         if is_far {
-            self.clock.far_clocks.insert(now.mono, member.address(), (member.name().clone(), off_ms));
+            self.far_clocks.insert(now.mono, member.address(), (member.name().clone(), off_ms));
         } else {
-            self.clock.far_clocks.remove(&member.address());
+            self.far_clocks.remove(&member.address());
         }
         is_far
     }
 
-    /// A member that started while its clock was far ahead has a generation that others refuse. If it is alone when the clock is right, it
-    /// takes a new one, by which it can join.
-    pub(crate) fn leave_future(&mut self, now: Now) {
-        if self.roster.living() > 1 {
-            return;
-        }
-        let latest = now.wall.0.saturating_add(GENERATION_AHEAD_MAX.as_millis() as u64 / 2);
-        if self.roster.profile(self.roster.my_id()).is_some_and(|me| me.generation.0 > latest) {
-            self.run_join(now, JoinAction::Renew { generation: Generation(now.wall.0) });
-            self.run_join(now, JoinAction::StartDetector);
+    /// Detects a pause of this process, such as by SIGSTOP, from how late it is for its `deadline`. Call it before setting the next deadline.
+    pub fn check_pause(&mut self, now: Mono, deadline: Mono) {
+        if deadline < now && now.since(deadline) >= PAUSE_THRESHOLD {
+            self.ignore_stale(now);
         }
     }
 
-    /// How long others will refuse what this member writes. While its clock was ahead it issued stamps that now lie in the future, and those
-    /// of later writes are greater still. Zero if the others take them.
-    pub(crate) fn stamps_ahead(&self, now: Now) -> Duration {
-        let newest = self.store.clock.read(now.wall).wall().0;
-        let refused_ms = newest.saturating_sub(now.wall.0).saturating_sub(CLOCK_AHEAD_MAX.as_millis() as u64);
-        Duration::from_millis(refused_ms)
+    /// Ignores the clocks of other members for [`CATCH_UP_DELAY`], because their datagrams have waited in the socket.
+    pub fn ignore_stale(&mut self, now: Mono) {
+        self.stale_until = now + CATCH_UP_DELAY;
     }
 
-    /// The time that heartbeats tell others. Stamps that this member issued while its clock was ahead are left out once others refuse them:
-    /// they would compare no entries as of such a time.
-    pub(crate) fn advertised_clock(&self, now: Now) -> Stamp {
-        let clock = self.store.clock.read(now.wall);
-        if clock.is_ahead(now.wall) { Stamp::at(now.wall) } else { clock }
-    }
-
-    /// Tells another member this member's clock now and then, together with an ACK. Of two members that watch each other only one sends
-    /// heartbeats, which have its clock.
-    pub(crate) fn send_clock(&mut self, now: Now, to: MemberId) {
-        if self.notice_limiter.is_due(now.mono, Notice::Clock, to) {
-            self.post(to, Message::Noted { wall_ms: now.wall.0 }, Class::Detector);
+    /// Records the wall clock of another member and compares all clocks. Returns `None` if the reading may be stale.
+    pub fn handle_reading(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        wall_ms: u64,
+        beat_period: Duration,
+    ) -> Option<OwnOffset> {
+        if now.mono < self.stale_until {
+            return None;
         }
-    }
-
-    /// Finds out whether this process was paused, for example by SIGSTOP or with its machine. To be called before the next
-    /// deadline is set.
-    pub(crate) fn record_lateness(&mut self, now: Mono) {
-        if self.waits_until < now && now.since(self.waits_until) >= PAUSE_THRESHOLD {
-            self.ignore_clocks(now);
+        let keep = CLOCK_SEND_INTERVAL.max(beat_period) * PERIODS_MAX;
+        self.follow_jump(now);
+        self.record(now.mono, from, (now.wall.0 as i64).saturating_sub(wall_ms as i64), keep);
+        let distance_ms = self.off_ms.unsigned_abs();
+        let is_newly_wrong = self.state == ClockState::Wrong && distance_ms > WRONG_MS && !self.is_reported;
+        if is_newly_wrong {
+            self.is_reported = true;
+        } else if distance_ms < AGREE_MS {
+            self.is_reported = false;
         }
-    }
-
-    /// Ignores the clocks of other members for a while, because their datagrams have waited in the socket.
-    pub(super) fn ignore_clocks(&mut self, now: Mono) {
-        self.clock.stale_until = now + CATCH_UP_DELAY;
-    }
-
-    /// Records the clock of another member. If this member's clock turns out to be wrong, the user is told once.
-    pub(crate) fn record_clock(&mut self, now: Now, from: MemberId, wall_ms: u64) {
-        self.record_lateness(now.mono);
-        if now.mono < self.clock.stale_until {
-            return;
-        }
-        let off_ms = (now.wall.0 as i64).saturating_sub(wall_ms as i64);
-        let keep = CLOCK_SEND_INTERVAL.max(self.config.detector.beat_period) * PERIODS_MAX;
-        self.clock.follow_jump(now);
-        self.clock.record(now.mono, from, off_ms, keep);
-        let off_ms = self.clock.off_ms();
-        self.store.set_clock_off(off_ms);
-        if self.clock.state == ClockState::Wrong
-            && off_ms.unsigned_abs() > WRONG_MS
-            && !self.clock.is_reported
-        {
-            self.clock.is_reported = true;
-            self.emit(Event::ClockOff { off_ms });
-        } else if off_ms.unsigned_abs() < AGREE_MS {
-            self.clock.is_reported = false;
-        }
+        Some(OwnOffset { off_ms: self.off_ms, is_newly_wrong })
     }
 }
 
@@ -328,8 +305,8 @@ mod tests {
 
     const KEEP: Duration = Duration::from_secs(20);
 
-    fn clock(offs: &[i64]) -> Clock {
-        let mut clock = Clock::default();
+    fn clock(offs: &[i64]) -> Clocks {
+        let mut clock = Clocks::default();
         for (id, &off_ms) in offs.iter().enumerate() {
             clock.record(Mono(1), MemberId(id as u64 + 1), off_ms, KEEP);
         }
@@ -367,7 +344,7 @@ mod tests {
     fn a_clock_that_is_not_heard_any_more_does_not_count() {
         let mut clock = clock(&[60_000, 60_000, 0]);
         clock.record(Mono(2) + KEEP, MemberId(3), 0, KEEP);
-        assert_eq!((clock.len(), clock.wrong_clocks(Mono(2) + KEEP)), (1, vec![]));
+        assert_eq!((clock.drifts.len(), clock.wrong_clocks(Mono(2) + KEEP)), (1, vec![]));
     }
 
     #[test]

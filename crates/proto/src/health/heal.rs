@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Gossip;
 use crate::member::MemberId;
 use crate::metrics::SyncMetrics;
-use crate::output::{Event, Healed};
+use crate::output::Healed;
+use crate::roster::Roster;
 use crate::tables::Recent;
-use crate::time::{Mono, Now, Second};
+use crate::time::{Mono, Second};
 
 /// The event comes after this time at the latest.
 const HEAL_MAX: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ const REVIVED_MAX: usize = 1_024;
 const QUIET_DELAY: Duration = Duration::from_secs(1);
 
 /// Members that came back, and the current heal, if there is one.
-pub(super) struct Heal {
+pub struct Heal {
     current: Option<CurrentHeal>,
     /// Members from the other side of a recent partition, each with the time until which its verdicts are outdated.
     revived: Recent<MemberId, Mono>,
@@ -79,13 +79,13 @@ impl Heal {
     }
 
     /// A member that counted as dead came back.
-    pub(super) fn record_back(&mut self, now: Mono, id: MemberId) {
+    pub fn record_back(&mut self, now: Mono, id: MemberId) {
         self.back_at = Some(now);
         self.revived.insert(now, id, now + STALE_VERDICT_TTL);
     }
 
     /// A seed has answered, or old entries may be exchanged with a member again. It needs at least `patience` for a new verdict.
-    pub(super) fn record_contact(&mut self, now: Mono, id: MemberId, patience: Duration) {
+    pub fn record_contact(&mut self, now: Mono, id: MemberId, patience: Duration) {
         self.back_at = Some(now);
         let until = self.verdicts_outdated_until(now, id).max(now + patience.min(STALE_VERDICT_TTL));
         self.revived.insert(now, id, until);
@@ -96,12 +96,12 @@ impl Heal {
     }
 
     /// Whether this member was cut off or paused just now, so that others may have declared it dead.
-    pub(super) fn was_cut_off(&self, now: Mono) -> bool {
+    pub fn was_cut_off(&self, now: Mono) -> bool {
         self.cut_off_at.is_some_and(|at| at + CUT_OFF_TTL > now)
     }
 
     /// This member has refuted that it is dead.
-    pub(super) fn record_refuted(&mut self, now: Mono) {
+    pub fn record_refuted(&mut self, now: Mono) {
         self.back_at = Some(now);
     }
 
@@ -111,14 +111,14 @@ impl Heal {
     }
 
     /// Others who could hold locks did not see this member until now, the second `clock`.
-    pub(super) fn record_missed(&mut self, now: Mono, clock: Second) {
+    pub fn record_missed(&mut self, now: Mono, clock: Second) {
         self.missed = Some(Missed { since: now, until: clock.plus(1) });
         self.missed_updates_until = Some(clock.plus(1));
     }
 
     /// Records that `id` has declared this member dead or did not know it. Ignored if `id` has only just returned and
     /// this member was not cut off itself, because a member that was cut off declares all others dead.
-    pub(super) fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
+    pub fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
         if self.verdicts_outdated_until(now, id) <= now || self.was_cut_off(now) {
             self.revived.insert(now, id, now);
             self.record_missed(now, clock);
@@ -126,32 +126,32 @@ impl Heal {
     }
 
     /// This member's entries equal those of `peer` as of the second `settled`.
-    pub(super) fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second) {
+    pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second) {
         let quiet = |missed: &Missed| missed.since + OTHERS_QUIET_DELAY <= now;
         let is_from_others = self.revived.contains(now, &peer);
         self.missed.take_if(|missed| settled >= missed.until && (is_from_others || quiet(missed)));
     }
 
     /// Whether this member may lack what holders of locks wrote while they did not see it.
-    pub(super) fn lacks_missed(&self, now: Mono) -> bool {
+    pub fn lacks_missed(&self, now: Mono) -> bool {
         self.missed.as_ref().is_some_and(|missed| missed.since + HEAL_MAX > now)
     }
 
     /// This member's entries equal those of a voter as of the second `settled`.
-    pub(super) fn record_voter_match(&mut self, settled: Second) {
+    pub fn record_voter_match(&mut self, settled: Second) {
         self.missed_updates_until.take_if(|until| settled >= *until);
     }
 
     /// Whether this member may lack updates that were confirmed while it was unreachable.
-    pub(super) fn may_lack_updates(&self) -> bool {
+    pub fn may_lack_updates(&self) -> bool {
         self.missed_updates_until.is_some()
     }
 
-    pub(super) fn record_joined(&mut self, now: Mono) {
+    pub fn record_joined(&mut self, now: Mono) {
         self.joined_at = Some(now);
     }
 
-    pub(super) fn forget(&mut self, id: MemberId) {
+    pub fn forget(&mut self, id: MemberId) {
         self.revived.remove(&id);
     }
 
@@ -161,13 +161,13 @@ impl Heal {
     }
 
     /// Whether sessions may start at the first difference, without a second comparison (`S2`).
-    pub(super) fn may_skip_confirmation(&self, now: Mono) -> bool {
+    pub fn may_skip_confirmation(&self, now: Mono) -> bool {
         let within = |at: Option<Mono>, time: Duration| at.is_some_and(|at| at + time > now);
         within(self.back_at, REVIVAL_FAST_SYNC_TTL) || within(self.joined_at, JOIN_FAST_SYNC_TTL)
     }
 
     /// Records that a dead member came back, which begins a heal if there is none.
-    pub(super) fn begin(&mut self, now: Mono, name: Arc<str>, before: SyncMetrics) {
+    pub fn begin(&mut self, now: Mono, name: Arc<str>, before: SyncMetrics) {
         let running = self.current.get_or_insert_with(|| CurrentHeal {
             since: now,
             last_return_at: now,
@@ -179,41 +179,34 @@ impl Heal {
     }
 
     /// When the heal ends at the latest.
-    pub(super) fn deadline(&self) -> Mono {
+    pub fn deadline(&self) -> Mono {
         self.current.as_ref().map_or(Mono::FAR, |r| r.since + HEAL_MAX)
     }
-}
 
-impl Gossip {
-    /// Records whether this member was cut off until now. Call it for a datagram of a live member, before the failure detector sees it.
-    pub(super) fn check_cut_off(&mut self, now: Now) {
-        let (alive, living) = (self.roster.alive(), self.roster.living());
-        let is_minority = alive < living && 2 * alive <= living + self.roster.dead();
-        if is_minority || self.detector.silence(now) >= self.config.detector.patience {
-            self.heal.cut_off_at = Some(now.mono);
+    /// Records whether this member is cut off: it is in a minority, or all peers have been silent for the failure detector's patience (`was_silent`).
+    pub fn check_cut_off(&mut self, now: Mono, roster: &Roster, was_silent: bool) {
+        let (alive, live) = (roster.alive(), roster.living());
+        let is_minority = alive < live && 2 * alive <= live + roster.dead();
+        if is_minority || was_silent {
+            self.cut_off_at = Some(now);
         }
     }
 
-    /// Records that both Merkle roots equal those of `peer`.
-    pub(crate) fn record_equal(&mut self, now: Now, peer: MemberId) {
-        let quiet =
-            if self.heal.revived.contains(now.mono, &peer) { QUIET_DELAY } else { OTHERS_QUIET_DELAY };
-        if self.heal.current.as_ref().is_some_and(|r| r.last_return_at + quiet <= now.mono) {
-            self.end_heal(now);
-        }
+    /// Whether equal Merkle roots with `peer` complete the current heal.
+    pub fn is_completed_by(&self, now: Mono, peer: MemberId) -> bool {
+        let quiet = if self.revived.contains(now, &peer) { QUIET_DELAY } else { OTHERS_QUIET_DELAY };
+        self.current.as_ref().is_some_and(|heal| heal.last_return_at + quiet <= now)
     }
 
-    /// Ends the heal and tells the user.
-    pub(crate) fn end_heal(&mut self, now: Now) {
-        let Some(running) = self.heal.current.take() else { return };
-        let after = self.sync_metrics();
-        let before = running.before;
-        self.emit(Event::PartitionHealed(Healed {
-            members: running.members.iter().cloned().collect(),
+    /// Finishes the current heal and returns its summary. `after` has the current anti-entropy counters.
+    pub fn finish(&mut self, now: Mono, after: SyncMetrics) -> Option<Healed> {
+        let CurrentHeal { since, members, before, .. } = self.current.take()?;
+        Some(Healed {
+            members: members.into_iter().collect(),
             keys_received: after.records_received - before.records_received,
             keys_sent: after.records_sent - before.records_sent,
             bytes: after.bytes_sent + after.bytes_received - before.bytes_sent - before.bytes_received,
-            duration_ms: now.mono.since(running.since).as_millis() as u64,
-        }));
+            duration_ms: now.since(since).as_millis() as u64,
+        })
     }
 }

@@ -1,137 +1,145 @@
-//! Logs the decisions that an operator may need to explain later, with their evidence.
+//! Builds the log records of decisions that an operator may need to explain later, with their evidence.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Gossip;
-use crate::detector::Evidence;
-use crate::entry::{Entry, NAMESPACED};
+use crate::entry::NAMESPACED;
 use crate::log_record::{Fact, LogLevel, LogRecord};
 use crate::member::{Accuser, MemberId};
-use crate::output::Event;
-use crate::store::RefusedEntry;
-use crate::time::{Mono, Now};
+use crate::roster::Roster;
+use crate::time::Mono;
 
 /// Rejections for the same reason are logged at most this often, with a count.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Whether logging is on, and which rejections were logged.
+/// A replicated entry that the store has rejected.
+pub struct Rejection<'a> {
+    pub reason: &'static str,
+    pub key: &'a [u8],
+    pub writer: MemberId,
+    /// The member that sent the entry.
+    pub from: MemberId,
+}
+
+/// Knows whether logging is on, and rate-limits the records of rejected entries.
 #[derive(Default)]
-pub(super) struct Logging {
-    on: bool,
+pub struct Logger {
+    is_on: bool,
     /// By reason: when a rejection was last logged, and how many followed.
     refusals: BTreeMap<&'static str, (Mono, u64)>,
 }
 
-impl Gossip {
-    /// Switches [`Event::Logged`] on or off. It is off at first, to save time.
-    pub fn set_logging(&mut self, on: bool) {
-        if self.logging.on != on {
-            self.logging = Logging { on, refusals: BTreeMap::new() };
-            self.detector.keep_evidence(on);
-        }
+impl Logger {
+    pub fn is_on(&self) -> bool {
+        self.is_on
     }
 
-    fn name_fact(&self, id: MemberId) -> Fact {
-        Fact::Text(self.name_of(id).unwrap_or_else(|| Arc::from(format!("{id:?}"))))
+    /// Switches logging on or off, and resets the rate limits.
+    pub fn switch(&mut self, is_on: bool) {
+        *self = Logger { is_on, refusals: BTreeMap::new() };
     }
 
-    fn accusers(&self, accusers: &[Accuser]) -> Fact {
-        let one = |a: &Accuser| {
-            let why = a.phi().map_or(("sawProcessEnd", Fact::Flag(true)), |value| ("phi", phi(value)));
-            Fact::Group(vec![("member", self.name_fact(a.id)), why])
-        };
-        Fact::List(accusers.iter().map(one).collect())
-    }
-
-    fn log(&mut self, level: LogLevel, text: &'static str, facts: Vec<(&'static str, Fact)>) {
-        self.emit(Event::Logged(LogRecord { level, text, facts }));
-    }
-
-    /// Logs that this member accuses another one, with the evidence of its probe.
-    pub(crate) fn log_accusation(&mut self, id: MemberId) {
-        let Some(Evidence::Probe { phi: value, pings, relays, relayed }) = self.detector.take_evidence(id)
-        else {
-            return;
-        };
-        let facts = vec![
-            ("member", self.name_fact(id)),
-            ("phi", phi(value)),
-            ("pingsUnanswered", Fact::Number(f64::from(pings))),
-            ("relaysAsked", Fact::Number(relays as f64)),
-            ("relayAnswered", Fact::Flag(relayed)),
-        ];
-        self.log(LogLevel::Info, "suspecting a member: direct and relayed pings got no reply", facts);
-    }
-
-    /// Logs that this member accuses another one because it has seen its process end.
-    pub(crate) fn log_process_exit(&mut self, id: MemberId) {
-        if self.logging.on {
-            let facts = vec![("member", self.name_fact(id))];
-            self.log(LogLevel::Info, "suspecting a member: its connection and its ports are closed", facts);
-        }
-    }
-
-    /// Logs that a member is suspect from now on.
-    pub(crate) fn log_suspicion(&mut self, id: MemberId) {
-        if !self.logging.on {
-            return;
-        }
-        let accusers = self.detector.claim_of(id).map(|claim| claim.accusers).unwrap_or_default();
-        let facts = vec![("member", self.name_fact(id)), ("accusers", self.accusers(&accusers))];
-        self.log(LogLevel::Info, "memberSuspected", facts);
-    }
-
-    /// Logs that a member was declared dead, with the evidence.
-    pub(crate) fn log_death(&mut self, id: MemberId) {
-        let mut facts = vec![("member", self.name_fact(id))];
-        match self.detector.take_evidence(id) {
-            Some(Evidence::Death { accusers, suspected_for, questions, reported }) => facts.extend([
-                ("accusers", self.accusers(&accusers)),
-                ("suspectedForMs", millis(suspected_for)),
-                ("questionsUnanswered", Fact::Number(f64::from(questions))),
-                ("declaredDeadByOthers", Fact::Flag(reported)),
-            ]),
-            Some(Evidence::Alone) => facts.push(("nobodyAnswersThisMember", Fact::Flag(true))),
-            _ => return,
-        }
-        self.log(LogLevel::Warn, "memberDied", facts);
-    }
-
-    /// Logs that two clusters have become one, which nobody may have meant. The member at `from` has told of it.
-    pub(crate) fn log_merge(&mut self, from: Option<SocketAddr>) {
-        let from = from.map(|at| ("address", Fact::Text(Arc::from(at.to_string()))));
-        let text = "this cluster merged with another cluster, including its state";
-        self.log(LogLevel::Warn, text, from.into_iter().collect());
-    }
-
-    /// Logs that an entry from another member was refused.
-    pub(crate) fn log_refusal(&mut self, now: Now, from: MemberId, entry: &Entry, refused: RefusedEntry) {
-        if refused == RefusedEntry::Full {
-            self.record_no_room(now, self.writer_of(entry.version));
-        }
-        if !self.logging.on {
-            return;
-        }
-        let why = reason(refused);
-        let (told, count) = self.logging.refusals.entry(why).or_insert((Mono(0), 0));
+    /// Counts a rejected entry, and returns its record unless the rate limit suppresses it.
+    pub fn record_rejection(
+        &mut self,
+        now: Mono,
+        rejection: &Rejection<'_>,
+        roster: &Roster,
+    ) -> Option<LogRecord> {
+        let (logged_at, count) = self.refusals.entry(rejection.reason).or_insert((Mono(0), 0));
         *count += 1;
-        if *told != Mono(0) && *told + REFUSAL_LOG_INTERVAL > now.mono {
-            return;
+        if *logged_at != Mono(0) && *logged_at + REFUSAL_LOG_INTERVAL > now {
+            return None;
         }
-        let refusals = std::mem::take(count);
-        *told = now.mono;
+        *logged_at = now;
         let facts = vec![
-            ("reason", Fact::Text(Arc::from(why))),
-            key_fact(&entry.key),
-            ("writer", self.name_fact(self.writer_of(entry.version))),
-            ("from", self.name_fact(from)),
-            ("refusedSinceLastLine", Fact::Number(refusals as f64)),
+            ("reason", Fact::Text(Arc::from(rejection.reason))),
+            key_fact(rejection.key),
+            ("writer", name(roster, rejection.writer)),
+            ("from", name(roster, rejection.from)),
+            ("refusedSinceLastLine", Fact::Number(std::mem::take(count) as f64)),
         ];
-        self.log(LogLevel::Warn, "rejected a replicated entry", facts);
+        Some(LogRecord { level: LogLevel::Warn, text: "rejected a replicated entry", facts })
     }
+}
+
+/// This member suspects `id`, because `pings` direct pings and the pings of `relays` other members got no reply.
+pub fn failed_probe(
+    roster: &Roster,
+    id: MemberId,
+    phi_value: f64,
+    pings: u32,
+    relays: usize,
+    has_relay_answered: bool,
+) -> LogRecord {
+    let facts = vec![
+        ("member", name(roster, id)),
+        ("phi", phi(phi_value)),
+        ("pingsUnanswered", Fact::Number(f64::from(pings))),
+        ("relaysAsked", Fact::Number(relays as f64)),
+        ("relayAnswered", Fact::Flag(has_relay_answered)),
+    ];
+    let text = "suspecting a member: direct and relayed pings got no reply";
+    LogRecord { level: LogLevel::Info, text, facts }
+}
+
+/// This member suspects `id`, because it has seen that process exit.
+pub fn process_exit(roster: &Roster, id: MemberId) -> LogRecord {
+    let text = "suspecting a member: its connection and its ports are closed";
+    LogRecord { level: LogLevel::Info, text, facts: vec![("member", name(roster, id))] }
+}
+
+/// The member `id` has become a suspect.
+pub fn suspicion(roster: &Roster, id: MemberId, accusers: &[Accuser]) -> LogRecord {
+    let facts = vec![("member", name(roster, id)), ("accusers", accuser_list(roster, accusers))];
+    LogRecord { level: LogLevel::Info, text: "memberSuspected", facts }
+}
+
+/// The member `id` was declared dead after a suspicion and `unanswered` final checks.
+pub fn death(
+    roster: &Roster,
+    id: MemberId,
+    accusers: &[Accuser],
+    suspected_for: Duration,
+    unanswered: u32,
+    is_declared_by_others: bool,
+) -> LogRecord {
+    let facts = vec![
+        ("member", name(roster, id)),
+        ("accusers", accuser_list(roster, accusers)),
+        ("suspectedForMs", millis(suspected_for)),
+        ("questionsUnanswered", Fact::Number(f64::from(unanswered))),
+        ("declaredDeadByOthers", Fact::Flag(is_declared_by_others)),
+    ];
+    LogRecord { level: LogLevel::Warn, text: "memberDied", facts }
+}
+
+/// This member treats `id` as dead, because no peer answers at all.
+pub fn death_in_isolation(roster: &Roster, id: MemberId) -> LogRecord {
+    let facts = vec![("member", name(roster, id)), ("nobodyAnswersThisMember", Fact::Flag(true))];
+    LogRecord { level: LogLevel::Warn, text: "memberDied", facts }
+}
+
+/// Two clusters have merged, perhaps by accident. The member at `from` has reported it.
+pub fn merge(from: Option<SocketAddr>) -> LogRecord {
+    let from = from.map(|at| ("address", Fact::Text(Arc::from(at.to_string()))));
+    let text = "this cluster merged with another cluster, including its state";
+    LogRecord { level: LogLevel::Warn, text, facts: from.into_iter().collect() }
+}
+
+/// The name of a member, or its ID if the name is unknown.
+fn name(roster: &Roster, id: MemberId) -> Fact {
+    Fact::Text(roster.profile(id).map_or_else(|| Arc::from(format!("{id:?}")), |p| p.name.clone()))
+}
+
+fn accuser_list(roster: &Roster, accusers: &[Accuser]) -> Fact {
+    let describe = |accuser: &Accuser| {
+        let why = accuser.phi().map_or(("sawProcessEnd", Fact::Flag(true)), |value| ("phi", phi(value)));
+        Fact::Group(vec![("member", name(roster, accuser.id)), why])
+    };
+    Fact::List(accusers.iter().map(describe).collect())
 }
 
 /// A key for the log. Of a key in a namespace only the namespace is named, because the rest can be a secret such as a session ID.
@@ -142,16 +150,6 @@ fn key_fact(key: &[u8]) -> (&'static str, Fact) {
     };
     let text: String = String::from_utf8_lossy(shown).chars().take(128).collect();
     (name, Fact::Text(Arc::from(text)))
-}
-
-fn reason(refused: RefusedEntry) -> &'static str {
-    match refused {
-        RefusedEntry::Ahead => "its time is over 10 s ahead of the clock here",
-        RefusedEntry::Size => "its key or value is over the limits here",
-        RefusedEntry::Old => "its lifetime is over",
-        RefusedEntry::Full => "the store is full",
-        RefusedEntry::KeyHash => "another key has its place",
-    }
 }
 
 fn millis(time: Duration) -> Fact {

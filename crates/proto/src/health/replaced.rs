@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::Gossip;
 use crate::member::{Liveness, MemberId, Profile};
+use crate::roster::Roster;
 use crate::time::Now;
 
 /// A platform may start the new process this long before it ends the old one, in milliseconds. Members that started together, within this
@@ -61,24 +61,19 @@ fn replaced(deaths: &[Death<'_>], mut all: Vec<&Profile>) -> BTreeSet<MemberId> 
     found
 }
 
-impl Gossip {
-    /// The dead members in whose place another one has started.
-    pub(super) fn replaced(&self, now: Now) -> BTreeSet<MemberId> {
-        if self.roster.dead() == 0 {
-            return BTreeSet::new();
-        }
-        let profile = |id: MemberId| self.roster.profile(id).map(Arc::as_ref);
-        let gone: Vec<_> = self.roster.gone().collect();
-        let dead = gone.iter().rev().filter(|(id, _)| self.roster.liveness(*id) == Some(Liveness::Dead));
-        let deaths = dead.filter_map(|(id, since)| {
-            let ago = now.mono.since(*since).as_millis() as u64;
-            Some(Death { of: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
-        });
-        let deaths: Vec<Death<'_>> = deaths.collect();
-        let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(OVERLAP_MS));
-        let all = self.roster.living_ids().chain(gone.iter().map(|(id, _)| *id)).filter_map(profile);
-        replaced(&deaths, all.filter(|p| p.generation.0 >= earliest).collect())
-    }
+/// The dead members for which a replacement has started.
+pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> {
+    let profile = |id: MemberId| roster.profile(id).map(Arc::as_ref);
+    let gone: Vec<_> = roster.gone().collect();
+    let dead = gone.iter().rev().filter(|(id, _)| roster.liveness(*id) == Some(Liveness::Dead));
+    let deaths = dead.filter_map(|(id, since)| {
+        let ago = now.mono.since(*since).as_millis() as u64;
+        Some(Death { of: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
+    });
+    let deaths: Vec<Death<'_>> = deaths.collect();
+    let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(OVERLAP_MS));
+    let all = roster.living_ids().chain(gone.iter().map(|(id, _)| *id)).filter_map(profile);
+    replaced(&deaths, all.filter(|p| p.generation.0 >= earliest).collect())
 }
 
 #[cfg(test)]

@@ -276,7 +276,7 @@ impl Gossip {
     /// of such voters would read outdated values. The keeper repeats the invitation.
     pub(crate) fn defers_invitation(&self, message: &LockMessage) -> bool {
         matches!(message.body, Body::Renew { .. })
-            && self.heal.may_lack_updates()
+            && self.health.heal.may_lack_updates()
             && self.group_voted_in().is_none()
             && !self.updates.lacks(UpdateRule::CaughtUp)
     }
@@ -290,7 +290,7 @@ impl Gossip {
     pub(crate) fn notice_dropped_vote(&mut self, now: Now, before: Option<u64>) {
         let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
         if is_in_group && self.group_voted_in().is_none() {
-            self.heal.record_missed(now.mono, self.advertised_clock(now).second());
+            self.health.heal.record_missed(now.mono, self.advertised_clock(now).second());
         }
     }
 

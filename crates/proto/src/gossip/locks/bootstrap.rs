@@ -52,7 +52,7 @@ impl Gossip {
         // A joining member gets the term with its WELCOME. One that is synced before it hears of an older group has synced only with other
         // restarted seeds, and lacks what the holders of locks wrote.
         if self.join.is_ready() && founded_ms < self.roster.me().profile.generation.0 {
-            self.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), from);
+            self.health.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), from);
         }
     }
 

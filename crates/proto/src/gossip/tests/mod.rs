@@ -321,7 +321,7 @@ fn death_revival_and_heal_are_told_in_order_once_on_both_sides() {
         assert_eq!(world.hosts[host].gossip.metrics(world.now_of(host)).gauges.members_dead, 2);
         assert!(gone.iter().all(|n| {
             let id = world.hosts[host].gossip.member(n).unwrap().id();
-            !world.hosts[host].gossip.clock.knows(id)
+            !world.hosts[host].gossip.health.clocks.knows(id)
         }));
     }
     world.cut.clear();

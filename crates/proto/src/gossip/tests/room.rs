@@ -64,5 +64,5 @@ fn entries_that_a_smaller_store_leaves_on_the_disk_count_as_missing() {
     let b = world.add_with(small, "b", Tags::new(), 0);
     world.command(b, |g, now| g.restore(now, &saved));
     assert_eq!(held(&world, b), KEYS / 2);
-    assert_eq!(world.hosts[b].gossip.reports.entries_refused, KEYS as u64 / 2);
+    assert_eq!(world.hosts[b].gossip.health.capacity.entries_refused(), KEYS as u64 / 2);
 }

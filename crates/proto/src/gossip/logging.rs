@@ -1,0 +1,76 @@
+//! Emits the log records of [`logging`] with the evidence of the failure detector and the store.
+
+use super::Gossip;
+use crate::detector::Evidence;
+use crate::entry::Entry;
+use crate::health::logging::{self, Rejection};
+use crate::member::MemberId;
+use crate::output::Event;
+use crate::store::RefusedEntry;
+use crate::time::Now;
+
+impl Gossip {
+    /// Switches [`Event::Logged`] on or off. It is off by default, to save time.
+    pub fn set_logging(&mut self, on: bool) {
+        if self.health.logger.is_on() != on {
+            self.health.logger.switch(on);
+            self.detector.keep_evidence(on);
+        }
+    }
+
+    /// Logs that this member suspects another one after a failed probe.
+    pub(super) fn log_accusation(&mut self, id: MemberId) {
+        if let Some(Evidence::Probe { phi, pings, relays, relayed }) = self.detector.take_evidence(id) {
+            self.emit(Event::Logged(logging::failed_probe(&self.roster, id, phi, pings, relays, relayed)));
+        }
+    }
+
+    /// Logs that this member suspects another one because it has seen its process exit.
+    pub(super) fn log_process_exit(&mut self, id: MemberId) {
+        if self.health.logger.is_on() {
+            self.emit(Event::Logged(logging::process_exit(&self.roster, id)));
+        }
+    }
+
+    /// Logs that a member has become a suspect.
+    pub(super) fn log_suspicion(&mut self, id: MemberId) {
+        if self.health.logger.is_on() {
+            let accusers = self.detector.claim_of(id).map(|claim| claim.accusers).unwrap_or_default();
+            self.emit(Event::Logged(logging::suspicion(&self.roster, id, &accusers)));
+        }
+    }
+
+    /// Logs that a member was declared dead.
+    pub(super) fn log_death(&mut self, id: MemberId) {
+        let record = match self.detector.take_evidence(id) {
+            Some(Evidence::Death { accusers, suspected_for, questions, reported }) => {
+                logging::death(&self.roster, id, &accusers, suspected_for, questions, reported)
+            }
+            Some(Evidence::Alone) => logging::death_in_isolation(&self.roster, id),
+            _ => return,
+        };
+        self.emit(Event::Logged(record));
+    }
+
+    /// Logs that the store has rejected an entry from another member.
+    pub(super) fn log_refusal(&mut self, now: Now, from: MemberId, entry: &Entry, refused: RefusedEntry) {
+        if !self.health.logger.is_on() {
+            return;
+        }
+        let writer = self.writer_of(entry.version);
+        let rejection = Rejection { reason: reason(refused), key: &entry.key, writer, from };
+        if let Some(record) = self.health.logger.record_rejection(now.mono, &rejection, &self.roster) {
+            self.emit(Event::Logged(record));
+        }
+    }
+}
+
+fn reason(refused: RefusedEntry) -> &'static str {
+    match refused {
+        RefusedEntry::Ahead => "its time is over 10 s ahead of the clock here",
+        RefusedEntry::Size => "its key or value is over the limits here",
+        RefusedEntry::Old => "its lifetime is over",
+        RefusedEntry::Full => "the store is full",
+        RefusedEntry::KeyHash => "another key has its place",
+    }
+}

@@ -1,0 +1,71 @@
+//! Tracks the problems that a member reports to its user: wrong clocks, partitions, a full store, unreachable ports and dead members that have no replacement.
+//!
+//! Each part keeps its state private and sends nothing. It returns the event, log record or recipient, and the engine acts on that.
+
+mod capacity;
+mod clock;
+mod heal;
+pub mod logging;
+mod replaced;
+mod reports;
+
+use std::net::SocketAddr;
+
+pub use capacity::StoreLevel;
+pub use clock::{CLOCK_SEND_INTERVAL, ClockOff};
+pub use reports::Lost;
+
+use crate::config::Config;
+use crate::roster::Roster;
+use crate::time::Mono;
+
+/// The health monitors of one member.
+pub struct Health {
+    pub clocks: clock::Clocks,
+    pub heal: heal::Heal,
+    pub capacity: capacity::Capacity,
+    pub reports: reports::Reports,
+    pub logger: logging::Logger,
+}
+
+impl Health {
+    pub fn new(config: &Config) -> Health {
+        Health {
+            clocks: clock::Clocks::default(),
+            heal: heal::Heal::new(),
+            capacity: capacity::Capacity::new(config),
+            reports: reports::Reports::default(),
+            logger: logging::Logger::default(),
+        }
+    }
+
+    /// Whether datagrams from this address arrive, although the process there and this member cannot join each other.
+    pub fn is_unjoinable(&self, now: Mono, address: &SocketAddr) -> bool {
+        self.clocks.is_far(now, address) || self.reports.was_refused_as_full(now, address)
+    }
+
+    /// Selects the unresponsive `seeds` that point to a problem of this member.
+    pub fn silent_seeds(&self, now: Mono, mut seeds: Vec<SocketAddr>, roster: &Roster) -> Vec<SocketAddr> {
+        let others = live_peers(roster);
+        seeds.retain(|address| !self.is_unjoinable(now, address));
+        // Members with the same wrong encryption keys find only each other. They count as misconfigured if they are fewer than the silent seeds.
+        let outnumber = |seeds: &[SocketAddr]| others == 0 || seeds.len() > others + 1;
+        if others > 0 && outnumber(&seeds) {
+            seeds.retain(|&address| !roster.living_profiles().any(|profile| profile.address == address));
+        }
+        if !outnumber(&seeds) {
+            seeds.clear();
+        }
+        seeds
+    }
+
+    /// The name, length and limit of each table that peers can fill.
+    pub fn tables(&self) -> impl Iterator<Item = (&'static str, usize, usize)> {
+        [self.heal.size(), self.clocks.size()].into_iter().chain(self.reports.tables())
+    }
+}
+
+/// The number of live members other than this one.
+pub fn live_peers(roster: &Roster) -> usize {
+    roster.living() - usize::from(roster.is_living(roster.my_id()))
+}

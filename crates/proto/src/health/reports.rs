@@ -1,0 +1,157 @@
+//! Connectivity problems that other processes have reported, and dead members that have no replacement.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::live_peers;
+use super::replaced::replaced_members;
+use crate::member::{Liveness, MemberId};
+use crate::roster::Roster;
+use crate::tables::Recent;
+use crate::time::{Mono, Now};
+
+/// Most reports of each kind that are remembered. When full, the oldest makes room.
+const REPORTS_MAX: usize = 64;
+
+/// A report is remembered for this long. Its sender repeats it each 30 s while the cause lasts.
+const REPORT_TTL: Duration = Duration::from_secs(90);
+
+/// Most dead members that are named.
+const LOST_MAX: usize = 64;
+
+/// A member that is dead and has no successor.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Lost {
+    pub name: Arc<str>,
+    pub address: SocketAddr,
+    /// Time since this member learned of the death.
+    pub lasting: Duration,
+}
+
+/// The reports that still apply. `HealthSignals` describes the fields.
+pub struct Findings {
+    pub lost: Vec<Lost>,
+    pub no_stream: Vec<Arc<str>>,
+    pub no_datagram: Vec<(Arc<str>, SocketAddr)>,
+    pub refused_as_full: Vec<(Option<Arc<str>>, SocketAddr)>,
+}
+
+/// The addresses and names of the live members.
+#[derive(Default)]
+struct LiveAddresses {
+    addresses: BTreeSet<SocketAddr>,
+    names: BTreeSet<Arc<str>>,
+}
+
+impl LiveAddresses {
+    /// Whether a live member has this address or this name.
+    fn has(&self, address: &SocketAddr, name: &Arc<str>) -> bool {
+        self.addresses.contains(address) || self.names.contains(name)
+    }
+}
+
+/// Recent reports from other processes about this member.
+pub struct Reports {
+    /// Members that cannot open a stream to this one.
+    no_stream: Recent<MemberId>,
+    /// The names of processes whose streams arrive here, but whose datagrams do not.
+    no_datagram: Recent<SocketAddr, Arc<str>>,
+    /// Joins that failed at `limits.membersMax`: the rejected process with its name, or the seed that rejected this member.
+    full: Recent<SocketAddr, Option<Arc<str>>>,
+}
+
+impl Default for Reports {
+    fn default() -> Reports {
+        Reports {
+            no_stream: Recent::new(REPORTS_MAX, REPORT_TTL),
+            no_datagram: Recent::new(REPORTS_MAX, REPORT_TTL),
+            full: Recent::new(REPORTS_MAX, REPORT_TTL),
+        }
+    }
+}
+
+impl Reports {
+    /// Records that `from` cannot open a stream to this member.
+    pub fn record_no_stream(&mut self, now: Mono, from: MemberId) {
+        self.no_stream.insert(now, from, ());
+    }
+
+    /// Records that the datagrams of a process do not arrive here.
+    pub fn record_no_datagram(&mut self, now: Mono, address: SocketAddr, name: Arc<str>) {
+        self.no_datagram.insert(now, address, name);
+    }
+
+    /// Records a join that failed because the cluster is full. `name` is the process that this member rejected, or `None` if the seed at `address` rejected this member.
+    pub fn record_refused_as_full(&mut self, now: Mono, address: SocketAddr, name: Option<Arc<str>>) {
+        self.full.insert(now, address, name);
+    }
+
+    pub(super) fn was_refused_as_full(&self, now: Mono, address: &SocketAddr) -> bool {
+        self.full.iter(now).any(|(at, _)| at == address)
+    }
+
+    /// Leaves out the reports about processes that have joined since. `is_unjoinable` identifies addresses whose datagrams do arrive.
+    pub fn findings(
+        &self,
+        now: Now,
+        roster: &Roster,
+        is_unjoinable: impl Fn(&SocketAddr) -> bool,
+    ) -> Findings {
+        let live = self.live_addresses(roster);
+        let name_of = |id: MemberId| roster.profile(id).map(|profile| profile.name.clone());
+        Findings {
+            lost: lost_members(now, roster, &live),
+            no_stream: self.no_stream.iter(now.mono).filter_map(|(id, ())| name_of(*id)).collect(),
+            no_datagram: (self.no_datagram.iter(now.mono))
+                .filter(|(address, name)| !is_unjoinable(address) && !live.has(address, name))
+                .map(|(address, name)| (name.clone(), *address))
+                .collect(),
+            refused_as_full: (self.full.iter(now.mono))
+                .filter(|(address, name)| match name {
+                    Some(name) => !live.has(address, name),
+                    None => live_peers(roster) == 0,
+                })
+                .map(|(address, name)| (name.clone(), *address))
+                .collect(),
+        }
+    }
+
+    /// Collects the live members, unless there is no dead member or report to compare them with.
+    fn live_addresses(&self, roster: &Roster) -> LiveAddresses {
+        let has_no_reports =
+            self.no_datagram.iter(Mono(0)).next().is_none() && self.full.iter(Mono(0)).next().is_none();
+        if roster.dead() == 0 && has_no_reports {
+            return LiveAddresses::default();
+        }
+        LiveAddresses {
+            addresses: roster.living_profiles().map(|p| p.address).collect(),
+            names: roster.living_profiles().map(|p| Arc::clone(&p.name)).collect(),
+        }
+    }
+
+    /// The name, length and limit of each table.
+    pub(super) fn tables(&self) -> [(&'static str, usize, usize); 3] {
+        [
+            self.no_stream.size("reports of streams"),
+            self.no_datagram.size("reports of datagrams"),
+            self.full.size("refusals of newcomers"),
+        ]
+    }
+}
+
+fn lost_members(now: Now, roster: &Roster, live: &LiveAddresses) -> Vec<Lost> {
+    if roster.dead() == 0 {
+        return Vec::new();
+    }
+    let replaced = replaced_members(now, roster);
+    let is_lost = |id| roster.liveness(id) == Some(Liveness::Dead) && !replaced.contains(&id);
+    let dead = roster.gone().filter(|(id, _)| is_lost(*id));
+    let lost = dead.filter_map(|(id, since)| {
+        let profile = roster.profile(id)?;
+        let (name, address) = (Arc::clone(&profile.name), profile.address);
+        (!live.has(&address, &name)).then(|| Lost { name, address, lasting: now.mono.since(since) })
+    });
+    lost.take(LOST_MAX).collect()
+}
