@@ -15,6 +15,7 @@ mod cold_start;
 pub mod config;
 mod detector;
 pub mod entry;
+mod exits;
 pub mod gossip;
 mod health;
 mod join;

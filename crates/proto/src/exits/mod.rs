@@ -4,19 +4,25 @@
 //! never evidence: they may be outdated, and they pass from one process to another. Two more kinds of evidence need no fact from the gossip,
 //! so the locks apply them: a storage directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
 
+mod seeds;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_locks::types::{LockRule, MS, Presence, Time, stretch};
+use hearsay_base::Backoff;
+use hearsay_locks::Locks;
+use hearsay_locks::types::{Time, stretch};
 
-use crate::budget::Class;
-use crate::gossip::Gossip;
+pub use seeds::SeedChecks;
+
+use crate::config::Config;
 use crate::member::{HAS_LOCKS, Incarnation, Liveness, MemberId, Profile};
+use crate::rng::Rng;
+use crate::roster::Roster;
 use crate::tables::Recent;
-use crate::time::Now;
-use crate::wire::Message;
+use crate::time::Mono;
 
 /// Most entries of `checks` and of `refuted`. When full, the oldest makes room.
 const RECENT_MAX: usize = 64;
@@ -25,9 +31,47 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which health reports name a member that counted as exited while it ran.
 const REFUTED_TTL: Duration = Duration::from_secs(600);
 
-/// Time until an unanswered ping to an address is repeated. It doubles up to [`DOUBLINGS_MAX`] times.
-const PING_RETRY_DELAY: Time = 100 * MS;
-const DOUBLINGS_MAX: u32 = 3;
+/// The delays after which an unanswered ping to a contested address is repeated.
+const PING_RETRY: Backoff = Backoff::with_doublings(Duration::from_millis(100), 3);
+
+/// What the engine must do, in the order given.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ExitAction {
+    /// Send a PING to this address.
+    Ping { to: SocketAddr, seq: u32 },
+    /// Send a PING to the address at which this instance is expected.
+    PingInstance { id: MemberId, seq: u32 },
+    /// Pass the [verdict](ExitDetector::verdict) on this instance to the locks, because it may have changed.
+    Report(MemberId),
+    /// Notify the locks that an operator has called `forceLeave` for this instance.
+    GiveUp(MemberId),
+    /// Call [`ExitDetector::contest`], after the locks have received the earlier actions.
+    Contest { address: SocketAddr, new_id: Option<MemberId> },
+    /// Another instance has answered at the address of this one. Its leases still have to expire.
+    Displaced(MemberId),
+    /// This instance has proved that it runs, so the failure detector and the locks must drop their evidence of its exit.
+    Refuted(MemberId),
+}
+
+/// What the [`ExitDetector`] needs from the engine to handle an input.
+pub struct ExitContext<'a> {
+    pub now: Mono,
+    /// The current time on the clock of the locks.
+    pub lock_time: Time,
+    pub roster: &'a Roster,
+    /// Knows which instances already count as exited.
+    pub locks: &'a Locks,
+    pub rng: &'a mut Rng,
+}
+
+/// What the failure detector knows about the exit of an instance (`D16`).
+#[derive(Clone, Copy)]
+pub struct Witnesses {
+    /// The instance was declared dead because witnesses saw it exit.
+    pub saw_exit: bool,
+    /// This member's liveness connection to the instance is open.
+    pub is_connected: bool,
+}
 
 /// What this member knows about another instance.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +88,7 @@ struct Facts {
 
 /// What the locks may conclude about an instance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Verdict {
+pub enum Verdict {
     Running,
     /// It may still run. That can start an election, but its leases run out first.
     Silent,
@@ -70,7 +114,7 @@ impl Facts {
 
 /// Whether refused ports show that no process runs at a seed (`L17`). A firewall that rejects gives the same answers, so they count only on
 /// this member's own machine. `is_interface`: a network interface of this machine has the seed's IP address.
-pub(crate) fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
+pub fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
     is_interface || seed.ip().is_loopback() || seed.ip() == me.address.ip() && !me.is_forwarded()
 }
 
@@ -99,8 +143,10 @@ struct AddressPing {
     due: Time,
 }
 
-/// The instances that this member knows, and its open questions about them.
-pub(crate) struct Evidence {
+/// Tracks the other process instances, and pings them when their exit or their address is in doubt.
+pub struct ExitDetector {
+    /// The longest time for which a lease can outlast its last renewal.
+    lease_max: Time,
     instances: BTreeMap<MemberId, Instance>,
     pings: BTreeMap<MemberId, AddressPing>,
     /// Displaced instances whose leases may still run, with the time at which all have expired.
@@ -112,9 +158,10 @@ pub(crate) struct Evidence {
     refuted: Recent<MemberId, (Arc<str>, SocketAddr)>,
 }
 
-impl Default for Evidence {
-    fn default() -> Evidence {
-        Evidence {
+impl ExitDetector {
+    pub fn new(config: &Config) -> ExitDetector {
+        ExitDetector {
+            lease_max: stretch(config.locks.session),
             instances: BTreeMap::new(),
             pings: BTreeMap::new(),
             expiring: BTreeMap::new(),
@@ -122,30 +169,28 @@ impl Default for Evidence {
             refuted: Recent::new(RECENT_MAX, REFUTED_TTL),
         }
     }
-}
 
-impl Evidence {
     /// Whether this member has locks, and lock messages to its address would reach no other instance.
-    pub(super) fn is_addressable(&self, id: MemberId) -> bool {
+    pub fn is_addressable(&self, id: MemberId) -> bool {
         self.instances.get(&id).is_some_and(|instance| !instance.is_contested)
     }
 
     /// Whether another instance may have the address of this one.
-    pub(super) fn is_contested(&self, id: MemberId) -> bool {
+    pub fn is_contested(&self, id: MemberId) -> bool {
         self.instances.get(&id).is_some_and(|instance| instance.is_contested)
     }
 
     /// The address in the last record of this instance.
-    pub(super) fn address_of(&self, id: MemberId) -> Option<SocketAddr> {
+    pub fn address_of(&self, id: MemberId) -> Option<SocketAddr> {
         self.instances.get(&id).map(|instance| instance.address)
     }
 
     /// The addresses at which this member has known an instance.
-    pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+    pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.instances.values().map(|instance| instance.address)
     }
 
-    pub(super) fn deadline(&self) -> Time {
+    pub fn deadline(&self) -> Time {
         let pings = self.pings.values().map(|ping| ping.due);
         pings.chain(self.expiring.values().copied()).min().unwrap_or(Time::MAX)
     }
@@ -159,7 +204,7 @@ impl Evidence {
         }
     }
 
-    pub(super) fn forget(&mut self, id: MemberId) {
+    pub fn forget(&mut self, id: MemberId) {
         self.settle(id);
         self.instances.remove(&id);
     }
@@ -169,72 +214,38 @@ impl Evidence {
         let Some(address) = self.address_of(id) else { return false };
         self.instances.iter().any(|(other, i)| *other != id && i.is_living && i.address == address)
     }
-}
 
-impl Gossip {
-    fn verdict(&self, id: MemberId) -> Verdict {
-        let evidence = &self.locking.evidence;
-        let (instance, liveness) = (evidence.instances.get(&id), self.roster.liveness(id));
+    /// What the locks may conclude about an instance.
+    pub fn verdict(&self, id: MemberId, roster: &Roster, witnesses: Witnesses) -> Verdict {
+        let (instance, liveness) = (self.instances.get(&id), roster.liveness(id));
         let displaced_at = instance.and_then(|instance| instance.displaced_at);
         // An instance that has lost its name cannot be suspected any more, so no second witness can come.
-        let is_last_word = || liveness.is_none() && !self.detector.has_line(id);
+        let is_one_enough = liveness.is_none() && !witnesses.is_connected;
         let facts = Facts {
             liveness,
-            is_witnessed: self.detector.was_gone(id)
-                || instance.is_some_and(|i| i.has_witness) && is_last_word(),
+            is_witnessed: witnesses.saw_exit || is_one_enough && instance.is_some_and(|i| i.has_witness),
             is_forwarded: instance.is_some_and(|instance| instance.is_forwarded),
-            displaced_at: displaced_at.filter(|_| !evidence.expiring.contains_key(&id)),
+            displaced_at: displaced_at.filter(|_| !self.expiring.contains_key(&id)),
         };
         facts.verdict()
     }
 
-    fn report_verdict(&mut self, now: Now, id: MemberId) {
-        let (at, verdict) = (self.locking.time(now), self.verdict(id));
-        if verdict != Verdict::Running {
-            self.resume_calls(now);
-        }
-        if verdict == Verdict::Running && self.locking.locks.has_ended(id) {
-            // The news that it runs may be older than its exit, so only its answer is reported.
-            if let Some(address) = self.address_of(id) {
-                self.check_runs(now, id, address);
-            }
-        }
-        let locks = &mut self.locking.locks;
-        match verdict {
-            Verdict::Running => locks.handle_peer(at, id, Presence::Alive),
-            Verdict::Silent => locks.handle_peer(at, id, Presence::Dead),
-            Verdict::Displaced(since) => locks.presume_exit(at, id, since),
-            Verdict::Exited => locks.handle_peer(at, id, Presence::Ended),
-        }
+    /// The name and address of each member that counted as exited and then answered, within [`REFUTED_TTL`].
+    pub fn refuted(&self, now: Mono) -> Vec<(Arc<str>, SocketAddr)> {
+        self.refuted.iter(now).map(|(_, member)| member.clone()).collect()
     }
 
-    /// Whether this member has evidence that another one has exited.
-    pub fn has_exit_evidence(&self, id: MemberId) -> bool {
-        self.verdict(id) == Verdict::Exited || self.locking.locks.has_exited(id)
-    }
-
-    /// The members that count as exited for the locks: by evidence, or only for revival (`L15`).
-    pub fn locks_exited(&self) -> impl Iterator<Item = MemberId> + '_ {
-        self.locking.locks.exited()
-    }
-
-    /// Name and address of each member that counted as exited and then answered, within the last ten minutes.
-    pub fn refuted_exits(&self, now: Now) -> Vec<(Arc<str>, SocketAddr)> {
-        self.locking.evidence.refuted.iter(now.mono).map(|(_, member)| member.clone()).collect()
-    }
-
-    /// Tells the locks that a member is new, or that its liveness or its record has changed.
-    pub(crate) fn locks_member(&mut self, now: Now, id: MemberId) {
-        self.update_locks_line(id);
-        self.update_placement(id);
-        let Some(profile) = self.roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else { return };
-        let Some((incarnation, liveness)) = self.roster.live(id) else { return };
+    /// Handles a new member, or a change of a member's liveness or record.
+    pub fn handle_member(&mut self, id: MemberId, roster: &Roster) -> Vec<ExitAction> {
+        let profile = roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0);
+        let Some((profile, (incarnation, liveness))) = profile.zip(roster.live(id)) else {
+            return Vec::new();
+        };
         let (address, has_left) = (profile.address, liveness == Liveness::Left);
-        let evidence = &mut self.locking.evidence;
-        let before = evidence.instances.get(&id);
+        let before = self.instances.get(&id);
         let is_new = before.is_none();
         let known = before.and_then(|instance| instance.incarnation);
-        let given_up = has_left && known == Some(incarnation);
+        let is_given_up = has_left && known == Some(incarnation);
         // An instance that has moved, or has refuted a suspicion, ran later than what is known of its address.
         let has_run = before.is_some_and(|instance| {
             instance.address != address || instance.displaced_at.is_some() && known < Some(incarnation)
@@ -246,197 +257,203 @@ impl Gossip {
             is_living: liveness.is_living(),
             is_forwarded: profile.is_forwarded(),
             has_witness: known == Some(incarnation) && before.is_some_and(|instance| instance.has_witness),
-            has_announced_leave: has_left && !given_up,
+            has_announced_leave: has_left && !is_given_up,
             is_contested: before.is_some_and(|instance| instance.is_contested),
             displaced_at: before.and_then(|instance| instance.displaced_at),
         };
-        evidence.instances.insert(id, instance);
+        self.instances.insert(id, instance);
         if has_run {
-            evidence.settle(id);
+            self.settle(id);
         }
-        self.report_verdict(now, id);
-        if given_up {
-            let at = self.locking.time(now);
-            self.locking.locks.give_up(at, id);
+        let mut actions = vec![ExitAction::Report(id)];
+        if is_given_up {
+            actions.push(ExitAction::GiveUp(id));
         }
         if is_new || has_run || is_back {
-            self.contest(now, address, is_new.then_some(id));
+            actions.push(ExitAction::Contest { address, new_id: is_new.then_some(id) });
         }
+        actions
     }
 
-    /// A newer instance has taken the name of `old`, which therefore counts as dead.
-    pub(crate) fn locks_replaced(&mut self, now: Now, old: MemberId) {
-        if let Some(instance) = self.locking.evidence.instances.get_mut(&old) {
-            instance.is_living = false;
-            self.report_verdict(now, old);
-        }
+    /// Records that a newer instance has taken the name of `old`, which therefore counts as dead.
+    pub fn handle_replaced(&mut self, old: MemberId) -> Option<ExitAction> {
+        self.instances.get_mut(&old)?.is_living = false;
+        Some(ExitAction::Report(old))
     }
 
-    /// A witness has seen this instance exit: this member just now (`None`), or another one that accuses this incarnation.
-    pub(crate) fn locks_witnessed(&mut self, now: Now, id: MemberId, accused: Option<Incarnation>) {
-        let Some(instance) = self.locking.evidence.instances.get_mut(&id) else { return };
+    /// Records that a witness has seen this instance exit. `accused` is the incarnation in the witness's claim, or `None` if this member is the witness.
+    pub fn handle_witness(
+        &mut self,
+        id: MemberId,
+        accused: Option<Incarnation>,
+        roster: &Roster,
+    ) -> Option<ExitAction> {
+        let instance = self.instances.get_mut(&id)?;
         instance.has_witness |= accused.is_none() || accused >= instance.incarnation;
-        if self.roster.liveness(id).is_none() {
-            self.report_verdict(now, id);
-        }
+        roster.liveness(id).is_none().then_some(ExitAction::Report(id))
     }
 
-    /// The address of an instance that has lost its name, at which this member can still witness its exit.
-    pub(crate) fn replaced_address(&self, id: MemberId) -> Option<SocketAddr> {
-        self.locking.evidence.address_of(id)
+    /// The instances at this address that share it with this member or with another live instance.
+    pub fn contenders(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
+        let is_own = address == roster.me().address();
+        let there = || self.instances.iter().filter(|(_, instance)| instance.address == address);
+        let live = there().filter(|(_, instance)| instance.is_living).count();
+        there()
+            .filter(|(_, instance)| is_own || live > usize::from(instance.is_living))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
-    /// Finds out which instance is at this address, if several records name it. The order in which they arrived does not show that.
-    fn contest(&mut self, now: Now, address: SocketAddr, newcomer: Option<MemberId>) {
-        let at = self.locking.time(now);
-        let is_mine = address == self.roster.me().address();
-        let there = self.locking.evidence.instances.iter().filter(|(_, i)| i.address == address);
-        let there: Vec<(MemberId, bool)> = there.map(|(id, instance)| (*id, instance.is_living)).collect();
-        let living = there.iter().filter(|(_, is_living)| *is_living).count();
-        for (id, _) in there.into_iter().filter(|(_, is_living)| is_mine || living > usize::from(*is_living))
-        {
-            let is_newcomer = newcomer == Some(id);
-            if self.config.locks.lacks(LockRule::FirstHand) && newcomer.is_some() && !is_newcomer {
-                self.locking.locks.handle_peer(at, id, Presence::Ended);
-            }
-            let evidence = &mut self.locking.evidence;
-            let has_ended = self.locking.locks.has_ended(id);
-            if self.locking.locks.has_exited(id) && self.roster.liveness(id).is_none() {
-                evidence.forget(id);
+    /// Finds out which instance is at this address, if several records name it. The order in which the records arrived does not show that. `new_id` is the instance whose first record has just arrived.
+    pub fn contest(
+        &mut self,
+        cx: &mut ExitContext<'_>,
+        address: SocketAddr,
+        new_id: Option<MemberId>,
+    ) -> Vec<ExitAction> {
+        let is_own = address == cx.roster.me().address();
+        let mut actions = Vec::new();
+        for id in self.contenders(address, cx.roster) {
+            if cx.locks.has_exited(id) && cx.roster.liveness(id).is_none() {
+                self.forget(id);
                 continue;
             }
-            let Some(instance) = evidence.instances.get_mut(&id) else { continue };
-            // A newcomer has no session yet whose answers another instance could take for its own.
-            instance.is_contested |= !is_newcomer || has_ended;
+            let Some(instance) = self.instances.get_mut(&id) else { continue };
+            let has_ended = cx.locks.has_ended(id);
+            // A new instance has no lock session yet, so no other instance could take its answers for its own.
+            instance.is_contested |= new_id != Some(id) || has_ended;
             if has_ended || instance.displaced_at.is_some() {
                 continue;
             }
-            if is_mine {
+            if is_own {
                 // This member would answer the ping itself.
-                self.handle_displaced(now, id);
+                actions.extend(self.displace(cx.lock_time, id));
             } else {
-                let ping = || AddressPing { seq: self.rng.u32(), tries: 0, due: at };
-                evidence.pings.entry(id).or_insert_with(ping);
+                let ping = || AddressPing { seq: cx.rng.u32(), tries: 0, due: cx.lock_time };
+                self.pings.entry(id).or_insert_with(ping);
             }
         }
-        self.ping_addresses(at);
+        actions.extend(self.ping_addresses(cx));
+        actions
     }
 
-    fn ping_addresses(&mut self, at: Time) {
-        let due = self.locking.evidence.pings.iter().filter(|(_, ping)| ping.due <= at);
+    fn ping_addresses(&mut self, cx: &ExitContext<'_>) -> Vec<ExitAction> {
+        let mut actions = Vec::new();
+        let due = self.pings.iter().filter(|(_, ping)| ping.due <= cx.lock_time);
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
-            let to = self.address_of(id).or(self.replaced_address(id));
-            let evidence = &mut self.locking.evidence;
-            if !evidence.has_rival(id) {
-                evidence.settle(id);
-            } else if self.locking.locks.has_exited(id) {
-                evidence.pings.remove(&id);
-            } else if let (Some(to), Some(ping)) = (to, evidence.pings.get_mut(&id)) {
-                ping.due = at + (PING_RETRY_DELAY << ping.tries.min(DOUBLINGS_MAX));
+            if !self.has_rival(id) {
+                self.settle(id);
+            } else if cx.locks.has_exited(id) {
+                self.pings.remove(&id);
+            } else if let Some(ping) = self.pings.get_mut(&id) {
+                ping.due = cx.lock_time + PING_RETRY.delay(ping.tries).as_micros() as Time;
                 ping.tries = ping.tries.saturating_add(1);
-                let message = Message::Ping { seq: ping.seq, origin: None };
-                self.post_to(to, message, Class::Detector);
+                actions.push(ExitAction::PingInstance { id, seq: ping.seq });
             }
         }
+        actions
     }
 
     /// Repeats pings, and reports the displaced instances whose leases have expired.
-    pub(in crate::gossip) fn evidence_timeout(&mut self, now: Now) {
-        let at = self.locking.time(now);
-        self.ping_addresses(at);
-        let expired = self.locking.evidence.expiring.iter().filter(|(_, until)| **until <= at);
-        for id in expired.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.locking.evidence.expiring.remove(&id);
-            self.report_verdict(now, id);
-        }
+    pub fn handle_timeout(&mut self, cx: &ExitContext<'_>) -> Vec<ExitAction> {
+        let mut actions = self.ping_addresses(cx);
+        self.expiring.retain(|id, until| {
+            let has_expired = *until <= cx.lock_time;
+            if has_expired {
+                actions.push(ExitAction::Report(*id));
+            }
+            !has_expired
+        });
+        actions
     }
 
-    /// A datagram has come from `sender`, which need not be in the member table any more.
-    pub(crate) fn locks_handle_sender(
+    /// Handles a datagram from `sender`, which need not be in the member table. If the sender counts as exited or displaced, it is pinged.
+    pub fn handle_sender(
         &mut self,
-        now: Now,
+        cx: &mut ExitContext<'_>,
         from: SocketAddr,
         sender: MemberId,
-        messages: &[Message],
-    ) {
-        for message in messages {
-            if let Message::Ack { seq, origin: None, .. } = message {
-                self.handle_answer(now, from, sender, *seq);
-            }
-        }
-        let instance = self.locking.evidence.instances.get(&sender);
-        let is_doubted = match instance {
+    ) -> Option<ExitAction> {
+        let is_doubted = match self.instances.get(&sender) {
             Some(instance) if instance.has_announced_leave => false,
-            Some(instance) if instance.is_living && instance.displaced_at.is_none() => false,
             Some(instance) if instance.displaced_at.is_some() => true,
-            _ => self.locking.locks.has_ended(sender),
+            Some(instance) if instance.is_living => false,
+            _ => cx.locks.has_ended(sender),
         };
-        if is_doubted {
-            self.check_runs(now, sender, from);
-        }
+        if is_doubted { self.check_running(cx, sender, from) } else { None }
     }
 
-    /// Asks an instance that counts as exited or displaced for a fresh sign of life.
-    fn check_runs(&mut self, now: Now, id: MemberId, address: SocketAddr) {
-        let (checks, is_marked) = (&mut self.locking.evidence.checks, self.locking.locks.has_ended(id));
-        if !checks.contains(now.mono, &id) {
-            let seq = self.rng.u32();
-            checks.insert(now.mono, id, (seq, is_marked));
-            self.post_to(address, Message::Ping { seq, origin: None }, Class::Detector);
+    /// Pings an instance that counts as exited or displaced, unless such a ping is pending. Only a fresh answer proves that it runs.
+    pub fn check_running(
+        &mut self,
+        cx: &mut ExitContext<'_>,
+        id: MemberId,
+        address: SocketAddr,
+    ) -> Option<ExitAction> {
+        if self.checks.contains(cx.now, &id) {
+            return None;
         }
+        let seq = cx.rng.u32();
+        self.checks.insert(cx.now, id, (seq, cx.locks.has_ended(id)));
+        Some(ExitAction::Ping { to: address, seq })
     }
 
-    fn handle_answer(&mut self, now: Now, from: SocketAddr, sender: MemberId, seq: u32) {
-        let evidence = &mut self.locking.evidence;
-        let check = evidence.checks.iter(now.mono).find(|(id, (asked, _))| **id == sender && *asked == seq);
+    /// Handles a direct ACK, which may answer one of this component's pings.
+    pub fn handle_ack(
+        &mut self,
+        cx: &ExitContext<'_>,
+        from: SocketAddr,
+        sender: MemberId,
+        seq: u32,
+    ) -> Vec<ExitAction> {
+        let check = self.checks.iter(cx.now).find(|(id, (sent, _))| **id == sender && *sent == seq);
         if let Some(was_marked) = check.map(|(_, (_, was_marked))| *was_marked) {
-            evidence.checks.remove(&sender);
-            return self.handle_running(now, from, sender, was_marked);
+            self.checks.remove(&sender);
+            return self.handle_running(cx, from, sender, was_marked);
         }
-        match evidence.pings.iter().find(|(_, ping)| ping.seq == seq).map(|(id, _)| *id) {
-            Some(id) if id == sender => evidence.settle(id),
-            Some(id) => self.handle_displaced(now, id),
-            None => {}
+        match self.pings.iter().find(|(_, ping)| ping.seq == seq).map(|(id, _)| *id) {
+            Some(id) if id == sender => {
+                self.settle(id);
+                Vec::new()
+            }
+            Some(id) => self.displace(cx.lock_time, id).into_iter().collect(),
+            None => Vec::new(),
         }
     }
 
-    /// Another instance has answered at the address of this one, which may still run without a network and hold leases.
-    fn handle_displaced(&mut self, now: Now, id: MemberId) {
-        let at = self.locking.time(now);
-        let evidence = &mut self.locking.evidence;
-        evidence.pings.remove(&id);
-        let Some(instance) = evidence.instances.get_mut(&id) else { return };
+    /// Records that another instance has answered at the address of `id`, which may still run without a network and hold leases.
+    fn displace(&mut self, at: Time, id: MemberId) -> Option<ExitAction> {
+        self.pings.remove(&id);
+        let instance = self.instances.get_mut(&id)?;
         (instance.is_contested, instance.displaced_at) = (true, Some(at));
-        evidence.expiring.insert(id, at + stretch(self.config.locks.session));
-        if self.config.locks.lacks(LockRule::AddressWait) {
-            self.locking.locks.handle_peer(at, id, Presence::Ended);
-        }
+        self.expiring.insert(id, at + self.lease_max);
+        Some(ExitAction::Displaced(id))
     }
 
-    /// An instance has proved that it runs, so whatever said otherwise was wrong.
-    fn handle_running(&mut self, now: Now, from: SocketAddr, id: MemberId, was_marked: bool) {
-        let evidence = &mut self.locking.evidence;
-        match evidence.instances.get_mut(&id) {
-            Some(instance) if instance.has_announced_leave => return,
+    /// Drops all evidence against an instance that has proved that it runs. `was_marked`: the locks counted it as exited.
+    fn handle_running(
+        &mut self,
+        cx: &ExitContext<'_>,
+        from: SocketAddr,
+        id: MemberId,
+        was_marked: bool,
+    ) -> Vec<ExitAction> {
+        match self.instances.get_mut(&id) {
+            Some(instance) if instance.has_announced_leave => return Vec::new(),
             Some(instance) => instance.has_witness = false,
             None => {}
         }
-        evidence.settle(id);
-        let address = evidence.address_of(id);
-        let name = self.name_of(id).or_else(|| Some(self.roster.successor(id)?.name().clone()));
-        if let Some(name) = name.filter(|_| was_marked) {
-            self.locking.evidence.refuted.insert(now.mono, id, (name, from));
+        self.settle(id);
+        if was_marked && let Some(member) = cx.roster.get(id).or_else(|| cx.roster.successor(id)) {
+            self.refuted.insert(cx.now, id, (member.name().clone(), from));
         }
-        self.detector.doubt_end(id);
-        let at = self.locking.time(now);
-        self.locking.locks.clear_exit(at, id);
-        if self.roster.is_living(id) {
-            self.report_verdict(now, id);
+        let mut actions = vec![ExitAction::Refuted(id)];
+        if cx.roster.is_living(id) {
+            actions.push(ExitAction::Report(id));
         }
-        // It may run at another address than that of its record.
-        if let Some(address) = address {
-            self.contest(now, address, None);
-        }
+        // The instance may run at another address than that of its record.
+        actions.extend(self.address_of(id).map(|address| ExitAction::Contest { address, new_id: None }));
+        actions
     }
 }
 

@@ -4,14 +4,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use hearsay_locks::Joined;
-use hearsay_locks::types::{LockRule, MS, Time};
+use hearsay_locks::types::{MS, Time};
 
-use super::Gossip;
-use super::locks::refusal_counts;
-use crate::member::{HAS_LOCKS, MemberId};
+use crate::member::MemberId;
 use crate::output::SeedCheck;
-use crate::time::Now;
 
 /// With more addresses than this, no ports are checked.
 const ADDRESSES_MAX: usize = 64;
@@ -34,7 +30,7 @@ const CHECK_INTERVAL: Time = 300 * MS;
 
 /// The seeds that were no living members when this member last knew no group of locks.
 #[derive(Default)]
-pub(super) struct SeedChecks {
+pub struct SeedChecks {
     /// Each address, and when both of its ports last refused; 0 if they never did.
     addresses: BTreeMap<SocketAddr, Time>,
     /// When a proxy at one of these addresses last closed a connection unasked. That counts for readiness only.
@@ -45,175 +41,116 @@ pub(super) struct SeedChecks {
     /// Time between the last two checks.
     every: Time,
     /// The last check after which HELLO was sent to the seeds whose ports had not refused.
-    greeted: Time,
+    hello_sent_for: Time,
 }
 
 impl SeedChecks {
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.addresses.is_empty()
     }
 
-    fn set(&mut self, addresses: Vec<SocketAddr>) {
+    /// Whether every seed was a live member.
+    pub fn sees_all(&self) -> bool {
+        self.is_empty() && !self.has_unresolved
+    }
+
+    /// The addresses of the seeds, at most [`ADDRESSES_MAX`].
+    pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.addresses.keys().copied().take(ADDRESSES_MAX)
+    }
+
+    /// Replaces the addresses to check. Results are kept for the addresses that stay.
+    pub fn set(&mut self, addresses: Vec<SocketAddr>) {
         let known = |at: &SocketAddr| self.addresses.get(at).copied().unwrap_or(0);
         self.addresses = addresses.into_iter().map(|at| (at, known(&at))).collect();
         self.closed.retain(|at, _| self.addresses.contains_key(at));
     }
 
-    /// Whether both ports of this address have refused within `time` before the latest look.
+    pub fn set_unresolved(&mut self, has_unresolved: bool) {
+        self.has_unresolved = has_unresolved;
+    }
+
+    /// Whether both ports of this address have refused within `time` before the latest check.
     fn has_refused(&self, at: SocketAddr, time: Time) -> bool {
         self.addresses.get(&at).is_some_and(|&vacant| vacant > 0 && vacant + time > self.requested_at)
     }
-}
 
-impl Gossip {
-    /// How many seeds are live members, this one included, and those at which another process may run. None does at a seed on this
-    /// machine whose ports refused just now.
-    pub(crate) fn seeds_in_sight(&self) -> (usize, Vec<String>) {
-        let unseen = &self.locking.seed_checks;
-        let is_vacant =
-            |at| unseen.has_refused(at, INCONCLUSIVE_CHECKS_MAX * unseen.every) && self.trusts_refusal(at);
-        self.join.census(&self.roster, &is_vacant)
+    /// Whether both ports of this address have refused recently enough for the locks to rely on it.
+    pub fn is_vacant_for_locks(&self, at: SocketAddr) -> bool {
+        self.has_refused(at, INCONCLUSIVE_CHECKS_MAX * self.every)
     }
 
-    fn trusts_refusal(&self, seed: SocketAddr) -> bool {
-        refusal_counts(seed, &self.roster.me().profile, self.own_address.has_interface(seed.ip()))
-            || self.config.locks.lacks(LockRule::LocalRefusal)
+    /// Whether this address has looked vacant recently enough for this member to become ready without it.
+    pub fn is_vacant_for_readiness(&self, at: SocketAddr) -> bool {
+        self.has_refused(at, VACANT_TTL)
+            || self.closed.get(&at).is_some_and(|closed| closed + VACANT_TTL >= self.requested_at)
     }
 
-    /// The time after which each seed that is no living member has refused, on any machine; 0 if one has not.
-    pub(crate) fn seeds_refused_at(&self) -> Time {
-        let addresses = &self.locking.seed_checks.addresses;
-        let unseen = addresses.iter().filter(|(at, _)| self.join.living_at(**at, &self.roster).is_none());
-        if addresses.len() > ADDRESSES_MAX { 0 } else { unseen.map(|(_, at)| *at).min().unwrap_or(Time::MAX) }
-    }
-
-    /// Records whether this member has ever seen more than half of its seeds. From then on it knows the cluster, and its list of members tells
-    /// whether they are the larger part.
-    pub(crate) fn record_seeds_in_sight(&mut self) {
-        if !self.locking.saw_most {
-            let (here, unseen) = self.seeds_in_sight();
-            self.locking.saw_most = here > unseen.len() || unseen.is_empty() && self.join.is_ready();
+    /// The time after which each seed that is no live member has refused, on any machine; 0 if one has not.
+    pub fn all_refused_at(&self, is_member: impl Fn(SocketAddr) -> bool) -> Time {
+        if self.addresses.len() > ADDRESSES_MAX {
+            return 0;
         }
+        let unseen = self.addresses.iter().filter(|(at, _)| !is_member(**at));
+        unseen.map(|(_, refused_at)| *refused_at).min().unwrap_or(Time::MAX)
     }
 
-    /// Whether this member may found a group of locks with those that it sees. If it has never seen more than half of the seeds at which
-    /// somebody may run, a cluster out of sight may have locks of its own.
-    fn may_found_group(&mut self, at: Time) -> bool {
-        if self.locking.locks.term().is_some() {
-            return true;
+    /// Returns the members that have appeared at the seeds, and the time after which no process ran at any other seed. That time is 0 if it is unknown, and [`Time::MAX`] if there is no other seed.
+    pub fn survey(
+        &self,
+        member_at: impl Fn(SocketAddr) -> Option<MemberId>,
+        trusts_refusal: impl Fn(SocketAddr) -> bool,
+    ) -> (Vec<MemberId>, Time) {
+        let mut members = Vec::new();
+        if self.addresses.len() > ADDRESSES_MAX {
+            return (members, 0);
         }
-        self.record_seeds_in_sight();
-        self.locking.saw_most || self.join.is_ready() && self.presumes_dead(at)
-    }
-
-    /// What this member knows of those that it did not see when it last knew no group of locks.
-    pub(crate) fn check_unseen_seeds(&mut self, at: Time) -> Joined {
-        if self.locking.locks.lacks_group_at(at) {
-            self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));
-            let is_name = |seed: &String| seed.parse::<SocketAddr>().is_err();
-            self.locking.seed_checks.has_unresolved =
-                !self.join.knows_seeds() && self.strangers().iter().any(is_name);
-        }
-        let has_unresolved = self.locking.seed_checks.has_unresolved;
-        let (mut newcomers, mut vacant_at) = (Vec::new(), 0);
-        if self.locking.seed_checks.addresses.len() <= ADDRESSES_MAX && self.locking.locks.awaits_unseen() {
-            vacant_at = if has_unresolved { 0 } else { Time::MAX };
-            for (&at, &vacant) in &self.locking.seed_checks.addresses {
-                match self.join.living_at(at, &self.roster) {
-                    Some(id) => newcomers.push(id),
-                    None if self.trusts_refusal(at) => vacant_at = vacant_at.min(vacant),
-                    None => vacant_at = 0,
-                }
+        let mut vacant_at = if self.has_unresolved { 0 } else { Time::MAX };
+        for (&at, &refused_at) in &self.addresses {
+            match member_at(at) {
+                Some(id) => members.push(id),
+                None if trusts_refusal(at) => vacant_at = vacant_at.min(refused_at),
+                None => vacant_at = 0,
             }
-            let has_locks =
-                |id: &MemberId| self.roster.profile(*id).is_some_and(|p| p.revision & HAS_LOCKS != 0);
-            newcomers.retain(has_locks);
         }
-        // A member that is alone is ready late, because somebody might start at its seeds. Locks need not wait for that.
-        let is_alone = self.roster.living() == 1
-            && self.join.knows_seeds()
-            && (1..Time::MAX).contains(&vacant_at)
-            && vacant_at > self.locking.joined_at;
-        // Nor for a silent seed, as readiness does: the founder waits for that one itself.
-        Joined {
-            ready: (self.join.has_compared() || is_alone) && self.may_found_group(at),
-            at: self.locking.joined_at,
-            awaits_calls: self.awaits_calls(at),
-            sees_all: self.locking.seed_checks.is_empty() && !has_unresolved,
-            vacant_at,
-            newcomers,
-        }
+        (members, vacant_at)
     }
 
-    /// Whether the host may put this member into service: it is ready, or it waits for seeds at which nobody runs (`J1`).
-    pub fn may_serve(&self) -> bool {
-        self.join.may_serve() && !self.leave.has_begun()
-    }
-
-    /// Addresses whose ports the host must check, because the locks or this member's readiness depend on whether a process runs there.
-    pub(super) fn take_seed_checks(&mut self, now: Now) -> Vec<SeedCheck> {
-        let waits = self.join.waits_for_seeds();
-        if waits && self.locking.locks.term().is_none() {
-            self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));
-            let unseen = &self.locking.seed_checks;
-            let has_closed =
-                |at| unseen.closed.get(&at).is_some_and(|closed| closed + VACANT_TTL >= unseen.requested_at);
-            let is_vacant = |at| unseen.has_refused(at, VACANT_TTL) || has_closed(at);
-            self.join.record_vacant(now.mono, &self.roster, &is_vacant);
-        }
-        let requested_at = self.locking.clock(now);
-        let every = if self.locking.locks.awaits_unseen() {
-            CHECK_INTERVAL
-        } else if waits {
-            IDLE_CHECK_INTERVAL
-        } else {
-            return Vec::new();
-        };
-        let unseen = &mut self.locking.seed_checks;
-        if unseen.addresses.is_empty()
-            || unseen.addresses.len() > ADDRESSES_MAX
-            || requested_at < unseen.requested_at + every
+    /// Returns the port checks that are due. They are more frequent while a lock waits for them.
+    pub fn take_checks(&mut self, now: Time, is_lock_waiting: bool) -> Vec<SeedCheck> {
+        let every = if is_lock_waiting { CHECK_INTERVAL } else { IDLE_CHECK_INTERVAL };
+        if self.addresses.is_empty()
+            || self.addresses.len() > ADDRESSES_MAX
+            || now < self.requested_at + every
         {
             return Vec::new();
         }
-        (unseen.requested_at, unseen.every) = (requested_at, every);
-        unseen.addresses.keys().map(|&at| SeedCheck { at, requested_at }).collect()
+        (self.requested_at, self.every) = (now, every);
+        self.addresses.keys().map(|&at| SeedCheck { at, requested_at: now }).collect()
     }
 
-    /// While a lock waits for seeds, greets those whose ports did not refuse at the latest look. Members that started at the same moment may
-    /// have joined each other only, and the lock would wait until a contact happens to join the two clusters (`J4`).
-    pub(crate) fn greet_unseen(&mut self, now: Now) {
-        let at = self.locking.clock(now);
-        let unseen = &mut self.locking.seed_checks;
-        let is_due = unseen.greeted < unseen.requested_at && at >= unseen.requested_at + REFUSAL_TIMEOUT;
-        if !is_due || unseen.addresses.len() > ADDRESSES_MAX || !self.locking.locks.awaits_unseen() {
-            return;
+    /// Returns the seeds whose ports did not refuse the latest check in time, once for each check. A process may run there.
+    pub fn take_unrefused(&mut self, now: Time) -> Vec<SocketAddr> {
+        let is_due = self.hello_sent_for < self.requested_at && now >= self.requested_at + REFUSAL_TIMEOUT;
+        if !is_due || self.addresses.len() > ADDRESSES_MAX {
+            return Vec::new();
         }
-        unseen.greeted = unseen.requested_at;
-        for (&at, _) in unseen.addresses.iter().filter(|(_, vacant)| **vacant < unseen.requested_at) {
-            self.join.greet_unseen(now, at, &self.roster);
-        }
+        self.hello_sent_for = self.requested_at;
+        let unrefused = self.addresses.iter().filter(|(_, refused_at)| **refused_at < self.requested_at);
+        unrefused.map(|(at, _)| *at).collect()
     }
 
-    /// Greets all seeds that are no living members. One that has joined through another seed would take many seconds to do so (`J4`).
-    pub(crate) fn greet_all_unseen(&mut self, now: Now) {
-        for &at in self.locking.seed_checks.addresses.keys().take(ADDRESSES_MAX) {
-            self.join.greet_unseen(now, at, &self.roster);
+    /// Records that a proxy at this address accepted a connection and closed it.
+    pub fn handle_closed(&mut self, check: SeedCheck) {
+        if self.addresses.contains_key(&check.at) {
+            self.closed.insert(check.at, check.requested_at);
         }
     }
 
-    /// The host has found that this address accepts connections and closes them, as a proxy does that has no member behind it.
-    pub fn handle_empty_proxy(&mut self, check: SeedCheck) {
-        if self.locking.seed_checks.addresses.contains_key(&check.at) {
-            self.locking.seed_checks.closed.insert(check.at, check.requested_at);
-        }
-    }
-
-    /// The host has found that both ports of this address refuse.
-    pub fn handle_nobody_at(&mut self, now: Now, check: SeedCheck) {
-        if let Some(vacant) = self.locking.seed_checks.addresses.get_mut(&check.at) {
-            *vacant = check.requested_at.max(*vacant);
-            self.locks_timeout(now);
-        }
+    /// Records that both ports of this address refused. Returns false if the address is not among the seeds to check.
+    pub fn handle_refused(&mut self, check: SeedCheck) -> bool {
+        let Some(refused_at) = self.addresses.get_mut(&check.at) else { return false };
+        *refused_at = check.requested_at.max(*refused_at);
+        true
     }
 }

@@ -70,7 +70,12 @@ impl Gossip {
             return;
         }
         self.join.handle_sender_alive(now, sender);
-        self.locks_handle_sender(now, from, sender, &decoded.messages);
+        for message in &decoded.messages {
+            if let Message::Ack { seq, origin: None, .. } = *message {
+                self.with_exits(now, |exits, cx| exits.handle_ack(cx, from, sender, seq));
+            }
+        }
+        self.with_exits(now, |exits, cx| exits.handle_sender(cx, from, sender));
         let introduces = |m: &Message| {
             matches!(m, Message::Hello { .. } | Message::Challenge { .. } | Message::Welcome { .. })
                 || matches!(

@@ -29,7 +29,7 @@ impl Gossip {
 
     /// The address to which a line to this member is opened.
     pub fn line_address(&self, id: MemberId) -> Option<SocketAddr> {
-        let address = self.roster.profile(id).map(|p| p.address).or(self.replaced_address(id))?;
+        let address = self.roster.profile(id).map(|p| p.address).or(self.exits.address_of(id))?;
         Some(self.observed_addresses.stream_to(address))
     }
 

@@ -43,8 +43,6 @@ mod persistence;
 mod ready;
 mod records;
 mod retention;
-#[path = "../exits/seeds.rs"]
-mod seed_check;
 mod snapshot;
 mod staleness;
 #[cfg(test)]
@@ -67,6 +65,7 @@ pub use crate::config::Seed;
 use crate::config::{Config, RepairRule};
 use crate::detector::Detector;
 use crate::entry::{Key, Version};
+use crate::exits::ExitDetector;
 pub use crate::health::ClockOff;
 use crate::health::Health;
 use crate::join::Join;
@@ -194,6 +193,7 @@ pub struct Gossip {
     handover: handover::Handover,
     handshakes: handshakes::Handshakes,
     locking: locks::Locking,
+    exits: ExitDetector,
     voters: voters::Voters,
     /// Whether this member has stopped because another one has its name.
     conflicted: bool,
@@ -279,6 +279,7 @@ impl Gossip {
             handover: handover::Handover::default(),
             handshakes: handshakes::Handshakes::default(),
             locking: locks::Locking::new(locks),
+            exits: ExitDetector::new(&config),
             voters: voters::Voters::default(),
             conflicted: false,
             rng,
@@ -306,7 +307,7 @@ impl Gossip {
         self.renewal_deadline() => self.renew_ephemerals(now),
         self.roster.deadline() => self.forget_members(now),
         self.health.heal.deadline() => self.end_heal(now),
-        self.locking.deadline() => self.locks_timeout(now),
+        self.locking.deadline(self.exits.deadline()) => self.locks_timeout(now),
         self.calls_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
         self.split_brain_deadline() => self.split_brain_timeout(now),
         self.cold_start_deadline() => self.cold_start_timeout(now),

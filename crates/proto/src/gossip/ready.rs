@@ -18,7 +18,7 @@ impl Gossip {
 
     pub(super) fn ready_timeout(&mut self, now: Now) {
         let has_met = self.has_met(now);
-        self.greet_unseen(now);
+        self.send_hello_to_open_seeds(now);
         self.join.set_awaits(!self.awaited_members(now).is_empty());
         for id in self.join.take_comparisons(now.mono, has_met, &self.roster, &mut self.rng) {
             self.detector.confirm(now, id);

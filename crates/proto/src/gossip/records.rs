@@ -222,7 +222,7 @@ impl Gossip {
         self.rumors.drop_claim(old);
         self.health.heal.forget(old);
         self.relay.forget(old);
-        self.locks_replaced(now, old);
+        self.with_exits(now, |exits, _| exits.handle_replaced(old));
         self.observed_addresses.forget(old);
     }
 

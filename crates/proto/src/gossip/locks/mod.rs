@@ -1,8 +1,8 @@
 //! Connects the locks to the engine: sends their messages, passes their events to the user, and reports exits, pauses and sleep to them.
 
 mod bootstrap;
-#[path = "../../exits/mod.rs"]
-mod evidence;
+mod exits;
+mod seeds;
 mod split_brain;
 
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use hearsay_locks::types::{LockEvent, LockKey, Presence, REQUESTS_MAX, Refusal, 
 use hearsay_locks::{LockMessage, Locks, LocksState, VoterState};
 
 use super::Gossip;
-use super::seed_check::SeedChecks;
 use crate::budget::Class;
+use crate::exits::SeedChecks;
 use crate::member::{Liveness, MemberId};
 use crate::output::{CallError, Event, LockRefusal};
 use crate::persistence::rows::{Acquaintance, Write};
@@ -22,8 +22,6 @@ use crate::persistence::votes::Restored;
 use crate::time::{Mono, Now};
 use crate::wire::{self, Message};
 pub use bootstrap::BootstrapProblem;
-use evidence::Evidence;
-pub(super) use evidence::refusal_counts;
 use split_brain::SplitBrain;
 
 /// Where the clock of the locks starts, in microseconds. Times before the start of the process are then still above zero.
@@ -42,19 +40,18 @@ const PAUSE_EXPLAINS: Duration = Duration::from_secs(2);
 /// Time after which locks do not go on by themselves any more, once the missing voters are dead or have ended.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The locks of this member, and what they need to know of other instances and of sleep.
+/// The locks of this member, and what they need to know of seeds, storage and sleep.
 pub(super) struct Locking {
     pub(super) locks: Locks,
-    evidence: Evidence,
     /// How long the machine has slept since the host's clock began, in microseconds (`L20`).
     slept: Time,
     /// When this process last resumed, and how long it had been paused or asleep.
     pause: Option<(Mono, Duration)>,
     /// When this member first had asked all its seeds.
-    pub(super) joined_at: Time,
-    pub(super) seed_checks: SeedChecks,
+    joined_at: Time,
+    seed_checks: SeedChecks,
     /// Whether this member has ever seen more than half of its seeds (`L17`).
-    pub(super) saw_most: bool,
+    saw_most: bool,
     has_met: bool,
     skips_bootstrap_wait: bool,
     split_brain: SplitBrain,
@@ -72,7 +69,6 @@ impl Locking {
     pub(super) fn new(locks: Locks) -> Locking {
         Locking {
             locks,
-            evidence: Evidence::default(),
             slept: 0,
             pause: None,
             joined_at: 0,
@@ -101,8 +97,9 @@ impl Locking {
         ORIGIN + self.slept + at.0 / 1_000
     }
 
-    pub(super) fn deadline(&self) -> Mono {
-        match self.locks.deadline().min(self.evidence.deadline()) {
+    /// When the locks are due, or the exit detector, whose deadline is on the same clock.
+    pub(super) fn deadline(&self, exits_due: Time) -> Mono {
+        match self.locks.deadline().min(exits_due) {
             Time::MAX => Mono::FAR,
             at => Mono(at.saturating_sub(ORIGIN + self.slept).saturating_add(1).saturating_mul(1_000)),
         }
@@ -184,7 +181,7 @@ impl Gossip {
     pub(crate) fn strangers(&self) -> Vec<String> {
         let mut strangers = self.seeds_in_sight().1;
         if !strangers.is_empty() {
-            let known = self.locking.evidence.addresses().collect();
+            let known = self.exits.addresses().collect();
             strangers.retain(|seed| !self.join.knows_seed(&self.roster, seed, &known));
         }
         strangers
@@ -335,9 +332,9 @@ impl Gossip {
         self.notice_pause(now);
         let at = self.locking.time(now);
         self.update_locks_joined(at);
-        self.evidence_timeout(now);
+        self.with_exits(now, |exits, cx| exits.handle_timeout(cx));
         self.locking.locks.handle_timeout(at);
-        self.greet_unseen(now);
+        self.send_hello_to_open_seeds(now);
     }
 
     pub(crate) fn handle_locks(&mut self, now: Now, from: MemberId, message: LockMessage) {
@@ -347,7 +344,7 @@ impl Gossip {
         let at = self.locking.time(now);
         self.update_locks_joined(at);
         if self.locking.locks.is_canvassed(from, &message) {
-            self.greet_all_unseen(now);
+            self.send_hello_to_unseen_seeds(now);
         }
         let voted_in = self.group_voted_in().filter(|_| !self.locking.locks.is_retiring(at));
         let (had_term, was_working) = (self.locks_term().is_some(), !self.locking.locks.lacks_group_at(at));
@@ -361,7 +358,7 @@ impl Gossip {
 
     /// Forgets a member that is dead or has left.
     pub(crate) fn locks_forget(&mut self, id: MemberId) {
-        self.locking.evidence.forget(id);
+        self.exits.forget(id);
         self.locking.locks.forget(id);
     }
 
@@ -393,7 +390,7 @@ impl Gossip {
 
     /// Sends the term that this member knows beside a heartbeat, if that is due.
     pub(crate) fn locks_beside_beat(&mut self, now: Now, to: MemberId) {
-        if self.locking.evidence.is_addressable(to) {
+        if self.exits.is_addressable(to) {
             let at = self.locking.time(now);
             if let Some(message) = self.locking.locks.heartbeat_piggyback(at) {
                 self.post(to, Message::Locks(Box::new(message)), Class::Detector);
@@ -419,7 +416,7 @@ impl Gossip {
     pub(crate) fn run_locks(&mut self, now: Now) -> bool {
         self.notice_pause(now);
         if let Some((to, message)) = self.locking.locks.poll_message() {
-            if self.locking.evidence.is_contested(to) {
+            if self.exits.is_contested(to) {
                 return true;
             }
             let message = Message::Locks(Box::new(message));

@@ -1,0 +1,128 @@
+//! Connects [`SeedChecks`](crate::exits::SeedChecks) to the join and the locks, which must know whether a process runs at each seed (`L17`).
+
+use std::net::SocketAddr;
+
+use hearsay_locks::Joined;
+use hearsay_locks::types::{LockRule, Time};
+
+use crate::exits::refusal_counts;
+use crate::gossip::Gossip;
+use crate::member::HAS_LOCKS;
+use crate::output::SeedCheck;
+use crate::time::Now;
+
+impl Gossip {
+    /// The number of seeds that are live members, including this one, and the seeds at which another process may run. No process runs at a seed on this machine whose ports have just refused.
+    pub(super) fn seeds_in_sight(&self) -> (usize, Vec<String>) {
+        let is_vacant = |at| self.locking.seed_checks.is_vacant_for_locks(at) && self.trusts_refusal(at);
+        self.join.census(&self.roster, &is_vacant)
+    }
+
+    fn trusts_refusal(&self, seed: SocketAddr) -> bool {
+        refusal_counts(seed, &self.roster.me().profile, self.own_address.has_interface(seed.ip()))
+            || self.config.locks.lacks(LockRule::LocalRefusal)
+    }
+
+    /// The time after which each seed that is no live member has refused, on any machine; 0 if one has not.
+    pub(super) fn seeds_refused_at(&self) -> Time {
+        self.locking.seed_checks.all_refused_at(|at| self.join.living_at(at, &self.roster).is_some())
+    }
+
+    /// Records whether this member has ever seen more than half of its seeds. From then on it knows the cluster, and its member table shows whether it is in the majority.
+    pub(crate) fn record_seeds_in_sight(&mut self) {
+        if !self.locking.saw_most {
+            let (here, unseen) = self.seeds_in_sight();
+            self.locking.saw_most = here > unseen.len() || unseen.is_empty() && self.join.is_ready();
+        }
+    }
+
+    /// Whether this member may bootstrap a group of voters with the members that it sees. Until it has seen more than half of the seeds at which a process may run, an unreachable cluster may have locks of its own.
+    fn may_found_group(&mut self, at: Time) -> bool {
+        if self.locking.locks.term().is_some() {
+            return true;
+        }
+        self.record_seeds_in_sight();
+        self.locking.saw_most || self.join.is_ready() && self.presumes_dead(at)
+    }
+
+    /// What this member knows of the seeds that were no live members when it last had no group of voters.
+    pub(super) fn check_unseen_seeds(&mut self, at: Time) -> Joined {
+        if self.locking.locks.lacks_group_at(at) {
+            self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));
+            let is_name = |seed: &String| seed.parse::<SocketAddr>().is_err();
+            let has_unresolved = !self.join.knows_seeds() && self.strangers().iter().any(is_name);
+            self.locking.seed_checks.set_unresolved(has_unresolved);
+        }
+        let (mut newcomers, vacant_at) = if self.locking.locks.awaits_unseen() {
+            let member_at = |seed| self.join.living_at(seed, &self.roster);
+            self.locking.seed_checks.survey(member_at, |seed| self.trusts_refusal(seed))
+        } else {
+            (Vec::new(), 0)
+        };
+        newcomers.retain(|id| self.roster.profile(*id).is_some_and(|p| p.revision & HAS_LOCKS != 0));
+        // A lone member becomes ready late, because a process might still start at its seeds. Locks need not wait for that.
+        let is_alone = self.roster.living() == 1
+            && self.join.knows_seeds()
+            && (1..Time::MAX).contains(&vacant_at)
+            && vacant_at > self.locking.joined_at;
+        // Unlike readiness, `ready` does not wait for a silent seed either: the bootstrap waits for that seed itself.
+        Joined {
+            ready: (self.join.has_compared() || is_alone) && self.may_found_group(at),
+            at: self.locking.joined_at,
+            awaits_calls: self.awaits_calls(at),
+            sees_all: self.locking.seed_checks.sees_all(),
+            vacant_at,
+            newcomers,
+        }
+    }
+
+    /// Whether the host may put this member into service: it is ready, or it waits for seeds at which no process runs (`J1`).
+    pub fn may_serve(&self) -> bool {
+        self.join.may_serve() && !self.leave.has_begun()
+    }
+
+    /// The addresses whose ports the host must check, because the locks or this member's readiness depend on whether a process runs there.
+    pub(in crate::gossip) fn take_seed_checks(&mut self, now: Now) -> Vec<SeedCheck> {
+        let is_join_waiting = self.join.waits_for_seeds();
+        if is_join_waiting && self.locking.locks.term().is_none() {
+            let checks = &mut self.locking.seed_checks;
+            checks.set(self.join.addresses_to_find(&self.roster));
+            self.join.record_vacant(now.mono, &self.roster, &|at| checks.is_vacant_for_readiness(at));
+        }
+        let is_lock_waiting = self.locking.locks.awaits_unseen();
+        if !is_lock_waiting && !is_join_waiting {
+            return Vec::new();
+        }
+        let at = self.locking.clock(now);
+        self.locking.seed_checks.take_checks(at, is_lock_waiting)
+    }
+
+    /// While a lock waits for seeds, sends HELLO to those whose ports did not refuse the latest check. Members that started at the same moment may have formed separate clusters, and the lock would otherwise wait until a periodic contact merges them (`J4`).
+    pub(crate) fn send_hello_to_open_seeds(&mut self, now: Now) {
+        if self.locking.locks.awaits_unseen() {
+            let at = self.locking.clock(now);
+            for seed in self.locking.seed_checks.take_unrefused(at) {
+                self.join.greet_unseen(now, seed, &self.roster);
+            }
+        }
+    }
+
+    /// Sends HELLO to all seeds that are no live members. A member that has joined through another seed would otherwise do so only after many seconds (`J4`).
+    pub(super) fn send_hello_to_unseen_seeds(&mut self, now: Now) {
+        for seed in self.locking.seed_checks.addresses() {
+            self.join.greet_unseen(now, seed, &self.roster);
+        }
+    }
+
+    /// The host has found that this address accepts connections and closes them, as a proxy does that has no member behind it.
+    pub fn handle_empty_proxy(&mut self, check: SeedCheck) {
+        self.locking.seed_checks.handle_closed(check);
+    }
+
+    /// The host has found that both ports of this address refuse connections.
+    pub fn handle_nobody_at(&mut self, now: Now, check: SeedCheck) {
+        if self.locking.seed_checks.handle_refused(check) {
+            self.locks_timeout(now);
+        }
+    }
+}
