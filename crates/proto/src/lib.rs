@@ -17,6 +17,7 @@ mod detector;
 pub mod entry;
 mod exits;
 pub mod gossip;
+mod handover;
 mod health;
 mod join;
 pub mod log_record;

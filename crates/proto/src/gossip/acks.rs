@@ -73,7 +73,8 @@ impl Gossip {
             }
             let id = hash.rumor();
             for to in self.acks.take_requesters(id) {
-                self.handover_confirmed(to, entry);
+                let writer = self.writer_of(entry.version);
+                self.handover.record_confirmed(to, writer, entry.version.stamp, &self.roster);
                 self.post(to, Message::Seen(vec![id]), Class::Entries);
             }
         }
@@ -107,7 +108,7 @@ impl Gossip {
         self.rumors.handle_seen(now, ids);
         self.acks.handle_seen(from, ids);
         self.updates_seen(now, from, ids);
-        self.handover_seen(now, from, ids);
+        self.handover.handle_seen(now.mono, from, ids);
     }
 
     pub(super) fn run_acks(&mut self, action: AckAction) {

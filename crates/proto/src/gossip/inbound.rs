@@ -258,7 +258,7 @@ impl Gossip {
             }
             Message::Busy { tree: Some(tree), .. } => self.sync.handle_busy(now, from.id, tree),
             Message::Busy { id: Some(id), .. } => {
-                self.handover_refused(from.id, id);
+                self.handover.handle_busy(from.id, id);
                 self.sync.handle_missing(now, from.id, id);
             }
             Message::Busy { .. } => {}
@@ -575,8 +575,8 @@ impl Gossip {
         // A session looks up the ids of small records itself, and a frame has thousands of them.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
             ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows(id, large));
-        // A member that hands its entries over would take bandwidth from heirs, and then owe its own heir more.
-        if large && (repair || !self.hands_over()) {
+        // A member that hands its entries over would take bandwidth from handover targets, and then have more to hand over.
+        if large && (repair || !self.handover.is_pending()) {
             for &id in &unknown {
                 self.transfer.handle_announced(now, from, id, repair, &self.roster);
             }

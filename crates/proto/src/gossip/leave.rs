@@ -71,7 +71,7 @@ impl Gossip {
     /// Tells all members that this one leaves, if nothing has to happen before.
     pub(crate) fn go_on_leaving(&mut self, now: Now) {
         let Leave::Preparing { until, has_locks: false } = self.leave else { return };
-        if self.for_messages.is_draining || self.handover_holds() {
+        if self.for_messages.is_draining || self.handover.delays_leave() {
             return;
         }
         self.roster.update_me(now.mono, |me| {
@@ -106,7 +106,7 @@ impl Gossip {
 
     /// Whether answers, messages or the hand-over keep the leave from ending.
     fn has_unfinished(&self) -> bool {
-        self.for_messages.are_busy || self.hands_over()
+        self.for_messages.are_busy || self.handover.is_pending()
     }
 
     fn running_leave(&self, now: Now, until: Mono) -> Leave {
@@ -184,6 +184,6 @@ impl Gossip {
     pub(crate) fn end_waits(&mut self, id: MemberId) {
         self.end_messages(id, self.roster.liveness(id) == Some(Liveness::Left));
         self.acks.handle_gone(id);
-        self.handover_gone(id);
+        self.handover.handle_gone(id);
     }
 }

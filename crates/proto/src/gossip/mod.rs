@@ -26,7 +26,6 @@ mod cold_start;
 mod commands;
 mod ephemeral;
 mod frames;
-#[path = "../handover/mod.rs"]
 mod handover;
 mod handshakes;
 mod health;
@@ -66,6 +65,7 @@ use crate::config::{Config, RepairRule};
 use crate::detector::Detector;
 use crate::entry::{Key, Version};
 use crate::exits::ExitDetector;
+use crate::handover::Handover;
 pub use crate::health::ClockOff;
 use crate::health::Health;
 use crate::join::Join;
@@ -190,7 +190,7 @@ pub struct Gossip {
     beats: Beats,
     health: Health,
     leave: Leave,
-    handover: handover::Handover,
+    handover: Handover,
     handshakes: handshakes::Handshakes,
     locking: locks::Locking,
     exits: ExitDetector,
@@ -276,7 +276,7 @@ impl Gossip {
             beats: Beats::default(),
             health: Health::new(&config),
             leave: Leave::No,
-            handover: handover::Handover::default(),
+            handover: Handover::new(&config),
             handshakes: handshakes::Handshakes::default(),
             locking: locks::Locking::new(locks),
             exits: ExitDetector::new(&config),
@@ -311,7 +311,7 @@ impl Gossip {
         self.calls_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
         self.split_brain_deadline() => self.split_brain_timeout(now),
         self.cold_start_deadline() => self.cold_start_timeout(now),
-        self.handover_deadline() => self.handover_timeout(now),
+        self.handover.deadline() => self.handover_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),
         // `poll_output` sends what is due of the relay tree, and saves what is due.
         self.relay.deadline(self.own_records_from()) => {},

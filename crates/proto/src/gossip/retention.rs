@@ -4,7 +4,7 @@ use super::Gossip;
 use crate::entry::Version;
 use crate::member::{MemberId, SHORTENS_TOMBSTONES};
 use crate::rng::Rng;
-use crate::roster::place_of;
+use crate::roster::{Roster, place_of};
 use crate::store::Retention;
 use crate::time::Now;
 
@@ -12,6 +12,13 @@ use crate::time::Now;
 pub(super) fn draw_id(rng: &mut Rng) -> MemberId {
     let id = MemberId(rng.u64().max(1));
     if Retention::is_marked(id) { MemberId(id.0 ^ 1 << 8) } else { id }
+}
+
+/// The member that wrote this version. The writer of a short entry is found only while it is live.
+pub(super) fn writer_of(version: Version, roster: &Roster) -> MemberId {
+    let Some(place) = Retention::writer_place(version) else { return version.writer };
+    let found = roster.living_at(roster.living_below(place));
+    found.filter(|id| place_of(*id) == place).unwrap_or(version.writer)
 }
 
 impl Gossip {
@@ -40,10 +47,7 @@ impl Gossip {
         }
     }
 
-    /// The member that wrote this version. The writer of a short entry is found only while it is live.
     pub(super) fn writer_of(&self, version: Version) -> MemberId {
-        let Some(place) = Retention::writer_place(version) else { return version.writer };
-        let found = self.roster.living_at(self.roster.living_below(place));
-        found.filter(|id| place_of(*id) == place).unwrap_or(version.writer)
+        writer_of(version, &self.roster)
     }
 }

@@ -1,387 +1,381 @@
-//! What a member that leaves gives to one that stays, its *heir* (`J5`): the entries for which no living writer cares any more.
+//! Hands the entries of a leaving member over to one that stays, the *target* (`J5`). These are the entries that no live writer would replicate any more.
+//!
+//! At each [deadline](Handover::deadline) the engine calls [`Handover::review_target`], sends what [`Handover::poll_request`] returns while it has bandwidth, and then calls [`Handover::schedule`].
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod target;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::Gossip;
-use crate::budget::Class;
-use crate::config::RepairRule;
+use self::target::HandoverTarget;
+use crate::config::Config;
 use crate::entry::{Entry, Version};
 use crate::member::MemberId;
-use crate::output::Event;
 use crate::record::RumorId;
-use crate::replica::Known;
-use crate::store::Retention;
-use crate::tables::Timed;
-use crate::time::{Mono, Now, Second, Stamp, answer_wait};
+use crate::rng::Rng;
+use crate::roster::Roster;
+use crate::time::{Mono, Now, Second, Stamp};
 use crate::wire::Message;
 
-/// Most members of which it is remembered that they had the same entries. A member exchanges heartbeats with about half as many.
+/// Maximum number of peers remembered as having had the same entries. A member exchanges heartbeats with about half as many.
 const MATCHES_MAX: usize = 8;
 
-/// Time between two looks at an heir that lacks entries.
+/// Interval between checks of a target that lacks entries.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// An offer is repeated after so many times the time that an answer may take.
+/// An offer is repeated after this multiple of the response timeout.
 const OFFER_WAITS: u32 = 4;
-/// Another heir is tried if this one is silent for so much longer than an offer waits.
-const HEIR_TIMEOUT: Duration = Duration::from_millis(250);
-/// If so many heirs leave too, the others hear of this leave at once. Otherwise members that all leave would each have to ask all.
+/// A target is replaced if it stays silent for this much longer than an offer waits.
+const TARGET_TIMEOUT: Duration = Duration::from_millis(250);
+/// Once this many targets turn out to be leaving too, the leave is announced immediately. Otherwise, when all members leave, each would have to try every other one.
 const REFUSALS_MAX: usize = 3;
-/// One entry is on offer for so many bytes a second, so that repeated offers take a small share of any bandwidth.
+/// Bandwidth per entry on offer, in bytes per second, so that repeated offers take a small share of any bandwidth limit.
 const BYTES_PER_OFFER: u64 = 4_000;
-/// Least and most entries on offer. The heir remembers as many questions as the most, and answers each when its entry comes.
+/// Minimum and maximum number of entries on offer. The target remembers as many polled entries as the maximum, and confirms each when it arrives.
 const OFFERS: (u64, u64) = (16, 1_000);
-/// Bytes of an id, and of a POLL and an IHAVE with the mark alone.
+/// Size of an ID, and of a POLL and an IHAVE that contain only the mark.
 const ID_BYTES: usize = 6;
 const EXTRA_BYTES: usize = 16;
 
-/// The hand-over of this member, and what it needs to know before.
-#[derive(Default)]
-pub(super) struct Handover {
-    /// Members that have all entries that are here and were written before a second, the latest news last.
-    matches: Vec<(MemberId, Second)>,
-    /// When an entry last came that was old enough to be compared.
-    old_received_at: Mono,
-    /// Members that count as living here, each with the newest stamp of its entries that this one has confirmed as an heir. The news of
-    /// their end may come too late.
-    inherited: BTreeMap<MemberId, Stamp>,
-    /// None unless this member leaves, and the hand-over has time left.
-    run: Option<Box<Run>>,
+/// The entries of this member, as a handover reads them. The engine implements it.
+pub trait HandoverEntries {
+    /// The entries whose version passes `filter`, among those written from the second `from` on and all defaults.
+    fn ids_from(&self, from: Second, filter: impl Fn(Version) -> bool) -> impl Iterator<Item = RumorId>;
+    /// The stored versions that have this ID.
+    fn versions_of(&self, id: RumorId) -> impl Iterator<Item = Version>;
+    /// Whether this version has not been replaced.
+    fn is_current(&self, id: RumorId) -> bool;
+    /// The member that wrote this version. The writer of a short entry (`S10`) is found only while it is live.
+    fn writer_of(&self, version: Version) -> MemberId;
+    /// Whether `id` wrote this version, also if it is not live.
+    fn is_written_by(&self, version: Version, id: MemberId) -> bool;
 }
 
-impl Handover {
-    /// A heartbeat has shown that `peer` has the same entries, as of the second `settled`, as this member had at `compared`.
-    pub(super) fn record_match(&mut self, peer: MemberId, settled: Second, compared: Mono) {
-        if self.old_received_at >= compared {
-            return;
-        }
-        self.matches.retain(|(id, _)| *id != peer);
-        if self.matches.len() >= MATCHES_MAX {
-            self.matches.remove(0);
-        }
-        self.matches.push((peer, settled));
-    }
+/// The handover of this member, and the knowledge that it collects before it leaves.
+pub struct Handover {
+    matches: Matches,
+    inherited: Inherited,
+    /// `None` unless this member is leaving and the handover has time left.
+    run: Option<Box<Run>>,
+    /// Maximum number of IDs in one POLL.
+    poll_ids_max: usize,
+    /// Maximum number of entries on offer.
+    offers_max: usize,
+}
 
-    /// Earlier comparisons say nothing of an entry that has come now, however old its stamp is.
+/// The peers that had the same entries as this member.
+#[derive(Default)]
+struct Matches {
+    /// Each peer has all local entries that were written before its second. The latest match comes last.
+    peers: Vec<(MemberId, Second)>,
+    /// When an entry last arrived that was old enough to be part of comparisons.
+    old_received_at: Mono,
+}
+
+impl Matches {
+    /// Records an entry that has just arrived. Earlier comparisons did not cover it, however old its stamp is.
     fn record_entry(&mut self, now: Now, entry: &Entry) {
-        // Defaults are always handed over, and an ephemeral value with an old stamp was only prolonged.
+        // Defaults are always handed over, and an ephemeral value with an old stamp was only renewed.
         if !entry.version.stamp.is_default() && !entry.is_ephemeral() {
             let second = entry.version.stamp.second();
-            self.matches.iter_mut().for_each(|(_, before)| *before = second.min(*before));
+            self.peers.iter_mut().for_each(|(_, before)| *before = second.min(*before));
             if second.plus(1) < now.wall.second() {
                 self.old_received_at = now.mono;
             }
         }
     }
 
-    /// The second from which on all these members may lack entries.
+    /// The second from which on all the selected members may lack entries.
     fn lack_from(&self, members: impl Fn(MemberId) -> bool) -> Second {
-        let matches = self.matches.iter().filter(|(id, _)| members(*id));
+        let matches = self.peers.iter().filter(|(id, _)| members(*id));
         matches.map(|(_, before)| *before).max().unwrap_or(Second(0))
     }
 }
 
-/// A hand-over that is under way.
+/// For each live writer, the newest stamp of its entries that this member has confirmed as a target. The news that the writer has left may arrive after this member's own leave.
+#[derive(Default)]
+struct Inherited(BTreeMap<MemberId, Stamp>);
+
+impl Inherited {
+    fn record(&mut self, writer: MemberId, stamp: Stamp, roster: &Roster) {
+        if roster.is_living(writer) {
+            let newest = self.0.entry(writer).or_insert(stamp);
+            *newest = stamp.max(*newest);
+        }
+    }
+
+    /// Whether an entry of this version is handed over. That includes the entries of writers that are gone, because this member may have been their target.
+    fn must_hand_over(&self, version: Version, roster: &Roster, entries: &impl HandoverEntries) -> bool {
+        let writer = entries.writer_of(version);
+        let is_inherited = self.0.get(&writer).is_some_and(|newest| version.stamp <= *newest);
+        writer == roster.my_id() || !roster.is_living(writer) || is_inherited
+    }
+}
+
+/// A handover in progress.
 struct Run {
-    /// The id of this member's own record. Each POLL names it, so that the heir answers although it lacks all entries, and so that one
-    /// which leaves too can tell the POLL from those of `spread`.
+    /// The ID of this member's own record. Each POLL names it, so that the target answers even if it lacks all entries, and so that a leaving member can distinguish the POLL from those of `spread`.
     mark: RumorId,
-    /// None if no member stays.
-    heir: Option<Heir>,
-    /// Members that have said that they leave too, and heirs that did not answer.
+    /// `None` if no member stays.
+    target: Option<HandoverTarget>,
+    /// Members that have answered that they are leaving too.
     leaving: BTreeSet<MemberId>,
+    /// Earlier targets that did not answer.
     silent: BTreeSet<MemberId>,
-    /// Writers that are gone since the heir was chosen, and whose entries it is still to be asked for.
+    /// Writers that have gone since the last review. The target has not been polled for their entries yet.
     gone: BTreeSet<MemberId>,
     check_at: Mono,
-    /// Until then the others do not hear of the leave while the heir lacks entries. None once that time is over.
+    /// Until this time the leave is not announced while the target lacks entries. `None` once it has passed.
     holds_until: Option<Mono>,
     until: Mono,
 }
 
-/// The heir, and the entries that it has not confirmed. These pass from `unasked` by `queried` to `offered`.
-struct Heir {
-    id: MemberId,
-    /// When it answered last, or had nothing to answer.
-    answered_at: Mono,
-    owed: BTreeSet<RumorId>,
-    unasked: VecDeque<RumorId>,
-    /// Each with the time at which it counts as missing there.
-    queried: VecDeque<(Mono, RumorId)>,
-    /// Each is due when it is to be offered again.
-    offered: Timed<RumorId, ()>,
-}
-
-impl Heir {
-    fn new(now: Mono, id: MemberId) -> Heir {
-        let (owed, unasked, queried, offered) = Default::default();
-        Heir { id, answered_at: now, owed, unasked, queried, offered }
-    }
-
-    fn owe(&mut self, now: Mono, id: RumorId) {
-        if self.owed.is_empty() {
-            self.answered_at = now;
-        }
-        if self.owed.insert(id) {
-            self.unasked.push_back(id);
-        }
-    }
-
-    /// The heir has this version, or a newer one has replaced it here.
-    fn settle(&mut self, id: RumorId) {
-        self.owed.remove(&id);
-        self.offered.remove(&id);
-    }
-
-    /// Up to `count` entries for which the heir is asked for the first time. It has `wait` to answer.
-    fn take_unasked(&mut self, now: Mono, wait: Duration, count: usize) -> Vec<RumorId> {
-        let ids: Vec<RumorId> = self.unasked.drain(..count.min(self.unasked.len())).collect();
-        self.queried.extend(ids.iter().map(|id| (now + wait, *id)));
-        ids
-    }
-
-    /// Up to `count` entries that the heir lacks, and that are offered to it now and again at `again`. At most `window` are on offer.
-    fn take_missing(&mut self, now: Mono, again: Mono, window: usize, count: usize) -> Vec<RumorId> {
-        let mut ids = Vec::new();
-        while ids.len() < count {
-            let has_room = self.offered.len() < window;
-            let next = self.offered.next_due(now).or_else(|| {
-                self.queried.front().filter(|(due, _)| has_room && *due <= now)?;
-                self.queried.pop_front().map(|(_, id)| id)
-            });
-            let Some(id) = next else { break };
-            if self.owed.contains(&id) {
-                self.offered.insert(id, again, ());
-                ids.push(id);
-            }
-        }
-        ids
+impl Run {
+    /// Prefers the member that last had the same entries, then any alive member, then a suspect.
+    fn choose_target(&self, matches: &Matches, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
+        let may_stay = |id| !self.leaving.contains(&id) && !self.silent.contains(&id);
+        let is_fit = |id| roster.is_alive(id) && may_stay(id);
+        let matched = matches.peers.iter().rev().map(|(id, _)| *id).find(|id| is_fit(*id));
+        matched.or_else(|| roster.pick(rng, 1, is_fit).pop()).or_else(|| roster.pick(rng, 1, may_stay).pop())
     }
 }
 
-impl Gossip {
-    /// Begins the hand-over of a leave that may take `timeout`.
-    pub(crate) fn begin_handover(&mut self, now: Now, timeout: Duration) {
-        if self.config.anti_entropy.lacks(RepairRule::Handover) {
-            return;
+impl Handover {
+    pub fn new(config: &Config) -> Handover {
+        Handover {
+            matches: Matches::default(),
+            inherited: Inherited::default(),
+            run: None,
+            poll_ids_max: config.base_room().saturating_sub(EXTRA_BYTES) / ID_BYTES,
+            offers_max: (config.datagram_rate() / BYTES_PER_OFFER).clamp(OFFERS.0, OFFERS.1) as usize,
         }
-        self.handover.run = Some(Box::new(Run {
-            mark: self.roster.hasher().member_rumor(&self.roster.me().profile),
-            heir: None,
+    }
+
+    /// Begins the handover of a leave that may take `timeout`.
+    pub fn begin(&mut self, now: Mono, timeout: Duration, roster: &Roster) {
+        self.run = Some(Box::new(Run {
+            mark: roster.hasher().member_rumor(&roster.me().profile),
+            target: None,
             leaving: BTreeSet::new(),
             silent: BTreeSet::new(),
             gone: BTreeSet::new(),
             check_at: Mono::FAR,
-            holds_until: Some(now.mono + timeout / 2),
-            until: now.mono + timeout,
+            holds_until: Some(now + timeout / 2),
+            until: now + timeout,
         }));
-        self.tick_heir(now);
     }
 
-    /// Whether the heir may lack entries.
-    pub(crate) fn hands_over(&self) -> bool {
-        self.handover.run.as_ref().is_some_and(|run| run.check_at != Mono::FAR)
+    /// Whether the handover has begun and has not finished.
+    pub fn is_running(&self) -> bool {
+        self.run.is_some()
     }
 
-    /// Whether the others must not hear of the leave yet. An heir of the last release fetches no large record from a member that has left,
-    /// and one that joins would stop copying the state.
-    pub(crate) fn handover_holds(&self) -> bool {
+    pub fn has_target(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.target.is_some())
+    }
+
+    /// Whether the target may still lack entries.
+    pub fn is_pending(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.check_at != Mono::FAR)
+    }
+
+    /// Whether the leave must not be announced yet. A target that is still joining would stop copying the state from a member that has left.
+    pub fn delays_leave(&self) -> bool {
         let holds = |run: &Run| run.holds_until.is_some() && run.leaving.len() < REFUSALS_MAX;
-        self.hands_over() && self.handover.run.as_deref().is_some_and(holds)
+        self.is_pending() && self.run.as_deref().is_some_and(holds)
     }
 
-    /// Ends the hand-over, and tells the user if writes may be lost.
-    pub(crate) fn end_handover(&mut self) {
-        let Some(run) = self.handover.run.take() else { return };
-        let writes = match &run.heir {
-            Some(heir) if heir.owed.is_empty() => 0,
-            Some(heir) => {
-                let from =
-                    self.handover.lack_from(|id| self.roster.is_living(id) && !run.leaving.contains(&id));
-                self.store.ids_from(from, |_| true).filter(|id| heir.owed.contains(id)).count()
+    pub fn has_timed_out(&self, now: Mono) -> bool {
+        self.run.as_ref().is_some_and(|run| run.until <= now)
+    }
+
+    pub fn deadline(&self) -> Mono {
+        self.run.as_ref().map_or(Mono::FAR, |run| run.check_at.min(run.until))
+    }
+
+    /// Finishes a running handover, and returns the number of writes that may be lost.
+    pub fn finish(
+        &mut self,
+        roster: &Roster,
+        entries: &impl HandoverEntries,
+        is_joining: bool,
+    ) -> Option<usize> {
+        let run = self.run.take()?;
+        Some(match &run.target {
+            Some(target) if target.has_confirmed_all() => 0,
+            Some(target) => {
+                let from = self.matches.lack_from(|id| roster.is_living(id) && !run.leaving.contains(&id));
+                entries.ids_from(from, |_| true).filter(|id| target.is_unconfirmed(id)).count()
             }
-            // A cluster that this member cannot reach may go on without its writes.
-            None if self.roster.dead() > 0 || self.join.is_joining() => {
-                let me = self.roster.my_id();
-                let is_own = |version| Retention::is_written_by(version, me);
-                self.store.ids_from(self.handover.lack_from(|_| true), is_own).count()
+            // A cluster that this member cannot reach may continue without its writes.
+            None if roster.dead() > 0 || is_joining => {
+                let is_own = |version| entries.is_written_by(version, roster.my_id());
+                entries.ids_from(self.matches.lack_from(|_| true), is_own).count()
             }
-            // The state ends with the last member.
+            // The last member takes the state with it.
             None => 0,
-        };
-        self.transfer.reserve_for(None);
-        if writes > 0 {
-            self.emit(Event::WritesUnconfirmed { writes: writes as u64 });
+        })
+    }
+
+    /// Records that a heartbeat showed `peer` to have the entries that this member had at `compared`, as of the second `settled`.
+    pub fn record_match(&mut self, peer: MemberId, settled: Second, compared: Mono) {
+        if self.matches.old_received_at >= compared {
+            return;
         }
-    }
-
-    pub(crate) fn handover_deadline(&self) -> Mono {
-        let due = |run: &Run| run.check_at.min(run.until);
-        self.handover.run.as_deref().map_or(Mono::FAR, due)
-    }
-
-    pub(crate) fn handover_timeout(&mut self, now: Now) {
-        self.tick_heir(now);
-        if self.handover.run.as_ref().is_some_and(|run| run.until <= now.mono) {
-            self.end_handover();
+        let peers = &mut self.matches.peers;
+        peers.retain(|(id, _)| *id != peer);
+        if peers.len() >= MATCHES_MAX {
+            peers.remove(0);
         }
-        self.go_on_leaving(now);
+        peers.push((peer, settled));
     }
 
-    /// Records an entry that was written or accepted here.
-    pub(crate) fn handover_changed(&mut self, now: Now, entry: &Entry, id: RumorId) {
-        self.handover.record_entry(now, entry);
-        if self.handover.run.is_some()
-            && self.is_bequeathed(entry.version)
-            && let Some(run) = &mut self.handover.run
-            && let Some(heir) = &mut run.heir
+    /// Records an entry that this member has written or accepted.
+    pub fn handle_entry(
+        &mut self,
+        now: Now,
+        entry: &Entry,
+        id: RumorId,
+        roster: &Roster,
+        entries: &impl HandoverEntries,
+    ) {
+        self.matches.record_entry(now, entry);
+        if let Some(run) = &mut self.run
+            && let Some(target) = &mut run.target
+            && self.inherited.must_hand_over(entry.version, roster, entries)
         {
-            heir.owe(now.mono, id);
+            target.add(now.mono, id);
             run.check_at = run.check_at.min(now.mono + CHECK_INTERVAL);
         }
     }
 
-    /// Records that a member is gone. It may be the heir, or have made this member its heir.
-    pub(crate) fn handover_gone(&mut self, id: MemberId) {
-        self.handover.inherited.remove(&id);
-        if let Some(run) = &mut self.handover.run {
+    /// Records that a member is gone. It may be the target, or may have chosen this member as its own target.
+    pub fn handle_gone(&mut self, id: MemberId) {
+        self.inherited.0.remove(&id);
+        if let Some(run) = &mut self.run {
             run.gone.insert(id);
             run.check_at = Mono(0);
         }
     }
 
-    /// SEEN: `from` has these versions.
-    pub(crate) fn handover_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
-        let Some(run) = &mut self.handover.run else { return };
-        let Some(heir) = run.heir.as_mut().filter(|heir| heir.id == from) else { return };
-        heir.answered_at = now.mono;
-        ids.iter().for_each(|id| heir.settle(*id));
-        if heir.owed.is_empty() && run.check_at != Mono::FAR {
-            run.check_at = now.mono;
+    /// Handles SEEN: `from` has these versions.
+    pub fn handle_seen(&mut self, now: Mono, from: MemberId, ids: &[RumorId]) {
+        let Some(run) = &mut self.run else { return };
+        let Some(target) = run.target.as_mut().filter(|target| target.id == from) else { return };
+        target.answered_at = now;
+        ids.iter().for_each(|id| target.settle(*id));
+        if target.has_confirmed_all() && run.check_at != Mono::FAR {
+            run.check_at = now;
         }
     }
 
-    /// If this POLL is that of a hand-over, this member becomes the heir, or answers by BUSY if it leaves too. Returns whether it refuses.
-    pub(crate) fn handover_polled(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
-        let is_mark = |id: &RumorId| self.roster.find_rumor(*id).is_some_and(|member| member.id() == from);
-        let Some(mark) = ids.first().copied().filter(is_mark) else { return false };
-        if self.leave.has_begun() {
-            self.post(from, Message::Busy { tree: None, id: Some(mark) }, Class::Members);
-            return true;
-        }
-        self.inherit(from, Stamp(0));
-        let held: Vec<Version> = ids.iter().flat_map(|id| self.store.versions_of(*id)).collect();
-        held.into_iter().for_each(|version| self.inherit(self.writer_of(version), version.stamp));
-        false
-    }
-
-    /// Records that this member tells `to`, which has asked for it before, that an entry has come.
-    pub(crate) fn handover_confirmed(&mut self, to: MemberId, entry: &Entry) {
-        if self.handover.inherited.contains_key(&to) || !self.roster.is_living(to) {
-            self.inherit(self.writer_of(entry.version), entry.version.stamp);
-        }
-    }
-
-    fn inherit(&mut self, writer: MemberId, stamp: Stamp) {
-        if self.roster.is_living(writer) {
-            let newest = self.handover.inherited.entry(writer).or_insert(stamp);
-            *newest = stamp.max(*newest);
-        }
-    }
-
-    /// BUSY: if it names the mark, `from` leaves too.
-    pub(crate) fn handover_refused(&mut self, from: MemberId, id: RumorId) {
-        if let Some(run) = self.handover.run.as_mut().filter(|run| run.mark == id) {
+    /// Handles BUSY. If it names the mark, `from` is leaving too.
+    pub fn handle_busy(&mut self, from: MemberId, id: RumorId) {
+        if let Some(run) = self.run.as_mut().filter(|run| run.mark == id) {
             run.leaving.insert(from);
             run.check_at = Mono(0);
         }
     }
 
-    /// Whether an entry of this version is handed over. Those of a member that is gone are, because this one may be its heir.
-    fn is_bequeathed(&self, version: Version) -> bool {
-        let (writer, stamp) = (self.writer_of(version), version.stamp);
-        let is_inherited = self.handover.inherited.get(&writer).is_some_and(|newest| stamp <= *newest);
-        writer == self.roster.my_id() || !self.roster.is_living(writer) || is_inherited
+    /// Handles POLL. If it belongs to a handover of `from`, this member becomes the target. A member that is leaving returns the BUSY with which it declines.
+    pub fn handle_poll(
+        &mut self,
+        from: MemberId,
+        ids: &[RumorId],
+        is_leaving: bool,
+        roster: &Roster,
+        entries: &impl HandoverEntries,
+    ) -> Option<Message> {
+        let is_mark = |id: &RumorId| roster.find_rumor(*id).is_some_and(|member| member.id() == from);
+        let mark = ids.first().copied().filter(is_mark)?;
+        if is_leaving {
+            return Some(Message::Busy { tree: None, id: Some(mark) });
+        }
+        self.inherited.record(from, Stamp(0), roster);
+        for version in ids.iter().flat_map(|id| entries.versions_of(*id)) {
+            self.inherited.record(entries.writer_of(version), version.stamp, roster);
+        }
+        None
     }
 
-    fn tick_heir(&mut self, now: Now) {
-        let Some(mut run) = self.handover.run.take() else { return };
-        let wait = answer_wait(self.detector.rtt_max_recent());
-        // At the end a new heir could confirm nothing any more.
-        if now.mono < run.until {
-            self.review_heir(now.mono, &mut run, wait);
+    /// Records that this member confirms a version that has arrived after `to` polled for it.
+    pub fn record_confirmed(&mut self, to: MemberId, writer: MemberId, stamp: Stamp, roster: &Roster) {
+        if self.inherited.0.contains_key(&to) || !roster.is_living(to) {
+            self.inherited.record(writer, stamp, roster);
         }
-        if let Some(heir) = &mut run.heir {
-            self.query_heir(now, run.mark, heir, wait);
-        }
-        let lacking = run.heir.as_ref().filter(|heir| !heir.owed.is_empty()).map(|heir| heir.id);
-        self.transfer.reserve_for(lacking);
-        run.check_at = if lacking.is_some() { now.mono + CHECK_INTERVAL } else { Mono::FAR };
-        run.holds_until = run.holds_until.filter(|until| *until > now.mono);
-        self.handover.run = Some(run);
     }
 
-    /// Chooses another heir if need be, and finds the entries that it may lack.
-    fn review_heir(&mut self, now: Mono, run: &mut Run, wait: Duration) {
+    /// Replaces a target that is gone, leaving or silent, and finds the entries that the target may lack. `wait` is the response timeout.
+    pub fn review_target(
+        &mut self,
+        now: Mono,
+        wait: Duration,
+        roster: &Roster,
+        entries: &impl HandoverEntries,
+        rng: &mut Rng,
+    ) {
+        // After the timeout, a new target could not confirm anything.
+        let Some(run) = self.run.as_deref_mut().filter(|run| now < run.until) else { return };
         let gone = std::mem::take(&mut run.gone);
-        let stays = |heir: &Heir| self.roster.is_living(heir.id) && !run.leaving.contains(&heir.id);
-        run.heir = run.heir.take().filter(stays);
-        let is_silent = |heir: &Heir| {
-            !heir.owed.is_empty() && heir.answered_at + wait * OFFER_WAITS + HEIR_TIMEOUT <= now
+        run.target.take_if(|target| !roster.is_living(target.id) || run.leaving.contains(&target.id));
+        let is_silent = |target: &HandoverTarget| {
+            !target.has_confirmed_all() && target.answered_at + wait * OFFER_WAITS + TARGET_TIMEOUT <= now
         };
         let mut is_new = false;
-        if run.heir.as_ref().is_none_or(is_silent) {
-            run.silent.extend(run.heir.as_ref().map(|heir| heir.id));
-            let chosen = self.choose_heir(run).or_else(|| {
+        if run.target.as_ref().is_none_or(is_silent) {
+            run.silent.extend(run.target.as_ref().map(|target| target.id));
+            let chosen = run.choose_target(&self.matches, roster, rng).or_else(|| {
                 run.silent.clear();
-                self.choose_heir(run)
+                run.choose_target(&self.matches, roster, rng)
             });
-            match &mut run.heir {
-                Some(heir) if Some(heir.id) == chosen => heir.answered_at = now,
-                heir => (*heir, is_new) = (chosen.map(|id| Heir::new(now, id)), true),
+            match &mut run.target {
+                Some(target) if Some(target.id) == chosen => target.answered_at = now,
+                target => (*target, is_new) = (chosen.map(|id| HandoverTarget::new(now, id)), true),
             }
         }
-        if let Some(heir) = run.heir.as_mut().filter(|_| is_new || !gone.is_empty()) {
-            let is_of_gone = |of: Version| gone.iter().any(|id| Retention::is_written_by(of, *id));
-            let is_owed = |of: Version| self.is_bequeathed(of) && (is_new || is_of_gone(of));
-            let from = self.handover.lack_from(|id| id == heir.id);
-            self.store.ids_from(from, is_owed).for_each(|id| heir.owe(now, id));
+        if let Some(target) = run.target.as_mut().filter(|_| is_new || !gone.is_empty()) {
+            let is_of_gone = |version| gone.iter().any(|id| entries.is_written_by(version, *id));
+            let is_due = |version| {
+                self.inherited.must_hand_over(version, roster, entries) && (is_new || is_of_gone(version))
+            };
+            let from = self.matches.lack_from(|id| id == target.id);
+            entries.ids_from(from, is_due).for_each(|id| target.add(now, id));
         }
     }
 
-    /// The member that had the same entries last, or else any one that is alive, or else a suspect.
-    fn choose_heir(&mut self, run: &Run) -> Option<MemberId> {
-        let (roster, rng) = (&self.roster, &mut self.rng);
-        let may_stay = |id| !run.leaving.contains(&id) && !run.silent.contains(&id);
-        let is_fit = |id| roster.is_alive(id) && may_stay(id);
-        let matched = self.handover.matches.iter().rev().map(|(id, _)| *id).find(|id| is_fit(*id));
-        matched.or_else(|| roster.pick(rng, 1, is_fit).pop()).or_else(|| roster.pick(rng, 1, may_stay).pop())
+    /// Returns the target and the messages of its next datagram: a POLL, with an IHAVE for entries that it lacks.
+    pub fn poll_request(
+        &mut self,
+        now: Mono,
+        wait: Duration,
+        entries: &impl HandoverEntries,
+    ) -> Option<(MemberId, Vec<Message>)> {
+        let run = self.run.as_deref_mut()?;
+        let target = run.target.as_mut()?;
+        let mut ids =
+            target.take_missing(now, now + wait * OFFER_WAITS, self.offers_max, self.poll_ids_max / 2);
+        let is_offer = !ids.is_empty();
+        if !is_offer {
+            ids = target.take_unpolled(now, wait, self.poll_ids_max);
+        }
+        if ids.is_empty() {
+            return None;
+        }
+        let (held, replaced): (Vec<_>, Vec<_>) = ids.into_iter().partition(|id| entries.is_current(*id));
+        replaced.into_iter().for_each(|id| target.settle(id));
+        let mut messages = vec![Message::Poll([run.mark].into_iter().chain(held.iter().copied()).collect())];
+        if is_offer && !held.is_empty() {
+            messages.push(Message::IHave { repair: true, large: false, ids: held });
+        }
+        Some((target.id, messages))
     }
 
-    /// Sends the questions and offers that are due, as far as the budget allows. They count as news of members, because the entries
-    /// themselves use up the other classes.
-    fn query_heir(&mut self, now: Now, mark: RumorId, heir: &mut Heir, wait: Duration) {
-        let room = self.config.base_room();
-        let count = room.saturating_sub(EXTRA_BYTES) / ID_BYTES;
-        let window = (self.config.datagram_rate() / BYTES_PER_OFFER).clamp(OFFERS.0, OFFERS.1) as usize;
-        // Twice the room leaves enough for headers, and for what else waits for the heir.
-        while self.budget.allows(now.mono, Class::Members, room, room) {
-            let mut ids = heir.take_missing(now.mono, now.mono + wait * OFFER_WAITS, window, count / 2);
-            let is_offer = !ids.is_empty();
-            if !is_offer {
-                ids = heir.take_unasked(now.mono, wait, count);
-            }
-            if ids.is_empty() {
-                return;
-            }
-            let (held, replaced): (Vec<_>, Vec<_>) =
-                ids.into_iter().partition(|id| self.store.known(*id) == Known::Yes);
-            replaced.into_iter().for_each(|id| heir.settle(id));
-            let mut messages = vec![Message::Poll([mark].into_iter().chain(held.iter().copied()).collect())];
-            if is_offer && !held.is_empty() {
-                messages.push(Message::IHave { repair: true, large: false, ids: held });
-            }
-            self.post_together(now, heir.id, messages, Class::Members);
-        }
+    /// Sets the next deadline. Returns the target if it still has entries to confirm.
+    pub fn schedule(&mut self, now: Mono) -> Option<MemberId> {
+        let run = self.run.as_deref_mut()?;
+        let lacking =
+            run.target.as_ref().filter(|target| !target.has_confirmed_all()).map(|target| target.id);
+        run.check_at = if lacking.is_some() { now + CHECK_INTERVAL } else { Mono::FAR };
+        run.holds_until = run.holds_until.filter(|until| *until > now);
+        lacking
     }
 }

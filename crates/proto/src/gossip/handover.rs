@@ -1,0 +1,106 @@
+//! Connects the [`Handover`](crate::handover::Handover) of a leaving member to the store and the send queue (`J5`).
+
+use std::time::Duration;
+
+use super::Gossip;
+use super::retention::writer_of;
+use crate::budget::Class;
+use crate::config::RepairRule;
+use crate::entry::{Entry, Version};
+use crate::handover::HandoverEntries;
+use crate::member::MemberId;
+use crate::output::Event;
+use crate::record::RumorId;
+use crate::replica::Known;
+use crate::roster::Roster;
+use crate::store::{Retention, Store};
+use crate::time::{Now, Second, answer_wait};
+
+/// The store, with the member table that identifies the writers of its entries.
+struct Entries<'a>(&'a Store, &'a Roster);
+
+impl HandoverEntries for Entries<'_> {
+    fn ids_from(&self, from: Second, filter: impl Fn(Version) -> bool) -> impl Iterator<Item = RumorId> {
+        self.0.ids_from(from, filter)
+    }
+
+    fn versions_of(&self, id: RumorId) -> impl Iterator<Item = Version> {
+        self.0.versions_of(id)
+    }
+
+    fn is_current(&self, id: RumorId) -> bool {
+        self.0.known(id) == Known::Yes
+    }
+
+    fn writer_of(&self, version: Version) -> MemberId {
+        writer_of(version, self.1)
+    }
+
+    fn is_written_by(&self, version: Version, id: MemberId) -> bool {
+        Retention::is_written_by(version, id)
+    }
+}
+
+impl Gossip {
+    /// Begins the handover of a leave that may take `timeout`.
+    pub(super) fn begin_handover(&mut self, now: Now, timeout: Duration) {
+        if !self.config.anti_entropy.lacks(RepairRule::Handover) {
+            self.handover.begin(now.mono, timeout, &self.roster);
+            self.drive_handover(now);
+        }
+    }
+
+    /// Finishes the handover, and notifies the user if writes may be lost.
+    pub(super) fn end_handover(&mut self) {
+        let entries = Entries(&self.store, &self.roster);
+        let Some(writes) = self.handover.finish(&self.roster, &entries, self.join.is_joining()) else {
+            return;
+        };
+        self.transfer.reserve_for(None);
+        if writes > 0 {
+            self.emit(Event::WritesUnconfirmed { writes: writes as u64 });
+        }
+    }
+
+    pub(super) fn handover_timeout(&mut self, now: Now) {
+        if self.handover.is_running() {
+            self.drive_handover(now);
+        }
+        if self.handover.has_timed_out(now.mono) {
+            self.end_handover();
+        }
+        self.go_on_leaving(now);
+    }
+
+    /// Records an entry that this member has written or accepted.
+    pub(super) fn handover_changed(&mut self, now: Now, entry: &Entry, id: RumorId) {
+        self.handover.handle_entry(now, entry, id, &self.roster, &Entries(&self.store, &self.roster));
+    }
+
+    /// Handles a POLL that may belong to another member's handover. Returns whether this member has declined it, because it is leaving too.
+    pub(super) fn handover_polled(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
+        let (entries, is_leaving) = (Entries(&self.store, &self.roster), self.leave.has_begun());
+        let Some(busy) = self.handover.handle_poll(from, ids, is_leaving, &self.roster, &entries) else {
+            return false;
+        };
+        self.post(from, busy, Class::Members);
+        true
+    }
+
+    /// Sends the polls and offers that are due, as far as the bandwidth limit allows. They count as membership traffic, because the entries themselves use up the other classes.
+    fn drive_handover(&mut self, now: Now) {
+        let wait = answer_wait(self.detector.rtt_max_recent());
+        let entries = Entries(&self.store, &self.roster);
+        self.handover.review_target(now.mono, wait, &self.roster, &entries, &mut self.rng);
+        // Requiring twice the payload leaves enough for headers, and for other messages to the target.
+        let payload = self.config.base_room();
+        while self.handover.has_target()
+            && self.budget.allows(now.mono, Class::Members, payload, payload)
+            && let Some((to, messages)) =
+                self.handover.poll_request(now.mono, wait, &Entries(&self.store, &self.roster))
+        {
+            self.post_together(now, to, messages, Class::Members);
+        }
+        self.transfer.reserve_for(self.handover.schedule(now.mono));
+    }
+}
