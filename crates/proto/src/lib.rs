@@ -38,6 +38,7 @@ mod staleness;
 pub mod store;
 mod sync;
 mod transfer;
+mod updates;
 pub mod wire;
 
 pub use config::Config;

@@ -107,7 +107,7 @@ impl Gossip {
     pub(super) fn handle_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         self.rumors.handle_seen(now, ids);
         self.acks.handle_seen(from, ids);
-        self.updates_seen(now, from, ids);
+        self.with_updates(now, |updates, cx| updates.handle_seen(cx, from, ids));
         self.handover.handle_seen(now.mono, from, ids);
     }
 

@@ -266,12 +266,20 @@ impl Gossip {
             Message::PollKeys(keys) => self.handle_poll_keys(now, from.id, &keys),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
             Message::Reserve { key_hash, stamp, held } => {
-                self.handle_reserve(now, from.id, key_hash, stamp, held)
+                if self.admits_reserve(from.id) {
+                    self.with_updates(now, |updates, cx| {
+                        updates.handle_reserve(cx, from.id, key_hash, stamp, held)
+                    });
+                }
             }
             Message::Reserved { key_hash, highest, held } => {
-                self.handle_reserved(now, from.id, key_hash, highest, held);
+                self.with_updates(now, |updates, cx| {
+                    updates.handle_reserved(cx, from.id, key_hash, highest, held)
+                });
             }
-            Message::NoRoom { key_hash, version } => self.handle_no_room(now, from.id, key_hash, version),
+            Message::NoRoom { key_hash, version } => {
+                self.with_updates(now, |updates, cx| updates.handle_no_room(cx, from.id, key_hash, version));
+            }
             Message::Direct { .. }
             | Message::DirectTo { .. }
             | Message::Done { .. }

@@ -46,7 +46,6 @@ mod snapshot;
 mod staleness;
 #[cfg(test)]
 mod tests;
-#[path = "../updates/mod.rs"]
 mod updates;
 mod voters;
 
@@ -88,6 +87,8 @@ use crate::sync::Sync;
 use crate::sync::members::MemberIndex;
 use crate::time::{Mono, Now};
 use crate::transfer::Transfer;
+use crate::updates::Updates;
+pub use crate::updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten};
 use crate::wire;
 
 use beats::Beats;
@@ -99,7 +100,6 @@ pub use locks::BootstrapProblem;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;
-pub use updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten};
 pub use voters::{QuorumRisk, Voter};
 
 /// Name, address and tags of a new member.
@@ -165,7 +165,7 @@ pub struct Gossip {
     mtu: MtuDiscovery,
     transfer: Transfer,
     acks: ReplicationAcks,
-    updates: updates::Updates,
+    updates: Updates,
     cold_start: ColdStart,
     persistence: Persistence,
     for_messages: messages::ForMessages,
@@ -256,7 +256,7 @@ impl Gossip {
             mtu: MtuDiscovery::new(limits.datagram_bytes_max, config.datagram_rate()),
             transfer: Transfer::new(&config, now),
             acks: ReplicationAcks::new(now),
-            updates: updates::Updates::default(),
+            updates: Updates::new(&config),
             cold_start: ColdStart::default(),
             persistence: Persistence::new(now, &config),
             for_messages: messages::ForMessages::default(),

@@ -313,11 +313,14 @@ impl Gossip {
             MergedEntry::Refused(RefusedEntry::Old) if Retention::is_marked(version.writer) => {}
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
+                let writer = self.writer_of(version);
                 if why == RefusedEntry::Full {
-                    self.record_no_room(now, self.writer_of(version));
+                    self.record_no_room(now, writer);
                 }
                 self.log_refusal(now, from, entry, why);
-                self.updates_rejected(now, entry, why);
+                if matches!(why, RefusedEntry::Full | RefusedEntry::Size) {
+                    self.with_updates(now, |updates, cx| updates.handle_rejected(cx.view(), entry, writer));
+                }
             }
         }
         is_new

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_locks::types::Presence;
-use hearsay_locks::{Domains, Placement};
+use hearsay_locks::{Body, Domains, LockMessage, Placement};
 
 use super::Gossip;
 use super::retention::draw_id;
@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::member::{CAN_RETIRE, HAS_LOCKS, ID_NAMES_HOST, MemberId, Profile};
 use crate::rng::Rng;
 use crate::time::{Mono, Now};
+use crate::updates::UpdateRule;
 use crate::wire::{HEADER_CLUSTER, HEADER_UNREADY, Header};
 
 /// The bits of a member ID that name its host. The lower 32 bits are its place on the ring and the highest ones order the IDs, so both stay
@@ -124,6 +125,28 @@ impl Gossip {
             self.locking.locks.set_peer_synced(at, header.sender, is_synced);
         }
         is_member
+    }
+
+    /// Whether this is the keeper's invitation to become a voter, and this member must ignore it (`U8`). It has missed writes, so a quorum
+    /// of such voters would read outdated values. The keeper repeats the invitation.
+    pub(crate) fn defers_invitation(&self, message: &LockMessage) -> bool {
+        matches!(message.body, Body::Renew { .. })
+            && self.health.heal.may_lack_updates()
+            && self.group_voted_in().is_none()
+            && !self.updates.lacks(UpdateRule::CaughtUp)
+    }
+
+    /// The group of locks in which this member is a voter.
+    pub(crate) fn group_voted_in(&self) -> Option<u64> {
+        self.locks_term().filter(|term| term.voters.contains(&self.roster.my_id())).map(|term| term.group)
+    }
+
+    /// A voter of the group `before` that has been dropped was out of reach, so rounds were confirmed without it (`U8`).
+    pub(crate) fn notice_dropped_vote(&mut self, now: Now, before: Option<u64>) {
+        let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
+        if is_in_group && self.group_voted_in().is_none() {
+            self.health.heal.record_missed(now.mono, self.advertised_clock(now).second());
+        }
     }
 
     /// Compares the state with the keeper's if this member ignores its invitation. In a large cluster, the heartbeats may go to no voter.

@@ -1,27 +1,30 @@
-//! The rounds of `state.update`: under the lock of a key, reserve a stamp and read the newest version from all live members, then write and
-//! wait for their acknowledgements. `docs/protocol/updates.md` has the rules.
+//! The rounds of `state.update`: under the lock of a key, reserve a stamp and read the newest version from all live members, then write and wait for their acknowledgements. `docs/protocol/updates.md` has the rules.
+//!
+//! [`Updates`] neither sends nor writes anything itself. It queues [`UpdateAction`]s, and returns the entry to write.
 
+mod context;
 mod no_room;
 mod reservations;
+mod round;
 mod stalls;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_locks::{Body, LockMessage};
+use hearsay_base::Backoff;
 
+pub use self::context::{PeerProbes, UpdateAction, UpdateContext, UpdateStore, UpdateView};
 use self::no_room::Rejected;
 use self::reservations::Reservations;
+use self::round::{Basis, Round, Stage};
 use self::stalls::{Progress, Stalls};
 pub use self::stalls::{UpdateObstacle, UpdateStatus};
-use super::Gossip;
-use crate::budget::Class;
-use crate::entry::{Entry, Key, Version, is_ephemeral_ttl};
-use crate::member::{MemberId, RESERVES_STAMPS};
-use crate::output::{CallError, Event};
+use crate::config::Config;
+use crate::entry::{Entry, Version, is_ephemeral_ttl};
+use crate::member::MemberId;
 use crate::record::{RecordHasher, RumorId};
-use crate::time::{Mono, Now, Stamp, answer_wait};
+use crate::time::{Mono, Now, Stamp};
 use crate::wire::{HOP_COLD, Message, message_bytes};
 
 /// Longest time between two retries of a round. It also notices deaths and changes of the voters at this interval.
@@ -84,59 +87,50 @@ pub enum UpdateWritten {
     Fenced,
 }
 
-enum Stage {
-    /// Waits for RESERVED.
-    Reserving,
-    /// Waits for the caller to read and write.
-    Prepared,
-    /// Waits for SEEN.
-    Confirming { entry: Arc<Entry>, id: RumorId },
-}
-
-struct Round {
-    /// The request for the lock of the key.
-    request: u64,
-    key: Key,
-    stage: Stage,
-    reserved: Version,
-    /// The members that have answered in this stage, each with the version that it reported.
-    answers: BTreeMap<MemberId, Option<Version>>,
-    /// The members that were asked last and have not answered. It saves a pass over the roster for each answer.
-    awaited: BTreeSet<MemberId>,
-    /// The members that have reported in this stage that they had no room for the key (`U11`).
-    without_room: BTreeSet<MemberId>,
-    retry_at: Mono,
-    retry_after: Duration,
-    progress: Progress,
-    /// Whether the round has released its lock (`U9`). It keeps asking the silent members, but finishes no stage.
-    is_suspended: bool,
-    /// How often the round has resumed (`U10`).
-    resumptions: u32,
-    /// What the caller has read, or written since. A resumed round continues only if that is still the newest version.
-    basis: Option<Basis>,
-}
-
-struct Basis {
-    version: Option<Version>,
-    /// The entry of that version, if it has a value.
-    entry: Option<Arc<Entry>>,
+/// What the engine must do with the result of a round.
+pub enum WritePlan {
+    /// Write nothing, and return this outcome to the caller.
+    Done(UpdateWritten),
+    /// Store this entry, then call [`Updates::confirm_write`]. `had_value`: the round read a value.
+    Store { entry: Entry, had_value: bool },
 }
 
 /// The rounds of this member, and the stamps that all members have reserved here.
-#[derive(Default)]
-pub(super) struct Updates {
-    /// By the key hash. Each has a caller that ends it, and the host limits the callers.
+pub struct Updates {
+    /// The rounds by key hash. Each has a caller that removes it, and the host limits the number of callers.
     rounds: BTreeMap<u64, Round>,
     reservations: Reservations,
     rejected: Rejected,
     stalls: Stalls,
+    actions: VecDeque<UpdateAction>,
     /// No round or idle lock is due before this time.
     due: Option<Mono>,
     without: Option<UpdateRule>,
+    /// The payload size that every datagram can carry.
+    max_payload: usize,
+    tombstone_lifetime: Duration,
 }
 
 impl Updates {
-    pub(super) fn deadline(&self) -> Mono {
+    pub fn new(config: &Config) -> Updates {
+        Updates {
+            rounds: BTreeMap::new(),
+            reservations: Reservations::default(),
+            rejected: Rejected::default(),
+            stalls: Stalls::default(),
+            actions: VecDeque::new(),
+            due: None,
+            without: None,
+            max_payload: config.base_room(),
+            tombstone_lifetime: config.tombstone_lifetime,
+        }
+    }
+
+    pub fn poll_action(&mut self) -> Option<UpdateAction> {
+        self.actions.pop_front()
+    }
+
+    pub fn deadline(&self) -> Mono {
         self.due.filter(|_| !self.rounds.is_empty() || self.stalls.has_idle_locks()).unwrap_or(Mono::FAR)
     }
 
@@ -144,411 +138,309 @@ impl Updates {
         self.due = Some(self.due.map_or(at, |due| due.min(at)));
     }
 
-    fn lacks(&self, rule: UpdateRule) -> bool {
+    fn send(&mut self, to: MemberId, message: Message) {
+        self.actions.push_back(UpdateAction::Send { to, message });
+    }
+
+    /// Disables a rule. It has an effect only in the simulator's build.
+    pub fn disable(&mut self, rule: Option<UpdateRule>) {
+        self.without = rule;
+    }
+
+    /// Whether this rule is disabled.
+    pub fn lacks(&self, rule: UpdateRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
     }
-}
 
-impl Gossip {
-    /// Checks a key and the length of a value against the limits, without writing.
-    ///
-    /// # Errors
-    /// [`CallError`]: key, value.
-    pub fn check_write(&self, key: &[u8], bytes: usize) -> Result<(), CallError> {
-        self.store.check_user_key(key)?;
-        let bytes_max = self.config.limits.value_bytes_max;
-        if bytes > bytes_max { Err(CallError::Value { bytes, bytes_max }) } else { Ok(()) }
+    /// Begins a round under the key lock `request`.
+    pub fn begin(&mut self, cx: &mut UpdateContext<'_>, request: u64, key: &[u8]) {
+        let key_hash = cx.roster.hasher().key_hash(key);
+        self.stalls.forget(request);
+        self.rounds.insert(key_hash, Round::new(cx.now.mono, request, key));
+        self.reserve(cx, key_hash);
     }
 
-    /// Begins a round under the lock `request`, which must be the same lock for all rounds of this key (`U1`). [`Event::UpdateAdvanced`]
-    /// follows when the value can be read, unless the lock ends first.
-    ///
-    /// # Errors
-    /// [`CallError`]: key, left.
-    pub fn begin_update(&mut self, now: Now, request: u64, key: &[u8]) -> Result<(), CallError> {
-        self.check_open()?;
-        self.store.check_user_key(key)?;
-        let key_hash = self.roster.hasher().key_hash(key);
-        let round = Round {
-            request,
-            key: key.into(),
-            stage: Stage::Reserving,
-            reserved: Version::default(),
-            answers: BTreeMap::new(),
-            awaited: BTreeSet::new(),
-            without_room: BTreeSet::new(),
-            retry_at: now.mono,
-            retry_after: Duration::ZERO,
-            progress: Progress::new(now.mono),
-            is_suspended: false,
-            resumptions: 0,
-            basis: None,
-        };
-        self.updates.stalls.forget(request);
-        self.updates.rounds.insert(key_hash, round);
-        self.reserve(now, key_hash);
-        Ok(())
-    }
-
-    /// The value that a prepared round is to change.
-    pub fn read_update(&mut self, now: Now, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
-        let key_hash = self.key_hash_of_round(request, key)?;
+    /// Returns the value that a prepared round is to change, and remembers its version.
+    pub fn read(&mut self, view: UpdateView<'_>, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
+        let round = self.rounds.get_mut(&view.roster.hasher().key_hash(key));
         let round =
-            self.updates.rounds.get_mut(&key_hash).filter(|round| matches!(round.stage, Stage::Prepared))?;
+            round.filter(|round| round.request == request && matches!(round.stage, Stage::Prepared))?;
         // A TTL counts from the stamp, so a value that expires before the reserved stamp cannot be written again.
-        let wall = now.wall.max(round.reserved.stamp.wall());
-        let entry = self.store.get(Now { wall, ..now }, key);
+        let wall = view.now.wall.max(round.reserved.stamp.wall());
+        let entry = view.store.get(Now { wall, ..view.now }, key);
         let value = entry.as_ref().map(|entry| entry.value.clone());
-        round.basis = Some(Basis { version: self.store.version_of(key), entry });
+        round.basis = Some(Basis { version: view.store.version_of(key), entry });
         value
     }
 
-    /// Checks the locks and writes the result of a prepared round, in one step (`U3`).
-    ///
-    /// # Errors
-    /// [`CallError`]: value, full store, left.
-    pub fn write_update(
+    /// Checks the locks of a prepared round, and builds the entry that it writes (`U3`).
+    pub fn plan_write(
         &mut self,
-        now: Now,
+        cx: &mut UpdateContext<'_>,
         request: u64,
         key: &[u8],
         write: UpdateWrite,
-    ) -> Result<UpdateWritten, CallError> {
-        self.check_open()?;
-        self.check_write(key, write.value.as_ref().map_or(0, |value| value.len()))?;
-        let is_lost = |lock: u64, rule: UpdateRule| !self.holds_lock(now, lock) && !self.updates.lacks(rule);
+    ) -> WritePlan {
+        let is_lost = |lock: u64, rule: UpdateRule| !cx.view().holds_lock(lock) && !self.lacks(rule);
         if write.fence.is_some_and(|fence| is_lost(fence, UpdateRule::Fence)) {
-            return Ok(UpdateWritten::Fenced);
+            return WritePlan::Done(UpdateWritten::Fenced);
         }
-        let key_hash = self.roster.hasher().key_hash(key);
-        let round = self.updates.rounds.get(&key_hash).filter(|round| round.request == request);
-        let Some(Round { stage: Stage::Prepared, basis, reserved, .. }) =
-            round.filter(|_| !is_lost(request, UpdateRule::HeldWrite))
-        else {
-            return Ok(UpdateWritten::LockLost);
+        let key_hash = cx.roster.hasher().key_hash(key);
+        let round = self.round(key_hash, request).filter(|_| !is_lost(request, UpdateRule::HeldWrite));
+        let Some(Round { stage: Stage::Prepared, basis, reserved, .. }) = round else {
+            return WritePlan::Done(UpdateWritten::LockLost);
         };
         let (read, mut version) = (basis.as_ref().and_then(|basis| basis.entry.clone()), *reserved);
-        let held = self.store.version_of(key);
+        let held = cx.store.version_of(key);
         // Lookups of unknown keys must not fill the store with tombstones (`U7`).
         let is_unknown = held.is_none() && write.value.is_none() && write.fence.is_none();
-        let is_skipped = self.updates.lacks(UpdateRule::WriteBack)
+        let is_skipped = self.lacks(UpdateRule::WriteBack)
             && read.as_ref().map(|entry| &entry.value) == write.value.as_ref();
         if is_unknown || is_skipped {
-            self.finish_round(now, key_hash, request);
-            return Ok(UpdateWritten::Yes);
+            self.finish_round(cx.now.mono, key_hash, request);
+            return WritePlan::Done(UpdateWritten::Yes);
         }
         // Only a `set` or `delete` since the reservation can have a higher version.
-        if held >= Some(version) || self.updates.lacks(UpdateRule::Reserve) {
-            version.stamp = self.store.clock.issue(now.wall);
+        if held >= Some(version) || self.lacks(UpdateRule::Reserve) {
+            version.stamp = cx.store.clock().issue(cx.now.wall);
         }
-        let entry = self.store.write(now, entry_of(now, key, version, write, read.as_deref()))?;
-        let id = self.roster.hasher().entry_rumor(&entry);
-        if self.fits_datagram(&entry) {
-            // The round sends it to every member itself. The relay tree would batch it, which adds up to 20 ms to each hop.
-            self.record_written(&entry, read.is_some());
-            self.rumors.drop_entry(&entry.key);
-        } else {
-            self.spread_written(now, entry.clone(), read.is_some());
+        WritePlan::Store {
+            entry: entry_of(cx.now, key, version, write, read.as_deref()),
+            had_value: read.is_some(),
         }
-        if let Some(round) = self.updates.rounds.get_mut(&key_hash) {
-            round.reserved = version;
+    }
+
+    /// Sends the stored result of a round to all live members, and waits for their acknowledgements. `planned` is the version in the [`WritePlan`].
+    pub fn confirm_write(&mut self, cx: &UpdateContext<'_>, planned: Version, entry: Arc<Entry>) {
+        let hasher = cx.roster.hasher();
+        let (key_hash, id) = (hasher.key_hash(&entry.key), hasher.entry_rumor(&entry));
+        if let Some(round) = self.rounds.get_mut(&key_hash) {
+            round.reserved = planned;
             let written = Some(entry.clone()).filter(|entry| !entry.tombstone);
             round.basis = Some(Basis { version: Some(entry.version), entry: written });
         }
-        self.begin_stage(now, key_hash, Stage::Confirming { entry, id });
-        Ok(UpdateWritten::Yes)
+        self.begin_stage(cx, key_hash, Stage::Confirming { entry, id });
     }
 
-    /// Forgets a round, finished or not. What it has written spreads by anti-entropy.
-    pub fn end_update(&mut self, request: u64, key: &[u8]) {
-        if let Some(key_hash) = self.key_hash_of_round(request, key) {
-            self.updates.rounds.remove(&key_hash);
+    /// Removes the round of this key lock, whether it has finished or not.
+    pub fn remove(&mut self, request: u64, key_hash: u64) {
+        if self.round(key_hash, request).is_some() {
+            self.rounds.remove(&key_hash);
         }
     }
 
-    /// Switches a rule off. It has an effect only in the simulator's build.
-    #[doc(hidden)]
-    pub fn update_without(&mut self, rule: Option<UpdateRule>) {
-        self.updates.without = rule;
+    /// The round of a key, if it runs under the lock `request`.
+    fn round(&self, key_hash: u64, request: u64) -> Option<&Round> {
+        self.rounds.get(&key_hash).filter(|round| round.request == request)
     }
 
-    /// Whether this is the keeper's invitation to become a voter, and this member must ignore it (`U8`). It has missed writes, so a quorum
-    /// of such voters would read outdated values. The keeper repeats the invitation.
-    pub(crate) fn defers_invitation(&self, message: &LockMessage) -> bool {
-        matches!(message.body, Body::Renew { .. })
-            && self.health.heal.may_lack_updates()
-            && self.group_voted_in().is_none()
-            && !self.updates.lacks(UpdateRule::CaughtUp)
-    }
-
-    /// The group of locks in which this member is a voter.
-    pub(crate) fn group_voted_in(&self) -> Option<u64> {
-        self.locks_term().filter(|term| term.voters.contains(&self.roster.my_id())).map(|term| term.group)
-    }
-
-    /// A voter of the group `before` that has been dropped was out of reach, so rounds were confirmed without it (`U8`).
-    pub(crate) fn notice_dropped_vote(&mut self, now: Now, before: Option<u64>) {
-        let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
-        if is_in_group && self.group_voted_in().is_none() {
-            self.health.heal.record_missed(now.mono, self.advertised_clock(now).second());
-        }
-    }
-
-    fn key_hash_of_round(&self, request: u64, key: &[u8]) -> Option<u64> {
-        let key_hash = self.roster.hasher().key_hash(key);
-        self.updates.rounds.get(&key_hash).filter(|round| round.request == request).map(|_| key_hash)
-    }
-
-    /// Draws a stamp above all that this member has seen, and asks the others to reserve it (`U6`).
-    fn reserve(&mut self, now: Now, key_hash: u64) {
-        let version = Version { stamp: self.store.clock.issue(now.wall), writer: self.roster.my_id() };
-        self.updates.reservations.reserve(now.wall, key_hash, version);
-        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
+    /// Issues a stamp above all that this member has seen, and requests its reservation on the other members (`U6`).
+    fn reserve(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
+        let version = Version { stamp: cx.store.clock().issue(cx.now.wall), writer: cx.roster.my_id() };
+        self.reservations.reserve(cx.now.wall, key_hash, version);
+        let Some(round) = self.rounds.get_mut(&key_hash) else { return };
         round.reserved = version;
-        self.begin_stage(now, key_hash, Stage::Reserving);
+        self.begin_stage(cx, key_hash, Stage::Reserving);
     }
 
-    fn begin_stage(&mut self, now: Now, key_hash: u64, stage: Stage) {
-        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
+    fn begin_stage(&mut self, cx: &UpdateContext<'_>, key_hash: u64, stage: Stage) {
+        let Some(round) = self.rounds.get_mut(&key_hash) else { return };
         round.stage = stage;
         round.answers.clear();
         round.without_room.clear();
-        round.progress = Progress::new(now.mono);
-        round.retry_after = answer_wait(self.detector.rtt_max_recent());
-        if !self.advance(now, key_hash) {
-            self.send_stage(now, key_hash, true);
+        round.progress = Progress::new(cx.now.mono);
+        round.retry_after = cx.peers.response_timeout();
+        if !self.advance(cx, key_hash) {
+            self.send_stage(cx, key_hash, true);
         }
     }
 
-    /// Sends the request of the current stage to the members that have not answered it, and sets the time of the retry.
-    fn send_stage(&mut self, now: Now, key_hash: u64, is_first: bool) {
-        let Some(round) = self.updates.rounds.get(&key_hash) else { return };
-        let unanswered = self.unanswered(round);
+    /// Sends the request of the current stage to the members that have not answered it, and schedules the retry.
+    fn send_stage(&mut self, cx: &UpdateContext<'_>, key_hash: u64, is_first: bool) {
+        let Some(round) = self.rounds.get(&key_hash) else { return };
+        let unanswered = self.unanswered(cx.view(), round);
         let reserve = || {
-            let held = self.store.version_of(&round.key);
+            let held = cx.store.version_of(&round.key);
             Message::Reserve { key_hash, stamp: round.reserved.stamp, held }
         };
+        let offer = |entry| self.offer_of(entry, cx.roster.hasher());
         let messages = match &round.stage {
-            _ if !is_first && self.outbox.len >= BACKLOG_MIN => Vec::new(),
+            _ if !is_first && cx.queued_messages >= BACKLOG_MIN => Vec::new(),
             Stage::Prepared => Vec::new(),
             Stage::Reserving => vec![reserve()],
             // Rumors announce a large entry first, so that members also fetch it from each other.
             Stage::Confirming { entry, id } if is_first && !self.fits_datagram(entry) => {
                 vec![Message::Poll(vec![*id])]
             }
-            Stage::Confirming { entry, id } if is_first => {
-                vec![self.offer_of(entry), Message::Poll(vec![*id])]
-            }
+            Stage::Confirming { entry, id } if is_first => vec![offer(entry), Message::Poll(vec![*id])],
             // A member sends NO_ROOM only for a reserved stamp, and it may have joined since the reservation.
-            Stage::Confirming { entry, id } => {
-                vec![reserve(), self.offer_of(entry), Message::Poll(vec![*id])]
-            }
+            Stage::Confirming { entry, id } => vec![reserve(), offer(entry), Message::Poll(vec![*id])],
         };
         for &to in &unanswered {
             for message in &messages {
-                self.post(to, message.clone(), Class::Entries);
+                self.send(to, message.clone());
             }
         }
-        let longest = RETRY_MAX.max(answer_wait(self.detector.rtt_max_recent()));
-        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
+        let backoff = Backoff::new(Duration::ZERO, RETRY_MAX.max(cx.peers.response_timeout()));
+        let Some(round) = self.rounds.get_mut(&key_hash) else { return };
         round.awaited = unanswered.into_iter().collect();
-        let retry_at = now.mono + round.retry_after;
-        (round.retry_at, round.retry_after) = (retry_at, longest.min(round.retry_after * 2));
-        self.updates.wake_at(retry_at);
+        let retry_at = cx.now.mono + round.retry_after;
+        (round.retry_at, round.retry_after) = (retry_at, backoff.next(round.retry_after));
+        self.wake_at(retry_at);
     }
 
-    fn fits_datagram(&self, entry: &Arc<Entry>) -> bool {
-        let message = Message::entry(HOP_COLD, entry.clone());
-        message_bytes(&message) <= self.config.base_room()
+    /// Whether the round sends this entry in a datagram. Members fetch a larger one over a stream.
+    pub fn fits_datagram(&self, entry: &Arc<Entry>) -> bool {
+        message_bytes(&Message::entry(HOP_COLD, entry.clone())) <= self.max_payload
     }
 
     /// The message that gives an entry to one member, or makes it fetch a large one.
-    fn offer_of(&self, entry: &Arc<Entry>) -> Message {
+    fn offer_of(&self, entry: &Arc<Entry>, hasher: &RecordHasher) -> Message {
         if self.fits_datagram(entry) {
             return Message::entry(HOP_COLD, entry.clone());
         }
-        Message::IHave { repair: false, large: true, ids: vec![self.roster.hasher().entry_rumor(entry)] }
-    }
-
-    /// Whether a member has done its part of the current stage. `held` is this member's version of the key.
-    fn has_answered(&self, round: &Round, held: Option<Version>, id: MemberId) -> bool {
-        if id == self.roster.my_id() {
-            return true;
-        }
-        match round.stage {
-            Stage::Reserving => match round.answers.get(&id) {
-                Some(theirs) => *theirs <= held || self.updates.lacks(UpdateRule::Read),
-                // Members of older releases ignore RESERVE.
-                None => {
-                    let profile = self.roster.profile(id).filter(|_| self.roster.is_living(id));
-                    profile.is_some_and(|profile| profile.revision & RESERVES_STAMPS == 0)
-                }
-            },
-            Stage::Prepared => true,
-            Stage::Confirming { .. } => round.answers.contains_key(&id),
-        }
-    }
-
-    fn unanswered(&self, round: &Round) -> Vec<MemberId> {
-        let held = self.store.version_of(&round.key);
-        self.roster.living_ids().filter(|id| !self.has_answered(round, held, *id)).collect()
-    }
-
-    /// Whether the members that have answered could elect a keeper (`L2`). "All live members" alone may be the minority of a partition.
-    fn has_quorum(&self, round: &Round) -> bool {
-        let Some(term) = self.locks_term() else { return false };
-        let held = self.store.version_of(&round.key);
-        // A write needs a quorum of copies (`U11`).
-        let is_write = matches!(round.stage, Stage::Confirming { .. });
-        let counts =
-            |id| self.has_answered(round, held, id) && !(is_write && round.without_room.contains(&id));
-        let answered = term.voters.iter().filter(|id| counts(**id)).count();
-        let is_half = answered * 2 == term.voters.len();
-        answered * 2 > term.voters.len() || is_half && counts(term.keeper)
+        Message::IHave { repair: false, large: true, ids: vec![hasher.entry_rumor(entry)] }
     }
 
     /// Finishes the current stage if it has all its answers (`U4`), and returns whether it did.
-    fn advance(&mut self, now: Now, key_hash: u64) -> bool {
-        let Some(round) = self.updates.rounds.get(&key_hash) else { return false };
-        let lacks = |rule| self.updates.lacks(rule);
-        let is_done = !matches!(round.stage, Stage::Prepared)
-            && (self.unanswered(round).is_empty() || lacks(UpdateRule::AllLive))
-            && !self.lacks_known_version(now, round)
-            && (self.has_quorum(round) || lacks(UpdateRule::Quorum))
-            && (self.holds_lock(now, round.request) || lacks(UpdateRule::HeldConfirm));
+    fn advance(&mut self, cx: &UpdateContext<'_>, key_hash: u64) -> bool {
+        let Some(round) = self.rounds.get(&key_hash) else { return false };
         let is_reading = matches!(round.stage, Stage::Reserving);
-        if !is_done || is_reading && self.awaits_voters() {
+        if !self.is_stage_complete(cx.view(), round) || is_reading && cx.awaits_voters {
             return false;
         }
         let request = round.request;
         if !is_reading {
-            self.finish_round(now, key_hash, request);
-        } else if self.is_superseded(round) {
-            self.abandon_round(now, key_hash);
+            self.finish_round(cx.now.mono, key_hash, request);
+        } else if self.is_superseded(cx.view(), round) {
+            self.abandon_round(key_hash);
         } else {
-            self.record_update();
-            self.begin_stage(now, key_hash, Stage::Prepared);
-            self.emit(Event::UpdateAdvanced { request });
+            self.actions.push_back(UpdateAction::ReadCompleted);
+            self.begin_stage(cx, key_hash, Stage::Prepared);
+            self.actions.push_back(UpdateAction::Advanced { request });
         }
         true
     }
 
-    fn finish_round(&mut self, now: Now, key_hash: u64, request: u64) {
-        self.updates.rounds.remove(&key_hash);
+    fn finish_round(&mut self, now: Mono, key_hash: u64, request: u64) {
+        self.rounds.remove(&key_hash);
         self.await_caller(now, request);
-        self.emit(Event::UpdateAdvanced { request });
+        self.actions.push_back(UpdateAction::Advanced { request });
     }
 
-    fn record_answer(&mut self, now: Now, key_hash: u64, from: MemberId, held: Option<Version>) {
-        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
+    fn record_answer(
+        &mut self,
+        cx: &UpdateContext<'_>,
+        key_hash: u64,
+        from: MemberId,
+        held: Option<Version>,
+    ) {
+        let Some(round) = self.rounds.get_mut(&key_hash) else { return };
         if round.answers.insert(from, held).is_none() {
-            self.updates.stalls.record_answer(now.mono, &mut round.progress);
+            self.stalls.record_answer(cx.now.mono, &mut round.progress);
         }
         round.awaited.remove(&from);
         if round.awaited.is_empty() {
-            self.advance(now, key_hash);
+            self.advance(cx, key_hash);
         }
     }
 
-    /// Drops the rounds whose lock has ended, suspends those that have stalled, and retries those that are due.
-    pub(crate) fn updates_timeout(&mut self, now: Now) {
-        let due = self.updates.rounds.iter().filter(|(_, round)| round.retry_at <= now.mono);
-        let due: Vec<_> =
-            due.map(|(key_hash, round)| (*key_hash, round.request, round.is_suspended)).collect();
-        let ignores_loss =
-            self.updates.lacks(UpdateRule::HeldWrite) || self.updates.lacks(UpdateRule::HeldConfirm);
-        for (key_hash, request, is_suspended) in due {
-            if !self.holds_lock(now, request) && !is_suspended && !ignores_loss {
-                self.updates.rounds.remove(&key_hash);
-            } else if !self.advance(now, key_hash) {
-                self.send_stage(now, key_hash, false);
-                if !ignores_loss {
-                    self.suspend_if_stalled(now, key_hash);
-                }
+    /// The key hashes of the rounds that are due. At the deadline, the engine calls [`Updates::retry`] for each, and then [`Updates::finish_timeout`]. Each retry thus sees the messages that the previous ones have queued.
+    pub fn due_rounds(&self, now: Mono) -> Vec<u64> {
+        self.rounds.iter().filter(|(_, round)| round.retry_at <= now).map(|(key_hash, _)| *key_hash).collect()
+    }
+
+    /// Drops a round that has lost its lock. Otherwise repeats its requests, and suspends it if it has stalled.
+    pub fn retry(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
+        let Some(round) = self.rounds.get(&key_hash) else { return };
+        let ignores_loss = self.lacks(UpdateRule::HeldWrite) || self.lacks(UpdateRule::HeldConfirm);
+        if !cx.view().holds_lock(round.request) && !round.is_suspended && !ignores_loss {
+            self.rounds.remove(&key_hash);
+        } else if !self.advance(cx, key_hash) {
+            self.send_stage(cx, key_hash, false);
+            if !ignores_loss {
+                self.suspend_if_stalled(cx, key_hash);
             }
         }
-        self.release_idle_locks(now);
-        let retries = self.updates.rounds.values().map(|round| round.retry_at);
-        self.updates.due = retries.chain(self.updates.stalls.deadline()).min();
     }
 
-    /// RESERVE: `from` is about to write with this stamp, and has the version `theirs`.
-    pub(crate) fn handle_reserve(
+    /// Revokes the idle key locks that are due, and sets the next deadline.
+    pub fn finish_timeout(&mut self, now: Mono) {
+        self.revoke_idle_locks(now);
+        let retries = self.rounds.values().map(|round| round.retry_at);
+        self.due = retries.chain(self.stalls.deadline()).min();
+    }
+
+    /// Handles RESERVE: `from` is about to write with this stamp, and has the version `theirs`.
+    pub fn handle_reserve(
         &mut self,
-        now: Now,
+        cx: &mut UpdateContext<'_>,
         from: MemberId,
         key_hash: u64,
         stamp: Stamp,
         theirs: Option<Version>,
     ) {
-        if !self.admits_reserve(from) {
+        // This member would reject the write, so the round must fail before it makes one.
+        if !cx.store.clock().observe(cx.now.wall, stamp) {
             return;
         }
-        // This member would refuse the write, so the round must fail before it makes one.
-        if !self.store.clock.observe(now.wall, stamp) {
-            return;
-        }
-        let highest = self.updates.reservations.reserve(now.wall, key_hash, Version { stamp, writer: from });
-        let held = self.store.version_at(key_hash);
+        let highest = self.reservations.reserve(cx.now.wall, key_hash, Version { stamp, writer: from });
+        let held = cx.store.version_at(key_hash);
         if held > theirs
-            && !self.updates.lacks(UpdateRule::Read)
-            && let Some(entry) = self.store.entry_at(key_hash)
+            && !self.lacks(UpdateRule::Read)
+            && let Some(entry) = cx.store.entry_at(key_hash)
         {
-            self.post(from, self.offer_of(&entry), Class::Entries);
+            self.send(from, self.offer_of(&entry, cx.roster.hasher()));
         }
-        let rejected = self.rejected_version(now, key_hash);
+        let rejected = self.rejected_version(cx.view(), key_hash);
         if let Some(version) = rejected {
-            self.post(from, Message::NoRoom { key_hash, version }, Class::Entries);
+            self.send(from, Message::NoRoom { key_hash, version });
         }
-        self.post(from, Message::Reserved { key_hash, highest, held: rejected.or(held) }, Class::Entries);
+        self.send(from, Message::Reserved { key_hash, highest, held: rejected.or(held) });
     }
 
-    /// RESERVED: the highest reservation of a key at `from`, and the version that it has.
-    pub(crate) fn handle_reserved(
+    /// Handles RESERVED, which has the highest reservation of a key at `from` and the version that `from` holds.
+    pub fn handle_reserved(
         &mut self,
-        now: Now,
+        cx: &mut UpdateContext<'_>,
         from: MemberId,
         key_hash: u64,
         highest: Version,
         held: Option<Version>,
     ) {
-        let Some(round @ Round { stage: Stage::Reserving, reserved, .. }) =
-            self.updates.rounds.get(&key_hash)
+        let Some(&Round { stage: Stage::Reserving, reserved, is_suspended, .. }) = self.rounds.get(&key_hash)
         else {
             return;
         };
-        // A lower one answers an earlier RESERVE, and its version may be out of date.
-        if highest < *reserved {
+        // A lower reservation answers an earlier RESERVE, and its version may be out of date.
+        if highest < reserved {
             return;
         }
         let newest = held.map_or(highest, |held| held.max(highest));
-        let is_suspended = round.is_suspended;
-        if newest == *reserved || self.updates.lacks(UpdateRule::Reserve) {
-            self.record_answer(now, key_hash, from, held);
-        } else if self.store.clock.observe(now.wall, newest.stamp) {
+        if newest == reserved || self.lacks(UpdateRule::Reserve) {
+            self.record_answer(cx, key_hash, from, held);
+        } else if cx.store.clock().observe(cx.now.wall, newest.stamp) {
             // Without its lock, a round only waits for signs of life. A higher stamp would disturb the round that has the lock.
             if is_suspended {
-                self.record_answer(now, key_hash, from, held);
+                self.record_answer(cx, key_hash, from, held);
             } else {
-                self.reserve(now, key_hash);
+                self.reserve(cx, key_hash);
             }
         }
     }
 
-    /// SEEN: `from` has these versions.
-    pub(crate) fn updates_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
+    /// Handles SEEN: `from` has these versions.
+    pub fn handle_seen(&mut self, cx: &UpdateContext<'_>, from: MemberId, ids: &[RumorId]) {
         for seen in ids {
             let first = u64::from(seen.bucket) << 48;
-            let bucket = self.updates.rounds.range(first..);
+            let bucket = self.rounds.range_mut(first..);
             let mut bucket =
                 bucket.take_while(|(key_hash, _)| RecordHasher::bucket(**key_hash) == seen.bucket);
             let found =
                 bucket.find(|(_, round)| matches!(round.stage, Stage::Confirming { id, .. } if id == *seen));
-            if let Some(key_hash) = found.map(|(key_hash, _)| *key_hash) {
-                if let Some(round) = self.updates.rounds.get_mut(&key_hash) {
-                    round.without_room.remove(&from);
-                }
-                self.record_answer(now, key_hash, from, None);
+            if let Some((&key_hash, round)) = found {
+                round.without_room.remove(&from);
+                self.record_answer(cx, key_hash, from, None);
             }
         }
     }

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Round, Stage};
-use crate::budget::Class;
+use super::round::{Round, Stage};
+use super::{UpdateContext, UpdateView, Updates};
 use crate::entry::{Entry, Version};
-use crate::gossip::Gossip;
 use crate::member::MemberId;
-use crate::store::RefusedEntry;
 use crate::time::{Mono, Now, Wall};
 use crate::wire::Message;
 
@@ -51,56 +49,58 @@ impl Rejected {
     }
 }
 
-impl Gossip {
-    /// The version of a key that this member had no room for, if it is newer than the stored one.
-    pub(super) fn rejected_version(&self, now: Now, key_hash: u64) -> Option<Version> {
-        let rejected = self.updates.rejected.get(now.wall, key_hash)?;
-        (Some(rejected) > self.store.version_at(key_hash)).then_some(rejected)
+impl Updates {
+    /// The version of a key that did not fit in this member's store, if it is newer than the stored one.
+    pub(super) fn rejected_version(&self, view: UpdateView<'_>, key_hash: u64) -> Option<Version> {
+        let rejected = self.rejected.get(view.now.wall, key_hash)?;
+        (Some(rejected) > view.store.version_at(key_hash)).then_some(rejected)
     }
 
     /// Whether a round must not read yet, because this member itself knows of a newer version than it has.
-    pub(super) fn lacks_known_version(&self, now: Now, round: &Round) -> bool {
+    pub(super) fn lacks_known_version(&self, view: UpdateView<'_>, round: &Round) -> bool {
         matches!(round.stage, Stage::Reserving)
-            && self.rejected_version(now, self.roster.hasher().key_hash(&round.key)).is_some()
+            && self.rejected_version(view, view.roster.hasher().key_hash(&round.key)).is_some()
     }
 
-    /// The store has rejected an entry of another member.
-    pub(crate) fn updates_rejected(&mut self, now: Now, entry: &Entry, why: RefusedEntry) {
-        if !matches!(why, RefusedEntry::Full | RefusedEntry::Size) {
-            return;
-        }
-        let (me, key_hash, version) =
-            (self.roster.my_id(), self.roster.hasher().key_hash(&entry.key), entry.version);
-        let is_of_round = self.updates.reservations.of(key_hash) >= Some(version);
-        if !is_of_round && self.rejected_version(now, key_hash).is_none() {
+    /// Handles an entry of `writer` that the store has rejected, because the store is full or the entry is too large.
+    pub fn handle_rejected(&mut self, view: UpdateView<'_>, entry: &Entry, writer: MemberId) {
+        let UpdateView { now, roster, store, .. } = view;
+        let (me, key_hash, version) = (roster.my_id(), roster.hasher().key_hash(&entry.key), entry.version);
+        let is_of_round = self.reservations.of(key_hash) >= Some(version);
+        if !is_of_round && self.rejected_version(view, key_hash).is_none() {
             return;
         }
         // A delete of a key that this member does not have leaves nothing to miss.
-        let is_void = entry.tombstone && self.store.version_at(key_hash).is_none();
-        let lifetime_ms = u64::try_from(self.config.tombstone_lifetime.as_millis()).unwrap_or(u64::MAX);
+        let is_void = entry.tombstone && store.version_at(key_hash).is_none();
+        let lifetime_ms = u64::try_from(self.tombstone_lifetime.as_millis()).unwrap_or(u64::MAX);
         let ttl_ms = entry.ttl_ms.map_or(lifetime_ms, |ttl_ms| ttl_ms.min(lifetime_ms));
         let until = Wall(if is_void { 0 } else { version.stamp.wall().0.saturating_add(ttl_ms) });
-        let held = |key_hash| self.store.version_at(key_hash);
-        let is_remembered = self.updates.rejected.insert(now, key_hash, (version, until), held);
-        if let Some(round) = self.updates.rounds.get_mut(&key_hash)
+        let held = |key_hash| store.version_at(key_hash);
+        let is_remembered = self.rejected.insert(now, key_hash, (version, until), held);
+        if let Some(round) = self.rounds.get_mut(&key_hash)
             && matches!(round.stage, Stage::Reserving)
         {
             round.without_room.insert(me);
         }
-        let writer = self.writer_of(version);
-        if is_of_round && (is_remembered || is_void) && writer != me && self.roster.is_living(writer) {
-            self.post(writer, Message::NoRoom { key_hash, version }, Class::Entries);
+        if is_of_round && (is_remembered || is_void) && writer != me && roster.is_living(writer) {
+            self.send(writer, Message::NoRoom { key_hash, version });
         }
     }
 
-    /// NO_ROOM: `from` has rejected this version, and reports it to later rounds.
-    pub(crate) fn handle_no_room(&mut self, now: Now, from: MemberId, key_hash: u64, version: Version) {
-        let Some(round) = self.updates.rounds.get_mut(&key_hash) else { return };
+    /// Handles NO_ROOM: `from` has rejected this version, and reports it to later rounds.
+    pub fn handle_no_room(
+        &mut self,
+        cx: &UpdateContext<'_>,
+        from: MemberId,
+        key_hash: u64,
+        version: Version,
+    ) {
+        let Some(round) = self.rounds.get_mut(&key_hash) else { return };
         match round.stage {
             Stage::Reserving => _ = round.without_room.insert(from),
             Stage::Confirming { .. } if version >= round.reserved && !round.answers.contains_key(&from) => {
                 round.without_room.insert(from);
-                self.record_answer(now, key_hash, from, None);
+                self.record_answer(cx, key_hash, from, None);
             }
             _ => {}
         }

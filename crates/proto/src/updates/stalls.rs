@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_locks::types::{LockEvent, LockKey};
+use hearsay_base::Backoff;
+use hearsay_locks::types::LockEvent;
 
-use super::{Round, Stage, UpdateRule};
-use crate::gossip::Gossip;
+use super::round::{Round, Stage};
+use super::{UpdateAction, UpdateContext, UpdateView, Updates};
 use crate::member::MemberId;
-use crate::output::{CallError, Event};
-use crate::time::{Mono, Now, answer_wait};
+use crate::time::Mono;
 
 /// How long a round may hold its key without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -102,7 +102,11 @@ impl Stalls {
     /// How long a key lock waits for the next step of the event loop.
     fn caller_timeout(&self, since: Mono) -> Duration {
         let is_recent = self.blocked_at <= since && since < self.blocked_at + DOUBLINGS_TTL;
-        STALL_TIMEOUT * if is_recent { 1 << self.doublings } else { 1 }
+        Backoff::with_doublings(STALL_TIMEOUT, DOUBLINGS_MAX).delay(if is_recent {
+            self.doublings
+        } else {
+            0
+        })
     }
 
     /// Records that the event loop has not taken a step that was due at `since`. All locks that one block stalls count once.
@@ -119,49 +123,53 @@ impl Stalls {
     }
 }
 
-impl Gossip {
-    /// As [`Gossip::lock`], for the lock of a state key (`U1`). [`Event::LockLost`] also follows if its round makes no progress (`U9`).
-    ///
-    /// # Errors
-    /// [`CallError`]: too many requests, left.
-    pub fn lock_for_update(&mut self, now: Now, key: LockKey, timeout: Duration) -> Result<u64, CallError> {
-        let request = self.lock(now, key, timeout)?;
-        self.updates.stalls.requested.insert(request);
-        Ok(request)
+impl Updates {
+    /// Marks a lock request as that of a key lock, which is revoked if its round makes no progress.
+    pub fn track_lock(&mut self, request: u64) {
+        self.stalls.requested.insert(request);
     }
 
-    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`). It reserves a new stamp, and
-    /// [`Event::UpdateAdvanced`] follows when the caller can write, or write the same value again. If another round has written the key,
-    /// [`Event::LockLost`] follows instead, and the round is gone.
-    pub fn resume_update(&mut self, now: Now, before: u64, request: u64, key: &[u8]) {
-        self.updates.stalls.forget(request);
-        let key_hash = self.roster.hasher().key_hash(key);
-        let round = self.updates.rounds.get_mut(&key_hash);
+    /// Stops tracking a lock that was released, lost or refused.
+    pub fn forget_lock(&mut self, request: u64) {
+        self.stalls.forget(request);
+    }
+
+    /// Follows the key locks among the events of the locks.
+    pub fn handle_lock_event(&mut self, now: Mono, event: &LockEvent) {
+        match *event {
+            LockEvent::Granted { request, .. } if self.stalls.requested.remove(&request) => {
+                self.await_caller(now, request);
+            }
+            LockEvent::Lost { request } | LockEvent::Refused { request, .. } => self.forget_lock(request),
+            _ => {}
+        }
+    }
+
+    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`). Revokes the new lock if that round is gone.
+    pub fn resume(&mut self, cx: &mut UpdateContext<'_>, before: u64, request: u64, key: &[u8]) {
+        self.stalls.forget(request);
+        let key_hash = cx.roster.hasher().key_hash(key);
+        let round = self.rounds.get_mut(&key_hash);
         let Some(round) = round.filter(|round| round.request == before && round.is_suspended) else {
-            return self.take_key_lock(now, request);
+            return self.revoke_lock(request);
         };
         (round.request, round.is_suspended) = (request, false);
         round.resumptions = round.resumptions.saturating_add(1);
-        self.reserve(now, key_hash);
-    }
-
-    /// Whether the key has changed since the caller read or wrote it.
-    pub(super) fn is_superseded(&self, round: &Round) -> bool {
-        round.basis.as_ref().is_some_and(|basis| basis.version != self.store.version_of(&round.key))
-            && !self.updates.lacks(UpdateRule::Resume)
+        self.reserve(cx, key_hash);
     }
 
     /// What the round of this lock is waiting for; `None` if there is no such round.
-    pub fn update_status(&self, now: Now, request: u64, key: &[u8]) -> Option<UpdateStatus> {
-        let round = self.updates.rounds.get(&self.key_hash_of_round(request, key)?)?;
-        let (obstacle, ids) = self.obstacle_of(now, round).unzip();
-        let members = ids.into_iter().flatten().filter_map(|id| self.name_of(id)).collect();
+    pub fn status(&self, view: UpdateView<'_>, request: u64, key: &[u8]) -> Option<UpdateStatus> {
+        let round = self.round(view.roster.hasher().key_hash(key), request)?;
+        let (obstacle, ids) = self.obstacle_of(view, round).unzip();
+        let profiles = ids.into_iter().flatten().filter_map(|id| view.roster.profile(id));
+        let members = profiles.map(|profile| profile.name.clone()).collect();
         Some(UpdateStatus { is_suspended: round.is_suspended, obstacle, members })
     }
 
-    fn obstacle_of(&self, now: Now, round: &Round) -> Option<(UpdateObstacle, Vec<MemberId>)> {
-        let me = self.roster.my_id();
-        let unanswered = self.unanswered(round);
+    fn obstacle_of(&self, view: UpdateView<'_>, round: &Round) -> Option<(UpdateObstacle, Vec<MemberId>)> {
+        let me = view.roster.my_id();
+        let unanswered = self.unanswered(view, round);
         let silent: Vec<MemberId> =
             unanswered.iter().copied().filter(|id| !round.without_room.contains(id)).collect();
         match round.stage {
@@ -169,8 +177,8 @@ impl Gossip {
             _ if round.without_room.contains(&me) => Some((UpdateObstacle::NoRoom, vec![me])),
             _ if !silent.is_empty() => Some((UpdateObstacle::Silent, silent)),
             _ if !unanswered.is_empty() => Some((UpdateObstacle::MissingValue, unanswered)),
-            _ if self.lacks_known_version(now, round) => Some((UpdateObstacle::MissingValue, vec![me])),
-            _ if self.has_quorum(round) => None,
+            _ if self.lacks_known_version(view, round) => Some((UpdateObstacle::MissingValue, vec![me])),
+            _ if self.has_quorum(view, round) => None,
             Stage::Confirming { .. } if !round.without_room.is_empty() => {
                 Some((UpdateObstacle::NoRoom, round.without_room.iter().copied().collect()))
             }
@@ -178,124 +186,105 @@ impl Gossip {
         }
     }
 
-    /// Tracks the key locks among the events of the locks.
-    pub(crate) fn updates_lock_event(&mut self, now: Now, event: &LockEvent) {
-        match *event {
-            LockEvent::Granted { request, .. } if self.updates.stalls.requested.remove(&request) => {
-                self.await_caller(now, request);
-            }
-            LockEvent::Lost { request } | LockEvent::Refused { request, .. } => {
-                self.updates_unlocked(request)
-            }
-            _ => {}
-        }
-    }
-
-    pub(crate) fn updates_unlocked(&mut self, request: u64) {
-        self.updates.stalls.forget(request);
-    }
-
     /// Starts the time in which the caller must begin a round under this key lock, or release it.
-    pub(super) fn await_caller(&mut self, now: Now, request: u64) {
-        self.updates.stalls.idle.insert(request, now.mono);
-        self.updates.wake_at(now.mono + STALL_TIMEOUT);
+    pub(super) fn await_caller(&mut self, now: Mono, request: u64) {
+        self.stalls.idle.insert(request, now);
+        self.wake_at(now + STALL_TIMEOUT);
     }
 
-    /// Releases the key locks that a blocked event loop neither uses nor releases.
-    pub(super) fn release_idle_locks(&mut self, now: Now) {
-        let stalls = &self.updates.stalls;
-        let due =
-            stalls.idle.iter().filter(|(_, since)| **since + stalls.caller_timeout(**since) <= now.mono);
+    /// Revokes the key locks that a blocked event loop neither uses nor releases.
+    pub(super) fn revoke_idle_locks(&mut self, now: Mono) {
+        let stalls = &self.stalls;
+        let due = stalls.idle.iter().filter(|(_, since)| **since + stalls.caller_timeout(**since) <= now);
         for (request, since) in due.map(|(request, since)| (*request, *since)).collect::<Vec<_>>() {
-            self.updates.stalls.record_blocked(now.mono, since);
-            self.take_key_lock(now, request);
+            self.stalls.record_blocked(now, since);
+            self.revoke_lock(request);
         }
     }
 
-    /// Releases the lock of a round that has made no progress for too long (`U9`).
-    pub(super) fn suspend_if_stalled(&mut self, now: Now, key_hash: u64) {
-        let Some(round) = self.updates.rounds.get(&key_hash) else { return };
+    /// Revokes the lock of a round that has made no progress for too long (`U9`).
+    pub(super) fn suspend_if_stalled(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
+        let Some(round) = self.rounds.get(&key_hash) else { return };
         if round.is_suspended {
             // The caller need not wait for the silent members to learn that its round cannot resume.
-            if self.is_superseded(round) {
-                self.abandon_round(now, key_hash);
+            if self.is_superseded(cx.view(), round) {
+                self.abandon_round(key_hash);
             }
             return;
         }
-        let (request, since) = (round.request, round.progress.at);
+        let (now, request, since) = (cx.now.mono, round.request, round.progress.at);
         if matches!(round.stage, Stage::Prepared) {
-            if now.mono < since + self.updates.stalls.caller_timeout(since) {
+            if now < since + self.stalls.caller_timeout(since) {
                 return;
             }
-            self.updates.stalls.record_blocked(now.mono, since);
-        } else if !self.is_stalled(now, key_hash) {
+            self.stalls.record_blocked(now, since);
+        } else if !self.is_stalled(cx, key_hash) {
             return;
         }
-        if let Some(round) = self.updates.rounds.get_mut(&key_hash) {
+        if let Some(round) = self.rounds.get_mut(&key_hash) {
             round.is_suspended = true;
         }
-        self.take_key_lock(now, request);
+        self.revoke_lock(request);
     }
 
     /// Whether a round has waited too long for members that other callers may well reach.
-    fn is_stalled(&mut self, now: Now, key_hash: u64) -> bool {
-        let Some(round) = self.updates.rounds.get(&key_hash) else { return false };
-        let Some((obstacle, members)) = self.obstacle_of(now, round) else { return false };
+    fn is_stalled(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) -> bool {
+        let Some(round) = self.rounds.get(&key_hash) else { return false };
+        let Some((obstacle, members)) = self.obstacle_of(cx.view(), round) else { return false };
         let is_reserving = matches!(round.stage, Stage::Reserving);
         if obstacle == UpdateObstacle::NoRoom
-            || is_reserving && members.iter().any(|id| self.detector.is_unreachable(*id))
+            || is_reserving && members.iter().any(|id| cx.peers.is_unreachable(*id))
         {
             return true;
         }
-        let (mut progress, timeout) = (round.progress, self.stall_timeout(round));
+        let (now, mut progress) = (cx.now.mono, round.progress);
+        let timeout = stall_timeout(round, cx.peers.response_timeout());
         // Under a bandwidth limit, the requests of this round are queued behind those of earlier rounds.
-        let ahead = self.updates.stalls.last_answered;
+        let ahead = self.stalls.last_answered;
         if ahead.stage_began_at <= progress.stage_began_at {
             progress.record(ahead.at);
         }
         // Every other round would wait for a suspect too, until it refutes or is declared dead.
-        if members.iter().any(|id| !self.roster.is_alive(*id)) {
-            progress.record(now.mono);
+        if members.iter().any(|id| !cx.roster.is_alive(*id)) {
+            progress.record(now);
         }
-        let is_due = now.mono >= progress.at + timeout;
+        let is_due = now >= progress.at + timeout;
         if is_due && !std::mem::replace(&mut progress.has_probed, true) {
-            let me = self.roster.my_id();
+            let me = cx.roster.my_id();
             for id in members.iter().filter(|id| **id != me).take(PROBED_MAX) {
-                self.detector.probe_living(now.mono, *id, &self.roster);
-                // Any datagram from the member ends the probe, which would hide a link that fails only towards it.
-                self.detector.check_link(now.mono, *id);
+                cx.peers.probe(now, *id, cx.roster);
             }
         }
-        if let Some(round) = self.updates.rounds.get_mut(&key_hash) {
+        if let Some(round) = self.rounds.get_mut(&key_hash) {
             round.progress = progress;
         }
-        let may_become_suspect = now.mono < progress.at + timeout * 2
-            && members.iter().any(|id| self.detector.is_under_doubt(*id));
+        let may_become_suspect =
+            now < progress.at + timeout * 2 && members.iter().any(|id| cx.peers.is_under_doubt(*id));
         is_due && !may_become_suspect
     }
 
-    fn stall_timeout(&self, round: &Round) -> Duration {
-        let bytes = match &round.stage {
-            Stage::Confirming { entry, .. } => entry.value.len() as u64,
-            _ => 0,
-        };
-        let transfer = Duration::from_millis(bytes * 1_000 / TRANSFER_BYTES_PER_SECOND);
-        let timeout = STALL_TIMEOUT.max(answer_wait(self.detector.rtt_max_recent()) * STALL_ROUND_TRIPS);
-        (timeout + transfer) * (1 << round.resumptions.min(DOUBLINGS_MAX))
-    }
-
     /// Drops a round that cannot resume, because another round came between (`U10`).
-    pub(super) fn abandon_round(&mut self, now: Now, key_hash: u64) {
-        if let Some(round) = self.updates.rounds.remove(&key_hash).filter(|round| !round.is_suspended) {
-            self.take_key_lock(now, round.request);
+    pub(super) fn abandon_round(&mut self, key_hash: u64) {
+        if let Some(round) = self.rounds.remove(&key_hash).filter(|round| !round.is_suspended) {
+            self.revoke_lock(round.request);
         }
     }
 
-    /// Releases a key lock without its caller, and reports it as lost.
-    fn take_key_lock(&mut self, now: Now, request: u64) {
-        self.unlock(now, request);
-        self.emit(Event::LockLost { request });
+    fn revoke_lock(&mut self, request: u64) {
+        self.forget_lock(request);
+        self.actions.push_back(UpdateAction::RevokeLock { request });
     }
+}
+
+/// How long a round may wait for other members without progress.
+fn stall_timeout(round: &Round, response_timeout: Duration) -> Duration {
+    let bytes = match &round.stage {
+        Stage::Confirming { entry, .. } => entry.value.len() as u64,
+        _ => 0,
+    };
+    let transfer = Duration::from_millis(bytes * 1_000 / TRANSFER_BYTES_PER_SECOND);
+    let timeout = STALL_TIMEOUT.max(response_timeout * STALL_ROUND_TRIPS);
+    Backoff::with_doublings(timeout + transfer, DOUBLINGS_MAX).delay(round.resumptions)
 }
 
 #[cfg(test)]

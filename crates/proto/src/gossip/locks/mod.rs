@@ -198,7 +198,7 @@ impl Gossip {
     pub fn unlock(&mut self, now: Now, request: u64) {
         let at = self.locking.time(now);
         self.locking.locks.release(at, request);
-        self.updates_unlocked(request);
+        self.updates.forget_lock(request);
     }
 
     /// Whether this lock is held at this moment. The answer is right even if the process has just paused and no other input has come since.
@@ -427,7 +427,8 @@ impl Gossip {
             }
             return true;
         }
-        match self.locking.locks.poll_event().inspect(|event| self.updates_lock_event(now, event)) {
+        match self.locking.locks.poll_event().inspect(|event| self.updates.handle_lock_event(now.mono, event))
+        {
             Some(LockEvent::Granted { request, token }) => {
                 self.record_granting(now);
                 self.emit(Event::LockGranted { request, token });

@@ -1,0 +1,196 @@
+//! Connects [`Updates`] to the engine: the commands behind `state.update`, and the actions of its rounds.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_locks::types::LockKey;
+
+use super::Gossip;
+use crate::budget::Class;
+use crate::detector::Detector;
+use crate::entry::{Entry, Version};
+use crate::member::MemberId;
+use crate::output::{CallError, Event};
+use crate::roster::Roster;
+use crate::store::Store;
+use crate::time::{HybridClock, Mono, Now, answer_wait};
+use crate::updates::{
+    PeerProbes, UpdateAction, UpdateContext, UpdateRule, UpdateStatus, UpdateStore, UpdateView, UpdateWrite,
+    UpdateWritten, Updates, WritePlan,
+};
+
+impl UpdateStore for Store {
+    fn get(&self, now: Now, key: &[u8]) -> Option<Arc<Entry>> {
+        Store::get(self, now, key)
+    }
+
+    fn entry_at(&self, key_hash: u64) -> Option<Arc<Entry>> {
+        Store::entry_at(self, key_hash)
+    }
+
+    fn version_of(&self, key: &[u8]) -> Option<Version> {
+        Store::version_of(self, key)
+    }
+
+    fn version_at(&self, key_hash: u64) -> Option<Version> {
+        Store::version_at(self, key_hash)
+    }
+
+    fn clock(&mut self) -> &mut HybridClock {
+        &mut self.clock
+    }
+}
+
+impl PeerProbes for Detector {
+    fn response_timeout(&self) -> Duration {
+        answer_wait(self.rtt_max_recent())
+    }
+
+    fn is_unreachable(&self, id: MemberId) -> bool {
+        Detector::is_unreachable(self, id)
+    }
+
+    fn is_under_doubt(&self, id: MemberId) -> bool {
+        Detector::is_under_doubt(self, id)
+    }
+
+    fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+        self.probe_living(now, id, roster);
+        // Any datagram from the member completes the probe, which would hide a link that fails only towards it.
+        self.check_link(now, id);
+    }
+}
+
+impl Gossip {
+    /// Checks a key and the length of a value against the limits, without writing.
+    ///
+    /// # Errors
+    /// [`CallError`]: key, value.
+    pub fn check_write(&self, key: &[u8], bytes: usize) -> Result<(), CallError> {
+        self.store.check_user_key(key)?;
+        let bytes_max = self.config.limits.value_bytes_max;
+        if bytes > bytes_max { Err(CallError::Value { bytes, bytes_max }) } else { Ok(()) }
+    }
+
+    /// As [`Gossip::lock`], for the lock of a state key (`U1`). [`Event::LockLost`] also follows if its round makes no progress (`U9`).
+    ///
+    /// # Errors
+    /// [`CallError`]: too many requests, left.
+    pub fn lock_for_update(&mut self, now: Now, key: LockKey, timeout: Duration) -> Result<u64, CallError> {
+        let request = self.lock(now, key, timeout)?;
+        self.updates.track_lock(request);
+        Ok(request)
+    }
+
+    /// Begins a round under the lock `request`, which must be the same lock for all rounds of this key (`U1`). [`Event::UpdateAdvanced`] follows when the value can be read, unless the lock is lost first.
+    ///
+    /// # Errors
+    /// [`CallError`]: key, left.
+    pub fn begin_update(&mut self, now: Now, request: u64, key: &[u8]) -> Result<(), CallError> {
+        self.check_open()?;
+        self.store.check_user_key(key)?;
+        self.with_updates(now, |updates, cx| updates.begin(cx, request, key));
+        Ok(())
+    }
+
+    /// The value that a prepared round is to change.
+    pub fn read_update(&mut self, now: Now, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
+        self.with_updates(now, |updates, cx| updates.read(cx.view(), request, key))
+    }
+
+    /// Checks the locks and writes the result of a prepared round, in one step (`U3`).
+    ///
+    /// # Errors
+    /// [`CallError`]: value, full store, left.
+    pub fn write_update(
+        &mut self,
+        now: Now,
+        request: u64,
+        key: &[u8],
+        write: UpdateWrite,
+    ) -> Result<UpdateWritten, CallError> {
+        self.check_open()?;
+        self.check_write(key, write.value.as_ref().map_or(0, |value| value.len()))?;
+        let (entry, had_value) =
+            match self.with_updates(now, |updates, cx| updates.plan_write(cx, request, key, write)) {
+                WritePlan::Done(outcome) => return Ok(outcome),
+                WritePlan::Store { entry, had_value } => (entry, had_value),
+            };
+        let planned = entry.version;
+        let entry = self.store.write(now, entry)?;
+        if self.updates.fits_datagram(&entry) {
+            // The round sends the entry to every member itself. The relay tree would batch it, which adds up to 20 ms to each hop.
+            self.record_written(&entry, had_value);
+            self.rumors.drop_entry(&entry.key);
+        } else {
+            self.spread_written(now, entry.clone(), had_value);
+        }
+        self.with_updates(now, |updates, cx| updates.confirm_write(cx, planned, entry));
+        Ok(UpdateWritten::Yes)
+    }
+
+    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`). It reserves a new stamp, and [`Event::UpdateAdvanced`] follows when the caller can write, or write the same value again. If another round has written the key, [`Event::LockLost`] follows instead, and the round is gone.
+    pub fn resume_update(&mut self, now: Now, before: u64, request: u64, key: &[u8]) {
+        self.with_updates(now, |updates, cx| updates.resume(cx, before, request, key));
+    }
+
+    /// What the round of this lock is waiting for; `None` if there is no such round.
+    pub fn update_status(&self, now: Now, request: u64, key: &[u8]) -> Option<UpdateStatus> {
+        let (locks, lock_time) = (&self.locking.locks, self.locking.clock(now));
+        let view = UpdateView { now, roster: &self.roster, store: &self.store, locks, lock_time };
+        self.updates.status(view, request, key)
+    }
+
+    /// Forgets a round, finished or not. Anti-entropy replicates what it has written.
+    pub fn end_update(&mut self, request: u64, key: &[u8]) {
+        self.updates.remove(request, self.roster.hasher().key_hash(key));
+    }
+
+    /// Disables a rule. It has an effect only in the simulator's build.
+    #[doc(hidden)]
+    pub fn update_without(&mut self, rule: Option<UpdateRule>) {
+        self.updates.disable(rule);
+    }
+
+    pub(super) fn updates_timeout(&mut self, now: Now) {
+        for key_hash in self.updates.due_rounds(now.mono) {
+            self.with_updates(now, |updates, cx| updates.retry(cx, key_hash));
+        }
+        self.with_updates(now, |updates, _| updates.finish_timeout(now.mono));
+    }
+
+    /// Gives an input to [`Updates`], and executes the actions that it queues.
+    pub(super) fn with_updates<T>(
+        &mut self,
+        now: Now,
+        input: impl FnOnce(&mut Updates, &mut UpdateContext<'_>) -> T,
+    ) -> T {
+        let mut cx = UpdateContext {
+            now,
+            awaits_voters: self.awaits_voters(),
+            queued_messages: self.outbox.len,
+            lock_time: self.locking.clock(now),
+            locks: &self.locking.locks,
+            roster: &self.roster,
+            store: &mut self.store,
+            peers: &mut self.detector,
+        };
+        let result = input(&mut self.updates, &mut cx);
+        while let Some(action) = self.updates.poll_action() {
+            self.run_update(now, action);
+        }
+        result
+    }
+
+    fn run_update(&mut self, now: Now, action: UpdateAction) {
+        match action {
+            UpdateAction::Send { to, message } => self.post(to, message, Class::Entries),
+            UpdateAction::ReadCompleted => self.record_update(),
+            UpdateAction::Advanced { request } => self.emit(Event::UpdateAdvanced { request }),
+            UpdateAction::RevokeLock { request } => {
+                self.unlock(now, request);
+                self.emit(Event::LockLost { request });
+            }
+        }
+    }
+}

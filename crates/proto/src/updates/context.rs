@@ -1,0 +1,95 @@
+//! What atomic updates need from the engine, and what they return to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_locks::Locks;
+use hearsay_locks::types::Time;
+
+use crate::entry::{Entry, Version};
+use crate::member::MemberId;
+use crate::roster::Roster;
+use crate::time::{HybridClock, Mono, Now};
+use crate::wire::Message;
+
+/// What the engine must do, in the order given. It must execute all actions before the next input.
+#[derive(Clone, PartialEq, Debug)]
+pub enum UpdateAction {
+    Send {
+        to: MemberId,
+        message: Message,
+    },
+    /// All live members have answered the read of a round (`U12`).
+    ReadCompleted,
+    /// Emit `Event::UpdateAdvanced`: the caller can read, or its write is confirmed.
+    Advanced {
+        request: u64,
+    },
+    /// Release this key lock, and report it to its caller as lost.
+    RevokeLock {
+        request: u64,
+    },
+}
+
+/// The store, as updates read it. The engine writes the results of rounds itself.
+pub trait UpdateStore {
+    /// The entry of a key, if it has a value.
+    fn get(&self, now: Now, key: &[u8]) -> Option<Arc<Entry>>;
+    /// The entry of the key with this hash, even if it is a tombstone.
+    fn entry_at(&self, key_hash: u64) -> Option<Arc<Entry>>;
+    fn version_of(&self, key: &[u8]) -> Option<Version>;
+    fn version_at(&self, key_hash: u64) -> Option<Version>;
+    /// The clock that stamps this member's writes.
+    fn clock(&mut self) -> &mut HybridClock;
+}
+
+/// The failure detector, as updates use it to time retries and to examine silent members.
+pub trait PeerProbes {
+    /// How long a response may take, from recent round trips.
+    fn response_timeout(&self) -> Duration;
+    /// Whether a live member answers only through relays (`D18`).
+    fn is_unreachable(&self, id: MemberId) -> bool;
+    /// Whether a member is being probed or is a suspect.
+    fn is_under_doubt(&self, id: MemberId) -> bool;
+    /// Probes a member and the direct link to it.
+    fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster);
+}
+
+/// The state from which a round's progress is judged.
+#[derive(Clone, Copy)]
+pub struct UpdateView<'a> {
+    pub now: Now,
+    pub roster: &'a Roster,
+    pub store: &'a dyn UpdateStore,
+    pub locks: &'a Locks,
+    /// The current time on the clock of the locks.
+    pub lock_time: Time,
+}
+
+impl UpdateView<'_> {
+    pub(super) fn holds_lock(self, request: u64) -> bool {
+        self.locks.holds(self.lock_time, request)
+    }
+}
+
+/// What an input needs: an [`UpdateView`], and access to the store's clock and to probes.
+pub struct UpdateContext<'a> {
+    pub now: Now,
+    pub roster: &'a Roster,
+    pub store: &'a mut dyn UpdateStore,
+    pub locks: &'a Locks,
+    /// The current time on the clock of the locks.
+    pub lock_time: Time,
+    pub peers: &'a mut dyn PeerProbes,
+    /// Whether reads must wait for a voter that is missing after a restart of all members (`U12`).
+    pub awaits_voters: bool,
+    /// The number of messages that wait in the send queue.
+    pub queued_messages: usize,
+}
+
+impl UpdateContext<'_> {
+    pub fn view(&self) -> UpdateView<'_> {
+        let UpdateContext { now, roster, locks, lock_time, .. } = *self;
+        UpdateView { now, roster, store: self.store, locks, lock_time }
+    }
+}
