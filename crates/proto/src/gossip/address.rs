@@ -53,21 +53,15 @@ impl Gossip {
     }
 
     /// Handles the questions and answers about addresses in a datagram. This comes before its other messages, so that the WELCOME for a
-    /// newcomer has the right address.
+    /// newcomer has the right address. `claimed` is the address in the datagram's HELLO.
     pub(super) fn handle_reach(
         &mut self,
         now: Now,
         from: SocketAddr,
         sender: MemberId,
+        claimed: Option<SocketAddr>,
         messages: &[Message],
     ) {
-        if !messages.iter().any(|m| matches!(m, Message::Reach { .. } | Message::Hello { .. })) {
-            return;
-        }
-        let claimed = messages.iter().find_map(|message| match message {
-            Message::Hello { member, .. } => Some(member.address()),
-            _ => None,
-        });
         let is_stranger = self.roster.liveness(sender).is_none();
         if let Some(claimed) = claimed.filter(|_| self.is_alone()) {
             let me = self.roster.me().address();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Gossip;
 use super::bulk::shed_entries;
+use super::contents::Contents;
 use super::notice_limiter::Notice;
 use super::records::{Source, Trees, find_record, for_sending};
 use crate::budget::Class;
@@ -70,74 +71,30 @@ impl Gossip {
             return;
         }
         self.join.handle_sender_alive(now, sender);
-        for message in &decoded.messages {
-            if let Message::Ack { seq, origin: None, .. } = *message {
-                self.with_exits(now, |exits, cx| exits.handle_ack(cx, from, sender, seq));
-            }
+        let contents = Contents::of(&decoded.messages);
+        if contents.has_direct_ack {
+            self.pass_acks_to_exits(now, from, sender, &decoded.messages);
         }
         self.with_exits(now, |exits, cx| exits.handle_sender(cx, from, sender));
-        let introduces = |m: &Message| {
-            matches!(m, Message::Hello { .. } | Message::Challenge { .. } | Message::Welcome { .. })
-                || matches!(
-                    m,
-                    Message::Record { hop: HOP_REFUSED, .. }
-                        | Message::Cluster(Cluster { refused: true, .. })
-                        | Message::Reach { asks: false, .. }
-                )
-        };
-        if self.roster.liveness(sender).is_none() && !decoded.messages.iter().any(introduces) {
+        if self.roster.liveness(sender).is_none() && !contents.has_join_message {
             self.handle_stranger(now, from, sender);
             return;
         }
-        if let Some(recorded) = self.roster.profile(sender).map(|p| p.address) {
-            if self.roster.is_living(sender) {
-                self.check_cut_off(now);
-            }
-            self.detector.handle_sender_alive(now, sender);
-            self.send_accusation(now, sender);
-            self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);
-            // Perhaps its new record was lost; then no answer reaches it, and no anti-entropy session can repair that. A CHALLENGE to the source
-            // makes it send its record by HELLO.
-            if recorded != from
-                && !self.observed_addresses.is_known(sender)
-                && self.notice_limiter.is_due(now.mono, Notice::Moved, sender)
-            {
-                self.send_challenge(now, from, sender);
-            }
+        self.record_sender(now, from, sender);
+        if contents.has_reach || contents.hello_address.is_some() {
+            self.handle_reach(now, from, sender, contents.hello_address, &decoded.messages);
         }
-        self.handle_reach(now, from, sender, &decoded.messages);
-        let in_session = decoded.messages.iter().any(|m| {
-            matches!(
-                m,
-                Message::IHave { repair: true, .. }
-                    | Message::Want { repair: true, .. }
-                    | Message::Diff { .. }
-            )
-        });
-        let repairs = in_session
-            || decoded.messages.iter().any(|m| {
-                matches!(
-                    m,
-                    Message::Walk { .. }
-                        | Message::List { .. }
-                        | Message::PartialList { .. }
-                        | Message::Record { hop: HOP_COLD, .. }
-                )
-            });
-        if repairs {
+        if contents.is_repair {
             self.sync.count_received(plain.len());
         }
-        let (mut cluster, mut wall_ms) = (None, None);
-        for message in &decoded.messages {
-            match message {
-                Message::Cluster(told) if cluster.is_none() => cluster = Some(told.clone()),
-                Message::Noted { wall_ms: told } if wall_ms.is_none() => wall_ms = Some(*told),
-                _ => {}
-            }
-        }
-        let is_ready = decoded.header.flags & HEADER_UNREADY == 0;
-        let from =
-            Sender { id: sender, address: from, in_session, is_ready, cluster: cluster.as_ref(), wall_ms };
+        let from = Sender {
+            id: sender,
+            address: from,
+            in_session: contents.is_in_session,
+            is_ready: decoded.header.flags & HEADER_UNREADY == 0,
+            cluster: contents.cluster.as_ref(),
+            wall_ms: contents.wall_ms,
+        };
         self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
         if self.roster.liveness(sender).is_some() {
             self.relay.handle_header(sender, decoded.header.flags);
@@ -145,7 +102,9 @@ impl Gossip {
         let is_known = self.record_synced(now, &decoded.header);
         // A DIFF can end the session to which the rest of its datagram belongs, so it comes last.
         let mut messages = decoded.messages;
-        messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
+        if contents.has_diff {
+            messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
+        }
         for message in messages {
             if self.has_stopped() {
                 return;
@@ -154,6 +113,33 @@ impl Gossip {
         }
         if !is_known {
             self.record_synced(now, &decoded.header);
+        }
+    }
+
+    /// Gives the direct ACKs of a datagram to the exit detector, whose pings an unknown sender may answer too.
+    fn pass_acks_to_exits(&mut self, now: Now, from: SocketAddr, sender: MemberId, messages: &[Message]) {
+        for message in messages {
+            if let Message::Ack { seq, origin: None, .. } = *message {
+                self.with_exits(now, |exits, cx| exits.handle_ack(cx, from, sender, seq));
+            }
+        }
+    }
+
+    /// Records that a datagram of a known member has arrived, and from which address.
+    fn record_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
+        let Some(recorded) = self.roster.profile(sender).map(|p| p.address) else { return };
+        if self.roster.is_living(sender) {
+            self.check_cut_off(now);
+        }
+        self.detector.handle_sender_alive(now, sender);
+        self.send_accusation(now, sender);
+        self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);
+        // The member may have moved, and its new record may have been lost. Then no response reaches it, so anti-entropy cannot repair that. A CHALLENGE to the source address makes it send its record in a HELLO.
+        if recorded != from
+            && !self.observed_addresses.is_known(sender)
+            && self.notice_limiter.is_due(now.mono, Notice::Moved, sender)
+        {
+            self.send_challenge(now, from, sender);
         }
     }
 

@@ -24,6 +24,7 @@ mod claims;
 mod clock;
 mod cold_start;
 mod commands;
+mod contents;
 mod ephemeral;
 mod frames;
 mod handover;

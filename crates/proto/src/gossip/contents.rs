@@ -1,0 +1,70 @@
+//! Classifies the messages of a datagram in one pass, for the steps that come before their dispatch.
+
+use std::net::SocketAddr;
+
+use crate::join::HOP_REFUSED;
+use crate::wire::{Cluster, HOP_COLD, Message};
+
+/// What a datagram contains.
+#[derive(Default)]
+pub(super) struct Contents {
+    /// It has a message of the join, which is accepted from unknown senders too.
+    pub has_join_message: bool,
+    /// It has an ACK that was not relayed.
+    pub has_direct_ack: bool,
+    /// It has a REACH, which is a request or response about an address (`J7`).
+    pub has_reach: bool,
+    pub has_diff: bool,
+    /// It belongs to an anti-entropy session, so `S6` applies to its claims.
+    pub is_in_session: bool,
+    /// It counts as anti-entropy traffic.
+    pub is_repair: bool,
+    /// The address in the record of its first HELLO.
+    pub hello_address: Option<SocketAddr>,
+    /// Its first CLUSTER.
+    pub cluster: Option<Cluster>,
+    /// The sender's wall clock, from its first NOTED.
+    pub wall_ms: Option<u64>,
+}
+
+impl Contents {
+    pub fn of(messages: &[Message]) -> Contents {
+        let mut contents = Contents::default();
+        messages.iter().for_each(|message| contents.add(message));
+        contents.is_repair |= contents.is_in_session;
+        contents
+    }
+
+    fn add(&mut self, message: &Message) {
+        match message {
+            Message::Hello { member, .. } => {
+                self.has_join_message = true;
+                self.hello_address.get_or_insert(member.address());
+            }
+            Message::Challenge { .. }
+            | Message::Welcome { .. }
+            | Message::Record { hop: HOP_REFUSED, .. } => {
+                self.has_join_message = true;
+            }
+            Message::Cluster(cluster) => {
+                self.has_join_message |= cluster.refused;
+                self.cluster.get_or_insert_with(|| cluster.clone());
+            }
+            Message::Reach { asks, .. } => {
+                self.has_reach = true;
+                self.has_join_message |= !asks;
+            }
+            Message::Noted { wall_ms } => _ = self.wall_ms.get_or_insert(*wall_ms),
+            Message::Ack { origin: None, .. } => self.has_direct_ack = true,
+            Message::Diff { .. } => (self.has_diff, self.is_in_session) = (true, true),
+            Message::IHave { repair: true, .. } | Message::Want { repair: true, .. } => {
+                self.is_in_session = true
+            }
+            Message::Walk { .. }
+            | Message::List { .. }
+            | Message::PartialList { .. }
+            | Message::Record { hop: HOP_COLD, .. } => self.is_repair = true,
+            _ => {}
+        }
+    }
+}
