@@ -1,18 +1,6 @@
 //! The engine, [`Gossip`]: the only module that knows all components. Every input enters and every output leaves here.
 //!
-//! - `mod.rs` has the state, and handles time and outputs
-//! - `inbound.rs` and `frames.rs` decode datagrams and frames, and give each message to its component
-//! - `actions.rs` carries out what components ask for
-//! - `outbound.rs` packs messages into datagrams and frames, within the budget
-//! - `commands.rs` has the calls for users
-//!
-//! Each of the other files has one subject, and connects it with the rest of the member: `claims.rs` liveness, `records.rs` member records and
-//! entries, `ephemeral.rs` values that live as long as their writer, `staleness.rs` long absences, `persistence.rs` the disk, `messages.rs`
-//! messages between members, `acks.rs` who holds a version, `locks.rs` locks, `seed_check.rs` who must be met before the first of them, `lines.rs`
-//! lines, `voters.rs` who votes for locks, `updates.rs` atomic updates, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
-//! `handshakes.rs` the handshakes of streams, `heal.rs` how a partition heals, `address.rs` and `mtu.rs` the way to others, `beats.rs` and `notice_limiter.rs` what
-//! was sent to them, `clock.rs` and `health.rs` what health reports and events tell, `logging.rs` what the user's logger receives.
-//! The state of a subject is private to its file.
+//! The engine dispatches messages and timers to the components, executes the actions that they return, and packs the outputs. It also has the commands for users.
 
 mod acks;
 mod actions;
