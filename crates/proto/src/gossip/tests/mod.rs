@@ -7,13 +7,13 @@ mod bulk;
 mod capacity;
 mod clocks;
 mod health;
+mod joining;
 mod locks;
 mod meeting;
 mod network;
-mod newcomers;
 mod repair;
 mod rewritten;
-mod room;
+mod small_store;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
