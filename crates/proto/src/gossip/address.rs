@@ -36,8 +36,8 @@ impl Gossip {
 
     /// Asks the receiver of the next datagram to `to` at which address it reaches this member.
     pub(super) fn query_address(&mut self, now: Now, to: SocketAddr) {
-        if let Some(question) = self.own_address.next_query(now.mono, to, false, &mut self.rng) {
-            self.post_to(to, question, Class::Detector);
+        if let Some(query) = self.own_address.next_query(now.mono, to, false, &mut self.rng) {
+            self.post_to(to, query, Class::Detector);
         }
     }
 
@@ -62,7 +62,7 @@ impl Gossip {
         claimed: Option<SocketAddr>,
         messages: &[Message],
     ) {
-        let is_stranger = self.roster.liveness(sender).is_none();
+        let is_unknown = self.roster.liveness(sender).is_none();
         if let Some(claimed) = claimed.filter(|_| self.is_alone()) {
             let me = self.roster.me().address();
             let choice = self.own_address.handle_newcomer(now.mono, from, claimed, me);
@@ -76,13 +76,13 @@ impl Gossip {
                 let (me, alone) = (self.roster.me().address(), self.is_alone());
                 let choice = self.own_address.handle_answer(now.mono, nonce, to, me, alone);
                 self.take_choice(now, choice);
-            } else if !is_stranger || self.own_address.may_answer_stranger(now.mono) {
+            } else if !is_unknown || self.own_address.may_answer_stranger(now.mono) {
                 let recorded = claimed.or_else(|| Some(self.roster.profile(sender)?.address));
                 // The recorded address comes first, so that it stays if both work.
                 for to in recorded.into_iter().filter(|&r| r != from).chain([from]) {
                     self.post_to(to, Message::Reach { asks: false, nonce, to }, Class::Detector);
                 }
-                if is_stranger && claimed.is_some_and(|claimed| self.answer_address(claimed, from) != from) {
+                if is_unknown && claimed.is_some_and(|claimed| self.answer_address(claimed, from) != from) {
                     self.send_challenge(now, from, sender);
                 }
             }
@@ -99,13 +99,13 @@ impl Gossip {
         if self.own_address.is_round_due(now.mono, self.is_alone()) {
             for id in self.roster.pick_living(&mut self.rng, VOTERS) {
                 let Some(to) = self.address_of(id) else { continue };
-                if let Some(question) = self.own_address.next_query(now.mono, to, true, &mut self.rng) {
-                    self.post_to(to, question, Class::Detector);
+                if let Some(query) = self.own_address.next_query(now.mono, to, true, &mut self.rng) {
+                    self.post_to(to, query, Class::Detector);
                 }
             }
         }
-        for (to, question) in self.observed_addresses.handle_timeout(now.mono, &mut self.rng) {
-            self.post_to(to, question, Class::Detector);
+        for (to, query) in self.observed_addresses.handle_timeout(now.mono, &mut self.rng) {
+            self.post_to(to, query, Class::Detector);
         }
         self.probe_size(now);
     }

@@ -64,7 +64,7 @@ impl Gossip {
     }
 
     /// Counts a replicated entry that did not fit in the store, and notifies its writer.
-    pub(super) fn record_no_room(&mut self, now: Now, writer: MemberId) {
+    pub(super) fn record_rejected_write(&mut self, now: Now, writer: MemberId) {
         if self.health.capacity.record_refused(now.mono, writer, &self.roster) {
             self.post(writer, Message::StoreFull, Class::Members);
         }

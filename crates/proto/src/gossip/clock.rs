@@ -15,7 +15,7 @@ use crate::wire::Message;
 impl Gossip {
     /// A member that started while its clock was far ahead has a generation that others refuse. If it is alone when the clock is right, it
     /// takes a new one, by which it can join.
-    pub(crate) fn leave_future(&mut self, now: Now) {
+    pub(crate) fn reset_future_generation(&mut self, now: Now) {
         if self.roster.living() > 1 {
             return;
         }

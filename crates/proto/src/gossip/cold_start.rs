@@ -59,7 +59,7 @@ impl Gossip {
     }
 
     /// A member that restarts in a running cluster learns with its WELCOME that it need not wait.
-    pub(super) fn cold_start_beside_welcome(&mut self, to: MemberId) {
+    pub(super) fn piggyback_saved_voters(&mut self, to: MemberId) {
         if self.cold_start.is_current() {
             self.report_saved_voters(to, false);
         }

@@ -69,7 +69,7 @@ impl Gossip {
         if self.handover.has_timed_out(now.mono) {
             self.end_handover();
         }
-        self.go_on_leaving(now);
+        self.continue_leave(now);
     }
 
     /// Records an entry that this member has written or accepted.

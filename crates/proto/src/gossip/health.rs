@@ -71,8 +71,8 @@ impl Gossip {
         let others = live_peers(&self.roster);
         let dead = self.roster.dead();
         // That nobody is heard says nothing about the network if all others have certainly ended.
-        let may_be_heard = || others > 0 || self.roster.dead_ids().any(|id| !self.detector.was_gone(id));
-        let silence = self.detector.long_silence(now).filter(|_| may_be_heard());
+        let may_be_running = || others > 0 || self.roster.dead_ids().any(|id| !self.detector.was_gone(id));
+        let silence = self.detector.long_silence(now).filter(|_| may_be_running());
         let health = &self.health;
         let findings = health.reports.findings(now, &self.roster, |at| health.is_unjoinable(now.mono, at));
         HealthSignals {
@@ -175,14 +175,10 @@ impl Gossip {
     }
 
     /// A newcomer that would fit this cluster finds no room in the list of members.
-    pub(crate) fn refuse_as_full(&mut self, now: Now, newcomer: &Member) {
-        self.health.reports.record_refused_as_full(
-            now.mono,
-            newcomer.address(),
-            Some(newcomer.name().clone()),
-        );
+    pub(crate) fn refuse_as_full(&mut self, now: Now, member: &Member) {
+        self.health.reports.record_refused_as_full(now.mono, member.address(), Some(member.name().clone()));
         let refusal = Cluster { refused: true, full: true, ..Cluster::default() };
-        self.post_to(newcomer.address(), Message::Cluster(refusal), Class::Detector);
+        self.post_to(member.address(), Message::Cluster(refusal), Class::Detector);
     }
 
     /// The members at this address have no room for this one.

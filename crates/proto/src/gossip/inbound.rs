@@ -22,7 +22,7 @@ use crate::wire::{
 };
 
 /// A member contacts a newcomer this long after it has let it in.
-const NEWCOMER_CONTACT_DELAY: Duration = Duration::from_secs(1);
+const FIRST_CONTACT_DELAY: Duration = Duration::from_secs(1);
 /// The sender of a message.
 #[derive(Clone, Copy)]
 pub(super) struct Sender<'a> {
@@ -77,7 +77,7 @@ impl Gossip {
         }
         self.with_exits(now, |exits, cx| exits.handle_sender(cx, from, sender));
         if self.roster.liveness(sender).is_none() && !contents.has_join_message {
-            self.handle_stranger(now, from, sender);
+            self.handle_unknown_sender(now, from, sender);
             return;
         }
         self.record_sender(now, from, sender);
@@ -158,7 +158,7 @@ impl Gossip {
     }
 
     /// Answers an unknown sender by CHALLENGE (`J3`). A replaced run of a member gets the record of the newer run instead.
-    fn handle_stranger(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
+    fn handle_unknown_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         if let Some(successor) = self.roster.successor(sender) {
             self.traffic.dropped_stale_generation += 1;
             if self.notice_limiter.is_due(now.mono, Notice::Successor, sender) {
@@ -271,7 +271,7 @@ impl Gossip {
             | Message::Done { .. }
             | Message::Answer { .. }
             | Message::Leaving(_) => {
-                self.pass_on(from.id, message);
+                self.forward_to_messenger(from.id, message);
             }
             Message::Cluster(cluster) => {
                 let from = self.roster.profile(from.id).map(|p| p.address);
@@ -447,7 +447,7 @@ impl Gossip {
             self.beats.record(now.mono, (to, seq), settled, roots);
         }
         self.post(to, Message::Beat(Beat { seq, clock, settle_secs, once, deaf, roots }), Class::Detector);
-        self.locks_beside_beat(now, to);
+        self.piggyback_term(now, to);
         self.send_awaits(now, to);
     }
 
@@ -468,7 +468,8 @@ impl Gossip {
             HelloVerdict::Accept { spread } => {
                 // A member that was alone is found by a cluster that ran without it, as the only seed is after a restart. One that is still
                 // joining will copy the state anyway.
-                let has_cluster = from.is_ready && from.cluster.is_some_and(|told| !told.ids.is_empty());
+                let has_cluster =
+                    from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
                 if has_cluster && self.roster.living() == 1 && !self.join.is_joining() {
                     self.health.heal.record_unseen_by(
                         now.mono,
@@ -486,10 +487,10 @@ impl Gossip {
     /// Lets a newcomer in that has proved its address (`J2`). If no WELCOME may leave yet, the newcomer is not added to the members either:
     /// others would send heartbeats to a member that does not know them, and declare it dead. It will ask again. `at` is where it is answered.
     pub(super) fn admit(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
-        let stranger = self.roster.liveness(member.id()).is_none();
+        let is_unknown = self.roster.liveness(member.id()).is_none();
         let bytes = self.store.bytes();
         let welcome = self.join.welcome(now, member.id(), bytes, &self.roster, &mut self.rng);
-        if stranger && welcome.is_none() {
+        if is_unknown && welcome.is_none() {
             return;
         }
         self.merge_member(now, member, Source::Quiet);
@@ -514,11 +515,11 @@ impl Gossip {
             self.spread_member(now, known, id, false);
         }
         // A newcomer that crashes before it has sent heartbeats is watched by nobody, so the member that let it in contacts it once.
-        self.detector.contact_at(now.mono + NEWCOMER_CONTACT_DELAY, member.id());
+        self.detector.contact_at(now.mono + FIRST_CONTACT_DELAY, member.id());
         if let Some(welcome) = welcome {
             self.send_join_message(now, member.address(), at, welcome);
-            self.locks_beside_welcome(member.id());
-            self.cold_start_beside_welcome(member.id());
+            self.piggyback_term_on_welcome(member.id());
+            self.piggyback_saved_voters(member.id());
         }
     }
 

@@ -24,7 +24,7 @@ pub(super) enum Leave {
     /// All members are being told, and answers and the hand-over are finished.
     Running {
         /// When the leave ends at the earliest, if all that this member has told is acknowledged.
-        told: Mono,
+        earliest_end: Mono,
         /// When the leave and the last writes will have spread. None if they have.
         spread: Option<Mono>,
         /// When the leave ends, whatever is still under way.
@@ -64,12 +64,12 @@ impl Gossip {
     pub(crate) fn announce_leave(&mut self, now: Now) {
         if let Leave::Preparing { has_locks, .. } = &mut self.leave {
             *has_locks = false;
-            self.go_on_leaving(now);
+            self.continue_leave(now);
         }
     }
 
     /// Tells all members that this one leaves, if nothing has to happen before.
-    pub(crate) fn go_on_leaving(&mut self, now: Now) {
+    pub(crate) fn continue_leave(&mut self, now: Now) {
         let Leave::Preparing { until, has_locks: false } = self.leave else { return };
         if self.for_messages.is_draining || self.handover.delays_leave() {
             return;
@@ -111,7 +111,7 @@ impl Gossip {
 
     fn running_leave(&self, now: Now, until: Mono) -> Leave {
         let time = self.spread_time();
-        Leave::Running { told: now.mono + time / 4, spread: Some(now.mono + time), until }
+        Leave::Running { earliest_end: now.mono + time / 4, spread: Some(now.mono + time), until }
     }
 
     /// Whether the others have heard of the leave and the last writes. Then only those further down the relay tree may still lack them for a moment.
@@ -149,8 +149,8 @@ impl Gossip {
 
     pub(crate) fn leave_deadline(&self) -> Mono {
         let (spread, until) = match self.leave {
-            Leave::Running { told, spread, until } => {
-                (spread.map(|spread| if self.has_announced() { told } else { spread }), until)
+            Leave::Running { earliest_end, spread, until } => {
+                (spread.map(|spread| if self.has_announced() { earliest_end } else { spread }), until)
             }
             Leave::Preparing { until, has_locks: false } => return until,
             _ => return Mono::FAR,
@@ -162,15 +162,15 @@ impl Gossip {
     pub(crate) fn leave_timeout(&mut self, now: Now) {
         if matches!(self.leave, Leave::Preparing { until, has_locks: false } if until <= now.mono) {
             self.for_messages.is_draining = false;
-            self.go_on_leaving(now);
+            self.continue_leave(now);
         }
-        if let Leave::Running { told, spread: Some(spread), until } = self.leave {
-            if told <= now.mono && self.has_announced() {
-                self.leave = Leave::Running { told, spread: None, until };
+        if let Leave::Running { earliest_end, spread: Some(spread), until } = self.leave {
+            if earliest_end <= now.mono && self.has_announced() {
+                self.leave = Leave::Running { earliest_end, spread: None, until };
             } else if spread <= now.mono {
                 // If the host was paused meanwhile, the leave and the last writes were sent less often than necessary.
                 let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
-                let again = Leave::Running { told, spread: None, until };
+                let again = Leave::Running { earliest_end, spread: None, until };
                 self.leave = if late { self.running_leave(now, until) } else { again };
             }
         }

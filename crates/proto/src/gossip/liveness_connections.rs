@@ -52,11 +52,11 @@ impl Gossip {
     /// A line to this member was opened or has ended.
     pub fn handle_line(&mut self, now: Now, id: MemberId, is_open: bool) {
         self.detector.handle_line(now, id, is_open);
-        self.update_locks_line(id);
+        self.update_unwatched(id);
     }
 
     /// Tells the locks whether this member still lacks the line by which it would witness the exit of another one (`L12`).
-    pub(crate) fn update_locks_line(&mut self, id: MemberId) {
+    pub(crate) fn update_unwatched(&mut self, id: MemberId) {
         let can_witness = self.roster.profile(self.roster.my_id()).is_some_and(|p| p.has_lines())
             && self.roster.profile(id).is_some_and(|p| p.has_lines() && !p.is_forwarded());
         let is_unwatched = can_witness && self.roster.is_living(id) && !self.detector.has_line(id);
@@ -89,7 +89,7 @@ impl Gossip {
         if self.has_stopped() {
             return;
         }
-        self.locks_witnessed(now, id, None);
+        self.record_exit_witness(now, id, None);
         if self.roster.is_living(id) {
             self.log_process_exit(id);
             self.accuse_as(now, id, Accuser::witness(self.roster.my_id()));
@@ -104,10 +104,10 @@ impl Gossip {
     }
 
     /// The claim that a member is dead has the mark of witnesses, and the member already counts as dead here without it. Locks need it.
-    pub(crate) fn handle_end_confirmed(&mut self, now: Now, claim: &Claim) {
+    pub(crate) fn handle_exit_confirmed(&mut self, now: Now, claim: &Claim) {
         if self.detector.confirm_end(claim.id) {
             self.rumors.put_claim(now, claim.clone(), &mut self.rng);
-            self.locks_member(now, claim.id);
+            self.update_locks_member(now, claim.id);
         }
     }
 

@@ -41,9 +41,8 @@ impl Gossip {
 
     /// The other living members.
     pub fn peers(&self) -> Vec<Peer> {
-        let living = self.members_not_left(false).into_iter().filter(|member| member.liveness.is_living());
-        living
-            .filter(|member| member.id() != self.id())
+        let live = self.members_not_left(false).into_iter().filter(|member| member.liveness.is_living());
+        live.filter(|member| member.id() != self.id())
             .map(|member| Peer {
                 id: member.id(),
                 address: member.address(),
@@ -93,7 +92,7 @@ impl Gossip {
             ToEngine::Busy(are_busy) => self.for_messages.are_busy = are_busy,
             ToEngine::Draining(is_draining) => {
                 self.for_messages.is_draining = is_draining;
-                self.go_on_leaving(now);
+                self.continue_leave(now);
             }
             ToEngine::Send { to, message: message @ Message::Leaving(_) } => {
                 self.post(to, message, Class::Detector);
@@ -115,7 +114,7 @@ impl Gossip {
     }
 
     /// A message has come that the messenger handles.
-    pub(crate) fn pass_on(&mut self, from: MemberId, message: Message) {
+    pub(crate) fn forward_to_messenger(&mut self, from: MemberId, message: Message) {
         if let Some(name) = self.name_of(from) {
             self.for_messages.waiting.push(FromEngine::Received { from, name, message });
         }

@@ -113,7 +113,7 @@ macro_rules! timers {
         /// To be called at the time of the last [`Output::Wait`] or later.
         pub fn handle_timeout(&mut $self, $now: Now) {
             if !$self.has_stopped() {
-                $self.leave_future($now);
+                $self.reset_future_generation($now);
                 $(if $due <= $now.mono {
                     $act;
                 })*
@@ -424,15 +424,15 @@ impl Gossip {
             ("outbox", self.outbox.len, outbound::OUTBOX_MAX),
             ("waits for confirmation", self.acks.len(), crate::acks::WAITERS_MAX),
         ];
-        let heard = self
+        let per_peer = self
             .staleness
             .tables()
             .into_iter()
             .chain(self.health.tables())
             .chain(self.notice_limiter.tables());
-        let strangers =
+        let never_synced =
             ("members never synchronised", self.staleness.strangers(), self.config.limits.members_max);
-        match tables.into_iter().chain(heard).chain([strangers]).find(|(_, len, max)| len > max) {
+        match tables.into_iter().chain(per_peer).chain([never_synced]).find(|(_, len, max)| len > max) {
             Some((name, len, max)) => Err(format!("{name} holds {len}, more than {max}")),
             None => self.outbox.audit().and_then(|()| self.relay.audit()),
         }

@@ -15,7 +15,7 @@ const PROBE_BYTES: usize = 7 + 3;
 impl Gossip {
     /// Most bytes of messages in a datagram to this address. To be called only if [`Config::base_room`](crate::Config::base_room) is too
     /// little, because the first call for an address lets its path be probed.
-    pub(super) fn room_to(&mut self, to: SocketAddr) -> usize {
+    pub(super) fn max_payload_to(&mut self, to: SocketAddr) -> usize {
         let bytes = self.mtu.bytes_max_to(to, &mut self.rng);
         bytes.saturating_sub(self.config.seal_bytes + HEADER_BYTES)
     }
@@ -23,13 +23,13 @@ impl Gossip {
     /// Whether a datagram to this member can carry a message of this length.
     pub(super) fn datagram_carries(&mut self, to: MemberId, bytes: usize) -> bool {
         bytes <= self.config.base_room()
-            || self.address_of(to).is_some_and(|address| bytes <= self.room_to(address))
+            || self.address_of(to).is_some_and(|address| bytes <= self.max_payload_to(address))
     }
 
     /// Splits a message into ones that fit any datagram. A record is only announced, and its receiver asks for it over a stream.
     pub(super) fn split(&mut self, message: Message) -> Vec<Message> {
-        let room = self.config.base_room();
-        let ids_max = room.saturating_sub(4) / 6;
+        let max_payload = self.config.base_room();
+        let ids_max = max_payload.saturating_sub(4) / 6;
         let of_ids = |ids: Vec<RumorId>, make: &dyn Fn(Vec<RumorId>) -> Message| {
             if ids.len() > ids_max {
                 ids.chunks(ids_max).map(|ids| make(ids.to_vec())).collect()

@@ -95,7 +95,7 @@ impl Outbox {
     }
 
     /// Takes the oldest messages for `to` that fit into one datagram. If there are more, the address gets another turn.
-    fn take(&mut self, to: SocketAddr, room: usize) -> Option<Batch> {
+    fn take(&mut self, to: SocketAddr, max_payload: usize) -> Option<Batch> {
         let posts = self.waiting.get_mut(&to)?;
         let first = posts.pop_front()?;
         let mut taken = Batch {
@@ -105,7 +105,8 @@ impl Outbox {
             bound_to: first.bound_to,
         };
         while posts.front().is_some_and(|post| {
-            taken.bytes + post.bytes <= room && post.bound_to.zip(taken.bound_to).is_none_or(|(a, b)| a == b)
+            taken.bytes + post.bytes <= max_payload
+                && post.bound_to.zip(taken.bound_to).is_none_or(|(a, b)| a == b)
         }) && let Some(post) = posts.pop_front()
         {
             taken.messages.push(post.message);
@@ -167,7 +168,7 @@ impl Gossip {
 
     fn queue_message(&mut self, to: SocketAddr, bound_to: Option<MemberId>, message: Message, class: Class) {
         let bytes = wire::message_bytes(&message);
-        if bytes > self.config.base_room() && bytes > self.room_to(to) {
+        if bytes > self.config.base_room() && bytes > self.max_payload_to(to) {
             for part in self.split(message) {
                 self.queue_message(to, bound_to, part, class);
             }
@@ -221,17 +222,17 @@ impl Gossip {
         if self.relay.deadline(self.own_records_from()) <= now.mono && self.pack_relay(now) {
             return true;
         }
-        let parcel = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng);
-        let Some(parcel) = parcel else { return false };
+        let payload = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng);
+        let Some(payload) = payload else { return false };
         let may_split = self.config.room() > self.config.base_room();
-        let messages = if may_split { parcel.messages.clone() } else { Vec::new() };
-        let Some(bytes) = self.encode(parcel.messages) else { return true };
+        let messages = if may_split { payload.messages.clone() } else { Vec::new() };
+        let Some(bytes) = self.encode(payload.messages) else { return true };
         let is_long = bytes.len() - HEADER_BYTES > self.config.base_room();
-        for id in parcel.to {
+        for id in payload.to {
             let Some(to) = self.address_of(id) else { continue };
-            if is_long && bytes.len() - HEADER_BYTES > self.room_to(to) {
+            if is_long && bytes.len() - HEADER_BYTES > self.max_payload_to(to) {
                 for message in messages.iter().cloned() {
-                    self.post_to(to, message, parcel.class);
+                    self.post_to(to, message, payload.class);
                 }
             } else {
                 self.transmit(to, bytes.clone());
@@ -303,8 +304,10 @@ impl Gossip {
     fn pack_for(&mut self, now: Now, to: SocketAddr) {
         let base = self.config.base_room();
         let may_be_long = self.config.room() > base && self.outbox.bytes(to) > base;
-        let room = if may_be_long { self.room_to(to) } else { base };
-        let Some(Batch { mut messages, bytes, class, bound_to }) = self.outbox.take(to, room) else { return };
+        let max_payload = if may_be_long { self.max_payload_to(to) } else { base };
+        let Some(Batch { mut messages, bytes, class, bound_to }) = self.outbox.take(to, max_payload) else {
+            return;
+        };
         let wire_bytes = bytes + HEADER_BYTES + self.config.seal_bytes + DATAGRAM_OVERHEAD;
         if !self.budget.try_spend(now.mono, class, wire_bytes) {
             self.traffic.dropped_overload += 1;

@@ -65,7 +65,7 @@ impl Gossip {
         match row {
             Write::Own(own) => {
                 self.store.clock.adopt(own.clock);
-                self.locking.last_run = Some(own.id);
+                self.locking.previous_instance = Some(own.id);
             }
             Write::Member(row) if votes::is_vote(row) => self.locks_restore(row),
             Write::Member(row) if cold_start::is_row(row) => self.cold_start.restore(now.mono, row),

@@ -168,7 +168,7 @@ impl Gossip {
                     self.member_changed(now, id, Some(*was));
                 }
                 if *profile {
-                    self.locks_member(now, id);
+                    self.update_locks_member(now, id);
                     self.detector.handle_member(now, id, &self.roster, &mut self.rng);
                     if let Some(member) = self.roster.get(id) {
                         self.emit(Event::MemberUpdated(member));
@@ -315,7 +315,7 @@ impl Gossip {
                 self.traffic.dropped_records_refused += 1;
                 let writer = self.writer_of(version);
                 if why == RefusedEntry::Full {
-                    self.record_no_room(now, writer);
+                    self.record_rejected_write(now, writer);
                 }
                 self.log_refusal(now, from, entry, why);
                 if matches!(why, RefusedEntry::Full | RefusedEntry::Size) {

@@ -87,8 +87,8 @@ impl Gossip {
         self.staleness.handle_pull(now, winner, false, &self.roster);
         // Comparisons and sessions under way refer to the dropped entries.
         self.beats.clear();
-        let living: Vec<MemberId> = self.roster.living_ids().collect();
-        living.into_iter().for_each(|id| self.sync.handle_gone(now, id));
+        let live: Vec<MemberId> = self.roster.living_ids().collect();
+        live.into_iter().for_each(|id| self.sync.handle_gone(now, id));
         self.emit(Event::Rejoined { dropped });
         let Some(member) = self.roster.get(winner) else { return };
         let known = self.roster.me().profile.generation.0.saturating_add(1);

@@ -55,7 +55,7 @@ pub struct Handover {
     matches: Matches,
     inherited: Inherited,
     /// `None` unless this member is leaving and the handover has time left.
-    run: Option<Box<Run>>,
+    active: Option<Box<ActiveHandover>>,
     /// Maximum number of IDs in one POLL.
     poll_ids_max: usize,
     /// Maximum number of entries on offer.
@@ -112,7 +112,7 @@ impl Inherited {
 }
 
 /// A handover in progress.
-struct Run {
+struct ActiveHandover {
     /// The ID of this member's own record. Each POLL names it, so that the target answers even if it lacks all entries, and so that a leaving member can distinguish the POLL from those of `spread`.
     mark: RumorId,
     /// `None` if no member stays.
@@ -129,7 +129,7 @@ struct Run {
     until: Mono,
 }
 
-impl Run {
+impl ActiveHandover {
     /// Prefers the member that last had the same entries, then any alive member, then a suspect.
     fn choose_target(&self, matches: &Matches, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let may_stay = |id| !self.leaving.contains(&id) && !self.silent.contains(&id);
@@ -144,7 +144,7 @@ impl Handover {
         Handover {
             matches: Matches::default(),
             inherited: Inherited::default(),
-            run: None,
+            active: None,
             poll_ids_max: config.base_room().saturating_sub(EXTRA_BYTES) / ID_BYTES,
             offers_max: (config.datagram_rate() / BYTES_PER_OFFER).clamp(OFFERS.0, OFFERS.1) as usize,
         }
@@ -152,7 +152,7 @@ impl Handover {
 
     /// Begins the handover of a leave that may take `timeout`.
     pub fn begin(&mut self, now: Mono, timeout: Duration, roster: &Roster) {
-        self.run = Some(Box::new(Run {
+        self.active = Some(Box::new(ActiveHandover {
             mark: roster.hasher().member_rumor(&roster.me().profile),
             target: None,
             leaving: BTreeSet::new(),
@@ -166,30 +166,31 @@ impl Handover {
 
     /// Whether the handover has begun and has not finished.
     pub fn is_running(&self) -> bool {
-        self.run.is_some()
+        self.active.is_some()
     }
 
     pub fn has_target(&self) -> bool {
-        self.run.as_ref().is_some_and(|run| run.target.is_some())
+        self.active.as_ref().is_some_and(|active| active.target.is_some())
     }
 
     /// Whether the target may still lack entries.
     pub fn is_pending(&self) -> bool {
-        self.run.as_ref().is_some_and(|run| run.check_at != Mono::FAR)
+        self.active.as_ref().is_some_and(|active| active.check_at != Mono::FAR)
     }
 
     /// Whether the leave must not be announced yet. A target that is still joining would stop copying the state from a member that has left.
     pub fn delays_leave(&self) -> bool {
-        let holds = |run: &Run| run.holds_until.is_some() && run.leaving.len() < REFUSALS_MAX;
-        self.is_pending() && self.run.as_deref().is_some_and(holds)
+        let holds =
+            |active: &ActiveHandover| active.holds_until.is_some() && active.leaving.len() < REFUSALS_MAX;
+        self.is_pending() && self.active.as_deref().is_some_and(holds)
     }
 
     pub fn has_timed_out(&self, now: Mono) -> bool {
-        self.run.as_ref().is_some_and(|run| run.until <= now)
+        self.active.as_ref().is_some_and(|active| active.until <= now)
     }
 
     pub fn deadline(&self) -> Mono {
-        self.run.as_ref().map_or(Mono::FAR, |run| run.check_at.min(run.until))
+        self.active.as_ref().map_or(Mono::FAR, |active| active.check_at.min(active.until))
     }
 
     /// Finishes a running handover, and returns the number of writes that may be lost.
@@ -199,11 +200,11 @@ impl Handover {
         entries: &impl HandoverEntries,
         is_joining: bool,
     ) -> Option<usize> {
-        let run = self.run.take()?;
-        Some(match &run.target {
+        let active = self.active.take()?;
+        Some(match &active.target {
             Some(target) if target.has_confirmed_all() => 0,
             Some(target) => {
-                let from = self.matches.lack_from(|id| roster.is_living(id) && !run.leaving.contains(&id));
+                let from = self.matches.lack_from(|id| roster.is_living(id) && !active.leaving.contains(&id));
                 entries.ids_from(from, |_| true).filter(|id| target.is_unconfirmed(id)).count()
             }
             // A cluster that this member cannot reach may continue without its writes.
@@ -239,40 +240,40 @@ impl Handover {
         entries: &impl HandoverEntries,
     ) {
         self.matches.record_entry(now, entry);
-        if let Some(run) = &mut self.run
-            && let Some(target) = &mut run.target
+        if let Some(active) = &mut self.active
+            && let Some(target) = &mut active.target
             && self.inherited.must_hand_over(entry.version, roster, entries)
         {
             target.add(now.mono, id);
-            run.check_at = run.check_at.min(now.mono + CHECK_INTERVAL);
+            active.check_at = active.check_at.min(now.mono + CHECK_INTERVAL);
         }
     }
 
     /// Records that a member is gone. It may be the target, or may have chosen this member as its own target.
     pub fn handle_gone(&mut self, id: MemberId) {
         self.inherited.0.remove(&id);
-        if let Some(run) = &mut self.run {
-            run.gone.insert(id);
-            run.check_at = Mono(0);
+        if let Some(active) = &mut self.active {
+            active.gone.insert(id);
+            active.check_at = Mono(0);
         }
     }
 
     /// Handles SEEN: `from` has these versions.
     pub fn handle_seen(&mut self, now: Mono, from: MemberId, ids: &[RumorId]) {
-        let Some(run) = &mut self.run else { return };
-        let Some(target) = run.target.as_mut().filter(|target| target.id == from) else { return };
+        let Some(active) = &mut self.active else { return };
+        let Some(target) = active.target.as_mut().filter(|target| target.id == from) else { return };
         target.answered_at = now;
         ids.iter().for_each(|id| target.settle(*id));
-        if target.has_confirmed_all() && run.check_at != Mono::FAR {
-            run.check_at = now;
+        if target.has_confirmed_all() && active.check_at != Mono::FAR {
+            active.check_at = now;
         }
     }
 
     /// Handles BUSY. If it names the mark, `from` is leaving too.
     pub fn handle_busy(&mut self, from: MemberId, id: RumorId) {
-        if let Some(run) = self.run.as_mut().filter(|run| run.mark == id) {
-            run.leaving.insert(from);
-            run.check_at = Mono(0);
+        if let Some(active) = self.active.as_mut().filter(|active| active.mark == id) {
+            active.leaving.insert(from);
+            active.check_at = Mono(0);
         }
     }
 
@@ -314,25 +315,25 @@ impl Handover {
         rng: &mut Rng,
     ) {
         // After the timeout, a new target could not confirm anything.
-        let Some(run) = self.run.as_deref_mut().filter(|run| now < run.until) else { return };
-        let gone = std::mem::take(&mut run.gone);
-        run.target.take_if(|target| !roster.is_living(target.id) || run.leaving.contains(&target.id));
+        let Some(active) = self.active.as_deref_mut().filter(|active| now < active.until) else { return };
+        let gone = std::mem::take(&mut active.gone);
+        active.target.take_if(|target| !roster.is_living(target.id) || active.leaving.contains(&target.id));
         let is_silent = |target: &HandoverTarget| {
             !target.has_confirmed_all() && target.answered_at + wait * OFFER_WAITS + TARGET_TIMEOUT <= now
         };
         let mut is_new = false;
-        if run.target.as_ref().is_none_or(is_silent) {
-            run.silent.extend(run.target.as_ref().map(|target| target.id));
-            let chosen = run.choose_target(&self.matches, roster, rng).or_else(|| {
-                run.silent.clear();
-                run.choose_target(&self.matches, roster, rng)
+        if active.target.as_ref().is_none_or(is_silent) {
+            active.silent.extend(active.target.as_ref().map(|target| target.id));
+            let chosen = active.choose_target(&self.matches, roster, rng).or_else(|| {
+                active.silent.clear();
+                active.choose_target(&self.matches, roster, rng)
             });
-            match &mut run.target {
+            match &mut active.target {
                 Some(target) if Some(target.id) == chosen => target.answered_at = now,
                 target => (*target, is_new) = (chosen.map(|id| HandoverTarget::new(now, id)), true),
             }
         }
-        if let Some(target) = run.target.as_mut().filter(|_| is_new || !gone.is_empty()) {
+        if let Some(target) = active.target.as_mut().filter(|_| is_new || !gone.is_empty()) {
             let is_of_gone = |version| gone.iter().any(|id| entries.is_written_by(version, *id));
             let is_due = |version| {
                 self.inherited.must_hand_over(version, roster, entries) && (is_new || is_of_gone(version))
@@ -349,8 +350,8 @@ impl Handover {
         wait: Duration,
         entries: &impl HandoverEntries,
     ) -> Option<(MemberId, Vec<Message>)> {
-        let run = self.run.as_deref_mut()?;
-        let target = run.target.as_mut()?;
+        let active = self.active.as_deref_mut()?;
+        let target = active.target.as_mut()?;
         let mut ids =
             target.take_missing(now, now + wait * OFFER_WAITS, self.offers_max, self.poll_ids_max / 2);
         let is_offer = !ids.is_empty();
@@ -362,7 +363,8 @@ impl Handover {
         }
         let (held, replaced): (Vec<_>, Vec<_>) = ids.into_iter().partition(|id| entries.is_current(*id));
         replaced.into_iter().for_each(|id| target.settle(id));
-        let mut messages = vec![Message::Poll([run.mark].into_iter().chain(held.iter().copied()).collect())];
+        let mut messages =
+            vec![Message::Poll([active.mark].into_iter().chain(held.iter().copied()).collect())];
         if is_offer && !held.is_empty() {
             messages.push(Message::IHave { repair: true, large: false, ids: held });
         }
@@ -371,11 +373,11 @@ impl Handover {
 
     /// Sets the next deadline. Returns the target if it still has entries to confirm.
     pub fn schedule(&mut self, now: Mono) -> Option<MemberId> {
-        let run = self.run.as_deref_mut()?;
+        let active = self.active.as_deref_mut()?;
         let lacking =
-            run.target.as_ref().filter(|target| !target.has_confirmed_all()).map(|target| target.id);
-        run.check_at = if lacking.is_some() { now + CHECK_INTERVAL } else { Mono::FAR };
-        run.holds_until = run.holds_until.filter(|until| *until > now);
+            active.target.as_ref().filter(|target| !target.has_confirmed_all()).map(|target| target.id);
+        active.check_at = if lacking.is_some() { now + CHECK_INTERVAL } else { Mono::FAR };
+        active.holds_until = active.holds_until.filter(|until| *until > now);
         lacking
     }
 }

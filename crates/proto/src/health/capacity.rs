@@ -36,7 +36,7 @@ struct Pause {
     since: Mono,
     length: Duration,
     /// The store has room again below this many bytes. Any overwrite makes a store accept entries for a moment, which does not count.
-    room_below: usize,
+    free_below: usize,
     /// How many entries were refused during this pause.
     refused: usize,
     /// The member that sent the last refused entry.
@@ -52,8 +52,8 @@ pub struct StoreLevel {
 }
 
 impl Pause {
-    fn lacks_room(&self, store: StoreLevel) -> bool {
-        store.is_full || store.bytes >= self.room_below
+    fn is_still_full(&self, store: StoreLevel) -> bool {
+        store.is_full || store.bytes >= self.free_below
     }
 }
 
@@ -97,7 +97,8 @@ impl Capacity {
 
     /// Whether this member takes part in no new anti-entropy session for entries. A full member only pauses, because it needs the deletes and overwrites of the keys that it holds, and these may free space.
     pub fn skips_repair(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
-        self.last_pause(heal).is_some_and(|pause| pause.lacks_room(store) && now < pause.since + pause.length)
+        self.last_pause(heal)
+            .is_some_and(|pause| pause.is_still_full(store) && now < pause.since + pause.length)
     }
 
     /// Whether running sessions repair only the keys that this member holds.
@@ -107,8 +108,9 @@ impl Capacity {
 
     /// Whether a recent session found entries that still do not fit in the store.
     pub fn has_missing_entries(&self, now: Mono, store: StoreLevel) -> bool {
-        self.pause
-            .is_some_and(|pause| pause.lacks_room(store) && now < pause.since + pause.length + REPORT_GRACE)
+        self.pause.is_some_and(|pause| {
+            pause.is_still_full(store) && now < pause.since + pause.length + REPORT_GRACE
+        })
     }
 
     /// Begins or extends a pause, because a session with `peer` found an entry that does not fit in the store.
@@ -119,8 +121,8 @@ impl Capacity {
             _ => (PAUSE.first(), 1),
         };
         let is_at_limit = store.bytes >= self.limit_bytes && !self.is_memory_exhausted;
-        let room_below = if is_at_limit { store.bytes - store.bytes / 64 } else { usize::MAX };
-        self.pause = Some(Pause { since: now, length, room_below, refused, peer });
+        let free_below = if is_at_limit { store.bytes - store.bytes / 64 } else { usize::MAX };
+        self.pause = Some(Pause { since: now, length, free_below, refused, peer });
     }
 
     /// Cancels the pause that an entry of `peer` caused, because this member has all entries of that peer.

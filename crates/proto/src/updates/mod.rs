@@ -247,7 +247,7 @@ impl Updates {
         let Some(round) = self.rounds.get_mut(&key_hash) else { return };
         round.stage = stage;
         round.answers.clear();
-        round.without_room.clear();
+        round.full_members.clear();
         round.progress = Progress::new(cx.now.mono);
         round.retry_after = cx.peers.response_timeout();
         if !self.advance(cx, key_hash) {
@@ -439,7 +439,7 @@ impl Updates {
             let found =
                 bucket.find(|(_, round)| matches!(round.stage, Stage::Confirming { id, .. } if id == *seen));
             if let Some((&key_hash, round)) = found {
-                round.without_room.remove(&from);
+                round.full_members.remove(&from);
                 self.record_answer(cx, key_hash, from, None);
             }
         }

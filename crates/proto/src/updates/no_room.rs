@@ -80,7 +80,7 @@ impl Updates {
         if let Some(round) = self.rounds.get_mut(&key_hash)
             && matches!(round.stage, Stage::Reserving)
         {
-            round.without_room.insert(me);
+            round.full_members.insert(me);
         }
         if is_of_round && (is_remembered || is_void) && writer != me && roster.is_living(writer) {
             self.send(writer, Message::NoRoom { key_hash, version });
@@ -97,9 +97,9 @@ impl Updates {
     ) {
         let Some(round) = self.rounds.get_mut(&key_hash) else { return };
         match round.stage {
-            Stage::Reserving => _ = round.without_room.insert(from),
+            Stage::Reserving => _ = round.full_members.insert(from),
             Stage::Confirming { .. } if version >= round.reserved && !round.answers.contains_key(&from) => {
-                round.without_room.insert(from);
+                round.full_members.insert(from);
                 self.record_answer(cx, key_hash, from, None);
             }
             _ => {}

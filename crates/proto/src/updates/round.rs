@@ -32,7 +32,7 @@ pub(super) struct Round {
     /// The members that were asked last and have not answered. It saves a pass over the roster for each answer.
     pub awaited: BTreeSet<MemberId>,
     /// The members that have reported in this stage that they had no room for the key (`U11`).
-    pub without_room: BTreeSet<MemberId>,
+    pub full_members: BTreeSet<MemberId>,
     pub retry_at: Mono,
     pub retry_after: Duration,
     pub progress: Progress,
@@ -59,7 +59,7 @@ impl Round {
             reserved: Version::default(),
             answers: BTreeMap::new(),
             awaited: BTreeSet::new(),
-            without_room: BTreeSet::new(),
+            full_members: BTreeSet::new(),
             retry_at: now,
             retry_after: Duration::ZERO,
             progress: Progress::new(now),
@@ -103,7 +103,7 @@ impl Updates {
         // A write needs a quorum of copies (`U11`).
         let is_write = matches!(round.stage, Stage::Confirming { .. });
         let counts =
-            |id| self.has_answered(view, round, held, id) && !(is_write && round.without_room.contains(&id));
+            |id| self.has_answered(view, round, held, id) && !(is_write && round.full_members.contains(&id));
         let answered = term.voters.iter().filter(|id| counts(**id)).count();
         let is_half = answered * 2 == term.voters.len();
         answered * 2 > term.voters.len() || is_half && counts(term.keeper)

@@ -171,16 +171,16 @@ impl Updates {
         let me = view.roster.my_id();
         let unanswered = self.unanswered(view, round);
         let silent: Vec<MemberId> =
-            unanswered.iter().copied().filter(|id| !round.without_room.contains(id)).collect();
+            unanswered.iter().copied().filter(|id| !round.full_members.contains(id)).collect();
         match round.stage {
             Stage::Prepared => None,
-            _ if round.without_room.contains(&me) => Some((UpdateObstacle::NoRoom, vec![me])),
+            _ if round.full_members.contains(&me) => Some((UpdateObstacle::NoRoom, vec![me])),
             _ if !silent.is_empty() => Some((UpdateObstacle::Silent, silent)),
             _ if !unanswered.is_empty() => Some((UpdateObstacle::MissingValue, unanswered)),
             _ if self.lacks_known_version(view, round) => Some((UpdateObstacle::MissingValue, vec![me])),
             _ if self.has_quorum(view, round) => None,
-            Stage::Confirming { .. } if !round.without_room.is_empty() => {
-                Some((UpdateObstacle::NoRoom, round.without_room.iter().copied().collect()))
+            Stage::Confirming { .. } if !round.full_members.is_empty() => {
+                Some((UpdateObstacle::NoRoom, round.full_members.iter().copied().collect()))
             }
             _ => Some((UpdateObstacle::FewVoters, Vec::new())),
         }

@@ -29,14 +29,14 @@ impl Gossip {
     }
 
     /// Notifies the locks of a new member, or of a change of its liveness or record.
-    pub(crate) fn locks_member(&mut self, now: Now, id: MemberId) {
-        self.update_locks_line(id);
+    pub(crate) fn update_locks_member(&mut self, now: Now, id: MemberId) {
+        self.update_unwatched(id);
         self.update_placement(id);
         self.with_exits(now, |exits, cx| exits.handle_member(id, cx.roster));
     }
 
     /// Records that a witness has seen a process exit; see [`ExitDetector::handle_witness`].
-    pub(crate) fn locks_witnessed(&mut self, now: Now, id: MemberId, accused: Option<Incarnation>) {
+    pub(crate) fn record_exit_witness(&mut self, now: Now, id: MemberId, accused: Option<Incarnation>) {
         self.with_exits(now, |exits, cx| exits.handle_witness(id, accused, cx.roster));
     }
 

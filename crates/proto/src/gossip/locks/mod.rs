@@ -51,16 +51,16 @@ pub(super) struct Locking {
     joined_at: Time,
     seed_checks: SeedChecks,
     /// Whether this member has ever seen more than half of its seeds (`L17`).
-    saw_most: bool,
+    has_seen_majority: bool,
     has_met: bool,
     skips_bootstrap_wait: bool,
     split_brain: SplitBrain,
-    /// The folder in which this member saves its votes (`L22`).
-    folder: Option<u64>,
+    /// The directory in which this member saves its votes (`L22`).
+    directory: Option<u64>,
     /// The votes of earlier runs, until all rows are restored.
     restored: Restored,
-    /// The member that used the folder last.
-    pub(super) last_run: Option<MemberId>,
+    /// The member that used the directory last.
+    pub(super) previous_instance: Option<MemberId>,
     /// How many changes of votes are on the disk once the batch under way is.
     saving: u64,
 }
@@ -73,13 +73,13 @@ impl Locking {
             pause: None,
             joined_at: 0,
             seed_checks: SeedChecks::default(),
-            saw_most: false,
+            has_seen_majority: false,
             has_met: false,
             skips_bootstrap_wait: false,
             split_brain: SplitBrain::default(),
-            folder: None,
+            directory: None,
             restored: Restored::default(),
-            last_run: None,
+            previous_instance: None,
             saving: 0,
         }
     }
@@ -107,29 +107,29 @@ impl Locking {
 }
 
 impl Gossip {
-    /// Lets this member save its votes in a folder that no other process can use at the same time. `folder` must differ for each folder, also
+    /// Lets this member save its votes in a directory that no other process can use at the same time. `directory` must differ for each directory, also
     /// for a copy of one. Call it after [`Gossip::enable_persistence`] and before [`Gossip::restore`].
-    pub fn use_folder(&mut self, folder: u64) {
-        self.locking.folder = Some(folder);
+    pub fn use_folder(&mut self, directory: u64) {
+        self.locking.directory = Some(directory);
         self.locking.locks.persist_votes();
     }
 
     pub(crate) fn locks_restore(&mut self, row: &Acquaintance) {
-        if let Some(folder) = self.locking.folder {
-            self.locking.restored.add(row, folder);
+        if let Some(directory) = self.locking.directory {
+            self.locking.restored.add(row, directory);
         }
     }
 
     /// Adds the votes that have changed to a batch. As the first one is made, all rows have been restored.
     pub(crate) fn locks_save(&mut self, writes: &mut Vec<Write>) {
-        let Some(folder) = self.locking.folder else { return };
+        let Some(directory) = self.locking.directory else { return };
         self.locking.restored.take().into_iter().for_each(|vote| self.locking.locks.restore_vote(vote));
-        if let Some(id) = self.locking.last_run.take() {
+        if let Some(id) = self.locking.previous_instance.take() {
             self.locking.locks.end_restore(id);
         }
         let own = self.roster.me().address();
         let rows = self.locking.locks.take_unsaved_votes();
-        writes.extend(rows.into_iter().flat_map(|row| votes::write(row, folder, own)));
+        writes.extend(rows.into_iter().flat_map(|row| votes::write(row, directory, own)));
         self.locking.saving = self.locking.locks.unsaved_votes().1;
     }
 
@@ -165,9 +165,9 @@ impl Gossip {
     fn update_locks_joined(&mut self, at: Time) {
         // A member that is alone may found a group in the very call that asks for its first lock.
         let counts = self.locking.locks.counts_strangers_at(at) && !self.presumes_dead(at);
-        let strangers = if counts { self.strangers().len() } else { 0 };
+        let unknown_seeds = if counts { self.unknown_seeds().len() } else { 0 };
         let joined = self.check_unseen_seeds(at);
-        self.locking.locks.set_joined(joined, strangers);
+        self.locking.locks.set_joined(joined, unknown_seeds);
         self.update_placement(self.roster.my_id());
     }
 
@@ -178,13 +178,13 @@ impl Gossip {
     }
 
     /// Seeds at which somebody may run whom this member has never met.
-    pub(crate) fn strangers(&self) -> Vec<String> {
-        let mut strangers = self.seeds_in_sight().1;
-        if !strangers.is_empty() {
+    pub(crate) fn unknown_seeds(&self) -> Vec<String> {
+        let mut unknown_seeds = self.seed_census().1;
+        if !unknown_seeds.is_empty() {
             let known = self.exits.addresses().collect();
-            strangers.retain(|seed| !self.join.knows_seed(&self.roster, seed, &known));
+            unknown_seeds.retain(|seed| !self.join.knows_seed(&self.roster, seed, &known));
         }
-        strangers
+        unknown_seeds
     }
 
     /// The join has ended, so this member has asked all its seeds.
@@ -248,8 +248,8 @@ impl Gossip {
                     "this member has not joined a cluster yet, because no seed has answered".to_owned(),
                 );
             }
-            let (here, unseen) = self.seeds_in_sight();
-            if !self.locking.saw_most && !unseen.is_empty() {
+            let (here, unseen) = self.seed_census();
+            if !self.locking.has_seen_majority && !unseen.is_empty() {
                 let (all, unseen) = (here + unseen.len(), unseen.join(", "));
                 return Some(format!(
                     "before the first lock, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
@@ -257,7 +257,8 @@ impl Gossip {
             }
             let dead: Vec<Arc<str>> = self.roster.dead_ids().filter_map(|id| self.name_of(id)).collect();
             let mut missing = "a majority of the members must answer before the first lock".to_owned();
-            for (what, names) in [("dead:", dead.join(", ")), ("not seen yet:", self.strangers().join(", "))]
+            for (what, names) in
+                [("dead:", dead.join(", ")), ("not seen yet:", self.unknown_seeds().join(", "))]
             {
                 if !names.is_empty() {
                     missing += &format!("; {what} {names}");
@@ -313,7 +314,7 @@ impl Gossip {
             let names: Option<Vec<Arc<str>>> = ids.map(|id| self.name_of(id)).collect();
             names.filter(|names| !names.is_empty()).map(|names| names.join(", "))
         };
-        let (living, missing): (Vec<&VoterState>, Vec<&VoterState>) =
+        let (live, missing): (Vec<&VoterState>, Vec<&VoterState>) =
             state.voters.iter().partition(|v| v.presence == Presence::Alive);
         let is_known = |id: &MemberId| self.roster.liveness(*id) == Some(Liveness::Dead);
         if !state.dead.is_empty() && state.dead.iter().all(is_known) {
@@ -324,8 +325,8 @@ impl Gossip {
         }
         // Nobody can give up a member whose name another one has taken, or one that has ended already.
         let lasts = missing.iter().all(|v| v.since >= STUCK_TIMEOUT || v.since.is_zero());
-        let living = list(&mut living.iter().map(|v| v.id)).filter(|_| lasts)?;
-        Some(format!("if they have exited, restart the remaining voters: {living}"))
+        let live = list(&mut live.iter().map(|v| v.id)).filter(|_| lasts)?;
+        Some(format!("if they have exited, restart the remaining voters: {live}"))
     }
 
     pub(crate) fn locks_timeout(&mut self, now: Now) {
@@ -389,7 +390,7 @@ impl Gossip {
     }
 
     /// Sends the term that this member knows beside a heartbeat, if that is due.
-    pub(crate) fn locks_beside_beat(&mut self, now: Now, to: MemberId) {
+    pub(crate) fn piggyback_term(&mut self, now: Now, to: MemberId) {
         if self.exits.is_addressable(to) {
             let at = self.locking.time(now);
             if let Some(message) = self.locking.locks.heartbeat_piggyback(at) {
@@ -398,7 +399,7 @@ impl Gossip {
         }
     }
 
-    pub(crate) fn locks_beside_welcome(&mut self, to: MemberId) {
+    pub(crate) fn piggyback_term_on_welcome(&mut self, to: MemberId) {
         if let Some(message) = self.locking.locks.welcome_piggyback() {
             self.post(to, Message::Locks(Box::new(message)), Class::Detector);
         }

@@ -13,7 +13,7 @@ use crate::time::Now;
 
 impl Gossip {
     /// The number of seeds that are live members, including this one, and the seeds at which another process may run. No process runs at a seed on this machine whose ports have just refused.
-    pub(super) fn seeds_in_sight(&self) -> (usize, Vec<String>) {
+    pub(super) fn seed_census(&self) -> (usize, Vec<String>) {
         let is_vacant = |at| self.locking.seed_checks.is_vacant_for_locks(at) && self.trusts_refusal(at);
         self.join.census(&self.roster, &is_vacant)
     }
@@ -29,20 +29,20 @@ impl Gossip {
     }
 
     /// Records whether this member has ever seen more than half of its seeds. From then on it knows the cluster, and its member table shows whether it is in the majority.
-    pub(crate) fn record_seeds_in_sight(&mut self) {
-        if !self.locking.saw_most {
-            let (here, unseen) = self.seeds_in_sight();
-            self.locking.saw_most = here > unseen.len() || unseen.is_empty() && self.join.is_ready();
+    pub(crate) fn record_seed_majority(&mut self) {
+        if !self.locking.has_seen_majority {
+            let (here, unseen) = self.seed_census();
+            self.locking.has_seen_majority = here > unseen.len() || unseen.is_empty() && self.join.is_ready();
         }
     }
 
     /// Whether this member may bootstrap a group of voters with the members that it sees. Until it has seen more than half of the seeds at which a process may run, an unreachable cluster may have locks of its own.
-    fn may_found_group(&mut self, at: Time) -> bool {
+    fn may_bootstrap(&mut self, at: Time) -> bool {
         if self.locking.locks.term().is_some() {
             return true;
         }
-        self.record_seeds_in_sight();
-        self.locking.saw_most || self.join.is_ready() && self.presumes_dead(at)
+        self.record_seed_majority();
+        self.locking.has_seen_majority || self.join.is_ready() && self.presumes_dead(at)
     }
 
     /// What this member knows of the seeds that were no live members when it last had no group of voters.
@@ -50,7 +50,7 @@ impl Gossip {
         if self.locking.locks.lacks_group_at(at) {
             self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));
             let is_name = |seed: &String| seed.parse::<SocketAddr>().is_err();
-            let has_unresolved = !self.join.knows_seeds() && self.strangers().iter().any(is_name);
+            let has_unresolved = !self.join.knows_seeds() && self.unknown_seeds().iter().any(is_name);
             self.locking.seed_checks.set_unresolved(has_unresolved);
         }
         let (mut newcomers, vacant_at) = if self.locking.locks.awaits_unseen() {
@@ -67,7 +67,7 @@ impl Gossip {
             && vacant_at > self.locking.joined_at;
         // Unlike readiness, `ready` does not wait for a silent seed either: the bootstrap waits for that seed itself.
         Joined {
-            ready: (self.join.has_compared() || is_alone) && self.may_found_group(at),
+            ready: (self.join.has_compared() || is_alone) && self.may_bootstrap(at),
             at: self.locking.joined_at,
             awaits_calls: self.awaits_calls(at),
             sees_all: self.locking.seed_checks.sees_all(),
