@@ -1,9 +1,10 @@
-//! The protocol of hearsay as one deterministic state machine: cluster membership, failure detection and shared state by gossip.
-//! It has no socket, clock, source of randomness or thread. Time, randomness and bytes are arguments.
+//! The protocol of hearsay as one deterministic state machine: cluster membership, failure detection and
+//! shared state by gossip. It has no socket, clock, source of randomness or thread. Time, randomness and
+//! bytes are arguments.
 //!
-//! The host (`hearsay-runtime`, or the simulator) gives datagrams, frames and timeouts to [`Gossip`], and takes [`Output`]s from
-//! it until one says `Wait`. `docs/architecture.md` shows how the modules work together, and `docs/protocol/` has the rules that
-//! comments name (`D6`, `S3`).
+//! The host (`hearsay-runtime`, or the simulator) gives datagrams, frames and timeouts to [`Gossip`], and
+//! takes [`Output`]s from it until one says `Wait`. `docs/architecture.md` shows how the modules work
+//! together, and `docs/protocol/` has the rules that comments name (`D6`, `S3`).
 #![forbid(unsafe_code)]
 
 mod acks;

@@ -1,8 +1,10 @@
-//! Decides what is evidence that a process instance has exited (`L14`). `docs/protocol/exit-evidence.md` has the assumption behind each rule.
+//! Decides what is evidence that a process instance has exited (`L14`). `docs/protocol/exit-evidence.md` has
+//! the assumption behind each rule.
 //!
-//! Evidence frees the locks of an instance before its lease expires, so it must be about that very instance. Records, names and addresses are
-//! never evidence: they may be outdated, and they pass from one process to another. Two more kinds of evidence need no fact from the gossip,
-//! so the locks apply them: a storage directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
+//! Evidence frees the locks of an instance before its lease expires, so it must be about that very instance.
+//! Records, names and addresses are never evidence: they may be outdated, and they pass from one process to
+//! another. Two more kinds of evidence need no fact from the gossip, so the locks apply them: a storage
+//! directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
 
 mod seeds;
 
@@ -26,7 +28,8 @@ use crate::time::Mono;
 
 /// Most entries of `checks` and of `refuted`. When full, the oldest makes room.
 const RECENT_MAX: usize = 64;
-/// Time in which a member that counts as exited must answer. Its next message after that starts another check.
+/// Time in which a member that counts as exited must answer. Its next message after that starts another
+/// check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which health reports name a member that counted as exited while it ran.
 const REFUTED_TTL: Duration = Duration::from_secs(600);
@@ -49,7 +52,8 @@ pub enum ExitAction {
     Contest { address: SocketAddr, new_id: Option<MemberId> },
     /// Another instance has answered at the address of this one. Its leases still have to expire.
     Displaced(MemberId),
-    /// This instance has proved that it runs, so the failure detector and the locks must drop their evidence of its exit.
+    /// This instance has proved that it runs, so the failure detector and the locks must drop their evidence
+    /// of its exit.
     Refuted(MemberId),
 }
 
@@ -101,7 +105,8 @@ pub enum Verdict {
 impl Facts {
     fn verdict(self) -> Verdict {
         match (self.liveness, self.displaced_at) {
-            // The instance said so after it had released its locks (`L16`), or an operator called `forceLeave`.
+            // The instance said so after it had released its locks (`L16`), or an operator called
+            // `forceLeave`.
             (Some(Liveness::Left), _) => Verdict::Exited,
             (Some(Liveness::Dead) | None, _) if self.is_witnessed && !self.is_forwarded => Verdict::Exited,
             // Other members reach it, whatever answers here.
@@ -112,8 +117,9 @@ impl Facts {
     }
 }
 
-/// Whether refused ports show that no process runs at a seed (`L17`). A firewall that rejects gives the same answers, so they count only on
-/// this member's own machine. `is_interface`: a network interface of this machine has the seed's IP address.
+/// Whether refused ports show that no process runs at a seed (`L17`). A firewall that rejects gives the same
+/// answers, so they count only on this member's own machine. `is_interface`: a network interface of this
+/// machine has the seed's IP address.
 pub fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
     is_interface || seed.ip().is_loopback() || seed.ip() == me.address.ip() && !me.is_forwarded()
 }
@@ -122,15 +128,19 @@ pub fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> boo
 struct Instance {
     /// The address in its latest record.
     address: SocketAddr,
-    /// Its newest incarnation; `None` once it has left. A member that leaves raises it, and `forceLeave` does not.
+    /// Its newest incarnation; `None` once it has left. A member that leaves raises it, and `forceLeave` does
+    /// not.
     incarnation: Option<Incarnation>,
     is_living: bool,
     is_forwarded: bool,
-    /// Whether a witness has accused this incarnation. The failure detector forgets that when a restarted process takes the name.
+    /// Whether a witness has accused this incarnation. The failure detector forgets that when a restarted
+    /// process takes the name.
     has_witness: bool,
-    /// Whether it has left by its own statement. It then still sends messages for a moment, which refute nothing.
+    /// Whether it has left by its own statement. It then still sends messages for a moment, which refute
+    /// nothing.
     has_announced_leave: bool,
-    /// Whether another instance may have its address. Lock messages do not name their receiver, so none is sent there.
+    /// Whether another instance may have its address. Lock messages do not name their receiver, so none is
+    /// sent there.
     is_contested: bool,
     /// When another instance answered a ping to its address.
     displaced_at: Option<Time>,
@@ -151,8 +161,9 @@ pub struct ExitDetector {
     pings: BTreeMap<MemberId, AddressPing>,
     /// Displaced instances whose leases may still run, with the time at which all have expired.
     expiring: BTreeMap<MemberId, Time>,
-    /// Pings to instances that were heard from although they count as exited or displaced. A message may be old, but the answer is fresh.
-    /// Each has its sequence number, and whether the instance counted as exited.
+    /// Pings to instances that were heard from although they count as exited or displaced. A message may be
+    /// old, but the answer is fresh. Each has its sequence number, and whether the instance counted as
+    /// exited.
     checks: Recent<MemberId, (u32, bool)>,
     /// Instances that counted as exited and then answered, with name and address.
     refuted: Recent<MemberId, (Arc<str>, SocketAddr)>,
@@ -246,7 +257,8 @@ impl ExitDetector {
         let is_new = before.is_none();
         let known = before.and_then(|instance| instance.incarnation);
         let is_given_up = has_left && known == Some(incarnation);
-        // An instance that has moved, or has refuted a suspicion, ran later than what is known of its address.
+        // An instance that has moved, or has refuted a suspicion, ran later than what is known of its
+        // address.
         let has_run = before.is_some_and(|instance| {
             instance.address != address || instance.displaced_at.is_some() && known < Some(incarnation)
         });
@@ -281,7 +293,8 @@ impl ExitDetector {
         Some(ExitAction::Report(old))
     }
 
-    /// Records that a witness has seen this instance exit. `accused` is the incarnation in the witness's claim, or `None` if this member is the witness.
+    /// Records that a witness has seen this instance exit. `accused` is the incarnation in the witness's
+    /// claim, or `None` if this member is the witness.
     pub fn handle_witness(
         &mut self,
         id: MemberId,
@@ -304,7 +317,8 @@ impl ExitDetector {
             .collect()
     }
 
-    /// Finds out which instance is at this address, if several records name it. The order in which the records arrived does not show that. `new_id` is the instance whose first record has just arrived.
+    /// Finds out which instance is at this address, if several records name it. The order in which the
+    /// records arrived does not show that. `new_id` is the instance whose first record has just arrived.
     pub fn contest(
         &mut self,
         cx: &mut ExitContext<'_>,
@@ -320,7 +334,8 @@ impl ExitDetector {
             }
             let Some(instance) = self.instances.get_mut(&id) else { continue };
             let has_ended = cx.locks.has_ended(id);
-            // A new instance has no lock session yet, so no other instance could take its answers for its own.
+            // A new instance has no lock session yet, so no other instance could take its answers for its
+            // own.
             instance.is_contested |= new_id != Some(id) || has_ended;
             if has_ended || instance.displaced_at.is_some() {
                 continue;
@@ -367,7 +382,8 @@ impl ExitDetector {
         actions
     }
 
-    /// Handles a datagram from `sender`, which need not be in the member table. If the sender counts as exited or displaced, it is pinged.
+    /// Handles a datagram from `sender`, which need not be in the member table. If the sender counts as
+    /// exited or displaced, it is pinged.
     pub fn handle_sender(
         &mut self,
         cx: &mut ExitContext<'_>,
@@ -383,7 +399,8 @@ impl ExitDetector {
         if is_doubted { self.check_running(cx, sender, from) } else { None }
     }
 
-    /// Pings an instance that counts as exited or displaced, unless such a ping is pending. Only a fresh answer proves that it runs.
+    /// Pings an instance that counts as exited or displaced, unless such a ping is pending. Only a fresh
+    /// answer proves that it runs.
     pub fn check_running(
         &mut self,
         cx: &mut ExitContext<'_>,
@@ -421,7 +438,8 @@ impl ExitDetector {
         }
     }
 
-    /// Records that another instance has answered at the address of `id`, which may still run without a network and hold leases.
+    /// Records that another instance has answered at the address of `id`, which may still run without a
+    /// network and hold leases.
     fn displace(&mut self, at: Time, id: MemberId) -> Option<ExitAction> {
         self.pings.remove(&id);
         let instance = self.instances.get_mut(&id)?;
@@ -430,7 +448,8 @@ impl ExitDetector {
         Some(ExitAction::Displaced(id))
     }
 
-    /// Drops all evidence against an instance that has proved that it runs. `was_marked`: the locks counted it as exited.
+    /// Drops all evidence against an instance that has proved that it runs. `was_marked`: the locks counted
+    /// it as exited.
     fn handle_running(
         &mut self,
         cx: &ExitContext<'_>,

@@ -1,5 +1,5 @@
-//! Seeds that are no living members. A process out of sight may run there and hold a lock, unless the seed is on this machine and both
-//! ports refuse (`L17`).
+//! Seeds that are no living members. A process out of sight may run there and hold a lock, unless the seed is
+//! on this machine and both ports refuse (`L17`).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,8 +12,8 @@ use crate::output::SeedCheck;
 /// With more addresses than this, no ports are checked.
 const ADDRESSES_MAX: usize = 64;
 
-/// How long a port refusal counts for a member that only waits to become ready. Kernels rate-limit refusals, so many checks get none, and a
-/// member that has started there answers the next HELLO.
+/// How long a port refusal counts for a member that only waits to become ready. Kernels rate-limit refusals,
+/// so many checks get none, and a member that has started there answers the next HELLO.
 const VACANT_TTL: Time = 10_000 * MS;
 
 /// After this many further checks without a refusal, a process may be running there and may hold a lock.
@@ -33,7 +33,8 @@ const CHECK_INTERVAL: Time = 300 * MS;
 pub struct SeedChecks {
     /// Each address, and when both of its ports last refused; 0 if they never did.
     addresses: BTreeMap<SocketAddr, Time>,
-    /// When a proxy at one of these addresses last closed a connection unasked. That counts for readiness only.
+    /// When a proxy at one of these addresses last closed a connection unasked. That counts for readiness
+    /// only.
     closed: BTreeMap<SocketAddr, Time>,
     /// Whether one of these seeds was a name without an address, where this member has never met another.
     has_unresolved: bool,
@@ -95,7 +96,8 @@ impl SeedChecks {
         unseen.map(|(_, refused_at)| *refused_at).min().unwrap_or(Time::MAX)
     }
 
-    /// Returns the members that have appeared at the seeds, and the time after which no process ran at any other seed. That time is 0 if it is unknown, and [`Time::MAX`] if there is no other seed.
+    /// Returns the members that have appeared at the seeds, and the time after which no process ran at any
+    /// other seed. That time is 0 if it is unknown, and [`Time::MAX`] if there is no other seed.
     pub fn survey(
         &self,
         member_at: impl Fn(SocketAddr) -> Option<MemberId>,
@@ -129,7 +131,8 @@ impl SeedChecks {
         self.addresses.keys().map(|&at| SeedCheck { at, requested_at: now }).collect()
     }
 
-    /// Returns the seeds whose ports did not refuse the latest check in time, once for each check. A process may run there.
+    /// Returns the seeds whose ports did not refuse the latest check in time, once for each check. A process
+    /// may run there.
     pub fn take_unrefused(&mut self, now: Time) -> Vec<SocketAddr> {
         let is_due = self.hello_sent_for < self.requested_at && now >= self.requested_at + REFUSAL_TIMEOUT;
         if !is_due || self.addresses.len() > ADDRESSES_MAX {
@@ -147,7 +150,8 @@ impl SeedChecks {
         }
     }
 
-    /// Records that both ports of this address refused. Returns false if the address is not among the seeds to check.
+    /// Records that both ports of this address refused. Returns false if the address is not among the seeds
+    /// to check.
     pub fn handle_refused(&mut self, check: SeedCheck) -> bool {
         let Some(refused_at) = self.addresses.get_mut(&check.at) else { return false };
         *refused_at = check.requested_at.max(*refused_at);

@@ -1,4 +1,5 @@
-//! What connects [`ReplicationAcks`](crate::acks::ReplicationAcks) with the rest of a member: who holds which version of a key.
+//! What connects [`ReplicationAcks`](crate::acks::ReplicationAcks) with the rest of a member: who holds which
+//! version of a key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +18,9 @@ use crate::wire::{Message, PolledKey};
 const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(10);
 
 impl Gossip {
-    /// Waits until `members` other members hold this version of a key or a newer one. Without a version it is the newest known, even a
-    /// delete. `Event::Confirmed` with the returned number follows, at the latest after `timeout`.
+    /// Waits until `members` other members hold this version of a key or a newer one. Without a version it is
+    /// the newest known, even a delete. `Event::Confirmed` with the returned number follows, at the latest
+    /// after `timeout`.
     ///
     /// # Errors
     /// [`CallError`]: invalid or unknown key, too many waits, or this member has left.
@@ -93,7 +95,8 @@ impl Gossip {
         }
     }
 
-    /// POLL_KEYS: confirms the versions that this member holds or has replaced, and the others when they arrive.
+    /// POLL_KEYS: confirms the versions that this member holds or has replaced, and the others when they
+    /// arrive.
     pub(super) fn handle_poll_keys(&mut self, now: Now, from: MemberId, keys: &[PolledKey]) {
         let (held, missing): (Vec<PolledKey>, Vec<PolledKey>) =
             keys.iter().partition(|key| self.store.version_at(key.key_hash) >= Some(key.version));

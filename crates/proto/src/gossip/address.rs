@@ -1,4 +1,5 @@
-//! Connects `address` with the member (`J7`): sends questions and answers about addresses, and changes this member's address.
+//! Connects `address` with the member (`J7`): sends questions and answers about addresses, and changes this
+//! member's address.
 
 use std::net::SocketAddr;
 
@@ -11,9 +12,9 @@ use crate::time::{Mono, Now};
 use crate::wire::Message;
 
 impl Gossip {
-    /// The host reports this machine's addresses, first at the start and again when they change. From now on other members' answers may
-    /// change this member's address; without this call it stays the one that the user gave. `Event::AddressChosen` tells the first choice
-    /// and each change.
+    /// The host reports this machine's addresses, first at the start and again when they change. From now on
+    /// other members' answers may change this member's address; without this call it stays the one that the
+    /// user gave. `Event::AddressChosen` tells the first choice and each change.
     pub fn handle_local(&mut self, now: Now, local: Local) {
         if self.check_open().is_ok() {
             let (me, alone) = (self.roster.me().address(), self.is_alone());
@@ -41,8 +42,9 @@ impl Gossip {
         }
     }
 
-    /// Where the HELLO of a newcomer is answered: normally at the address in its record. Some systems deliver nothing from loopback to another
-    /// interface, so a member on loopback answers a local newcomer at its source.
+    /// Where the HELLO of a newcomer is answered: normally at the address in its record. Some systems deliver
+    /// nothing from loopback to another interface, so a member on loopback answers a local newcomer at its
+    /// source.
     pub(super) fn answer_address(&self, recorded: SocketAddr, source: SocketAddr) -> SocketAddr {
         let is_local = self.roster.me().address().ip().is_loopback() && source.ip().is_loopback();
         if is_local && !recorded.ip().is_loopback() && source.port() == recorded.port() {
@@ -52,8 +54,9 @@ impl Gossip {
         }
     }
 
-    /// Handles the questions and answers about addresses in a datagram. This comes before its other messages, so that the WELCOME for a
-    /// newcomer has the right address. `claimed` is the address in the datagram's HELLO.
+    /// Handles the questions and answers about addresses in a datagram. This comes before its other messages,
+    /// so that the WELCOME for a newcomer has the right address. `claimed` is the address in the datagram's
+    /// HELLO.
     pub(super) fn handle_reach(
         &mut self,
         now: Now,

@@ -1,4 +1,5 @@
-//! Connects bulk transfers with the streams: batches of the relay tree (`T15`) and lanes of anti-entropy (`S9`).
+//! Connects bulk transfers with the streams: batches of the relay tree (`T15`) and lanes of anti-entropy
+//! (`S9`).
 
 use std::sync::Arc;
 
@@ -64,7 +65,8 @@ pub(super) fn is_of_session(message: &Message) -> bool {
 }
 
 impl Gossip {
-    /// Gives the streams their next frames of batches and repairs. Returns whether a component may have new actions.
+    /// Gives the streams their next frames of batches and repairs. Returns whether a component may have new
+    /// actions.
     pub(super) fn send_bulk(&mut self, now: Now) -> bool {
         let own_records_from = self.own_records_from();
         let Gossip { relay, sync, transfer, roster, store, index, .. } = self;
@@ -99,7 +101,8 @@ impl Gossip {
         self.transfer.reply(now, stream, Message::BatchAck { refused }, &self.roster);
     }
 
-    /// A batch without the entries that `S7` rejects, and how many are left. The next members trust this one, and would accept them.
+    /// A batch without the entries that `S7` rejects, and how many are left. The next members trust this one,
+    /// and would accept them.
     fn part_to_forward(
         &self,
         now: Now,
@@ -118,8 +121,8 @@ impl Gossip {
     }
 }
 
-/// Removes the messages that replicate entries from a datagram. Their senders repeat them, or anti-entropy finds the entries later.
-/// Returns whether there were any.
+/// Removes the messages that replicate entries from a datagram. Their senders repeat them, or anti-entropy
+/// finds the entries later. Returns whether there were any.
 pub(super) fn shed_entries(messages: &mut Vec<Message>) -> bool {
     let has_entry = messages.iter().any(|m| matches!(m, Message::Record { record: Record::Entry(_), .. }));
     let before = messages.len();

@@ -1,4 +1,5 @@
-//! Handles a full store: takes the host's reports about memory, pauses anti-entropy, and sends STORE_FULL to the writers of rejected entries.
+//! Handles a full store: takes the host's reports about memory, pauses anti-entropy, and sends STORE_FULL to
+//! the writers of rejected entries.
 
 use super::Gossip;
 use crate::budget::Class;
@@ -9,7 +10,8 @@ use crate::time::Now;
 use crate::wire::Message;
 
 impl Gossip {
-    /// While memory is exhausted, the store rejects replicated entries that would make it grow, as it does at `limits.storeBytesMax`.
+    /// While memory is exhausted, the store rejects replicated entries that would make it grow, as it does at
+    /// `limits.storeBytesMax`.
     pub fn set_memory_exhausted(&mut self, is_exhausted: bool) {
         self.health.capacity.set_memory_exhausted(is_exhausted);
         self.store.set_memory_exhausted(is_exhausted);
@@ -25,7 +27,8 @@ impl Gossip {
         self.store.take_heap_use()
     }
 
-    /// Notifies the writers of rejected entries again, if that is due. The host calls this every second or two while the store is full.
+    /// Notifies the writers of rejected entries again, if that is due. The host calls this every second or
+    /// two while the store is full.
     pub fn repeat_refusals(&mut self, now: Now) {
         for writer in self.health.capacity.take_due_notices(now.mono, &self.roster) {
             self.post(writer, Message::StoreFull, Class::Members);
@@ -51,7 +54,8 @@ impl Gossip {
         self.health.capacity.skips_missing(now.mono, self.store_level(), &self.health.heal)
     }
 
-    /// Whether the store rejects entries, or cannot fit the missing ones. The first test alone would miss the moments after an overwrite, in which a full store accepts entries.
+    /// Whether the store rejects entries, or cannot fit the missing ones. The first test alone would miss the
+    /// moments after an overwrite, in which a full store accepts entries.
     pub(super) fn is_store_full(&self, now: Now) -> bool {
         self.store.refuses() || self.health.capacity.has_missing_entries(now.mono, self.store_level())
     }

@@ -1,5 +1,5 @@
-//! Connects [`ColdStart`](crate::cold_start::ColdStart) to the engine: sends its reports, and holds update rounds back while a voter of the
-//! newest saved term is missing (`U12`).
+//! Connects [`ColdStart`](crate::cold_start::ColdStart) to the engine: sends its reports, and holds update
+//! rounds back while a voter of the newest saved term is missing (`U12`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::wire::{Message, SavedVoters};
 const REPORT_PEERS: usize = 3;
 
 impl Gossip {
-    /// The names of the voters that updates wait for after a restart of all members, and how long they have waited. `None` if updates can
-    /// run.
+    /// The names of the voters that updates wait for after a restart of all members, and how long they have
+    /// waited. `None` if updates can run.
     pub fn awaited_voters(&self, now: Now) -> Option<(Vec<Arc<str>>, Duration)> {
         let waited = self.cold_start.blocked_for(now.mono, &self.roster).filter(|_| self.awaits_voters())?;
         Some((self.cold_start.missing(&self.roster), waited))
@@ -65,7 +65,8 @@ impl Gossip {
         }
     }
 
-    /// Call before answering a RESERVE. Returns whether this member may answer. Its report makes a caller without a directory wait too.
+    /// Call before answering a RESERVE. Returns whether this member may answer. Its report makes a caller
+    /// without a directory wait too.
     pub(super) fn admits_reserve(&mut self, from: MemberId) -> bool {
         if !self.cold_start.is_current() {
             self.report_saved_voters(from, true);

@@ -1,4 +1,5 @@
-//! Ephemeral values, which live as long as their writer (docs/protocol/ephemeral.md): which of them this member has to write again.
+//! Ephemeral values, which live as long as their writer (docs/protocol/ephemeral.md): which of them this
+//! member has to write again.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -17,13 +18,15 @@ const STORE_FULL_DELAY: Duration = Duration::from_secs(2);
 /// Least time between two such batches.
 const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Most entries that are prolonged or written again at once. With [`RENEW_INTERVAL`] a hundred thousand take six minutes.
+/// Most entries that are prolonged or written again at once. With [`RENEW_INTERVAL`] a hundred thousand take
+/// six minutes.
 const RENEWED_MAX: usize = 64;
 
 /// Which ephemeral values this member still has to write again.
 #[derive(Default)]
 pub(super) struct Ephemerals {
-    /// The state of the roster ([`Roster::changes`](crate::roster::Roster::changes)) of which the store was told last.
+    /// The state of the roster ([`Roster::changes`](crate::roster::Roster::changes)) of which the store was
+    /// told last.
     roster_changes: Option<u64>,
     /// Values that this member wrote under an earlier id, and has to write again.
     orphans: BTreeMap<Key, Arc<Entry>>,
@@ -35,7 +38,8 @@ pub(super) struct Ephemerals {
 }
 
 impl Ephemerals {
-    /// Forgets the value that this member wrote under an earlier id, because the key was written or deleted since.
+    /// Forgets the value that this member wrote under an earlier id, because the key was written or deleted
+    /// since.
     pub(super) fn forget(&mut self, key: &[u8]) {
         self.orphans.remove(key);
         self.refused.remove(key);
@@ -43,7 +47,8 @@ impl Ephemerals {
 }
 
 impl Gossip {
-    /// Writes a key whose value lives as long as this member: when it leaves, dies or restarts, the value is gone on all members.
+    /// Writes a key whose value lives as long as this member: when it leaves, dies or restarts, the value is
+    /// gone on all members.
     ///
     /// # Errors
     /// As [`Gossip::set`].
@@ -56,13 +61,14 @@ impl Gossip {
         Ok(self.spread_written(now, entry, had))
     }
 
-    /// Tells the store whether this writer is living. To be called before an entry of it is written or merged.
+    /// Tells the store whether this writer is living. To be called before an entry of it is written or
+    /// merged.
     pub(crate) fn expect_writer(&mut self, writer: MemberId) {
         self.store.expect_writer(writer, self.roster.is_living(writer));
     }
 
-    /// Tells watchers of an entry that has come. If it is ephemeral and its writer is not living, it has no value, and the key's old
-    /// value has ended.
+    /// Tells watchers of an entry that has come. If it is ephemeral and its writer is not living, it has no
+    /// value, and the key's old value has ended.
     pub(crate) fn emit_arrived(&mut self, entry: &Arc<Entry>, had: bool) {
         if entry.is_ephemeral() && !self.roster.is_living(entry.version.writer) {
             let ended = Entry { value: Arc::default(), tombstone: true, ..(**entry).clone() };
@@ -72,7 +78,8 @@ impl Gossip {
         }
     }
 
-    /// After any change of members, lets the store hide the values of writers that are gone and show those of writers that are back.
+    /// After any change of members, lets the store hide the values of writers that are gone and show those of
+    /// writers that are back.
     pub(crate) fn update_writers(&mut self) {
         let changes = Some(self.roster.changes());
         if self.ephemerals.roster_changes != changes {

@@ -1,4 +1,5 @@
-//! Connects the [`Handover`](crate::handover::Handover) of a leaving member to the store and the send queue (`J5`).
+//! Connects the [`Handover`](crate::handover::Handover) of a leaving member to the store and the send queue
+//! (`J5`).
 
 use std::time::Duration;
 
@@ -77,7 +78,8 @@ impl Gossip {
         self.handover.handle_entry(now, entry, id, &self.roster, &Entries(&self.store, &self.roster));
     }
 
-    /// Handles a POLL that may belong to another member's handover. Returns whether this member has declined it, because it is leaving too.
+    /// Handles a POLL that may belong to another member's handover. Returns whether this member has declined
+    /// it, because it is leaving too.
     pub(super) fn handover_polled(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
         let (entries, is_leaving) = (Entries(&self.store, &self.roster), self.leave.has_begun());
         let Some(busy) = self.handover.handle_poll(from, ids, is_leaving, &self.roster, &entries) else {
@@ -87,7 +89,8 @@ impl Gossip {
         true
     }
 
-    /// Sends the polls and offers that are due, as far as the bandwidth limit allows. They count as membership traffic, because the entries themselves use up the other classes.
+    /// Sends the polls and offers that are due, as far as the bandwidth limit allows. They count as
+    /// membership traffic, because the entries themselves use up the other classes.
     fn drive_handover(&mut self, now: Now) {
         let wait = answer_wait(self.detector.rtt_max_recent());
         let entries = Entries(&self.store, &self.roster);

@@ -1,5 +1,5 @@
-//! What the host needs to choose the handshake of a stream (`H3`): the process behind an address, and whether a member that lacks the Noise
-//! handshake is running now. Also binds datagrams to their receiver (`H6`).
+//! What the host needs to choose the handshake of a stream (`H3`): the process behind an address, and whether
+//! a member that lacks the Noise handshake is running now. Also binds datagrams to their receiver (`H6`).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -94,7 +94,8 @@ impl Gossip {
         StreamReceiver { id, has_noise: self.roster.profile(id).is_none_or(|p| p.revision & HAS_NOISE != 0) }
     }
 
-    /// The process that a stream to this address should reach. Of several records, a live one comes first, and then the newest.
+    /// The process that a stream to this address should reach. Of several records, a live one comes first,
+    /// and then the newest.
     pub fn stream_receiver_at(&self, to: SocketAddr) -> StreamReceiver {
         let records = self.roster.iter().map(|member| (member.id(), member.address()));
         let there = records.chain(self.handshakes.pull_source).filter(|&(id, address)| {
@@ -107,8 +108,8 @@ impl Gossip {
         self.stream_receiver(there.map(|(id, _)| id).max_by_key(rank).unwrap_or(MemberId::NONE))
     }
 
-    /// Whether a salted stream of this process may be accepted. A record is not enough, because those of dead members are kept for a day: the
-    /// process must also answer a PING that no recording can answer.
+    /// Whether a salted stream of this process may be accepted. A record is not enough, because those of dead
+    /// members are kept for a day: the process must also answer a PING that no recording can answer.
     pub fn check_salted(&mut self, now: Now, id: MemberId) -> SaltedVerdict {
         let Some(profile) = self.roster.profile(id) else { return SaltedVerdict::Wait };
         if profile.revision & HAS_NOISE != 0 {
@@ -124,9 +125,9 @@ impl Gossip {
         }
     }
 
-    /// The process to which the datagram of this message is bound. Grants, acknowledgements and answers refer to numbers that only their
-    /// receiver has chosen, so a replay would mislead another member. Heartbeats and the like stay unbound, because they also find the
-    /// process that has replaced their receiver.
+    /// The process to which the datagram of this message is bound. Grants, acknowledgements and answers refer
+    /// to numbers that only their receiver has chosen, so a replay would mislead another member. Heartbeats
+    /// and the like stay unbound, because they also find the process that has replaced their receiver.
     pub(crate) fn binding(&self, to: MemberId, message: &Message) -> Option<MemberId> {
         let is_personal = match message {
             Message::Locks(locks) => !matches!(locks.body, Body::Ask { .. } | Body::Term(_) | Body::Known),
@@ -137,7 +138,8 @@ impl Gossip {
         (is_personal && has_noise(to) && has_noise(self.roster.my_id())).then_some(to)
     }
 
-    /// The NOTED frame that answers this frame, if it is an INQUIRY. Changes nothing, so the frame may be a replay.
+    /// The NOTED frame that answers this frame, if it is an INQUIRY. Changes nothing, so the frame may be a
+    /// replay.
     pub fn answer_inquiry(&self, now: Now, plain: &[u8]) -> Option<Vec<u8>> {
         let frame = wire::decode(plain, &wire::Limits { value_bytes_max: 0 }, Framing::Frame).ok()?;
         let [Message::Inquiry { .. }] = frame.messages.as_slice() else { return None };

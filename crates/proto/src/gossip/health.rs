@@ -1,4 +1,5 @@
-//! Connects [`Health`](crate::health::Health) to the engine, and collects the signals from which the host derives this member's health.
+//! Connects [`Health`](crate::health::Health) to the engine, and collects the signals from which the host
+//! derives this member's health.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use crate::wire::{self, Cluster, Framing, Header, Message};
 /// The current health signals. Fields are empty, None or zero if there is nothing to report.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct HealthSignals {
-    /// How long no other member was heard or has answered, if that is too long and members are known that have not left.
+    /// How long no other member was heard or has answered, if that is too long and members are known that
+    /// have not left.
     pub silence: Option<Duration>,
     /// How many other members are living.
     pub others: usize,
@@ -24,7 +26,8 @@ pub struct HealthSignals {
     pub dead: usize,
     /// Dead members in whose place nobody runs, the latest first.
     pub lost: Vec<Lost>,
-    /// How long others will refuse what this member writes, because its clock was ahead. Zero if they take it.
+    /// How long others will refuse what this member writes, because its clock was ahead. Zero if they take
+    /// it.
     pub stamps_ahead: Duration,
     /// Whether the host may put this member into service; see [`Gossip::may_serve`].
     pub joined: bool,
@@ -44,8 +47,8 @@ pub struct HealthSignals {
     pub no_stream: Vec<Arc<str>>,
     /// Name and address of processes whose datagrams do not arrive here, though their streams do.
     pub no_datagram: Vec<(Arc<str>, SocketAddr)>,
-    /// Processes that could not join here because as many members live as `limits.membersMax` allows, with their names; or, without a name,
-    /// seeds where this member could not join for the same reason.
+    /// Processes that could not join here because as many members live as `limits.membersMax` allows, with
+    /// their names; or, without a name, seeds where this member could not join for the same reason.
     pub refused_as_full: Vec<(Option<Arc<str>>, SocketAddr)>,
     /// Age of the oldest record that waits to be spread.
     pub backlog: Duration,
@@ -104,7 +107,8 @@ impl Gossip {
         }
     }
 
-    /// Records whether this member was partitioned or paused until now. Call it for each datagram of a live member, before the failure detector sees that datagram.
+    /// Records whether this member was partitioned or paused until now. Call it for each datagram of a live
+    /// member, before the failure detector sees that datagram.
     pub(super) fn check_cut_off(&mut self, now: Now) {
         let was_silent = self.detector.silence(now) >= self.config.detector.patience;
         self.health.heal.check_cut_off(now.mono, &self.roster, was_silent);
@@ -150,7 +154,8 @@ impl Gossip {
         ids.into_iter().filter_map(|id| self.roster.profile(id).map(|p| p.address)).collect()
     }
 
-    /// The frame by which the host asks, over a stream of its own, whether a member with the same keys is there. It is answered by NOTED.
+    /// The frame by which the host asks, over a stream of its own, whether a member with the same keys is
+    /// there. It is answered by NOTED.
     pub fn inquiry(&self) -> Vec<u8> {
         let me = self.roster.me();
         let message = Message::Inquiry { name: me.name().clone(), address: me.address() };

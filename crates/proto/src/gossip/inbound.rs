@@ -39,8 +39,9 @@ pub(super) struct Sender<'a> {
 }
 
 impl Gossip {
-    /// A datagram has arrived from this address; the host has decrypted and authenticated it. Several that arrived together may be handed
-    /// in before the next [`Gossip::poll_output`], so that their answers share datagrams.
+    /// A datagram has arrived from this address; the host has decrypted and authenticated it. Several that
+    /// arrived together may be handed in before the next [`Gossip::poll_output`], so that their answers share
+    /// datagrams.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
             self.take_datagram(now, from, plain, false);
@@ -48,8 +49,8 @@ impl Gossip {
         }
     }
 
-    /// As [`Gossip::handle_datagram`], while the host cannot keep up with its socket (`D17`). Entries are dropped, so that the heartbeats
-    /// behind them are answered in time, and the sender's clock is ignored.
+    /// As [`Gossip::handle_datagram`], while the host cannot keep up with its socket (`D17`). Entries are
+    /// dropped, so that the heartbeats behind them are answered in time, and the sender's clock is ignored.
     pub fn handle_late_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
             self.health.clocks.ignore_stale(now.mono);
@@ -116,7 +117,8 @@ impl Gossip {
         }
     }
 
-    /// Gives the direct ACKs of a datagram to the exit detector, whose pings an unknown sender may answer too.
+    /// Gives the direct ACKs of a datagram to the exit detector, whose pings an unknown sender may answer
+    /// too.
     fn pass_acks_to_exits(&mut self, now: Now, from: SocketAddr, sender: MemberId, messages: &[Message]) {
         for message in messages {
             if let Message::Ack { seq, origin: None, .. } = *message {
@@ -134,7 +136,9 @@ impl Gossip {
         self.detector.handle_sender_alive(now, sender);
         self.send_accusation(now, sender);
         self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);
-        // The member may have moved, and its new record may have been lost. Then no response reaches it, so anti-entropy cannot repair that. A CHALLENGE to the source address makes it send its record in a HELLO.
+        // The member may have moved, and its new record may have been lost. Then no response reaches it, so
+        // anti-entropy cannot repair that. A CHALLENGE to the source address makes it send its record in a
+        // HELLO.
         if recorded != from
             && !self.observed_addresses.is_known(sender)
             && self.notice_limiter.is_due(now.mono, Notice::Moved, sender)
@@ -157,7 +161,8 @@ impl Gossip {
         None
     }
 
-    /// Answers an unknown sender by CHALLENGE (`J3`). A replaced run of a member gets the record of the newer run instead.
+    /// Answers an unknown sender by CHALLENGE (`J3`). A replaced run of a member gets the record of the newer
+    /// run instead.
     fn handle_unknown_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         if let Some(successor) = self.roster.successor(sender) {
             self.traffic.dropped_stale_generation += 1;
@@ -301,7 +306,8 @@ impl Gossip {
         }
     }
 
-    /// Handles a claim. If it came with an anti-entropy session and this member knows better, that is told to the sender (`S6`).
+    /// Handles a claim. If it came with an anti-entropy session and this member knows better, that is told to
+    /// the sender (`S6`).
     fn handle_claim_from(&mut self, now: Now, from: Sender<'_>, claim: &Claim) {
         if !from.in_session {
             self.handle_claim(now, from.id, claim);
@@ -335,7 +341,8 @@ impl Gossip {
         })
     }
 
-    /// BEAT: records it for the failure detector, compares its roots, and answers by ACK at once (`D2`, `D3`, `S1`).
+    /// BEAT: records it for the failure detector, compares its roots, and answers by ACK at once (`D2`, `D3`,
+    /// `S1`).
     fn handle_beat(&mut self, now: Now, sender: Sender<'_>, beat: &Beat) {
         let from = sender.id;
         if !self.store.clock.observe(now.wall, beat.clock) {
@@ -352,7 +359,8 @@ impl Gossip {
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
         if entries != Compared::Not {
             self.join.record_comparable();
-            // A member with a slow clock cannot compare the second of a heartbeat, which must not hide that it is behind.
+            // A member with a slow clock cannot compare the second of a heartbeat, which must not hide that
+            // it is behind.
             self.record_compared(now, from, entries);
         }
         if entries == Compared::Differ && self.skips_repair(now) {
@@ -459,15 +467,16 @@ impl Gossip {
         let verdict = self.join.handle_hello(now, cookie, spread, member, from.cluster, roster, rng);
         let at = self.answer_address(member.address(), from.address);
         match verdict {
-            // The newcomer's clock is so far off that it could take over neither records nor entries. The WELCOME tells it the time.
+            // The newcomer's clock is so far off that it could take over neither records nor entries. The
+            // WELCOME tells it the time.
             HelloVerdict::Accept { .. } if self.health.clocks.check_far(now, member, from.wall_ms) => {
                 if let Some(welcome) = self.join.welcome(now, member.id(), 0, &self.roster, &mut self.rng) {
                     self.send_join_message(now, member.address(), at, welcome);
                 }
             }
             HelloVerdict::Accept { spread } => {
-                // A member that was alone is found by a cluster that ran without it, as the only seed is after a restart. One that is still
-                // joining will copy the state anyway.
+                // A member that was alone is found by a cluster that ran without it, as the only seed is
+                // after a restart. One that is still joining will copy the state anyway.
                 let has_cluster =
                     from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
                 if has_cluster && self.roster.living() == 1 && !self.join.is_joining() {
@@ -484,8 +493,9 @@ impl Gossip {
         }
     }
 
-    /// Lets a newcomer in that has proved its address (`J2`). If no WELCOME may leave yet, the newcomer is not added to the members either:
-    /// others would send heartbeats to a member that does not know them, and declare it dead. It will ask again. `at` is where it is answered.
+    /// Lets a newcomer in that has proved its address (`J2`). If no WELCOME may leave yet, the newcomer is
+    /// not added to the members either: others would send heartbeats to a member that does not know them, and
+    /// declare it dead. It will ask again. `at` is where it is answered.
     pub(super) fn admit(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
         let is_unknown = self.roster.liveness(member.id()).is_none();
         let bytes = self.store.bytes();
@@ -514,7 +524,8 @@ impl Gossip {
             let id = self.roster.hasher().member_rumor(&known.profile);
             self.spread_member(now, known, id, false);
         }
-        // A newcomer that crashes before it has sent heartbeats is watched by nobody, so the member that let it in contacts it once.
+        // A newcomer that crashes before it has sent heartbeats is watched by nobody, so the member that let
+        // it in contacts it once.
         self.detector.contact_at(now.mono + FIRST_CONTACT_DELAY, member.id());
         if let Some(welcome) = welcome {
             self.send_join_message(now, member.address(), at, welcome);
@@ -570,13 +581,15 @@ impl Gossip {
         // A session looks up the ids of small records itself, and a frame has thousands of them.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
             ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows(id, large));
-        // A member that hands its entries over would take bandwidth from handover targets, and then have more to hand over.
+        // A member that hands its entries over would take bandwidth from handover targets, and then have more
+        // to hand over.
         if large && (repair || !self.handover.is_pending()) {
             for &id in &unknown {
                 self.transfer.handle_announced(now, from, id, repair, &self.roster);
             }
         }
-        // The record here may be another one with the same id (`S8`). It probably is not, so no repair counts as under way.
+        // The record here may be another one with the same id (`S8`). It probably is not, so no repair counts
+        // as under way.
         if large && repair && self.sync.is_full_with(from) {
             for &id in &known {
                 self.transfer.handle_announced(now, from, id, false, &self.roster);

@@ -1,5 +1,5 @@
-//! Graceful leave (`J5`). All members are notified first, so that they send nothing new, while this member finishes the work that it
-//! has accepted.
+//! Graceful leave (`J5`). All members are notified first, so that they send nothing new, while this member
+//! finishes the work that it has accepted.
 
 use std::time::Duration;
 
@@ -9,14 +9,16 @@ use crate::output::{CallError, Event};
 use crate::record::Record;
 use crate::time::{Mono, Now};
 
-/// If the end of the spreading is noticed later than this, the host was paused, and some more rounds are needed.
+/// If the end of the spreading is noticed later than this, the host was paused, and some more rounds are
+/// needed.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// How far a leave has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Leave {
     No,
-    /// Locks and the role of their keeper are given back first, broadcasts reach the others, and writes are handed over.
+    /// Locks and the role of their keeper are given back first, broadcasts reach the others, and writes are
+    /// handed over.
     Preparing {
         until: Mono,
         has_locks: bool,
@@ -45,10 +47,11 @@ impl Gossip {
         self.leave == Leave::Done
     }
 
-    /// Leaves the cluster. The others are told when they have this member's broadcasts and one of them has its writes, at the latest after
-    /// half of `timeout`. [`Event::LeaveEnded`] follows when all members have been told, queries that were accepted before are answered, and
-    /// this member's messages and writes are acknowledged, at the latest after `timeout`; [`Event::WritesUnconfirmed`] may come before it.
-    /// Until the last answer is given, this member may still write and send, because an answer may need that.
+    /// Leaves the cluster. The others are told when they have this member's broadcasts and one of them has
+    /// its writes, at the latest after half of `timeout`. [`Event::LeaveEnded`] follows when all members have
+    /// been told, queries that were accepted before are answered, and this member's messages and writes are
+    /// acknowledged, at the latest after `timeout`; [`Event::WritesUnconfirmed`] may come before it. Until
+    /// the last answer is given, this member may still write and send, because an answer may need that.
     pub fn leave(&mut self, now: Now, timeout: Duration) {
         if self.leave.has_begun() || self.conflicted {
             return;
@@ -114,7 +117,8 @@ impl Gossip {
         Leave::Running { earliest_end: now.mono + time / 4, spread: Some(now.mono + time), until }
     }
 
-    /// Whether the others have heard of the leave and the last writes. Then only those further down the relay tree may still lack them for a moment.
+    /// Whether the others have heard of the leave and the last writes. Then only those further down the relay
+    /// tree may still lack them for a moment.
     fn has_announced(&self) -> bool {
         self.relay.is_done() && !self.rumors.is_spreading_entries()
     }
@@ -142,7 +146,8 @@ impl Gossip {
         matches!(self.leave, Leave::Preparing { .. } | Leave::Running { .. }) && self.for_messages.are_busy
     }
 
-    /// Returns an error if the user may no longer write and send. Both are allowed while a leave finishes answers.
+    /// Returns an error if the user may no longer write and send. Both are allowed while a leave finishes
+    /// answers.
     pub(crate) fn check_open(&self) -> Result<(), CallError> {
         if self.is_answering() { Ok(()) } else { self.check_member() }
     }
@@ -168,7 +173,8 @@ impl Gossip {
             if earliest_end <= now.mono && self.has_announced() {
                 self.leave = Leave::Running { earliest_end, spread: None, until };
             } else if spread <= now.mono {
-                // If the host was paused meanwhile, the leave and the last writes were sent less often than necessary.
+                // If the host was paused meanwhile, the leave and the last writes were sent less often than
+                // necessary.
                 let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
                 let again = Leave::Running { earliest_end, spread: None, until };
                 self.leave = if late { self.running_leave(now, until) } else { again };

@@ -1,4 +1,5 @@
-//! Lines (`D16`): idle connections that the host keeps to some members, to notice at once when their processes are killed.
+//! Lines (`D16`): idle connections that the host keeps to some members, to notice at once when their
+//! processes are killed.
 
 use std::net::SocketAddr;
 
@@ -18,7 +19,8 @@ pub struct LineEnd {
 }
 
 impl Gossip {
-    /// The members to which the host is to keep a line. They change slowly, so it need not ask more than once a second.
+    /// The members to which the host is to keep a line. They change slowly, so it need not ask more than once
+    /// a second.
     pub fn line_partners(&mut self) -> Vec<MemberId> {
         // Voters of locks go on without others only if they know for certain that these have ended (`L14`).
         let me = self.roster.my_id();
@@ -41,7 +43,8 @@ impl Gossip {
         bytes
     }
 
-    /// The member that has sent this [`Gossip::line_name`]. None if it belongs to another cluster or the packet is malformed.
+    /// The member that has sent this [`Gossip::line_name`]. None if it belongs to another cluster or the
+    /// packet is malformed.
     pub fn line_end(&self, plain: &[u8]) -> Option<LineEnd> {
         let header = wire::peek_header(plain).ok()?;
         let flags = plain.get(HEADER_BYTES..)?.first()?;
@@ -55,7 +58,8 @@ impl Gossip {
         self.update_unwatched(id);
     }
 
-    /// Tells the locks whether this member still lacks the line by which it would witness the exit of another one (`L12`).
+    /// Tells the locks whether this member still lacks the line by which it would witness the exit of another
+    /// one (`L12`).
     pub(crate) fn update_unwatched(&mut self, id: MemberId) {
         let can_witness = self.roster.profile(self.roster.my_id()).is_some_and(|p| p.has_lines())
             && self.roster.profile(id).is_some_and(|p| p.has_lines() && !p.is_forwarded());
@@ -63,7 +67,8 @@ impl Gossip {
         self.locking.locks.set_unwatched(id, is_unwatched);
     }
 
-    /// A line has ended, and the member's ports do not show whether its process has ended, too. The failure detector will ask the member.
+    /// A line has ended, and the member's ports do not show whether its process has ended, too. The failure
+    /// detector will ask the member.
     pub fn handle_line_broken(&mut self, now: Now, id: MemberId) {
         if !self.has_stopped() {
             self.detector.probe_living(now.mono, id, &self.roster);
@@ -96,14 +101,16 @@ impl Gossip {
         }
     }
 
-    /// Handles the claim that a member is dead because witnesses have seen its process end. It counts as an accusation by these witnesses.
+    /// Handles the claim that a member is dead because witnesses have seen its process end. It counts as an
+    /// accusation by these witnesses.
     pub(crate) fn handle_end_reported(&mut self, now: Now, claim: &Claim) {
         let suspect = Claim { liveness: Liveness::Suspect, ..claim.clone() };
         self.handle_suspicion(now, &suspect);
         self.detector.handle_end_reported(now, claim.id);
     }
 
-    /// The claim that a member is dead has the mark of witnesses, and the member already counts as dead here without it. Locks need it.
+    /// The claim that a member is dead has the mark of witnesses, and the member already counts as dead here
+    /// without it. Locks need it.
     pub(crate) fn handle_exit_confirmed(&mut self, now: Now, claim: &Claim) {
         if self.detector.confirm_end(claim.id) {
             self.rumors.put_claim(now, claim.clone(), &mut self.rng);
@@ -111,7 +118,8 @@ impl Gossip {
         }
     }
 
-    /// Accuses a member: spreads that, and tells the member itself (`D7`). `accuser` is this member, with its phi or as a witness.
+    /// Accuses a member: spreads that, and tells the member itself (`D7`). `accuser` is this member, with its
+    /// phi or as a witness.
     pub(crate) fn accuse_as(&mut self, now: Now, id: MemberId, accuser: Accuser) {
         let Some((incarnation, liveness)) = self.roster.live(id) else { return };
         if !liveness.is_living() {

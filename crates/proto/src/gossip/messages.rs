@@ -11,8 +11,8 @@ use crate::output::CallError;
 use crate::time::{Now, Wall, answer_wait};
 use crate::wire::{Message, message_bytes};
 
-/// The topic of `keys install`; `ts/messages/topic.ts` has the same one. Its direct messages contain an encryption key, so they never travel
-/// in datagrams, which have no forward secrecy (`H4`).
+/// The topic of `keys install`; `ts/messages/topic.ts` has the same one. Its direct messages contain an
+/// encryption key, so they never travel in datagrams, which have no forward secrecy (`H4`).
 const OPERATOR_TOPIC: &str = "\0hearsay/operator";
 
 #[derive(Default)]

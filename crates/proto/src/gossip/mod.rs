@@ -1,6 +1,8 @@
-//! The engine, [`Gossip`]: the only module that knows all components. Every input enters and every output leaves here.
+//! The engine, [`Gossip`]: the only module that knows all components. Every input enters and every output
+//! leaves here.
 //!
-//! The engine dispatches messages and timers to the components, executes the actions that they return, and packs the outputs. It also has the commands for users.
+//! The engine dispatches messages and timers to the components, executes the actions that they return, and
+//! packs the outputs. It also has the commands for users.
 
 mod acks;
 mod actions;
@@ -96,8 +98,8 @@ pub use voters::{QuorumRisk, Voter};
 pub struct Identity {
     /// 1..=128 bytes of printable UTF-8.
     pub name: String,
-    /// The generation that an earlier run of this member has saved. The new one is larger. Ignored if it is more than a day ahead of the
-    /// wall clock.
+    /// The generation that an earlier run of this member has saved. The new one is larger. Ignored if it is
+    /// more than a day ahead of the wall clock.
     pub generation_stored: Option<Generation>,
     /// The address that other members are to use.
     pub address: SocketAddr,
@@ -107,7 +109,8 @@ pub struct Identity {
 /// How many outputs the queue keeps room for while it is empty.
 const READY_CAPACITY: usize = 4;
 
-/// Makes `handle_timeout` and `deadline` of a list that has each timer once: when it is due, and what is done then, in this order.
+/// Makes `handle_timeout` and `deadline` of a list that has each timer once: when it is due, and what is done
+/// then, in this order.
 macro_rules! timers {
     ($self:ident, $now:ident; $($due:expr => $act:expr,)*) => {
         /// To be called at the time of the last [`Output::Wait`] or later.
@@ -130,8 +133,8 @@ macro_rules! timers {
     };
 }
 
-/// The protocol of one member. After each input (`handle_*`) or command, call [`Gossip::poll_output`] until it returns
-/// [`Output::Wait`].
+/// The protocol of one member. After each input (`handle_*`) or command, call [`Gossip::poll_output`] until
+/// it returns [`Output::Wait`].
 pub struct Gossip {
     config: Config,
     label: u16,
@@ -276,7 +279,8 @@ impl Gossip {
         })
     }
 
-    /// Whether this member has left for good or was stopped by a name conflict. Then it sends and accepts nothing.
+    /// Whether this member has left for good or was stopped by a name conflict. Then it sends and accepts
+    /// nothing.
     fn has_stopped(&self) -> bool {
         self.conflicted || self.leave == Leave::Done
     }
@@ -321,11 +325,13 @@ impl Gossip {
         }
     }
 
-    /// The next thing that the host has to do. The bytes for `Transmit` and `Send` are put into `buf`, which is cleared first.
+    /// The next thing that the host has to do. The bytes for `Transmit` and `Send` are put into `buf`, which
+    /// is cleared first.
     pub fn poll_output(&mut self, now: Now, buf: &mut Vec<u8>) -> Output {
         buf.clear();
         self.health.clocks.check_pause(now.mono, self.waits_until);
-        // A component whose deadline stays in the past must not keep the host busy: after a few passes it waits for a millisecond.
+        // A component whose deadline stays in the past must not keep the host busy: after a few passes it
+        // waits for a millisecond.
         let mut passes = 0;
         loop {
             if let Some(ready) = self.ready.pop_front() {
@@ -357,8 +363,8 @@ impl Gossip {
         }
     }
 
-    /// How many records this member sends in a second, or receives if those are more, smoothed over 250 ms. The host sees from it how busy the
-    /// member is.
+    /// How many records this member sends in a second, or receives if those are more, smoothed over 250 ms.
+    /// The host sees from it how busy the member is.
     pub fn records_per_second(&self, now: Now) -> f64 {
         self.relay.records_per_second(now.mono)
     }

@@ -13,8 +13,9 @@ use crate::wire::{CLAIMS_MAX, HEADER_BYTES, HOP_COLD, Message};
 const PROBE_BYTES: usize = 7 + 3;
 
 impl Gossip {
-    /// Most bytes of messages in a datagram to this address. To be called only if [`Config::base_room`](crate::Config::base_room) is too
-    /// little, because the first call for an address lets its path be probed.
+    /// Most bytes of messages in a datagram to this address. To be called only if
+    /// [`Config::base_room`](crate::Config::base_room) is too little, because the first call for an address
+    /// lets its path be probed.
     pub(super) fn max_payload_to(&mut self, to: SocketAddr) -> usize {
         let bytes = self.mtu.bytes_max_to(to, &mut self.rng);
         bytes.saturating_sub(self.config.seal_bytes + HEADER_BYTES)
@@ -26,7 +27,8 @@ impl Gossip {
             || self.address_of(to).is_some_and(|address| bytes <= self.max_payload_to(address))
     }
 
-    /// Splits a message into ones that fit any datagram. A record is only announced, and its receiver asks for it over a stream.
+    /// Splits a message into ones that fit any datagram. A record is only announced, and its receiver asks
+    /// for it over a stream.
     pub(super) fn split(&mut self, message: Message) -> Vec<Message> {
         let max_payload = self.config.base_room();
         let ids_max = max_payload.saturating_sub(4) / 6;
@@ -60,7 +62,8 @@ impl Gossip {
         parts
     }
 
-    /// Records requests for records. If a member asks twice for the same one, it did not arrive, and the path may carry less than before.
+    /// Records requests for records. If a member asks twice for the same one, it did not arrive, and the path
+    /// may carry less than before.
     pub(super) fn record_wants(&mut self, from: MemberId, ids: &[RumorId]) {
         let Some(address) = self.address_of(from) else { return };
         for &id in ids {

@@ -1,4 +1,5 @@
-//! The send queue. Messages for the same address share datagrams; datagrams of rumors are encoded once and sent to several members.
+//! The send queue. Messages for the same address share datagrams; datagrams of rumors are encoded once and
+//! sent to several members.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -94,7 +95,8 @@ impl Outbox {
         None
     }
 
-    /// Takes the oldest messages for `to` that fit into one datagram. If there are more, the address gets another turn.
+    /// Takes the oldest messages for `to` that fit into one datagram. If there are more, the address gets
+    /// another turn.
     fn take(&mut self, to: SocketAddr, max_payload: usize) -> Option<Batch> {
         let posts = self.waiting.get_mut(&to)?;
         let first = posts.pop_front()?;
@@ -160,8 +162,9 @@ impl Gossip {
         Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
     }
 
-    /// Queues a message for an address. If it is too long for the path, it is split, or a record is only announced and then asked for
-    /// over a stream. Messages that cannot be split and those beyond [`OUTBOX_MAX`] are dropped and counted.
+    /// Queues a message for an address. If it is too long for the path, it is split, or a record is only
+    /// announced and then asked for over a stream. Messages that cannot be split and those beyond
+    /// [`OUTBOX_MAX`] are dropped and counted.
     pub(crate) fn post_to(&mut self, to: SocketAddr, message: Message, class: Class) {
         self.queue_message(to, None, message, class);
     }
@@ -181,7 +184,8 @@ impl Gossip {
         self.outbox.push(to, QueuedMessage { message, bytes, class, bound_to });
     }
 
-    /// The address to which datagrams for a member go: that in its record, unless it answers only at another one.
+    /// The address to which datagrams for a member go: that in its record, unless it answers only at another
+    /// one.
     pub(crate) fn address_of(&self, id: MemberId) -> Option<SocketAddr> {
         self.roster.profile(id).map(|p| self.observed_addresses.address_of(id, p.address))
     }
@@ -198,7 +202,8 @@ impl Gossip {
     /// Sends messages that must share one datagram. Together they fit [`crate::Config::room`].
     pub(crate) fn post_together(&mut self, now: Now, to: MemberId, messages: Vec<Message>, class: Class) {
         let Some(address) = self.address_of(to) else { return };
-        // What waits for this address leaves first. Otherwise it could fill the datagram, and `messages` would be split over two.
+        // What waits for this address leaves first. Otherwise it could fill the datagram, and `messages`
+        // would be split over two.
         while self.outbox.has(address) {
             self.pack_for(now, address);
         }
@@ -213,7 +218,8 @@ impl Gossip {
         self.post(to, Message::Claims(vec![claim]), Class::Detector);
     }
 
-    /// Makes the next datagrams of queued messages, of the relay tree or of rumors. Returns false if there is nothing to send.
+    /// Makes the next datagrams of queued messages, of the relay tree or of rumors. Returns false if there is
+    /// nothing to send.
     pub(crate) fn pack(&mut self, now: Now) -> bool {
         if let Some(to) = self.outbox.next() {
             self.pack_for(now, to);
@@ -241,7 +247,8 @@ impl Gossip {
         true
     }
 
-    /// When this member may send its own records: a joining one waits for the list of members, but not if it is already leaving.
+    /// When this member may send its own records: a joining one waits for the list of members, but not if it
+    /// is already leaving.
     pub(crate) fn own_records_from(&self) -> Mono {
         if self.leave.has_begun() { Mono(0) } else { self.join.own_records_from() }
     }
@@ -271,8 +278,8 @@ impl Gossip {
         true
     }
 
-    /// Encodes a datagram with these messages. Those that break a rule of the wire format are left out and counted. None if no message is
-    /// left.
+    /// Encodes a datagram with these messages. Those that break a rule of the wire format are left out and
+    /// counted. None if no message is left.
     pub(crate) fn encode(&mut self, mut messages: Vec<Message>) -> Option<Arc<[u8]>> {
         merge_claims(&mut messages);
         let mut bytes = take(&mut self.encoding);
@@ -319,8 +326,8 @@ impl Gossip {
         }
     }
 
-    /// Encodes a frame for a stream. If a message breaks a rule of the wire format, the stream is closed, because the other end would
-    /// wait for the message.
+    /// Encodes a frame for a stream. If a message breaks a rule of the wire format, the stream is closed,
+    /// because the other end would wait for the message.
     pub(crate) fn send_frame(&mut self, now: Now, stream: StreamId, messages: &[Message]) {
         let mut bytes = Vec::new();
         wire::begin(&self.header(), &mut bytes);
@@ -336,7 +343,8 @@ impl Gossip {
     }
 }
 
-/// The order of messages within a datagram: those that need an answer at once, then records, ids, claims and requests for records.
+/// The order of messages within a datagram: those that need an answer at once, then records, ids, claims and
+/// requests for records.
 fn order_in_datagram(message: &Message) -> u8 {
     match message {
         Message::Beat(_) | Message::Ack { .. } | Message::Ping { .. } | Message::PingVia { .. } => 0,

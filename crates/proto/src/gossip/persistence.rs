@@ -11,14 +11,15 @@ use crate::persistence::votes;
 use crate::record::{EntryHash, RecordHasher};
 use crate::time::Now;
 
-/// A member that has at least this many entries from its disk pulls none when it joins, and anti-entropy brings those that differ (`J1`).
-/// With fewer it pulls all, because a stream is quicker and costs little.
+/// A member that has at least this many entries from its disk pulls none when it joins, and anti-entropy
+/// brings those that differ (`J1`). With fewer it pulls all, because a stream is quicker and costs little.
 const ENTRIES_TO_SKIP_PULL: usize = 1_024;
 
 /// The index slots of this many restored entries are prefetched together.
 const PREFETCHED_ROWS: usize = 16;
 
-/// Rows from the disk, with the hashes of their entries. Another thread can prepare them for [`Gossip::restore_hashed`].
+/// Rows from the disk, with the hashes of their entries. Another thread can prepare them for
+/// [`Gossip::restore_hashed`].
 pub struct HashedRows(Vec<(Write, Option<EntryHash>)>);
 
 impl HashedRows {
@@ -33,16 +34,17 @@ impl HashedRows {
 }
 
 impl Gossip {
-    /// Lets this member save its changes from now on, by [`crate::Output::Persist`]. To be called before any other input or command. Then
-    /// [`Gossip::restore`] takes the rows from the disk.
+    /// Lets this member save its changes from now on, by [`crate::Output::Persist`]. To be called before any
+    /// other input or command. Then [`Gossip::restore`] takes the rows from the disk.
     pub fn enable_persistence(&mut self, now: Now) {
         self.store.track_unsaved();
         self.persistence.start(now);
         self.add_abilities(HAS_STORAGE);
     }
 
-    /// Takes rows that were read from the disk, in any order and any number of calls, before [`Gossip::join`]. The generation of this
-    /// member's row belongs into [`crate::Identity`]. No events follow, because nothing has changed.
+    /// Takes rows that were read from the disk, in any order and any number of calls, before
+    /// [`Gossip::join`]. The generation of this member's row belongs into [`crate::Identity`]. No events
+    /// follow, because nothing has changed.
     pub fn restore(&mut self, now: Now, rows: &[Write]) {
         self.restore_hashed(now, &HashedRows::new(self.hasher(), rows));
     }
@@ -89,7 +91,8 @@ impl Gossip {
         }
     }
 
-    /// Asks for all writes so far to be saved without delay. They are saved once [`Gossip::persisted`] has reached the returned number.
+    /// Asks for all writes so far to be saved without delay. They are saved once [`Gossip::persisted`] has
+    /// reached the returned number.
     pub fn flush(&mut self) -> u64 {
         let (noted, _) = self.store.unsaved_counts();
         self.persistence.await_saved(noted);
@@ -108,8 +111,8 @@ impl Gossip {
         }
     }
 
-    /// A batch with the row of this member and all changes that are not saved yet. The host saves it at the start, before any other member
-    /// hears of this run, and then calls [`Gossip::handle_persisted`].
+    /// A batch with the row of this member and all changes that are not saved yet. The host saves it at the
+    /// start, before any other member hears of this run, and then calls [`Gossip::handle_persisted`].
     pub fn persist_own(&mut self, now: Now) -> Batch {
         let history =
             || self.staleness.summary(now, &self.roster).table.iter().map(|(id, t)| (*id, *t)).collect();
@@ -123,8 +126,8 @@ impl Gossip {
         self.persistence.finish_batch(writes, noted, taken)
     }
 
-    /// The next batch of changes that are not saved yet, for the end of a member; None if all are saved. [`Gossip::handle_persisted`]
-    /// must be called for each batch before the next call.
+    /// The next batch of changes that are not saved yet, for the end of a member; None if all are saved.
+    /// [`Gossip::handle_persisted`] must be called for each batch before the next call.
     pub fn persist_rest(&mut self, now: Now) -> Option<Batch> {
         let waiting =
             self.ready.iter().position(|ready| matches!(ready, ReadyOutput::Other(Output::Persist(_))));
@@ -136,14 +139,15 @@ impl Gossip {
         (self.persistence.is_on() && noted > taken).then(|| self.persist_own(now))
     }
 
-    /// One page of the changes that wait for a batch, after the first `from`, so that a full disk can save them early. They still come in
-    /// their batches. Empty after the last page.
+    /// One page of the changes that wait for a batch, after the first `from`, so that a full disk can save
+    /// them early. They still come in their batches. Empty after the last page.
     pub fn peek_unsaved(&self, from: usize) -> Vec<Write> {
         self.store.peek_unsaved(from, persistence::ROWS_MAX, persistence::BYTES_MAX)
     }
 
-    /// The rows of the votes that have changed since the last batch, for a host that cannot save that batch. It must save them after the
-    /// votes in the batch, and either with the batch or before [`Gossip::handle_votes_persisted`].
+    /// The rows of the votes that have changed since the last batch, for a host that cannot save that batch.
+    /// It must save them after the votes in the batch, and either with the batch or before
+    /// [`Gossip::handle_votes_persisted`].
     pub fn take_votes(&mut self) -> Vec<Write> {
         let mut writes = Vec::new();
         self.locks_save(&mut writes);
@@ -152,7 +156,8 @@ impl Gossip {
         writes
     }
 
-    /// The votes of the batch under way and of [`Gossip::take_votes`] are on the disk, although the rest of the batch is not.
+    /// The votes of the batch under way and of [`Gossip::take_votes`] are on the disk, although the rest of
+    /// the batch is not.
     pub fn handle_votes_persisted(&mut self) {
         self.locks_saved();
     }

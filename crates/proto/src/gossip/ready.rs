@@ -1,4 +1,5 @@
-//! Lets a member that has joined without the whole state compare its entries with those of others, until it is ready (`J1`).
+//! Lets a member that has joined without the whole state compare its entries with those of others, until it
+//! is ready (`J1`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ impl Gossip {
         }
     }
 
-    /// Dead members that may be running and may have more state than this one, at most [`AWAITS_MAX`]. Empty once this member is ready.
+    /// Dead members that may be running and may have more state than this one, at most [`AWAITS_MAX`]. Empty
+    /// once this member is ready.
     pub(super) fn awaited_members(&self, now: Now) -> Vec<MemberId> {
         if self.config.anti_entropy.lacks(RepairRule::Interrupted) {
             return Vec::new();
@@ -45,7 +47,8 @@ impl Gossip {
         profiles.map(|profile| (profile.name.clone(), profile.address)).collect()
     }
 
-    /// Names the awaited members to one that compares its entries with this member's. It may have joined after they died.
+    /// Names the awaited members to one that compares its entries with this member's. It may have joined
+    /// after they died.
     pub(super) fn send_awaits(&mut self, now: Now, to: MemberId) {
         let awaited = self.awaited_members(now);
         if !awaited.is_empty() {

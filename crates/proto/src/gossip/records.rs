@@ -22,13 +22,16 @@ use crate::wire::{Compared, HOP_COLD, Message, Span};
 pub(super) enum Source {
     /// A rumor with this hop count. The record becomes a rumor here, with the next hop count.
     Rumor(u8),
-    /// A large record that an anti-entropy session announced, over a stream. It spreads like a rumor with this hop count.
+    /// A large record that an anti-entropy session announced, over a stream. It spreads like a rumor with
+    /// this hop count.
     Repair(u8),
     /// The relay tree. The record is to be passed on to this span.
     Relay(Option<Span>),
-    /// HELLO without `spread`, WELCOME of a join, a batch, or an anti-entropy session. The record is not spread.
+    /// HELLO without `spread`, WELCOME of a join, a batch, or an anti-entropy session. The record is not
+    /// spread.
     Quiet,
-    /// A PAGE that this member asked for. The record is not spread, and broadcasts from before this member's start are not delivered.
+    /// A PAGE that this member asked for. The record is not spread, and broadcasts from before this member's
+    /// start are not delivered.
     Page,
 }
 
@@ -42,7 +45,8 @@ impl Source {
     }
 }
 
-/// A member's record as it is sent. A dead member is sent as suspect, because only claims may say that a member is dead.
+/// A member's record as it is sent. A dead member is sent as suspect, because only claims may say that a
+/// member is dead.
 pub(super) fn for_sending(member: Member) -> Member {
     let liveness = if member.liveness == Liveness::Dead { Liveness::Suspect } else { member.liveness };
     Member { liveness, ..member }
@@ -121,8 +125,9 @@ impl Gossip {
         }
     }
 
-    /// If an anti-entropy session brought the record of an old run whose newer run has died or left, tells the sender of the newer one
-    /// (`S6`). Sessions compare living members only, so nothing else would tell it.
+    /// If an anti-entropy session brought the record of an old run whose newer run has died or left, tells
+    /// the sender of the newer one (`S6`). Sessions compare living members only, so nothing else would tell
+    /// it.
     fn send_successor(&mut self, to: MemberId, old: &Member) {
         let newer = self.roster.by_name(old.name()).filter(|known| {
             let is_newer = (known.profile.generation, known.id()) > (old.profile.generation, old.id());
@@ -133,7 +138,8 @@ impl Gossip {
         }
     }
 
-    /// Tells components that a record has arrived, so that they stop asking for it. Returns whether anti-entropy had asked for it (`S5`).
+    /// Tells components that a record has arrived, so that they stop asking for it. Returns whether
+    /// anti-entropy had asked for it (`S5`).
     fn record_arrived(&mut self, now: Now, id: RumorId, fate: Fate) -> Arrived {
         let is_new = fate == Fate::Stored;
         self.rumors.handle_arrived(now, id);
@@ -197,8 +203,8 @@ impl Gossip {
             self.relay.handle_record(now.mono, Record::Member(record), rumor, span, is_new && spread);
         }
         let hop = match source {
-            // The tree brings the record to all members. If one of them is missed, the record's id does not show the new incarnation, but
-            // a claim does.
+            // The tree brings the record to all members. If one of them is missed, the record's id does not
+            // show the new incarnation, but a claim does.
             Source::Relay(_) if !spread => Some(0),
             _ => source.next_hop(),
         };
@@ -213,7 +219,8 @@ impl Gossip {
         is_new
     }
 
-    /// Forgets everything about the id of a run that was replaced by a newer one, or of a member that was forgotten.
+    /// Forgets everything about the id of a run that was replaced by a newer one, or of a member that was
+    /// forgotten.
     pub(super) fn retire(&mut self, now: Now, old: MemberId) {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
@@ -226,7 +233,8 @@ impl Gossip {
         self.observed_addresses.forget(old);
     }
 
-    /// Whether an entry only prolongs an ephemeral value that this member has. Its stamp then looks old, even if it was written just now.
+    /// Whether an entry only prolongs an ephemeral value that this member has. Its stamp then looks old, even
+    /// if it was written just now.
     fn prolongs_held(&self, now: Now, entry: &Entry) -> bool {
         entry.is_ephemeral()
             && self.store.get(now, &entry.key).is_some_and(|held| {
@@ -236,7 +244,8 @@ impl Gossip {
             })
     }
 
-    /// Whether an entry is so old that its tombstone may be gone, and its sender may have missed the delete (`S7`).
+    /// Whether an entry is so old that its tombstone may be gone, and its sender may have missed the delete
+    /// (`S7`).
     pub(super) fn may_be_deleted(&self, now: Now, from: MemberId, entry: &Entry, source: Source) -> bool {
         self.staleness.is_old(now, entry.version.stamp)
             && !self.staleness.accepts_old(now, from, source == Source::Page, &self.roster)
@@ -309,7 +318,8 @@ impl Gossip {
                 self.inherit_retention(now, key, version);
             }
             MergedEntry::Known => {}
-            // Short entries often end while a member is paused or partitioned, so a late one is no sign of trouble.
+            // Short entries often end while a member is paused or partitioned, so a late one is no sign of
+            // trouble.
             MergedEntry::Refused(RefusedEntry::Old) if Retention::is_marked(version.writer) => {}
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
@@ -349,7 +359,8 @@ impl Gossip {
         self.emit(Event::StateChanged(Change { number: self.changes, kind, entry, origin }));
     }
 
-    /// Whether writes and merges become [`Event::StateChanged`]. They do by default; a host without watchers saves the events.
+    /// Whether writes and merges become [`Event::StateChanged`]. They do by default; a host without watchers
+    /// saves the events.
     pub fn set_watched(&mut self, is_watched: bool) {
         self.is_watched = is_watched;
     }
@@ -359,7 +370,8 @@ impl Gossip {
         self.changes
     }
 
-    /// Tells watchers of entries whose lifetime has ended, and of ephemeral values whose writers have gone or come back.
+    /// Tells watchers of entries whose lifetime has ended, and of ephemeral values whose writers have gone or
+    /// come back.
     pub(super) fn expire(&mut self, now: Now) {
         let ended = self.store.handle_timeout(now);
         if self.store.take_revived_ephemerals() {
@@ -374,7 +386,8 @@ impl Gossip {
         }
     }
 
-    /// Spreads an entry that this member has written. Returns true if so many wait already that it may be left to anti-entropy.
+    /// Spreads an entry that this member has written. Returns true if so many wait already that it may be
+    /// left to anti-entropy.
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
         let id = self.store.rumor_of(&entry);
         self.prolong_leave(now);
@@ -395,7 +408,8 @@ impl Gossip {
             || self.transfer.is_backlogged(now.mono)
     }
 
-    /// Spreads a member record to all members: this member's own (`own`), or that of a newcomer that it has let in.
+    /// Spreads a member record to all members: this member's own (`own`), or that of a newcomer that it has
+    /// let in.
     pub(super) fn spread_member(&mut self, now: Now, member: Member, id: RumorId, own: bool) {
         let record = Record::Member(member.clone());
         match self.relay.carries(&record) {
@@ -412,15 +426,16 @@ impl Gossip {
         self.spread_member(now, me, id, true);
     }
 
-    /// How many seconds before `clock`, the time of a BEAT, the entries are compared. A clock that is ahead of this member's own one follows
-    /// another member, and what is still to come here cannot be compared.
+    /// How many seconds before `clock`, the time of a BEAT, the entries are compared. A clock that is ahead
+    /// of this member's own one follows another member, and what is still to come here cannot be compared.
     pub(super) fn settle_secs(&self, now: Now, clock: Stamp) -> u8 {
         let ahead = clock.second().0.saturating_sub(now.wall.second().0);
         let ahead = ahead.min(CLOCK_AHEAD_MAX.as_secs() as u32) as u8;
         self.join.settle_secs(now).saturating_add(ahead)
     }
 
-    /// Whether this member has this version of a record or a newer one. `large`: of one that does not fit a datagram.
+    /// Whether this member has this version of a record or a newer one. `large`: of one that does not fit a
+    /// datagram.
     pub(super) fn knows(&self, id: RumorId, large: bool) -> bool {
         // No member's record is large, so a member with the id of a large entry says nothing about it.
         if large {
@@ -435,14 +450,15 @@ impl Gossip {
         self.store.version_of(key)
     }
 
-    /// Members that have held something else than this one for a minute or more, although both have exchanged all that differs (`S8`): the
-    /// name of each, whether members or entries differ, and for how long.
+    /// Members that have held something else than this one for a minute or more, although both have exchanged
+    /// all that differs (`S8`): the name of each, whether members or entries differ, and for how long.
     pub fn unequal(&self, now: Now) -> Vec<(Arc<str>, Tree, Duration)> {
         let named = |unequal: Unequal| Some((self.name_of(unequal.peer)?, unequal.tree, unequal.lasting));
         self.sync.unequal(now).into_iter().filter_map(named).collect()
     }
 
-    /// For how long this member's entries have differed from those of most of its peers without being repaired completely (`S11`).
+    /// For how long this member's entries have differed from those of most of its peers without being
+    /// repaired completely (`S11`).
     pub fn behind(&self, now: Now) -> Duration {
         self.sync.lag.behind(now.mono)
     }

@@ -22,13 +22,15 @@ pub(super) fn writer_of(version: Version, roster: &Roster) -> MemberId {
 }
 
 impl Gossip {
-    /// From now on this member's writes with a TTL in this namespace, and its deletes of such values, leave tombstones that last about as
-    /// long as the TTL. After a partition that outlasts them, a longer-lived write from the other side survives, even if it is older.
+    /// From now on this member's writes with a TTL in this namespace, and its deletes of such values, leave
+    /// tombstones that last about as long as the TTL. After a partition that outlasts them, a longer-lived
+    /// write from the other side survives, even if it is older.
     pub fn shorten_tombstones(&mut self, namespace: &[u8]) {
         self.store.shorten_tombstones(namespace);
     }
 
-    /// Called when a member has appeared or gone. While one of an older release is live, tombstones stay as long as they do there.
+    /// Called when a member has appeared or gone. While one of an older release is live, tombstones stay as
+    /// long as they do there.
     pub(super) fn update_tombstone_keepers(&mut self, id: MemberId) {
         let is_older = self.roster.profile(id).is_some_and(|of| of.revision & SHORTENS_TOMBSTONES == 0);
         if is_older && self.roster.is_living(id) {
@@ -39,7 +41,8 @@ impl Gossip {
         self.store.keep_all_tombstones(!self.tombstone_keepers.is_empty());
     }
 
-    /// Called when the version `loser` has lost against the entry of this key, which then inherits its retention on all members.
+    /// Called when the version `loser` has lost against the entry of this key, which then inherits its
+    /// retention on all members.
     pub(super) fn inherit_retention(&mut self, now: Now, key: &[u8], loser: Version) {
         if let Some(entry) = self.store.inherit_retention(now, key, loser) {
             self.confirm_changed(&entry);

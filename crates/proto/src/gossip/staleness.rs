@@ -1,5 +1,5 @@
-//! Handles long absences (`S7`): finds out with which members old entries may be exchanged, and drops them if this member was away for too
-//! long.
+//! Handles long absences (`S7`): finds out with which members old entries may be exchanged, and drops them if
+//! this member was away for too long.
 
 use std::sync::Arc;
 
@@ -21,13 +21,15 @@ impl Gossip {
         }
         self.cold_start.record_match(peer, settled);
         self.health.capacity.end_pause(peer);
-        // If this member's clock is far behind, it refuses newer entries, so a match for such a second does not show that it has all.
+        // If this member's clock is far behind, it refuses newer entries, so a match for such a second does
+        // not show that it has all.
         if settled <= now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32) {
             self.join.handle_match(now, peer, settled, how);
         }
     }
 
-    /// Whether entries of any age may move between this member and `peer`. If not, the two compare their histories first.
+    /// Whether entries of any age may move between this member and `peer`. If not, the two compare their
+    /// histories first.
     pub(super) fn may_exchange_old(&mut self, now: Now, peer: MemberId) -> bool {
         let near = self.staleness.may_exchange_old(now, peer, &self.roster);
         if !near {
@@ -44,7 +46,8 @@ impl Gossip {
         }
     }
 
-    /// HISTORY: if the histories do not conflict, entries of any age may move at once. Otherwise one side drops its old entries.
+    /// HISTORY: if the histories do not conflict, entries of any age may move at once. Otherwise one side
+    /// drops its old entries.
     pub(super) fn handle_history(
         &mut self,
         now: Now,
@@ -74,8 +77,8 @@ impl Gossip {
         }
     }
 
-    /// Called if this member was away for too long. It drops old entries, takes a new generation, and pulls all entries from the member
-    /// `winner`.
+    /// Called if this member was away for too long. It drops old entries, takes a new generation, and pulls
+    /// all entries from the member `winner`.
     pub(super) fn rejoin(&mut self, now: Now, winner: MemberId) {
         let until = self.staleness.old_until(now);
         self.keep_ephemerals();
@@ -97,7 +100,8 @@ impl Gossip {
         self.join.pull_again(now, &member, &self.roster);
     }
 
-    /// Called when all entries were pulled. Watchers are told that the keys of dropped entries that did not come back are deleted.
+    /// Called when all entries were pulled. Watchers are told that the keys of dropped entries that did not
+    /// come back are deleted.
     pub(super) fn end_rejoin(&mut self) {
         self.staleness.handle_joined();
         for (key, version) in std::mem::take(&mut self.dropped) {

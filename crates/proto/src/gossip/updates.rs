@@ -56,7 +56,8 @@ impl PeerProbes for Detector {
 
     fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster) {
         self.probe_living(now, id, roster);
-        // Any datagram from the member completes the probe, which would hide a link that fails only towards it.
+        // Any datagram from the member completes the probe, which would hide a link that fails only towards
+        // it.
         self.check_link(now, id);
     }
 }
@@ -72,7 +73,8 @@ impl Gossip {
         if bytes > bytes_max { Err(CallError::Value { bytes, bytes_max }) } else { Ok(()) }
     }
 
-    /// As [`Gossip::lock`], for the lock of a state key (`U1`). [`Event::LockLost`] also follows if its round makes no progress (`U9`).
+    /// As [`Gossip::lock`], for the lock of a state key (`U1`). [`Event::LockLost`] also follows if its round
+    /// makes no progress (`U9`).
     ///
     /// # Errors
     /// [`CallError`]: too many requests, left.
@@ -82,7 +84,8 @@ impl Gossip {
         Ok(request)
     }
 
-    /// Begins a round under the lock `request`, which must be the same lock for all rounds of this key (`U1`). [`Event::UpdateAdvanced`] follows when the value can be read, unless the lock is lost first.
+    /// Begins a round under the lock `request`, which must be the same lock for all rounds of this key
+    /// (`U1`). [`Event::UpdateAdvanced`] follows when the value can be read, unless the lock is lost first.
     ///
     /// # Errors
     /// [`CallError`]: key, left.
@@ -119,7 +122,8 @@ impl Gossip {
         let planned = entry.version;
         let entry = self.store.write(now, entry)?;
         if self.updates.fits_datagram(&entry) {
-            // The round sends the entry to every member itself. The relay tree would batch it, which adds up to 20 ms to each hop.
+            // The round sends the entry to every member itself. The relay tree would batch it, which adds up
+            // to 20 ms to each hop.
             self.record_written(&entry, had_value);
             self.rumors.drop_entry(&entry.key);
         } else {
@@ -129,7 +133,10 @@ impl Gossip {
         Ok(UpdateWritten::Yes)
     }
 
-    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`). It reserves a new stamp, and [`Event::UpdateAdvanced`] follows when the caller can write, or write the same value again. If another round has written the key, [`Event::LockLost`] follows instead, and the round is gone.
+    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`).
+    /// It reserves a new stamp, and [`Event::UpdateAdvanced`] follows when the caller can write, or write the
+    /// same value again. If another round has written the key, [`Event::LockLost`] follows instead, and the
+    /// round is gone.
     pub fn resume_update(&mut self, now: Now, before: u64, request: u64, key: &[u8]) {
         self.with_updates(now, |updates, cx| updates.resume(cx, before, request, key));
     }

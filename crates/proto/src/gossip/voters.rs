@@ -17,16 +17,17 @@ use crate::time::{Mono, Now};
 use crate::updates::UpdateRule;
 use crate::wire::{HEADER_CLUSTER, HEADER_UNREADY, Header};
 
-/// The bits of a member ID that name its host. The lower 32 bits are its place on the ring and the highest ones order the IDs, so both stay
-/// random.
+/// The bits of a member ID that name its host. The lower 32 bits are its place on the ring and the highest
+/// ones order the IDs, so both stay random.
 const HOST_SHIFT: u32 = 32;
 const HOST_MASK: u64 = (1 << 20) - 1;
 
-/// A risk is reported once it has lasted this long. It is normal for a moment while members start or are replaced.
+/// A risk is reported once it has lasted this long. It is normal for a moment while members start or are
+/// replaced.
 const RISK_DELAY: Duration = Duration::from_secs(10);
 
-/// Draws a member ID, which includes the hash of the host if that is known. Older releases forward the ID unchanged, whereas they would
-/// reject a new field in the member record and show a new tag to the user.
+/// Draws a member ID, which includes the hash of the host if that is known. Older releases forward the ID
+/// unchanged, whereas they would reject a new field in the member record and show a new tag to the user.
 pub(super) fn draw_id_on_host(config: &Config, rng: &mut Rng) -> MemberId {
     let id = draw_id(rng);
     let Some(host) = config.host_hash else { return id };
@@ -115,7 +116,8 @@ impl Gossip {
         self.locking.locks.set_placement(id, Placement { domains, can_retire });
     }
 
-    /// Records what the header of a datagram says about its sender's state. Returns whether the sender is a member.
+    /// Records what the header of a datagram says about its sender's state. Returns whether the sender is a
+    /// member.
     pub(super) fn record_synced(&mut self, now: Now, header: &Header) -> bool {
         let is_member = self.roster.liveness(header.sender).is_some();
         // Some probes have a header without any flags.
@@ -127,8 +129,9 @@ impl Gossip {
         is_member
     }
 
-    /// Whether this is the keeper's invitation to become a voter, and this member must ignore it (`U8`). It has missed writes, so a quorum
-    /// of such voters would read outdated values. The keeper repeats the invitation.
+    /// Whether this is the keeper's invitation to become a voter, and this member must ignore it (`U8`). It
+    /// has missed writes, so a quorum of such voters would read outdated values. The keeper repeats the
+    /// invitation.
     pub(crate) fn defers_invitation(&self, message: &LockMessage) -> bool {
         matches!(message.body, Body::Renew { .. })
             && self.health.heal.may_lack_updates()
@@ -141,7 +144,8 @@ impl Gossip {
         self.locks_term().filter(|term| term.voters.contains(&self.roster.my_id())).map(|term| term.group)
     }
 
-    /// A voter of the group `before` that has been dropped was out of reach, so rounds were confirmed without it (`U8`).
+    /// A voter of the group `before` that has been dropped was out of reach, so rounds were confirmed without
+    /// it (`U8`).
     pub(crate) fn notice_dropped_vote(&mut self, now: Now, before: Option<u64>) {
         let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
         if is_in_group && self.group_voted_in().is_none() {
@@ -149,19 +153,22 @@ impl Gossip {
         }
     }
 
-    /// Compares the state with the keeper's if this member ignores its invitation. In a large cluster, the heartbeats may go to no voter.
+    /// Compares the state with the keeper's if this member ignores its invitation. In a large cluster, the
+    /// heartbeats may go to no voter.
     pub(super) fn compare_with_inviter(&mut self, now: Now, from: MemberId) {
         if self.join.is_ready() {
             self.detector.confirm(now, from);
         }
     }
 
-    /// Whether equal entries with this member show that this one has the confirmed updates (`U8`). A non-voter may have missed them too.
+    /// Whether equal entries with this member show that this one has the confirmed updates (`U8`). A
+    /// non-voter may have missed them too.
     pub(super) fn vouches_for_updates(&self, id: MemberId) -> bool {
         self.locks_term().is_none_or(|term| term.voters.contains(&id))
     }
 
-    /// The voters of the newest term that this member knows, the keeper first and then by name. Empty before the first lock.
+    /// The voters of the newest term that this member knows, the keeper first and then by name. Empty before
+    /// the first lock.
     pub fn voters(&self) -> Vec<Voter> {
         let Some(state) = self.locks_state() else { return Vec::new() };
         let describe = |voter: &hearsay_locks::VoterState| {
@@ -181,7 +188,8 @@ impl Gossip {
         voters
     }
 
-    /// A zone or host whose loss would stop the locks, if that has been so for [`RISK_DELAY`]. Call it every few seconds.
+    /// A zone or host whose loss would stop the locks, if that has been so for [`RISK_DELAY`]. Call it every
+    /// few seconds.
     pub fn quorum_risk(&mut self, now: Now) -> Option<QuorumRisk> {
         let risk = self.zone_at_risk().or_else(|| self.host_at_risk());
         let since = self.voters.risk_since.unwrap_or(now.mono);
@@ -206,7 +214,8 @@ impl Gossip {
         self.domain_at_risk(host_of, |host| format!("the host {}", host.label()))
     }
 
-    /// A domain whose loss breaks the quorum, although live members in another domain would remain to need locks.
+    /// A domain whose loss breaks the quorum, although live members in another domain would remain to need
+    /// locks.
     fn domain_at_risk<'a, D: PartialEq>(
         &'a self,
         domain_of: impl Fn(&'a Profile) -> Option<D>,

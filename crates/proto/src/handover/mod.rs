@@ -1,6 +1,8 @@
-//! Hands the entries of a leaving member over to one that stays, the *target* (`J5`). These are the entries that no live writer would replicate any more.
+//! Hands the entries of a leaving member over to one that stays, the *target* (`J5`). These are the entries
+//! that no live writer would replicate any more.
 //!
-//! At each [deadline](Handover::deadline) the engine calls [`Handover::review_target`], sends what [`Handover::poll_request`] returns while it has bandwidth, and then calls [`Handover::schedule`].
+//! At each [deadline](Handover::deadline) the engine calls [`Handover::review_target`], sends what
+//! [`Handover::poll_request`] returns while it has bandwidth, and then calls [`Handover::schedule`].
 
 mod target;
 
@@ -17,7 +19,8 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now, Second, Stamp};
 use crate::wire::Message;
 
-/// Maximum number of peers remembered as having had the same entries. A member exchanges heartbeats with about half as many.
+/// Maximum number of peers remembered as having had the same entries. A member exchanges heartbeats with
+/// about half as many.
 const MATCHES_MAX: usize = 8;
 
 /// Interval between checks of a target that lacks entries.
@@ -26,11 +29,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 const OFFER_WAITS: u32 = 4;
 /// A target is replaced if it stays silent for this much longer than an offer waits.
 const TARGET_TIMEOUT: Duration = Duration::from_millis(250);
-/// Once this many targets turn out to be leaving too, the leave is announced immediately. Otherwise, when all members leave, each would have to try every other one.
+/// Once this many targets turn out to be leaving too, the leave is announced immediately. Otherwise, when all
+/// members leave, each would have to try every other one.
 const REFUSALS_MAX: usize = 3;
-/// Bandwidth per entry on offer, in bytes per second, so that repeated offers take a small share of any bandwidth limit.
+/// Bandwidth per entry on offer, in bytes per second, so that repeated offers take a small share of any
+/// bandwidth limit.
 const BYTES_PER_OFFER: u64 = 4_000;
-/// Minimum and maximum number of entries on offer. The target remembers as many polled entries as the maximum, and confirms each when it arrives.
+/// Minimum and maximum number of entries on offer. The target remembers as many polled entries as the
+/// maximum, and confirms each when it arrives.
 const OFFERS: (u64, u64) = (16, 1_000);
 /// Size of an ID, and of a POLL and an IHAVE that contain only the mark.
 const ID_BYTES: usize = 6;
@@ -38,13 +44,15 @@ const EXTRA_BYTES: usize = 16;
 
 /// The entries of this member, as a handover reads them. The engine implements it.
 pub trait HandoverEntries {
-    /// The entries whose version passes `filter`, among those written from the second `from` on and all defaults.
+    /// The entries whose version passes `filter`, among those written from the second `from` on and all
+    /// defaults.
     fn ids_from(&self, from: Second, filter: impl Fn(Version) -> bool) -> impl Iterator<Item = RumorId>;
     /// The stored versions that have this ID.
     fn versions_of(&self, id: RumorId) -> impl Iterator<Item = Version>;
     /// Whether this version has not been replaced.
     fn is_current(&self, id: RumorId) -> bool;
-    /// The member that wrote this version. The writer of a short entry (`S10`) is found only while it is live.
+    /// The member that wrote this version. The writer of a short entry (`S10`) is found only while it is
+    /// live.
     fn writer_of(&self, version: Version) -> MemberId;
     /// Whether `id` wrote this version, also if it is not live.
     fn is_written_by(&self, version: Version, id: MemberId) -> bool;
@@ -72,7 +80,8 @@ struct Matches {
 }
 
 impl Matches {
-    /// Records an entry that has just arrived. Earlier comparisons did not cover it, however old its stamp is.
+    /// Records an entry that has just arrived. Earlier comparisons did not cover it, however old its stamp
+    /// is.
     fn record_entry(&mut self, now: Now, entry: &Entry) {
         // Defaults are always handed over, and an ephemeral value with an old stamp was only renewed.
         if !entry.version.stamp.is_default() && !entry.is_ephemeral() {
@@ -91,7 +100,8 @@ impl Matches {
     }
 }
 
-/// For each live writer, the newest stamp of its entries that this member has confirmed as a target. The news that the writer has left may arrive after this member's own leave.
+/// For each live writer, the newest stamp of its entries that this member has confirmed as a target. The news
+/// that the writer has left may arrive after this member's own leave.
 #[derive(Default)]
 struct Inherited(BTreeMap<MemberId, Stamp>);
 
@@ -103,7 +113,8 @@ impl Inherited {
         }
     }
 
-    /// Whether an entry of this version is handed over. That includes the entries of writers that are gone, because this member may have been their target.
+    /// Whether an entry of this version is handed over. That includes the entries of writers that are gone,
+    /// because this member may have been their target.
     fn must_hand_over(&self, version: Version, roster: &Roster, entries: &impl HandoverEntries) -> bool {
         let writer = entries.writer_of(version);
         let is_inherited = self.0.get(&writer).is_some_and(|newest| version.stamp <= *newest);
@@ -113,7 +124,8 @@ impl Inherited {
 
 /// A handover in progress.
 struct ActiveHandover {
-    /// The ID of this member's own record. Each POLL names it, so that the target answers even if it lacks all entries, and so that a leaving member can distinguish the POLL from those of `spread`.
+    /// The ID of this member's own record. Each POLL names it, so that the target answers even if it lacks
+    /// all entries, and so that a leaving member can distinguish the POLL from those of `spread`.
     mark: RumorId,
     /// `None` if no member stays.
     target: Option<HandoverTarget>,
@@ -178,7 +190,8 @@ impl Handover {
         self.active.as_ref().is_some_and(|active| active.check_at != Mono::FAR)
     }
 
-    /// Whether the leave must not be announced yet. A target that is still joining would stop copying the state from a member that has left.
+    /// Whether the leave must not be announced yet. A target that is still joining would stop copying the
+    /// state from a member that has left.
     pub fn delays_leave(&self) -> bool {
         let holds =
             |active: &ActiveHandover| active.holds_until.is_some() && active.leaving.len() < REFUSALS_MAX;
@@ -217,7 +230,8 @@ impl Handover {
         })
     }
 
-    /// Records that a heartbeat showed `peer` to have the entries that this member had at `compared`, as of the second `settled`.
+    /// Records that a heartbeat showed `peer` to have the entries that this member had at `compared`, as of
+    /// the second `settled`.
     pub fn record_match(&mut self, peer: MemberId, settled: Second, compared: Mono) {
         if self.matches.old_received_at >= compared {
             return;
@@ -277,7 +291,8 @@ impl Handover {
         }
     }
 
-    /// Handles POLL. If it belongs to a handover of `from`, this member becomes the target. A member that is leaving returns the BUSY with which it declines.
+    /// Handles POLL. If it belongs to a handover of `from`, this member becomes the target. A member that is
+    /// leaving returns the BUSY with which it declines.
     pub fn handle_poll(
         &mut self,
         from: MemberId,
@@ -305,7 +320,8 @@ impl Handover {
         }
     }
 
-    /// Replaces a target that is gone, leaving or silent, and finds the entries that the target may lack. `wait` is the response timeout.
+    /// Replaces a target that is gone, leaving or silent, and finds the entries that the target may lack.
+    /// `wait` is the response timeout.
     pub fn review_target(
         &mut self,
         now: Mono,
@@ -343,7 +359,8 @@ impl Handover {
         }
     }
 
-    /// Returns the target and the messages of its next datagram: a POLL, with an IHAVE for entries that it lacks.
+    /// Returns the target and the messages of its next datagram: a POLL, with an IHAVE for entries that it
+    /// lacks.
     pub fn poll_request(
         &mut self,
         now: Mono,

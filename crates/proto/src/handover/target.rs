@@ -8,7 +8,8 @@ use crate::record::RumorId;
 use crate::tables::Timed;
 use crate::time::Mono;
 
-/// The member that takes over the entries, and the entries that it has not confirmed. Each entry moves from `unpolled` through `polled` to `offered`.
+/// The member that takes over the entries, and the entries that it has not confirmed. Each entry moves from
+/// `unpolled` through `polled` to `offered`.
 pub(super) struct HandoverTarget {
     pub id: MemberId,
     /// When the target last answered, or had nothing to answer.
@@ -58,7 +59,8 @@ impl HandoverTarget {
         ids
     }
 
-    /// Takes up to `count` entries that the target lacks, to be offered now and repeated at `again`. At most `window` entries are on offer at a time.
+    /// Takes up to `count` entries that the target lacks, to be offered now and repeated at `again`. At most
+    /// `window` entries are on offer at a time.
     pub fn take_missing(&mut self, now: Mono, again: Mono, window: usize, count: usize) -> Vec<RumorId> {
         let mut ids = Vec::new();
         while ids.len() < count {

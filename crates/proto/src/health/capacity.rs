@@ -1,4 +1,5 @@
-//! A member that has no room for entries of others: what the host says about memory, and how the writers learn of it (STORE_FULL).
+//! A member that has no room for entries of others: what the host says about memory, and how the writers
+//! learn of it (STORE_FULL).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +21,15 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 const NOTICE_TTL: Duration = Duration::from_secs(15);
 /// A writer is notified for this long after its last entry was refused, unless the store has room again.
 const WRITER_TTL: Duration = Duration::from_secs(24 * 3600);
-/// A member without room pauses anti-entropy for this long after a session, because each session fetches refused entries again. The
-/// pause doubles up to [`PAUSE_MAX`].
+/// A member without room pauses anti-entropy for this long after a session, because each session fetches
+/// refused entries again. The pause doubles up to [`PAUSE_MAX`].
 const PAUSE: Backoff = Backoff::new(Duration::from_secs(5), PAUSE_MAX);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A member still reports a full store for this long after a pause, until the next session finds that it has no room.
+/// A member still reports a full store for this long after a pause, until the next session finds that it has
+/// no room.
 const REPORT_GRACE: Duration = Duration::from_secs(10);
-/// After this many refused entries, running sessions fetch no more missing keys. Fewer may just be values that are too large.
+/// After this many refused entries, running sessions fetch no more missing keys. Fewer may just be values
+/// that are too large.
 const REFUSED_MAX: usize = 512;
 
 /// A pause of anti-entropy.
@@ -35,7 +38,8 @@ struct Pause {
     /// When this member last had no room for an entry that a session found.
     since: Mono,
     length: Duration,
-    /// The store has room again below this many bytes. Any overwrite makes a store accept entries for a moment, which does not count.
+    /// The store has room again below this many bytes. Any overwrite makes a store accept entries for a
+    /// moment, which does not count.
     free_below: usize,
     /// How many entries were refused during this pause.
     refused: usize,
@@ -90,12 +94,14 @@ impl Capacity {
         self.is_memory_exhausted = is_exhausted;
     }
 
-    /// The last pause, unless a member has come back since: this member may have missed deletes during the partition.
+    /// The last pause, unless a member has come back since: this member may have missed deletes during the
+    /// partition.
     fn last_pause(&self, heal: &Heal) -> Option<Pause> {
         self.pause.filter(|pause| !heal.has_returned_since(pause.since))
     }
 
-    /// Whether this member takes part in no new anti-entropy session for entries. A full member only pauses, because it needs the deletes and overwrites of the keys that it holds, and these may free space.
+    /// Whether this member takes part in no new anti-entropy session for entries. A full member only pauses,
+    /// because it needs the deletes and overwrites of the keys that it holds, and these may free space.
     pub fn skips_repair(&self, now: Mono, store: StoreLevel, heal: &Heal) -> bool {
         self.last_pause(heal)
             .is_some_and(|pause| pause.is_still_full(store) && now < pause.since + pause.length)
@@ -113,7 +119,8 @@ impl Capacity {
         })
     }
 
-    /// Begins or extends a pause, because a session with `peer` found an entry that does not fit in the store.
+    /// Begins or extends a pause, because a session with `peer` found an entry that does not fit in the
+    /// store.
     pub fn pause_repair(&mut self, now: Mono, peer: MemberId, store: StoreLevel, heal: &Heal) {
         let (length, refused) = match self.last_pause(heal).map(|pause| (now.since(pause.since), pause)) {
             Some((passed, last)) if passed < last.length => (last.length, last.refused.saturating_add(1)),
@@ -139,7 +146,8 @@ impl Capacity {
         self.entries_refused += 1;
     }
 
-    /// Counts a replicated entry that did not fit in the store. Returns whether its writer must be sent STORE_FULL.
+    /// Counts a replicated entry that did not fit in the store. Returns whether its writer must be sent
+    /// STORE_FULL.
     pub fn record_refused(&mut self, now: Mono, writer: MemberId, roster: &Roster) -> bool {
         self.count_refused();
         if !roster.is_living(writer) {

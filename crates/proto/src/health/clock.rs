@@ -13,7 +13,8 @@ use crate::time::{Mono, Now, millis};
 /// A clock that is off by more than this is wrong, and users are told.
 const WRONG_MS: u64 = 10_000;
 
-/// Clocks that differ by no more than this agree. Users are told again of a wrong clock only after it was this right.
+/// Clocks that differ by no more than this agree. Users are told again of a wrong clock only after it was
+/// this right.
 const AGREE_MS: u64 = 5_000;
 
 /// Most members whose clocks are compared. When full, the one that was not heard for longest makes room.
@@ -25,7 +26,8 @@ const DRIFT_STEP_MS: u64 = 50;
 /// A member that gets heartbeats from another one and sends it none tells it its clock this often.
 pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Clocks that differ without a majority are reported after this time, because at a start not all clocks have been heard yet.
+/// Clocks that differ without a majority are reported after this time, because at a start not all clocks have
+/// been heard yet.
 const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
 
 /// A member whose clock was not heard for this many periods no longer counts.
@@ -57,7 +59,8 @@ enum ClockState {
     Unclear(Mono),
 }
 
-/// Most processes that are remembered because their clock is so far off that they and this member cannot join each other.
+/// Most processes that are remembered because their clock is so far off that they and this member cannot join
+/// each other.
 const FAR_CLOCKS_MAX: usize = 16;
 
 /// How long a process in `far_clocks` is remembered.
@@ -70,10 +73,11 @@ pub enum ClockOff {
     Mine(i64),
     /// The clock of another member is wrong. It is ahead of the majority's by this many milliseconds.
     Member(MemberId, i64),
-    /// This member's clock is ahead of that of another member by this many milliseconds, and there is no majority to tell which is right.
+    /// This member's clock is ahead of that of another member by this many milliseconds, and there is no
+    /// majority to tell which is right.
     Unclear(MemberId, i64),
-    /// This member's clock is ahead of that of the process with this name and address by so many milliseconds that the two cannot join each
-    /// other.
+    /// This member's clock is ahead of that of the process with this name and address by so many milliseconds
+    /// that the two cannot join each other.
     Far(Arc<str>, SocketAddr, i64),
 }
 
@@ -81,18 +85,21 @@ pub enum ClockOff {
 pub struct OwnOffset {
     /// How far the clock is ahead of the majority's, in milliseconds.
     pub off_ms: i64,
-    /// Whether the clock is wrong and the user must be notified. It is set once, until the clock has been correct again.
+    /// Whether the clock is wrong and the user must be notified. It is set once, until the clock has been
+    /// correct again.
     pub is_newly_wrong: bool,
 }
 
 /// The clocks of other members in comparison with this member's.
 pub struct Clocks {
     drifts: BTreeMap<MemberId, Drift>,
-    /// Until then datagrams may arrive that have waited for this process, because it stood still. Their clocks are those of before.
+    /// Until then datagrams may arrive that have waited for this process, because it stood still. Their
+    /// clocks are those of before.
     stale_until: Mono,
     /// A time since which this member's clock has not jumped.
     steady_since: Option<Now>,
-    /// Processes whose clock is too far off to join: name, and by how many milliseconds this member's clock is ahead.
+    /// Processes whose clock is too far off to join: name, and by how many milliseconds this member's clock
+    /// is ahead.
     far_clocks: Recent<SocketAddr, (Arc<str>, i64)>,
     /// How far this member's clock is ahead of the right time.
     off_ms: i64,
@@ -134,8 +141,8 @@ fn median(sorted: &[i64]) -> i64 {
 }
 
 impl Clocks {
-    /// How far this member's clock is ahead of that of the majority, in milliseconds. Without a majority it is compared with the median of
-    /// the others; without others the result is 0.
+    /// How far this member's clock is ahead of that of the majority, in milliseconds. Without a majority it
+    /// is compared with the median of the others; without others the result is 0.
     pub fn off_ms(&self) -> i64 {
         self.off_ms
     }
@@ -186,7 +193,8 @@ impl Clocks {
         }
     }
 
-    /// Records how far this member's clock is ahead of that of `from`. Forgets clocks that were not heard for `keep`.
+    /// Records how far this member's clock is ahead of that of `from`. Forgets clocks that were not heard for
+    /// `keep`.
     fn record(&mut self, now: Mono, from: MemberId, off_ms: i64, keep: Duration) {
         let known = self.drifts.len();
         self.drifts.retain(|id, drift| *id == from || drift.received_at + keep > now);
@@ -213,7 +221,8 @@ impl Clocks {
         wrong
     }
 
-    /// Whether only its clock keeps the process at this address from joining this member. Its datagrams arrive.
+    /// Whether only its clock keeps the process at this address from joining this member. Its datagrams
+    /// arrive.
     pub(super) fn is_far(&self, now: Mono, address: &SocketAddr) -> bool {
         self.far_clocks.contains(now, address)
     }
@@ -248,7 +257,8 @@ impl Clocks {
         named.collect()
     }
 
-    /// Returns whether a joining process and this member would reject each other's records, because their clocks are too far apart. Health reports name such a process for a minute.
+    /// Returns whether a joining process and this member would reject each other's records, because their
+    /// clocks are too far apart. Health reports name such a process for a minute.
     pub fn check_far(&mut self, now: Now, member: &Member, wall_ms: Option<u64>) -> bool {
         let Some(wall_ms) = wall_ms else { return false };
         let off_ms = (now.wall.0 as i64).saturating_sub(wall_ms as i64);
@@ -261,19 +271,22 @@ impl Clocks {
         is_far
     }
 
-    /// Detects a pause of this process, such as by SIGSTOP, from how late it is for its `deadline`. Call it before setting the next deadline.
+    /// Detects a pause of this process, such as by SIGSTOP, from how late it is for its `deadline`. Call it
+    /// before setting the next deadline.
     pub fn check_pause(&mut self, now: Mono, deadline: Mono) {
         if deadline < now && now.since(deadline) >= PAUSE_THRESHOLD {
             self.ignore_stale(now);
         }
     }
 
-    /// Ignores the clocks of other members for [`CATCH_UP_DELAY`], because their datagrams have waited in the socket.
+    /// Ignores the clocks of other members for [`CATCH_UP_DELAY`], because their datagrams have waited in the
+    /// socket.
     pub fn ignore_stale(&mut self, now: Mono) {
         self.stale_until = now + CATCH_UP_DELAY;
     }
 
-    /// Records the wall clock of another member and compares all clocks. Returns `None` if the reading may be stale.
+    /// Records the wall clock of another member and compares all clocks. Returns `None` if the reading may be
+    /// stale.
     pub fn handle_reading(
         &mut self,
         now: Now,

@@ -1,5 +1,5 @@
-//! Measures how a partition heals: what anti-entropy exchanges from the return of the first member until the roots are equal, but for 30 s
-//! at most.
+//! Measures how a partition heals: what anti-entropy exchanges from the return of the first member until the
+//! roots are equal, but for 30 s at most.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,15 +15,16 @@ use crate::time::{Mono, Second};
 /// The event comes after this time at the latest.
 const HEAL_MAX: Duration = Duration::from_secs(30);
 
-/// Equal roots end a heal only after this time if they are those of a member that has not itself come back, because two members of one side
-/// can be equal while they lack the same entries.
+/// Equal roots end a heal only after this time if they are those of a member that has not itself come back,
+/// because two members of one side can be equal while they lack the same entries.
 const OTHERS_QUIET_DELAY: Duration = Duration::from_secs(5);
 
 /// For this long after a dead member came back, anti-entropy sessions start at the first difference (`S2`).
 const REVIVAL_FAST_SYNC_TTL: Duration = Duration::from_secs(60);
 /// The same for this long after this member has joined, because then many members lack the same entries.
 const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
-/// A member that was cut off declares the others dead. For this long after its return, such a verdict is taken to be from its own absence.
+/// A member that was cut off declares the others dead. For this long after its return, such a verdict is
+/// taken to be from its own absence.
 const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
 /// An accusation that arrives within this time after this member was cut off dates from then.
 const CUT_OFF_TTL: Duration = Duration::from_secs(5);
@@ -36,7 +37,8 @@ const QUIET_DELAY: Duration = Duration::from_secs(1);
 /// Members that came back, and the current heal, if there is one.
 pub struct Heal {
     current: Option<CurrentHeal>,
-    /// Members from the other side of a recent partition, each with the time until which its verdicts are outdated.
+    /// Members from the other side of a recent partition, each with the time until which its verdicts are
+    /// outdated.
     revived: Recent<MemberId, Mono>,
     /// When a member that counted as dead last came back, or this member refuted that it is dead.
     back_at: Option<Mono>,
@@ -84,7 +86,8 @@ impl Heal {
         self.revived.insert(now, id, now + STALE_VERDICT_TTL);
     }
 
-    /// A seed has answered, or old entries may be exchanged with a member again. It needs at least `patience` for a new verdict.
+    /// A seed has answered, or old entries may be exchanged with a member again. It needs at least `patience`
+    /// for a new verdict.
     pub fn record_contact(&mut self, now: Mono, id: MemberId, patience: Duration) {
         self.back_at = Some(now);
         let until = self.verdicts_outdated_until(now, id).max(now + patience.min(STALE_VERDICT_TTL));
@@ -116,8 +119,9 @@ impl Heal {
         self.missed_updates_until = Some(clock.plus(1));
     }
 
-    /// Records that `id` has declared this member dead or did not know it. Ignored if `id` has only just returned and
-    /// this member was not cut off itself, because a member that was cut off declares all others dead.
+    /// Records that `id` has declared this member dead or did not know it. Ignored if `id` has only just
+    /// returned and this member was not cut off itself, because a member that was cut off declares all others
+    /// dead.
     pub fn record_unseen_by(&mut self, now: Mono, clock: Second, id: MemberId) {
         if self.verdicts_outdated_until(now, id) <= now || self.was_cut_off(now) {
             self.revived.insert(now, id, now);
@@ -183,7 +187,8 @@ impl Heal {
         self.current.as_ref().map_or(Mono::FAR, |r| r.since + HEAL_MAX)
     }
 
-    /// Records whether this member is cut off: it is in a minority, or all peers have been silent for the failure detector's patience (`was_silent`).
+    /// Records whether this member is cut off: it is in a minority, or all peers have been silent for the
+    /// failure detector's patience (`was_silent`).
     pub fn check_cut_off(&mut self, now: Mono, roster: &Roster, was_silent: bool) {
         let (alive, live) = (roster.alive(), roster.living());
         let is_minority = alive < live && 2 * alive <= live + roster.dead();

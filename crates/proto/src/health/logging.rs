@@ -65,7 +65,8 @@ impl Logger {
     }
 }
 
-/// This member suspects `id`, because `pings` direct pings and the pings of `relays` other members got no reply.
+/// This member suspects `id`, because `pings` direct pings and the pings of `relays` other members got no
+/// reply.
 pub fn failed_probe(
     roster: &Roster,
     id: MemberId,
@@ -142,7 +143,8 @@ fn accuser_list(roster: &Roster, accusers: &[Accuser]) -> Fact {
     Fact::List(accusers.iter().map(describe).collect())
 }
 
-/// A key for the log. Of a key in a namespace only the namespace is named, because the rest can be a secret such as a session ID.
+/// A key for the log. Of a key in a namespace only the namespace is named, because the rest can be a secret
+/// such as a session ID.
 fn key_fact(key: &[u8]) -> (&'static str, Fact) {
     let (name, shown) = match key.strip_prefix(NAMESPACED) {
         Some(rest) => ("namespace", rest.split(|byte| *byte == 0).next().unwrap_or_default()),

@@ -1,6 +1,8 @@
-//! Tracks the problems that a member reports to its user: wrong clocks, partitions, a full store, unreachable ports and dead members that have no replacement.
+//! Tracks the problems that a member reports to its user: wrong clocks, partitions, a full store, unreachable
+//! ports and dead members that have no replacement.
 //!
-//! Each part keeps its state private and sends nothing. It returns the event, log record or recipient, and the engine acts on that.
+//! Each part keeps its state private and sends nothing. It returns the event, log record or recipient, and
+//! the engine acts on that.
 
 mod capacity;
 mod clock;
@@ -39,7 +41,8 @@ impl Health {
         }
     }
 
-    /// Whether datagrams from this address arrive, although the process there and this member cannot join each other.
+    /// Whether datagrams from this address arrive, although the process there and this member cannot join
+    /// each other.
     pub fn is_unjoinable(&self, now: Mono, address: &SocketAddr) -> bool {
         self.clocks.is_far(now, address) || self.reports.was_refused_as_full(now, address)
     }
@@ -48,7 +51,8 @@ impl Health {
     pub fn silent_seeds(&self, now: Mono, mut seeds: Vec<SocketAddr>, roster: &Roster) -> Vec<SocketAddr> {
         let others = live_peers(roster);
         seeds.retain(|address| !self.is_unjoinable(now, address));
-        // Members with the same wrong encryption keys find only each other. They count as misconfigured if they are fewer than the silent seeds.
+        // Members with the same wrong encryption keys find only each other. They count as misconfigured if
+        // they are fewer than the silent seeds.
         let outnumber = |seeds: &[SocketAddr]| others == 0 || seeds.len() > others + 1;
         if others > 0 && outnumber(&seeds) {
             seeds.retain(|&address| !roster.living_profiles().any(|profile| profile.address == address));

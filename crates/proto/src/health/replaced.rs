@@ -1,5 +1,5 @@
-//! Dead members whose work another one does now. A platform that replaces processes gives the new ones other names and addresses, and old ones
-//! that do not leave in order count as dead.
+//! Dead members whose work another one does now. A platform that replaces processes gives the new ones other
+//! names and addresses, and old ones that do not leave in order count as dead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use crate::member::{Liveness, MemberId, Profile};
 use crate::roster::Roster;
 use crate::time::Now;
 
-/// A platform may start the new process this long before it ends the old one, in milliseconds. Members that started together, within this
-/// time of each other, do not replace each other so.
+/// A platform may start the new process this long before it ends the old one, in milliseconds. Members that
+/// started together, within this time of each other, do not replace each other so.
 const OVERLAP_MS: u64 = 300_000;
 
 /// A member that has died, and when, in milliseconds of the wall clock.
@@ -91,7 +91,8 @@ mod tests {
         Profile { name: name.into(), generation, id: MemberId(id), revision: 0, address, tags }
     }
 
-    /// Ids of the dead members that nobody has replaced. Each comes with the minute of its death; 0 means that it lives.
+    /// Ids of the dead members that nobody has replaced. Each comes with the minute of its death; 0 means
+    /// that it lives.
     fn missing(members: &[(Profile, u64)]) -> Vec<u64> {
         let mut deaths: Vec<Death<'_>> = members
             .iter()
@@ -105,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_deployment_leaves_nobody_missing_and_a_crash_does() {
-        // Three pods, replaced twice one after the other; each new one starts a minute before the old one is killed.
+        // Three pods, replaced twice one after the other; each new one starts a minute before the old one is
+        // killed.
         let mut members: Vec<(Profile, u64)> = (0..9)
             .map(|n| {
                 let (round, name) = (n / 3, format!("api-{n}x{n}-{n}"));

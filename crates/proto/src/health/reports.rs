@@ -58,7 +58,8 @@ pub struct Reports {
     no_stream: Recent<MemberId>,
     /// The names of processes whose streams arrive here, but whose datagrams do not.
     no_datagram: Recent<SocketAddr, Arc<str>>,
-    /// Joins that failed at `limits.membersMax`: the rejected process with its name, or the seed that rejected this member.
+    /// Joins that failed at `limits.membersMax`: the rejected process with its name, or the seed that
+    /// rejected this member.
     full: Recent<SocketAddr, Option<Arc<str>>>,
 }
 
@@ -83,7 +84,8 @@ impl Reports {
         self.no_datagram.insert(now, address, name);
     }
 
-    /// Records a join that failed because the cluster is full. `name` is the process that this member rejected, or `None` if the seed at `address` rejected this member.
+    /// Records a join that failed because the cluster is full. `name` is the process that this member
+    /// rejected, or `None` if the seed at `address` rejected this member.
     pub fn record_refused_as_full(&mut self, now: Mono, address: SocketAddr, name: Option<Arc<str>>) {
         self.full.insert(now, address, name);
     }
@@ -92,7 +94,8 @@ impl Reports {
         self.full.iter(now).any(|(at, _)| at == address)
     }
 
-    /// Leaves out the reports about processes that have joined since. `is_unjoinable` identifies addresses whose datagrams do arrive.
+    /// Leaves out the reports about processes that have joined since. `is_unjoinable` identifies addresses
+    /// whose datagrams do arrive.
     pub fn findings(
         &self,
         now: Now,

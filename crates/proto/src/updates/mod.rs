@@ -1,6 +1,9 @@
-//! The rounds of `state.update`: under the lock of a key, reserve a stamp and read the newest version from all live members, then write and wait for their acknowledgements. `docs/protocol/updates.md` has the rules.
+//! The rounds of `state.update`: under the lock of a key, reserve a stamp and read the newest version from
+//! all live members, then write and wait for their acknowledgements. `docs/protocol/updates.md` has the
+//! rules.
 //!
-//! [`Updates`] neither sends nor writes anything itself. It queues [`UpdateAction`]s, and returns the entry to write.
+//! [`Updates`] neither sends nor writes anything itself. It queues [`UpdateAction`]s, and returns the entry
+//! to write.
 
 mod context;
 mod no_room;
@@ -27,9 +30,11 @@ use crate::record::{RecordHasher, RumorId};
 use crate::time::{Mono, Now, Stamp};
 use crate::wire::{HOP_COLD, Message, message_bytes};
 
-/// Longest time between two retries of a round. It also notices deaths and changes of the voters at this interval.
+/// Longest time between two retries of a round. It also notices deaths and changes of the voters at this
+/// interval.
 const RETRY_MAX: Duration = Duration::from_millis(250);
-/// Rounds do not retry while the bandwidth limit holds back this many messages, which may include their earlier ones.
+/// Rounds do not retry while the bandwidth limit holds back this many messages, which may include their
+/// earlier ones.
 const BACKLOG_MIN: usize = 256;
 
 /// Rules that experiments switch off, to show that the simulator's checker notices.
@@ -165,7 +170,8 @@ impl Updates {
         let round = self.rounds.get_mut(&view.roster.hasher().key_hash(key));
         let round =
             round.filter(|round| round.request == request && matches!(round.stage, Stage::Prepared))?;
-        // A TTL counts from the stamp, so a value that expires before the reserved stamp cannot be written again.
+        // A TTL counts from the stamp, so a value that expires before the reserved stamp cannot be written
+        // again.
         let wall = view.now.wall.max(round.reserved.stamp.wall());
         let entry = view.store.get(Now { wall, ..view.now }, key);
         let value = entry.as_ref().map(|entry| entry.value.clone());
@@ -210,7 +216,8 @@ impl Updates {
         }
     }
 
-    /// Sends the stored result of a round to all live members, and waits for their acknowledgements. `planned` is the version in the [`WritePlan`].
+    /// Sends the stored result of a round to all live members, and waits for their acknowledgements.
+    /// `planned` is the version in the [`WritePlan`].
     pub fn confirm_write(&mut self, cx: &UpdateContext<'_>, planned: Version, entry: Arc<Entry>) {
         let hasher = cx.roster.hasher();
         let (key_hash, id) = (hasher.key_hash(&entry.key), hasher.entry_rumor(&entry));
@@ -234,7 +241,8 @@ impl Updates {
         self.rounds.get(&key_hash).filter(|round| round.request == request)
     }
 
-    /// Issues a stamp above all that this member has seen, and requests its reservation on the other members (`U6`).
+    /// Issues a stamp above all that this member has seen, and requests its reservation on the other members
+    /// (`U6`).
     fn reserve(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
         let version = Version { stamp: cx.store.clock().issue(cx.now.wall), writer: cx.roster.my_id() };
         self.reservations.reserve(cx.now.wall, key_hash, version);
@@ -255,7 +263,8 @@ impl Updates {
         }
     }
 
-    /// Sends the request of the current stage to the members that have not answered it, and schedules the retry.
+    /// Sends the request of the current stage to the members that have not answered it, and schedules the
+    /// retry.
     fn send_stage(&mut self, cx: &UpdateContext<'_>, key_hash: u64, is_first: bool) {
         let Some(round) = self.rounds.get(&key_hash) else { return };
         let unanswered = self.unanswered(cx.view(), round);
@@ -345,12 +354,15 @@ impl Updates {
         }
     }
 
-    /// The key hashes of the rounds that are due. At the deadline, the engine calls [`Updates::retry`] for each, and then [`Updates::finish_timeout`]. Each retry thus sees the messages that the previous ones have queued.
+    /// The key hashes of the rounds that are due. At the deadline, the engine calls [`Updates::retry`] for
+    /// each, and then [`Updates::finish_timeout`]. Each retry thus sees the messages that the previous ones
+    /// have queued.
     pub fn due_rounds(&self, now: Mono) -> Vec<u64> {
         self.rounds.iter().filter(|(_, round)| round.retry_at <= now).map(|(key_hash, _)| *key_hash).collect()
     }
 
-    /// Drops a round that has lost its lock. Otherwise repeats its requests, and suspends it if it has stalled.
+    /// Drops a round that has lost its lock. Otherwise repeats its requests, and suspends it if it has
+    /// stalled.
     pub fn retry(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
         let Some(round) = self.rounds.get(&key_hash) else { return };
         let ignores_loss = self.lacks(UpdateRule::HeldWrite) || self.lacks(UpdateRule::HeldConfirm);
@@ -399,7 +411,8 @@ impl Updates {
         self.send(from, Message::Reserved { key_hash, highest, held: rejected.or(held) });
     }
 
-    /// Handles RESERVED, which has the highest reservation of a key at `from` and the version that `from` holds.
+    /// Handles RESERVED, which has the highest reservation of a key at `from` and the version that `from`
+    /// holds.
     pub fn handle_reserved(
         &mut self,
         cx: &mut UpdateContext<'_>,
@@ -420,7 +433,8 @@ impl Updates {
         if newest == reserved || self.lacks(UpdateRule::Reserve) {
             self.record_answer(cx, key_hash, from, held);
         } else if cx.store.clock().observe(cx.now.wall, newest.stamp) {
-            // Without its lock, a round only waits for signs of life. A higher stamp would disturb the round that has the lock.
+            // Without its lock, a round only waits for signs of life. A higher stamp would disturb the round
+            // that has the lock.
             if is_suspended {
                 self.record_answer(cx, key_hash, from, held);
             } else {

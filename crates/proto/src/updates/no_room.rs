@@ -1,4 +1,5 @@
-//! A member that has no room for the entry of a round remembers its version instead, and answers NO_ROOM (`U11`).
+//! A member that has no room for the entry of a round remembers its version instead, and answers NO_ROOM
+//! (`U11`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use crate::member::MemberId;
 use crate::time::{Mono, Now, Wall};
 use crate::wire::Message;
 
-/// Most keys with a rejected version. Beyond that the member sends no NO_ROOM, so rounds are not confirmed without it.
+/// Most keys with a rejected version. Beyond that the member sends no NO_ROOM, so rounds are not confirmed
+/// without it.
 const KEYS_MAX: usize = 65_536;
 /// A full table is searched for outdated versions at most this often.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +30,8 @@ impl Rejected {
         self.by_key_hash.get(&key_hash).filter(|(_, until)| wall < *until).map(|(version, _)| *version)
     }
 
-    /// Remembers a version, and returns false if the table is full. `held` returns the stored version of a key.
+    /// Remembers a version, and returns false if the table is full. `held` returns the stored version of a
+    /// key.
     fn insert(
         &mut self,
         now: Now,
@@ -62,7 +65,8 @@ impl Updates {
             && self.rejected_version(view, view.roster.hasher().key_hash(&round.key)).is_some()
     }
 
-    /// Handles an entry of `writer` that the store has rejected, because the store is full or the entry is too large.
+    /// Handles an entry of `writer` that the store has rejected, because the store is full or the entry is
+    /// too large.
     pub fn handle_rejected(&mut self, view: UpdateView<'_>, entry: &Entry, writer: MemberId) {
         let UpdateView { now, roster, store, .. } = view;
         let (me, key_hash, version) = (roster.my_id(), roster.hasher().key_hash(&entry.key), entry.version);

@@ -29,18 +29,21 @@ pub(super) struct Round {
     pub reserved: Version,
     /// The members that have answered in this stage, each with the version that it reported.
     pub answers: BTreeMap<MemberId, Option<Version>>,
-    /// The members that were asked last and have not answered. It saves a pass over the roster for each answer.
+    /// The members that were asked last and have not answered. It saves a pass over the roster for each
+    /// answer.
     pub awaited: BTreeSet<MemberId>,
     /// The members that have reported in this stage that they had no room for the key (`U11`).
     pub full_members: BTreeSet<MemberId>,
     pub retry_at: Mono,
     pub retry_after: Duration,
     pub progress: Progress,
-    /// Whether the round has released its lock (`U9`). It keeps asking the silent members, but finishes no stage.
+    /// Whether the round has released its lock (`U9`). It keeps asking the silent members, but finishes no
+    /// stage.
     pub is_suspended: bool,
     /// How often the round has resumed (`U10`).
     pub resumptions: u32,
-    /// What the caller has read, or written since. A resumed round continues only if that is still the newest version.
+    /// What the caller has read, or written since. A resumed round continues only if that is still the newest
+    /// version.
     pub basis: Option<Basis>,
 }
 
@@ -96,7 +99,8 @@ impl Updates {
         view.roster.living_ids().filter(|id| !self.has_answered(view, round, held, *id)).collect()
     }
 
-    /// Whether the members that have answered could elect a lock coordinator (`L2`). "All live members" alone may be the minority side of a partition.
+    /// Whether the members that have answered could elect a lock coordinator (`L2`). "All live members" alone
+    /// may be the minority side of a partition.
     pub(super) fn has_quorum(&self, view: UpdateView<'_>, round: &Round) -> bool {
         let Some(term) = view.locks.term() else { return false };
         let held = view.store.version_of(&round.key);

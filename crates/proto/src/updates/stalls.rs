@@ -1,4 +1,5 @@
-//! A round that makes no progress releases the lock of its key (`U9`), and can resume under a new lock if no other round came between (`U10`).
+//! A round that makes no progress releases the lock of its key (`U9`), and can resume under a new lock if no
+//! other round came between (`U10`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 const STALL_ROUND_TRIPS: u32 = 3;
 /// A large entry gets the time for a transfer at this rate in addition.
 const TRANSFER_BYTES_PER_SECOND: u64 = 256 << 10;
-/// How often the timeout doubles for a resumed round, or an event loop that is blocked repeatedly. A slow caller would otherwise never finish a round.
+/// How often the timeout doubles for a resumed round, or an event loop that is blocked repeatedly. A slow
+/// caller would otherwise never finish a round.
 const DOUBLINGS_MAX: u32 = 2;
 /// The doublings are forgotten after this time without a blocked event loop.
 const DOUBLINGS_TTL: Duration = Duration::from_secs(60);
@@ -32,7 +34,8 @@ pub enum UpdateObstacle {
     Silent,
     /// The members that have answered are no quorum.
     FewVoters,
-    /// The caller, or too many voters for a quorum, have no room for the value (`U11`). Waiting does not help.
+    /// The caller, or too many voters for a quorum, have no room for the value (`U11`). Waiting does not
+    /// help.
     NoRoom,
     /// Members know of a newer version for which they had no room, and no live member has it (`U11`).
     MissingValue,
@@ -109,7 +112,8 @@ impl Stalls {
         })
     }
 
-    /// Records that the event loop has not taken a step that was due at `since`. All locks that one block stalls count once.
+    /// Records that the event loop has not taken a step that was due at `since`. All locks that one block
+    /// stalls count once.
     fn record_blocked(&mut self, now: Mono, since: Mono) {
         if since >= self.blocked_at {
             let before = if since < self.blocked_at + DOUBLINGS_TTL { self.doublings } else { 0 };
@@ -145,7 +149,8 @@ impl Updates {
         }
     }
 
-    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`). Revokes the new lock if that round is gone.
+    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`).
+    /// Revokes the new lock if that round is gone.
     pub fn resume(&mut self, cx: &mut UpdateContext<'_>, before: u64, request: u64, key: &[u8]) {
         self.stalls.forget(request);
         let key_hash = cx.roster.hasher().key_hash(key);

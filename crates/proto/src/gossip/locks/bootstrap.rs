@@ -1,5 +1,6 @@
-//! Keeps restarted members from bootstrapping a second group of voters (`L17`): running members call their seeds, a founder waits for those
-//! calls, and with `locks.bootstrap: 'manual'` only an operator's request bootstraps.
+//! Keeps restarted members from bootstrapping a second group of voters (`L17`): running members call their
+//! seeds, a founder waits for those calls, and with `locks.bootstrap: 'manual'` only an operator's request
+//! bootstraps.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ pub enum BootstrapProblem {
 }
 
 impl Gossip {
-    /// Lets this member bootstrap without waiting for calls. Only for clusters in which every member's seed knows all running members.
+    /// Lets this member bootstrap without waiting for calls. Only for clusters in which every member's seed
+    /// knows all running members.
     pub fn skip_bootstrap_wait(&mut self) {
         self.locking.skips_bootstrap_wait = true;
     }
@@ -35,7 +37,8 @@ impl Gossip {
             return false;
         }
         let detector = &self.config.detector;
-        // Without liveness connections, the members still take this address for its former process, and send only heartbeats.
+        // Without liveness connections, the members still take this address for its former process, and send
+        // only heartbeats.
         let is_unnoticed = !detector.lines || self.roster.me().profile.is_forwarded();
         let heartbeat =
             if is_unnoticed { detector.beat_period.min(Duration::from_secs(2)) } else { Duration::ZERO };
@@ -49,8 +52,8 @@ impl Gossip {
     pub(super) fn handle_first_term(&mut self, now: Now, from: MemberId) {
         let Some(founded_ms) = self.locks_term().map(Term::founded_ms) else { return };
         self.resume_calls(now);
-        // A joining member gets the term with its WELCOME. One that is synced before it hears of an older group has synced only with other
-        // restarted seeds, and lacks what the holders of locks wrote.
+        // A joining member gets the term with its WELCOME. One that is synced before it hears of an older
+        // group has synced only with other restarted seeds, and lacks what the holders of locks wrote.
         if self.join.is_ready() && founded_ms < self.roster.me().profile.generation.0 {
             self.health.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), from);
         }
@@ -69,14 +72,14 @@ impl Gossip {
         term.map_or(Mono::FAR, |term| self.join.call_at(&self.roster, term.keeper == self.roster.my_id()))
     }
 
-    /// Whether this member knows a group of voters and none of its seeds is live. The host must then resolve the seeds often, because they
-    /// may restart at new addresses.
+    /// Whether this member knows a group of voters and none of its seeds is live. The host must then resolve
+    /// the seeds often, because they may restart at new addresses.
     pub fn has_lost_seeds(&self) -> bool {
         self.locks_term().is_some() && self.join.has_lost_seeds(&self.roster)
     }
 
-    /// Lets this member bootstrap one group within `time`, although `locks.bootstrap` is `'manual'`. Zero withdraws the permission.
-    /// Returns whether this member lacks a group.
+    /// Lets this member bootstrap one group within `time`, although `locks.bootstrap` is `'manual'`. Zero
+    /// withdraws the permission. Returns whether this member lacks a group.
     ///
     /// # Errors
     /// [`CallError::Left`].

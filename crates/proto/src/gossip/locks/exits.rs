@@ -1,4 +1,5 @@
-//! Connects the [`ExitDetector`] to the engine: sends its pings, and passes its verdicts to the locks (`L14`).
+//! Connects the [`ExitDetector`] to the engine: sends its pings, and passes its verdicts to the locks
+//! (`L14`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ impl Gossip {
         self.locking.locks.exited()
     }
 
-    /// The name and address of each member that counted as exited and then answered, within the last ten minutes.
+    /// The name and address of each member that counted as exited and then answered, within the last ten
+    /// minutes.
     pub fn refuted_exits(&self, now: Now) -> Vec<(Arc<str>, SocketAddr)> {
         self.exits.refuted(now.mono)
     }
@@ -115,7 +117,8 @@ impl Gossip {
 
     fn contest_address(&mut self, now: Now, address: SocketAddr, new_id: Option<MemberId>) {
         let at = self.locking.time(now);
-        // With this rule disabled, a new record counts as evidence that the earlier instances at its address have exited.
+        // With this rule disabled, a new record counts as evidence that the earlier instances at its address
+        // have exited.
         if self.config.locks.lacks(LockRule::FirstHand) && new_id.is_some() {
             for id in
                 self.exits.contenders(address, &self.roster).into_iter().filter(|id| new_id != Some(*id))

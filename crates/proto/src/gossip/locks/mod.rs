@@ -1,4 +1,5 @@
-//! Connects the locks to the engine: sends their messages, passes their events to the user, and reports exits, pauses and sleep to them.
+//! Connects the locks to the engine: sends their messages, passes their events to the user, and reports
+//! exits, pauses and sleep to them.
 
 mod bootstrap;
 mod exits;
@@ -24,7 +25,8 @@ use crate::wire::{self, Message};
 pub use bootstrap::BootstrapProblem;
 use split_brain::SplitBrain;
 
-/// Where the clock of the locks starts, in microseconds. Times before the start of the process are then still above zero.
+/// Where the clock of the locks starts, in microseconds. Times before the start of the process are then still
+/// above zero.
 const ORIGIN: Time = 3_600_000_000;
 
 /// Most dead members that a health report names.
@@ -33,11 +35,13 @@ const NAMED_MAX: usize = 20;
 /// Time after a join in which a member meets the others, if it ever does.
 const MEET_MAX: Time = 5_250_000;
 
-/// Shortest pause of this process that can explain why a lock was not granted, and for how long after the pause it can.
+/// Shortest pause of this process that can explain why a lock was not granted, and for how long after the
+/// pause it can.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_EXPLAINS: Duration = Duration::from_secs(2);
 
-/// Time after which locks do not go on by themselves any more, once the missing voters are dead or have ended.
+/// Time after which locks do not go on by themselves any more, once the missing voters are dead or have
+/// ended.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The locks of this member, and what they need to know of seeds, storage and sleep.
@@ -107,8 +111,9 @@ impl Locking {
 }
 
 impl Gossip {
-    /// Lets this member save its votes in a directory that no other process can use at the same time. `directory` must differ for each directory, also
-    /// for a copy of one. Call it after [`Gossip::enable_persistence`] and before [`Gossip::restore`].
+    /// Lets this member save its votes in a directory that no other process can use at the same time.
+    /// `directory` must differ for each directory, also for a copy of one. Call it after
+    /// [`Gossip::enable_persistence`] and before [`Gossip::restore`].
     pub fn use_folder(&mut self, directory: u64) {
         self.locking.directory = Some(directory);
         self.locking.locks.persist_votes();
@@ -138,7 +143,8 @@ impl Gossip {
         self.locking.locks.handle_saved(self.locking.saving);
     }
 
-    /// Sets how long the machine has slept in total, as [`Now::mono`] stands still meanwhile. Call it before each input.
+    /// Sets how long the machine has slept in total, as [`Now::mono`] stands still meanwhile. Call it before
+    /// each input.
     pub fn set_slept(&mut self, slept: Duration) {
         let slept = Time::try_from(slept.as_micros()).unwrap_or(0);
         let more = Duration::from_micros(slept.saturating_sub(self.locking.slept));
@@ -148,8 +154,9 @@ impl Gossip {
         self.locking.slept = self.locking.slept.max(slept);
     }
 
-    /// Asks for the lock of a key, and returns the number of the request. [`Event::LockGranted`] or [`Event::LockRefused`] follows, at
-    /// the latest after `timeout`. With a timeout of zero it is refused as soon as somebody else has the lock.
+    /// Asks for the lock of a key, and returns the number of the request. [`Event::LockGranted`] or
+    /// [`Event::LockRefused`] follows, at the latest after `timeout`. With a timeout of zero it is refused as
+    /// soon as somebody else has the lock.
     ///
     /// # Errors
     /// [`CallError`]: too many requests, or this member has left.
@@ -201,21 +208,23 @@ impl Gossip {
         self.updates.forget_lock(request);
     }
 
-    /// Whether this lock is held at this moment. The answer is right even if the process has just paused and no other input has come since.
+    /// Whether this lock is held at this moment. The answer is right even if the process has just paused and
+    /// no other input has come since.
     pub fn holds_lock(&self, now: Now, request: u64) -> bool {
         self.locking.locks.holds(self.locking.clock(now), request)
     }
 
-    /// Says that the event loop of the user's process turns, and returns after which time it must be said again. If no call comes for
-    /// `locks.blocked_max` more, all locks are given back (`L21`).
+    /// Says that the event loop of the user's process turns, and returns after which time it must be said
+    /// again. If no call comes for `locks.blocked_max` more, all locks are given back (`L21`).
     pub fn attend_locks(&mut self, now: Now) -> Duration {
         let at = self.locking.time(now);
         Duration::from_micros(self.locking.locks.attend(at))
     }
 
-    /// Whether this member has met the rest of the cluster: after it had asked its seeds, each was a living member or refused. Members
-    /// that start together may see a part of the others first. True at the latest some seconds after the join, as a seed may never come back.
-    /// So this is no guarantee, and refusals of other machines may shorten the wait, unlike that of the locks.
+    /// Whether this member has met the rest of the cluster: after it had asked its seeds, each was a living
+    /// member or refused. Members that start together may see a part of the others first. True at the latest
+    /// some seconds after the join, as a seed may never come back. So this is no guarantee, and refusals of
+    /// other machines may shorten the wait, unlike that of the locks.
     pub fn has_met(&mut self, now: Now) -> bool {
         if !self.locking.has_met {
             let at = self.locking.time(now);
@@ -227,7 +236,8 @@ impl Gossip {
         self.locking.has_met
     }
 
-    /// The keeper and the voters; `None` if nobody has ever asked for a lock, or if too few members live for the first one (`L23`).
+    /// The keeper and the voters; `None` if nobody has ever asked for a lock, or if too few members live for
+    /// the first one (`L23`).
     pub fn locks_state(&self) -> Option<LocksState> {
         self.locking.locks.state()
     }
@@ -237,7 +247,8 @@ impl Gossip {
         self.locking.locks.term()
     }
 
-    /// Which voters are missing, as text for the user: `1 of 3 voters answers; missing: api-2 (dead for 40 s)`. `None` if all are alive.
+    /// Which voters are missing, as text for the user:
+    /// `1 of 3 voters answers; missing: api-2 (dead for 40 s)`. `None` if all are alive.
     pub fn locks_missing(&self) -> Option<String> {
         if self.locking.locks.awaits_operator() {
             return Some("locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once".to_owned());
@@ -299,8 +310,8 @@ impl Gossip {
         format!("{count} of {all} voters do not answer: {names}; restart them if they are down")
     }
 
-    /// Why no lock can be granted, and what frees the locks if that lasts, as text for the user. `None` if locks can be granted, or if
-    /// nobody has ever asked for one.
+    /// Why no lock can be granted, and what frees the locks if that lasts, as text for the user. `None` if
+    /// locks can be granted, or if nobody has ever asked for one.
     pub fn locks_problem(&self) -> Option<String> {
         let state = self.locks_state().filter(|state| !state.can_decide)?;
         let missing = self.locks_missing()?;
@@ -369,7 +380,8 @@ impl Gossip {
         self.locking.locks.renew(at, id);
     }
 
-    /// Gives locks and the role of the keeper back before the leave spreads (`L16`). False if there is nothing to give back.
+    /// Gives locks and the role of the keeper back before the leave spreads (`L16`). False if there is
+    /// nothing to give back.
     pub(crate) fn locks_leave(&mut self, now: Now) -> bool {
         if self.locking.locks.is_idle() {
             return false;

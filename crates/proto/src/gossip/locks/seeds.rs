@@ -1,4 +1,5 @@
-//! Connects [`SeedChecks`](crate::exits::SeedChecks) to the join and the locks, which must know whether a process runs at each seed (`L17`).
+//! Connects [`SeedChecks`](crate::exits::SeedChecks) to the join and the locks, which must know whether a
+//! process runs at each seed (`L17`).
 
 use std::net::SocketAddr;
 
@@ -12,7 +13,8 @@ use crate::output::SeedCheck;
 use crate::time::Now;
 
 impl Gossip {
-    /// The number of seeds that are live members, including this one, and the seeds at which another process may run. No process runs at a seed on this machine whose ports have just refused.
+    /// The number of seeds that are live members, including this one, and the seeds at which another process
+    /// may run. No process runs at a seed on this machine whose ports have just refused.
     pub(super) fn seed_census(&self) -> (usize, Vec<String>) {
         let is_vacant = |at| self.locking.seed_checks.is_vacant_for_locks(at) && self.trusts_refusal(at);
         self.join.census(&self.roster, &is_vacant)
@@ -28,7 +30,8 @@ impl Gossip {
         self.locking.seed_checks.all_refused_at(|at| self.join.living_at(at, &self.roster).is_some())
     }
 
-    /// Records whether this member has ever seen more than half of its seeds. From then on it knows the cluster, and its member table shows whether it is in the majority.
+    /// Records whether this member has ever seen more than half of its seeds. From then on it knows the
+    /// cluster, and its member table shows whether it is in the majority.
     pub(crate) fn record_seed_majority(&mut self) {
         if !self.locking.has_seen_majority {
             let (here, unseen) = self.seed_census();
@@ -36,7 +39,9 @@ impl Gossip {
         }
     }
 
-    /// Whether this member may bootstrap a group of voters with the members that it sees. Until it has seen more than half of the seeds at which a process may run, an unreachable cluster may have locks of its own.
+    /// Whether this member may bootstrap a group of voters with the members that it sees. Until it has seen
+    /// more than half of the seeds at which a process may run, an unreachable cluster may have locks of its
+    /// own.
     fn may_bootstrap(&mut self, at: Time) -> bool {
         if self.locking.locks.term().is_some() {
             return true;
@@ -60,12 +65,14 @@ impl Gossip {
             (Vec::new(), 0)
         };
         newcomers.retain(|id| self.roster.profile(*id).is_some_and(|p| p.revision & HAS_LOCKS != 0));
-        // A lone member becomes ready late, because a process might still start at its seeds. Locks need not wait for that.
+        // A lone member becomes ready late, because a process might still start at its seeds. Locks need not
+        // wait for that.
         let is_alone = self.roster.living() == 1
             && self.join.knows_seeds()
             && (1..Time::MAX).contains(&vacant_at)
             && vacant_at > self.locking.joined_at;
-        // Unlike readiness, `ready` does not wait for a silent seed either: the bootstrap waits for that seed itself.
+        // Unlike readiness, `ready` does not wait for a silent seed either: the bootstrap waits for that seed
+        // itself.
         Joined {
             ready: (self.join.has_compared() || is_alone) && self.may_bootstrap(at),
             at: self.locking.joined_at,
@@ -76,12 +83,14 @@ impl Gossip {
         }
     }
 
-    /// Whether the host may put this member into service: it is ready, or it waits for seeds at which no process runs (`J1`).
+    /// Whether the host may put this member into service: it is ready, or it waits for seeds at which no
+    /// process runs (`J1`).
     pub fn may_serve(&self) -> bool {
         self.join.may_serve() && !self.leave.has_begun()
     }
 
-    /// The addresses whose ports the host must check, because the locks or this member's readiness depend on whether a process runs there.
+    /// The addresses whose ports the host must check, because the locks or this member's readiness depend on
+    /// whether a process runs there.
     pub(in crate::gossip) fn take_seed_checks(&mut self, now: Now) -> Vec<SeedCheck> {
         let is_join_waiting = self.join.waits_for_seeds();
         if is_join_waiting && self.locking.locks.term().is_none() {
@@ -97,7 +106,9 @@ impl Gossip {
         self.locking.seed_checks.take_checks(at, is_lock_waiting)
     }
 
-    /// While a lock waits for seeds, sends HELLO to those whose ports did not refuse the latest check. Members that started at the same moment may have formed separate clusters, and the lock would otherwise wait until a periodic contact merges them (`J4`).
+    /// While a lock waits for seeds, sends HELLO to those whose ports did not refuse the latest check.
+    /// Members that started at the same moment may have formed separate clusters, and the lock would
+    /// otherwise wait until a periodic contact merges them (`J4`).
     pub(crate) fn send_hello_to_open_seeds(&mut self, now: Now) {
         if self.locking.locks.awaits_unseen() {
             let at = self.locking.clock(now);
@@ -107,14 +118,16 @@ impl Gossip {
         }
     }
 
-    /// Sends HELLO to all seeds that are no live members. A member that has joined through another seed would otherwise do so only after many seconds (`J4`).
+    /// Sends HELLO to all seeds that are no live members. A member that has joined through another seed would
+    /// otherwise do so only after many seconds (`J4`).
     pub(super) fn send_hello_to_unseen_seeds(&mut self, now: Now) {
         for seed in self.locking.seed_checks.addresses() {
             self.join.greet_unseen(now, seed, &self.roster);
         }
     }
 
-    /// The host has found that this address accepts connections and closes them, as a proxy does that has no member behind it.
+    /// The host has found that this address accepts connections and closes them, as a proxy does that has no
+    /// member behind it.
     pub fn handle_empty_proxy(&mut self, check: SeedCheck) {
         self.locking.seed_checks.handle_closed(check);
     }

@@ -1,7 +1,8 @@
-//! Detects that two groups of voters have merged after both had granted locks (`L18`), so that every member can report it.
+//! Detects that two groups of voters have merged after both had granted locks (`L18`), so that every member
+//! can report it.
 //!
-//! A member that leaves a granting group notifies the voters of its new group. A voter that knows that its own group granted locks too
-//! confirms the split brain to all members.
+//! A member that leaves a granting group notifies the voters of its new group. A voter that knows that its
+//! own group granted locks too confirms the split brain to all members.
 
 use std::time::Duration;
 
@@ -23,13 +24,15 @@ const GRANTING_MIN: Duration = Duration::from_secs(1);
 pub(super) struct SplitBrain {
     /// The group that this member knows to have granted locks, and since when it knows that.
     granting: Option<(u64, Mono)>,
-    /// The notice being sent: when it is due next, how many copies are left, and whether it confirms the split brain.
+    /// The notice being sent: when it is due next, how many copies are left, and whether it confirms the
+    /// split brain.
     notice: Option<(Mono, u8, bool)>,
     merged_at: Option<Mono>,
 }
 
 impl Gossip {
-    /// Time since this member learned that two groups merged after both had granted locks; `None` after ten minutes.
+    /// Time since this member learned that two groups merged after both had granted locks; `None` after ten
+    /// minutes.
     pub fn groups_merged(&self, now: Now) -> Option<Duration> {
         self.locking.split_brain.merged_at.map(|at| now.mono.since(at)).filter(|ago| *ago < REPORT_TTL)
     }
@@ -43,7 +46,8 @@ impl Gossip {
         }
     }
 
-    /// Call after each message of the locks. `was_working`: before it, this member had a group whose voters had not all exited.
+    /// Call after each message of the locks. `was_working`: before it, this member had a group whose voters
+    /// had not all exited.
     pub(super) fn watch_group(&mut self, now: Now, was_working: bool) {
         let group = self.locks_term().map(|term| term.group);
         let split_brain = &mut self.locking.split_brain;
