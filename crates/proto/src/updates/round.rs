@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::stalls::Progress;
 use super::{UpdateRule, UpdateView, Updates};
 use crate::entry::{Entry, Key, Version};
-use crate::member::{MemberId, RESERVES_STAMPS};
+use crate::member::MemberId;
 use crate::record::RumorId;
 use crate::time::Mono;
 
@@ -80,14 +80,9 @@ impl Updates {
             return true;
         }
         match round.stage {
-            Stage::Reserving => match round.answers.get(&id) {
-                Some(theirs) => *theirs <= held || self.lacks(UpdateRule::Read),
-                // Members of older releases ignore RESERVE.
-                None => {
-                    let profile = view.roster.profile(id).filter(|_| view.roster.is_living(id));
-                    profile.is_some_and(|profile| profile.revision & RESERVES_STAMPS == 0)
-                }
-            },
+            Stage::Reserving => {
+                round.answers.get(&id).is_some_and(|theirs| *theirs <= held || self.lacks(UpdateRule::Read))
+            }
             Stage::Prepared => true,
             Stage::Confirming { .. } => round.answers.contains_key(&id),
         }
