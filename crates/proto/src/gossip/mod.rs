@@ -40,7 +40,7 @@ mod tests;
 mod updates;
 mod voters;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ pub use crate::health::ClockOff;
 use crate::health::Health;
 use crate::join::Join;
 use crate::member::{
-    CHECKS_RECEIVER, Generation, HAS_LOGS, Incarnation, Liveness, Member, MemberId, Profile, QUERIES_BY_LOG,
+    CHECKS_RECEIVER, Generation, HAS_LOGS, Incarnation, Liveness, Member, Profile, QUERIES_BY_LOG,
     READS_PARTIAL_LISTS, RESERVES_STAMPS, SERVES_MANY, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
@@ -149,8 +149,6 @@ pub struct Gossip {
     staleness: Staleness,
     /// Users' keys whose old entries were dropped by `S7` and have not come back yet.
     dropped: BTreeMap<Key, Version>,
-    /// Live members that keep every tombstone for the full lifetime (`S10`).
-    tombstone_keepers: BTreeSet<MemberId>,
     join: Join,
     own_address: OwnAddress,
     observed_addresses: ObservedAddresses,
@@ -241,7 +239,6 @@ impl Gossip {
             index: MemberIndex::default(),
             staleness: Staleness::new(&config, now),
             dropped: BTreeMap::new(),
-            tombstone_keepers: BTreeSet::new(),
             join: Join::new(&config, now, &mut rng),
             own_address: OwnAddress::default(),
             observed_addresses: ObservedAddresses::default(),

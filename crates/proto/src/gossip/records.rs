@@ -225,7 +225,6 @@ impl Gossip {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
         self.staleness.handle_forgotten(old);
-        self.update_tombstone_keepers(old);
         self.rumors.drop_claim(old);
         self.health.heal.forget(old);
         self.relay.forget(old);

@@ -2,7 +2,7 @@
 
 use super::Gossip;
 use crate::entry::Version;
-use crate::member::{MemberId, SHORTENS_TOMBSTONES};
+use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::{Roster, place_of};
 use crate::store::Retention;
@@ -27,18 +27,6 @@ impl Gossip {
     /// write from the other side survives, even if it is older.
     pub fn shorten_tombstones(&mut self, namespace: &[u8]) {
         self.store.shorten_tombstones(namespace);
-    }
-
-    /// Called when a member has appeared or gone. While one of an older release is live, tombstones stay as
-    /// long as they do there.
-    pub(super) fn update_tombstone_keepers(&mut self, id: MemberId) {
-        let is_older = self.roster.profile(id).is_some_and(|of| of.revision & SHORTENS_TOMBSTONES == 0);
-        if is_older && self.roster.is_living(id) {
-            self.tombstone_keepers.insert(id);
-        } else {
-            self.tombstone_keepers.remove(&id);
-        }
-        self.store.keep_all_tombstones(!self.tombstone_keepers.is_empty());
     }
 
     /// Called when the version `loser` has lost against the entry of this key, which then inherits its

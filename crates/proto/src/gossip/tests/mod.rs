@@ -24,7 +24,7 @@ use network::{World, address};
 use super::*;
 use crate::budget::Class;
 use crate::entry::{Entry, ephemeral_ttl_ms};
-use crate::member::{Accuser, Claim};
+use crate::member::{Accuser, Claim, MemberId};
 use crate::output::{Change, ChangeKind, Healed};
 use crate::record::Record;
 use crate::store::MergedEntry;
