@@ -67,9 +67,6 @@ impl Gossip {
     ) {
         let is_unknown = self.roster.liveness(sender).is_none();
         if let Some(claimed) = claimed.filter(|_| self.is_alone()) {
-            let me = self.roster.me().address();
-            let choice = self.own_address.handle_newcomer(now.mono, from, claimed, me);
-            self.take_choice(now, choice);
             // The answer comes with the newcomer's next HELLO, so that the WELCOME has the right address.
             self.query_address(now, claimed);
         }
