@@ -60,8 +60,8 @@ pub use crate::health::ClockOff;
 use crate::health::Health;
 use crate::join::Join;
 use crate::member::{
-    CHECKS_RECEIVER, Generation, HAS_LOGS, Incarnation, Liveness, Member, Profile, QUERIES_BY_LOG,
-    READS_PARTIAL_LISTS, RESERVES_STAMPS, SERVES_MANY, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
+    Generation, Incarnation, Liveness, Member, Profile, READS_PARTIAL_LISTS, RESERVES_STAMPS,
+    SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
@@ -209,14 +209,7 @@ impl Gossip {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
             id: voters::draw_id_on_host(&config, &mut rng),
-            revision: HAS_LOGS
-                | QUERIES_BY_LOG
-                | CHECKS_RECEIVER
-                | SERVES_MANY
-                | RESERVES_STAMPS
-                | repairs
-                | voters::capabilities(&config)
-                | bulk::capabilities(&config),
+            revision: RESERVES_STAMPS | repairs | voters::capabilities(&config) | bulk::capabilities(&config),
             address: identity.address,
             tags: identity.tags,
         };
