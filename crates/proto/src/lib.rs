@@ -1,9 +1,10 @@
-//! The protocol of hearsay as one deterministic state machine: cluster membership, failure detection and shared state by gossip.
-//! It has no socket, clock, source of randomness or thread. Time, randomness and bytes are arguments.
+//! The protocol of hearsay as one deterministic state machine: cluster membership, failure detection and
+//! shared state by gossip. It has no socket, clock, source of randomness or thread. Time, randomness and
+//! bytes are arguments.
 //!
-//! The host (`hearsay-runtime`, or the simulator) gives datagrams, frames and timeouts to [`Gossip`], and takes [`Output`]s from
-//! it until one says `Wait`. `docs/architecture.md` shows how the modules work together, and `docs/protocol/` has the rules that
-//! comments name (`D6`, `S3`).
+//! The host (`hearsay-runtime`, or the simulator) gives datagrams, frames and timeouts to [`Gossip`], and
+//! takes [`Output`]s from it until one says `Wait`. `docs/architecture.md` shows how the modules work
+//! together, and `docs/protocol/` has the rules that comments name (`D6`, `S3`).
 #![forbid(unsafe_code)]
 
 mod acks;
@@ -15,7 +16,10 @@ mod cold_start;
 pub mod config;
 mod detector;
 pub mod entry;
+mod exits;
 pub mod gossip;
+mod handover;
+mod health;
 mod join;
 pub mod log_record;
 pub mod member;
@@ -35,6 +39,7 @@ mod staleness;
 pub mod store;
 mod sync;
 mod transfer;
+mod updates;
 pub mod wire;
 
 pub use config::Config;

@@ -1,4 +1,5 @@
-//! Connects `address` with the member (`J7`): sends questions and answers about addresses, and changes this member's address.
+//! Connects `address` with the member (`J7`): sends questions and answers about addresses, and changes this
+//! member's address.
 
 use std::net::SocketAddr;
 
@@ -11,9 +12,9 @@ use crate::time::{Mono, Now};
 use crate::wire::Message;
 
 impl Gossip {
-    /// The host reports this machine's addresses, first at the start and again when they change. From now on other members' answers may
-    /// change this member's address; without this call it stays the one that the user gave. `Event::AddressChosen` tells the first choice
-    /// and each change.
+    /// The host reports this machine's addresses, first at the start and again when they change. From now on
+    /// other members' answers may change this member's address; without this call it stays the one that the
+    /// user gave. `Event::AddressChosen` tells the first choice and each change.
     pub fn handle_local(&mut self, now: Now, local: Local) {
         if self.check_open().is_ok() {
             let (me, alone) = (self.roster.me().address(), self.is_alone());
@@ -36,13 +37,14 @@ impl Gossip {
 
     /// Asks the receiver of the next datagram to `to` at which address it reaches this member.
     pub(super) fn query_address(&mut self, now: Now, to: SocketAddr) {
-        if let Some(question) = self.own_address.next_query(now.mono, to, false, &mut self.rng) {
-            self.post_to(to, question, Class::Detector);
+        if let Some(query) = self.own_address.next_query(now.mono, to, false, &mut self.rng) {
+            self.post_to(to, query, Class::Detector);
         }
     }
 
-    /// Where the HELLO of a newcomer is answered: normally at the address in its record. Some systems deliver nothing from loopback to another
-    /// interface, so a member on loopback answers a local newcomer at its source.
+    /// Where the HELLO of a newcomer is answered: normally at the address in its record. Some systems deliver
+    /// nothing from loopback to another interface, so a member on loopback answers a local newcomer at its
+    /// source.
     pub(super) fn answer_address(&self, recorded: SocketAddr, source: SocketAddr) -> SocketAddr {
         let is_local = self.roster.me().address().ip().is_loopback() && source.ip().is_loopback();
         if is_local && !recorded.ip().is_loopback() && source.port() == recorded.port() {
@@ -52,27 +54,19 @@ impl Gossip {
         }
     }
 
-    /// Handles the questions and answers about addresses in a datagram. This comes before its other messages, so that the WELCOME for a
-    /// newcomer has the right address.
+    /// Handles the questions and answers about addresses in a datagram. This comes before its other messages,
+    /// so that the WELCOME for a newcomer has the right address. `claimed` is the address in the datagram's
+    /// HELLO.
     pub(super) fn handle_reach(
         &mut self,
         now: Now,
         from: SocketAddr,
         sender: MemberId,
+        claimed: Option<SocketAddr>,
         messages: &[Message],
     ) {
-        if !messages.iter().any(|m| matches!(m, Message::Reach { .. } | Message::Hello { .. })) {
-            return;
-        }
-        let claimed = messages.iter().find_map(|message| match message {
-            Message::Hello { member, .. } => Some(member.address()),
-            _ => None,
-        });
-        let is_stranger = self.roster.liveness(sender).is_none();
+        let is_unknown = self.roster.liveness(sender).is_none();
         if let Some(claimed) = claimed.filter(|_| self.is_alone()) {
-            let me = self.roster.me().address();
-            let choice = self.own_address.handle_newcomer(now.mono, from, claimed, me);
-            self.take_choice(now, choice);
             // The answer comes with the newcomer's next HELLO, so that the WELCOME has the right address.
             self.query_address(now, claimed);
         }
@@ -82,13 +76,13 @@ impl Gossip {
                 let (me, alone) = (self.roster.me().address(), self.is_alone());
                 let choice = self.own_address.handle_answer(now.mono, nonce, to, me, alone);
                 self.take_choice(now, choice);
-            } else if !is_stranger || self.own_address.may_answer_stranger(now.mono) {
+            } else if !is_unknown || self.own_address.may_answer_stranger(now.mono) {
                 let recorded = claimed.or_else(|| Some(self.roster.profile(sender)?.address));
                 // The recorded address comes first, so that it stays if both work.
                 for to in recorded.into_iter().filter(|&r| r != from).chain([from]) {
                     self.post_to(to, Message::Reach { asks: false, nonce, to }, Class::Detector);
                 }
-                if is_stranger && claimed.is_some_and(|claimed| self.answer_address(claimed, from) != from) {
+                if is_unknown && claimed.is_some_and(|claimed| self.answer_address(claimed, from) != from) {
                     self.send_challenge(now, from, sender);
                 }
             }
@@ -105,13 +99,13 @@ impl Gossip {
         if self.own_address.is_round_due(now.mono, self.is_alone()) {
             for id in self.roster.pick_living(&mut self.rng, VOTERS) {
                 let Some(to) = self.address_of(id) else { continue };
-                if let Some(question) = self.own_address.next_query(now.mono, to, true, &mut self.rng) {
-                    self.post_to(to, question, Class::Detector);
+                if let Some(query) = self.own_address.next_query(now.mono, to, true, &mut self.rng) {
+                    self.post_to(to, query, Class::Detector);
                 }
             }
         }
-        for (to, question) in self.observed_addresses.handle_timeout(now.mono, &mut self.rng) {
-            self.post_to(to, question, Class::Detector);
+        for (to, query) in self.observed_addresses.handle_timeout(now.mono, &mut self.rng) {
+            self.post_to(to, query, Class::Detector);
         }
         self.probe_size(now);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Gossip;
 use super::bulk::shed_entries;
+use super::contents::Contents;
 use super::notice_limiter::Notice;
 use super::records::{Source, Trees, find_record, for_sending};
 use crate::budget::Class;
@@ -21,7 +22,7 @@ use crate::wire::{
 };
 
 /// A member contacts a newcomer this long after it has let it in.
-const NEWCOMER_CONTACT_DELAY: Duration = Duration::from_secs(1);
+const FIRST_CONTACT_DELAY: Duration = Duration::from_secs(1);
 /// The sender of a message.
 #[derive(Clone, Copy)]
 pub(super) struct Sender<'a> {
@@ -38,8 +39,9 @@ pub(super) struct Sender<'a> {
 }
 
 impl Gossip {
-    /// A datagram has arrived from this address; the host has decrypted and authenticated it. Several that arrived together may be handed
-    /// in before the next [`Gossip::poll_output`], so that their answers share datagrams.
+    /// A datagram has arrived from this address; the host has decrypted and authenticated it. Several that
+    /// arrived together may be handed in before the next [`Gossip::poll_output`], so that their answers share
+    /// datagrams.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
             self.take_datagram(now, from, plain, false);
@@ -47,11 +49,11 @@ impl Gossip {
         }
     }
 
-    /// As [`Gossip::handle_datagram`], while the host cannot keep up with its socket (`D17`). Entries are dropped, so that the heartbeats
-    /// behind them are answered in time, and the sender's clock is ignored.
+    /// As [`Gossip::handle_datagram`], while the host cannot keep up with its socket (`D17`). Entries are
+    /// dropped, so that the heartbeats behind them are answered in time, and the sender's clock is ignored.
     pub fn handle_late_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8]) {
         if !self.has_stopped() {
-            self.ignore_clocks(now.mono);
+            self.health.clocks.ignore_stale(now.mono);
             self.take_datagram(now, from, plain, true);
             self.run_actions(now);
         }
@@ -70,69 +72,30 @@ impl Gossip {
             return;
         }
         self.join.handle_sender_alive(now, sender);
-        self.locks_handle_sender(now, from, sender, &decoded.messages);
-        let introduces = |m: &Message| {
-            matches!(m, Message::Hello { .. } | Message::Challenge { .. } | Message::Welcome { .. })
-                || matches!(
-                    m,
-                    Message::Record { hop: HOP_REFUSED, .. }
-                        | Message::Cluster(Cluster { refused: true, .. })
-                        | Message::Reach { asks: false, .. }
-                )
-        };
-        if self.roster.liveness(sender).is_none() && !decoded.messages.iter().any(introduces) {
-            self.handle_stranger(now, from, sender);
+        let contents = Contents::of(&decoded.messages);
+        if contents.has_direct_ack {
+            self.pass_acks_to_exits(now, from, sender, &decoded.messages);
+        }
+        self.with_exits(now, |exits, cx| exits.handle_sender(cx, from, sender));
+        if self.roster.liveness(sender).is_none() && !contents.has_join_message {
+            self.handle_unknown_sender(now, from, sender);
             return;
         }
-        if let Some(recorded) = self.roster.profile(sender).map(|p| p.address) {
-            if self.roster.is_living(sender) {
-                self.check_cut_off(now);
-            }
-            self.detector.handle_sender_alive(now, sender);
-            self.send_accusation(now, sender);
-            self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);
-            // Perhaps its new record was lost; then no answer reaches it, and no anti-entropy session can repair that. A CHALLENGE to the source
-            // makes it send its record by HELLO.
-            if recorded != from
-                && !self.observed_addresses.is_known(sender)
-                && self.notice_limiter.is_due(now.mono, Notice::Moved, sender)
-            {
-                self.send_challenge(now, from, sender);
-            }
+        self.record_sender(now, from, sender);
+        if contents.has_reach || contents.hello_address.is_some() {
+            self.handle_reach(now, from, sender, contents.hello_address, &decoded.messages);
         }
-        self.handle_reach(now, from, sender, &decoded.messages);
-        let in_session = decoded.messages.iter().any(|m| {
-            matches!(
-                m,
-                Message::IHave { repair: true, .. }
-                    | Message::Want { repair: true, .. }
-                    | Message::Diff { .. }
-            )
-        });
-        let repairs = in_session
-            || decoded.messages.iter().any(|m| {
-                matches!(
-                    m,
-                    Message::Walk { .. }
-                        | Message::List { .. }
-                        | Message::PartialList { .. }
-                        | Message::Record { hop: HOP_COLD, .. }
-                )
-            });
-        if repairs {
+        if contents.is_repair {
             self.sync.count_received(plain.len());
         }
-        let (mut cluster, mut wall_ms) = (None, None);
-        for message in &decoded.messages {
-            match message {
-                Message::Cluster(told) if cluster.is_none() => cluster = Some(told.clone()),
-                Message::Noted { wall_ms: told } if wall_ms.is_none() => wall_ms = Some(*told),
-                _ => {}
-            }
-        }
-        let is_ready = decoded.header.flags & HEADER_UNREADY == 0;
-        let from =
-            Sender { id: sender, address: from, in_session, is_ready, cluster: cluster.as_ref(), wall_ms };
+        let from = Sender {
+            id: sender,
+            address: from,
+            in_session: contents.is_in_session,
+            is_ready: decoded.header.flags & HEADER_UNREADY == 0,
+            cluster: contents.cluster.as_ref(),
+            wall_ms: contents.wall_ms,
+        };
         self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
         if self.roster.liveness(sender).is_some() {
             self.relay.handle_header(sender, decoded.header.flags);
@@ -140,7 +103,9 @@ impl Gossip {
         let is_known = self.record_synced(now, &decoded.header);
         // A DIFF can end the session to which the rest of its datagram belongs, so it comes last.
         let mut messages = decoded.messages;
-        messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
+        if contents.has_diff {
+            messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
+        }
         for message in messages {
             if self.has_stopped() {
                 return;
@@ -149,6 +114,36 @@ impl Gossip {
         }
         if !is_known {
             self.record_synced(now, &decoded.header);
+        }
+    }
+
+    /// Gives the direct ACKs of a datagram to the exit detector, whose pings an unknown sender may answer
+    /// too.
+    fn pass_acks_to_exits(&mut self, now: Now, from: SocketAddr, sender: MemberId, messages: &[Message]) {
+        for message in messages {
+            if let Message::Ack { seq, origin: None, .. } = *message {
+                self.with_exits(now, |exits, cx| exits.handle_ack(cx, from, sender, seq));
+            }
+        }
+    }
+
+    /// Records that a datagram of a known member has arrived, and from which address.
+    fn record_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
+        let Some(recorded) = self.roster.profile(sender).map(|p| p.address) else { return };
+        if self.roster.is_living(sender) {
+            self.check_cut_off(now);
+        }
+        self.detector.handle_sender_alive(now, sender);
+        self.send_accusation(now, sender);
+        self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);
+        // The member may have moved, and its new record may have been lost. Then no response reaches it, so
+        // anti-entropy cannot repair that. A CHALLENGE to the source address makes it send its record in a
+        // HELLO.
+        if recorded != from
+            && !self.observed_addresses.is_known(sender)
+            && self.notice_limiter.is_due(now.mono, Notice::Moved, sender)
+        {
+            self.send_challenge(now, from, sender);
         }
     }
 
@@ -166,8 +161,9 @@ impl Gossip {
         None
     }
 
-    /// Answers an unknown sender by CHALLENGE (`J3`). A replaced run of a member gets the record of the newer run instead.
-    fn handle_stranger(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
+    /// Answers an unknown sender by CHALLENGE (`J3`). A replaced run of a member gets the record of the newer
+    /// run instead.
+    fn handle_unknown_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
         if let Some(successor) = self.roster.successor(sender) {
             self.traffic.dropped_stale_generation += 1;
             if self.notice_limiter.is_due(now.mono, Notice::Successor, sender) {
@@ -253,7 +249,7 @@ impl Gossip {
             }
             Message::Busy { tree: Some(tree), .. } => self.sync.handle_busy(now, from.id, tree),
             Message::Busy { id: Some(id), .. } => {
-                self.handover_refused(from.id, id);
+                self.handover.handle_busy(from.id, id);
                 self.sync.handle_missing(now, from.id, id);
             }
             Message::Busy { .. } => {}
@@ -261,18 +257,26 @@ impl Gossip {
             Message::PollKeys(keys) => self.handle_poll_keys(now, from.id, &keys),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
             Message::Reserve { key_hash, stamp, held } => {
-                self.handle_reserve(now, from.id, key_hash, stamp, held)
+                if self.admits_reserve(from.id) {
+                    self.with_updates(now, |updates, cx| {
+                        updates.handle_reserve(cx, from.id, key_hash, stamp, held)
+                    });
+                }
             }
             Message::Reserved { key_hash, highest, held } => {
-                self.handle_reserved(now, from.id, key_hash, highest, held);
+                self.with_updates(now, |updates, cx| {
+                    updates.handle_reserved(cx, from.id, key_hash, highest, held)
+                });
             }
-            Message::NoRoom { key_hash, version } => self.handle_no_room(now, from.id, key_hash, version),
+            Message::NoRoom { key_hash, version } => {
+                self.with_updates(now, |updates, cx| updates.handle_no_room(cx, from.id, key_hash, version));
+            }
             Message::Direct { .. }
             | Message::DirectTo { .. }
             | Message::Done { .. }
             | Message::Answer { .. }
             | Message::Leaving(_) => {
-                self.pass_on(from.id, message);
+                self.forward_to_messenger(from.id, message);
             }
             Message::Cluster(cluster) => {
                 let from = self.roster.profile(from.id).map(|p| p.address);
@@ -280,8 +284,8 @@ impl Gossip {
             }
             Message::History { living, table } => self.handle_history(now, from.id, living, &table),
             Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
-            Message::NoStream => self.handle_no_stream(now, from.id),
-            Message::StoreFull => self.handle_store_full(now, from.id),
+            Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
+            Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),
             Message::SavedVoters(report) => self.handle_saved_voters(now, from.id, &report),
             Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
@@ -302,7 +306,8 @@ impl Gossip {
         }
     }
 
-    /// Handles a claim. If it came with an anti-entropy session and this member knows better, that is told to the sender (`S6`).
+    /// Handles a claim. If it came with an anti-entropy session and this member knows better, that is told to
+    /// the sender (`S6`).
     fn handle_claim_from(&mut self, now: Now, from: Sender<'_>, claim: &Claim) {
         if !from.in_session {
             self.handle_claim(now, from.id, claim);
@@ -336,7 +341,8 @@ impl Gossip {
         })
     }
 
-    /// BEAT: records it for the failure detector, compares its roots, and answers by ACK at once (`D2`, `D3`, `S1`).
+    /// BEAT: records it for the failure detector, compares its roots, and answers by ACK at once (`D2`, `D3`,
+    /// `S1`).
     fn handle_beat(&mut self, now: Now, sender: Sender<'_>, beat: &Beat) {
         let from = sender.id;
         if !self.store.clock.observe(now.wall, beat.clock) {
@@ -353,7 +359,8 @@ impl Gossip {
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
         if entries != Compared::Not {
             self.join.record_comparable();
-            // A member with a slow clock cannot compare the second of a heartbeat, which must not hide that it is behind.
+            // A member with a slow clock cannot compare the second of a heartbeat, which must not hide that
+            // it is behind.
             self.record_compared(now, from, entries);
         }
         if entries == Compared::Differ && self.skips_repair(now) {
@@ -429,7 +436,7 @@ impl Gossip {
             settled,
             members: flags.members,
             entries,
-            quick: self.heal.may_skip_confirmation(now.mono),
+            quick: self.health.heal.may_skip_confirmation(now.mono),
             reads_partial_lists: self
                 .roster
                 .profile(from)
@@ -448,7 +455,7 @@ impl Gossip {
             self.beats.record(now.mono, (to, seq), settled, roots);
         }
         self.post(to, Message::Beat(Beat { seq, clock, settle_secs, once, deaf, roots }), Class::Detector);
-        self.locks_beside_beat(now, to);
+        self.piggyback_term(now, to);
         self.send_awaits(now, to);
     }
 
@@ -460,18 +467,24 @@ impl Gossip {
         let verdict = self.join.handle_hello(now, cookie, spread, member, from.cluster, roster, rng);
         let at = self.answer_address(member.address(), from.address);
         match verdict {
-            // The newcomer's clock is so far off that it could take over neither records nor entries. The WELCOME tells it the time.
-            HelloVerdict::Accept { .. } if self.is_clock_far(now, member, from.wall_ms) => {
+            // The newcomer's clock is so far off that it could take over neither records nor entries. The
+            // WELCOME tells it the time.
+            HelloVerdict::Accept { .. } if self.health.clocks.check_far(now, member, from.wall_ms) => {
                 if let Some(welcome) = self.join.welcome(now, member.id(), 0, &self.roster, &mut self.rng) {
                     self.send_join_message(now, member.address(), at, welcome);
                 }
             }
             HelloVerdict::Accept { spread } => {
-                // A member that was alone is found by a cluster that ran without it, as the only seed is after a restart. One that is still
-                // joining will copy the state anyway.
-                let has_cluster = from.is_ready && from.cluster.is_some_and(|told| !told.ids.is_empty());
+                // A member that was alone is found by a cluster that ran without it, as the only seed is
+                // after a restart. One that is still joining will copy the state anyway.
+                let has_cluster =
+                    from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
                 if has_cluster && self.roster.living() == 1 && !self.join.is_joining() {
-                    self.heal.record_unseen_by(now.mono, self.advertised_clock(now).second(), member.id());
+                    self.health.heal.record_unseen_by(
+                        now.mono,
+                        self.advertised_clock(now).second(),
+                        member.id(),
+                    );
                 }
                 self.admit(now, member, at, spread);
             }
@@ -480,13 +493,14 @@ impl Gossip {
         }
     }
 
-    /// Lets a newcomer in that has proved its address (`J2`). If no WELCOME may leave yet, the newcomer is not added to the members either:
-    /// others would send heartbeats to a member that does not know them, and declare it dead. It will ask again. `at` is where it is answered.
+    /// Lets a newcomer in that has proved its address (`J2`). If no WELCOME may leave yet, the newcomer is
+    /// not added to the members either: others would send heartbeats to a member that does not know them, and
+    /// declare it dead. It will ask again. `at` is where it is answered.
     pub(super) fn admit(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
-        let stranger = self.roster.liveness(member.id()).is_none();
+        let is_unknown = self.roster.liveness(member.id()).is_none();
         let bytes = self.store.bytes();
         let welcome = self.join.welcome(now, member.id(), bytes, &self.roster, &mut self.rng);
-        if stranger && welcome.is_none() {
+        if is_unknown && welcome.is_none() {
             return;
         }
         self.merge_member(now, member, Source::Quiet);
@@ -510,12 +524,13 @@ impl Gossip {
             let id = self.roster.hasher().member_rumor(&known.profile);
             self.spread_member(now, known, id, false);
         }
-        // A newcomer that crashes before it has sent heartbeats is watched by nobody, so the member that let it in contacts it once.
-        self.detector.contact_at(now.mono + NEWCOMER_CONTACT_DELAY, member.id());
+        // A newcomer that crashes before it has sent heartbeats is watched by nobody, so the member that let
+        // it in contacts it once.
+        self.detector.contact_at(now.mono + FIRST_CONTACT_DELAY, member.id());
         if let Some(welcome) = welcome {
             self.send_join_message(now, member.address(), at, welcome);
-            self.locks_beside_welcome(member.id());
-            self.cold_start_beside_welcome(member.id());
+            self.piggyback_term_on_welcome(member.id());
+            self.piggyback_saved_voters(member.id());
         }
     }
 
@@ -527,7 +542,9 @@ impl Gossip {
         peers: &[(MemberId, SocketAddr)],
     ) {
         let Some(cluster) = from.cluster else { return };
-        if self.join.has_pending_hello(now, from.address) && self.is_clock_far(now, member, from.wall_ms) {
+        if self.join.has_pending_hello(now, from.address)
+            && self.health.clocks.check_far(now, member, from.wall_ms)
+        {
             self.join.record_unjoinable(now.mono);
             return;
         }
@@ -539,7 +556,7 @@ impl Gossip {
             }
             WelcomeVerdict::Contact => {
                 self.merge_member(now, member, Source::Rumor(0));
-                self.heal.record_contact(now.mono, member.id(), self.config.detector.patience);
+                self.health.heal.record_contact(now.mono, member.id(), self.config.detector.patience);
                 self.detector.contact(now, member.id());
             }
             WelcomeVerdict::Readmitted => {
@@ -564,13 +581,15 @@ impl Gossip {
         // A session looks up the ids of small records itself, and a frame has thousands of them.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
             ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows(id, large));
-        // A member that hands its entries over would take bandwidth from heirs, and then owe its own heir more.
-        if large && (repair || !self.hands_over()) {
+        // A member that hands its entries over would take bandwidth from handover targets, and then have more
+        // to hand over.
+        if large && (repair || !self.handover.is_pending()) {
             for &id in &unknown {
                 self.transfer.handle_announced(now, from, id, repair, &self.roster);
             }
         }
-        // The record here may be another one with the same id (`S8`). It probably is not, so no repair counts as under way.
+        // The record here may be another one with the same id (`S8`). It probably is not, so no repair counts
+        // as under way.
         if large && repair && self.sync.is_full_with(from) {
             for &id in &known {
                 self.transfer.handle_announced(now, from, id, false, &self.roster);
@@ -628,11 +647,11 @@ impl Gossip {
         if self.join.handle_page(now, from, page, &self.roster) == PullProgress::Ignored {
             return;
         }
-        let refused = self.reports.entries_refused;
+        let refused = self.health.capacity.entries_refused();
         for record in &page.records {
             self.handle_record(now, from, record, Source::Page);
         }
-        if self.reports.entries_refused > refused {
+        if self.health.capacity.entries_refused() > refused {
             self.join.handle_no_room(now);
         }
         for claim in &page.claims {

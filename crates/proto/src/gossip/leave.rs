@@ -1,5 +1,5 @@
-//! Graceful leave (`J5`). All members are notified first, so that they send nothing new, while this member finishes the work that it
-//! has accepted.
+//! Graceful leave (`J5`). All members are notified first, so that they send nothing new, while this member
+//! finishes the work that it has accepted.
 
 use std::time::Duration;
 
@@ -9,14 +9,16 @@ use crate::output::{CallError, Event};
 use crate::record::Record;
 use crate::time::{Mono, Now};
 
-/// If the end of the spreading is noticed later than this, the host was paused, and some more rounds are needed.
+/// If the end of the spreading is noticed later than this, the host was paused, and some more rounds are
+/// needed.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// How far a leave has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Leave {
     No,
-    /// Locks and the role of their keeper are given back first, broadcasts reach the others, and writes are handed over.
+    /// Locks and the role of their keeper are given back first, broadcasts reach the others, and writes are
+    /// handed over.
     Preparing {
         until: Mono,
         has_locks: bool,
@@ -24,7 +26,7 @@ pub(super) enum Leave {
     /// All members are being told, and answers and the hand-over are finished.
     Running {
         /// When the leave ends at the earliest, if all that this member has told is acknowledged.
-        told: Mono,
+        earliest_end: Mono,
         /// When the leave and the last writes will have spread. None if they have.
         spread: Option<Mono>,
         /// When the leave ends, whatever is still under way.
@@ -45,10 +47,11 @@ impl Gossip {
         self.leave == Leave::Done
     }
 
-    /// Leaves the cluster. The others are told when they have this member's broadcasts and one of them has its writes, at the latest after
-    /// half of `timeout`. [`Event::LeaveEnded`] follows when all members have been told, queries that were accepted before are answered, and
-    /// this member's messages and writes are acknowledged, at the latest after `timeout`; [`Event::WritesUnconfirmed`] may come before it.
-    /// Until the last answer is given, this member may still write and send, because an answer may need that.
+    /// Leaves the cluster. The others are told when they have this member's broadcasts and one of them has
+    /// its writes, at the latest after half of `timeout`. [`Event::LeaveEnded`] follows when all members have
+    /// been told, queries that were accepted before are answered, and this member's messages and writes are
+    /// acknowledged, at the latest after `timeout`; [`Event::WritesUnconfirmed`] may come before it. Until
+    /// the last answer is given, this member may still write and send, because an answer may need that.
     pub fn leave(&mut self, now: Now, timeout: Duration) {
         if self.leave.has_begun() || self.conflicted {
             return;
@@ -64,14 +67,14 @@ impl Gossip {
     pub(crate) fn announce_leave(&mut self, now: Now) {
         if let Leave::Preparing { has_locks, .. } = &mut self.leave {
             *has_locks = false;
-            self.go_on_leaving(now);
+            self.continue_leave(now);
         }
     }
 
     /// Tells all members that this one leaves, if nothing has to happen before.
-    pub(crate) fn go_on_leaving(&mut self, now: Now) {
+    pub(crate) fn continue_leave(&mut self, now: Now) {
         let Leave::Preparing { until, has_locks: false } = self.leave else { return };
-        if self.for_messages.is_draining || self.handover_holds() {
+        if self.for_messages.is_draining || self.handover.delays_leave() {
             return;
         }
         self.roster.update_me(now.mono, |me| {
@@ -106,15 +109,16 @@ impl Gossip {
 
     /// Whether answers, messages or the hand-over keep the leave from ending.
     fn has_unfinished(&self) -> bool {
-        self.for_messages.are_busy || self.hands_over()
+        self.for_messages.are_busy || self.handover.is_pending()
     }
 
     fn running_leave(&self, now: Now, until: Mono) -> Leave {
         let time = self.spread_time();
-        Leave::Running { told: now.mono + time / 4, spread: Some(now.mono + time), until }
+        Leave::Running { earliest_end: now.mono + time / 4, spread: Some(now.mono + time), until }
     }
 
-    /// Whether the others have heard of the leave and the last writes. Then only those further down the relay tree may still lack them for a moment.
+    /// Whether the others have heard of the leave and the last writes. Then only those further down the relay
+    /// tree may still lack them for a moment.
     fn has_announced(&self) -> bool {
         self.relay.is_done() && !self.rumors.is_spreading_entries()
     }
@@ -142,15 +146,16 @@ impl Gossip {
         matches!(self.leave, Leave::Preparing { .. } | Leave::Running { .. }) && self.for_messages.are_busy
     }
 
-    /// Returns an error if the user may no longer write and send. Both are allowed while a leave finishes answers.
+    /// Returns an error if the user may no longer write and send. Both are allowed while a leave finishes
+    /// answers.
     pub(crate) fn check_open(&self) -> Result<(), CallError> {
         if self.is_answering() { Ok(()) } else { self.check_member() }
     }
 
     pub(crate) fn leave_deadline(&self) -> Mono {
         let (spread, until) = match self.leave {
-            Leave::Running { told, spread, until } => {
-                (spread.map(|spread| if self.has_announced() { told } else { spread }), until)
+            Leave::Running { earliest_end, spread, until } => {
+                (spread.map(|spread| if self.has_announced() { earliest_end } else { spread }), until)
             }
             Leave::Preparing { until, has_locks: false } => return until,
             _ => return Mono::FAR,
@@ -162,15 +167,16 @@ impl Gossip {
     pub(crate) fn leave_timeout(&mut self, now: Now) {
         if matches!(self.leave, Leave::Preparing { until, has_locks: false } if until <= now.mono) {
             self.for_messages.is_draining = false;
-            self.go_on_leaving(now);
+            self.continue_leave(now);
         }
-        if let Leave::Running { told, spread: Some(spread), until } = self.leave {
-            if told <= now.mono && self.has_announced() {
-                self.leave = Leave::Running { told, spread: None, until };
+        if let Leave::Running { earliest_end, spread: Some(spread), until } = self.leave {
+            if earliest_end <= now.mono && self.has_announced() {
+                self.leave = Leave::Running { earliest_end, spread: None, until };
             } else if spread <= now.mono {
-                // If the host was paused meanwhile, the leave and the last writes were sent less often than necessary.
+                // If the host was paused meanwhile, the leave and the last writes were sent less often than
+                // necessary.
                 let late = now.mono.since(spread) > PAUSE_THRESHOLD && until > now.mono;
-                let again = Leave::Running { told, spread: None, until };
+                let again = Leave::Running { earliest_end, spread: None, until };
                 self.leave = if late { self.running_leave(now, until) } else { again };
             }
         }
@@ -184,6 +190,6 @@ impl Gossip {
     pub(crate) fn end_waits(&mut self, id: MemberId) {
         self.end_messages(id, self.roster.liveness(id) == Some(Liveness::Left));
         self.acks.handle_gone(id);
-        self.handover_gone(id);
+        self.handover.handle_gone(id);
     }
 }

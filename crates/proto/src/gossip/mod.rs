@@ -1,18 +1,8 @@
-//! The engine, [`Gossip`]: the only module that knows all components. Every input enters and every output leaves here.
+//! The engine, [`Gossip`]: the only module that knows all components. Every input enters and every output
+//! leaves here.
 //!
-//! - `mod.rs` has the state, and handles time and outputs
-//! - `inbound.rs` and `frames.rs` decode datagrams and frames, and give each message to its component
-//! - `actions.rs` carries out what components ask for
-//! - `outbound.rs` packs messages into datagrams and frames, within the budget
-//! - `commands.rs` has the calls for users
-//!
-//! Each of the other files has one subject, and connects it with the rest of the member: `claims.rs` liveness, `records.rs` member records and
-//! entries, `ephemeral.rs` values that live as long as their writer, `staleness.rs` long absences, `persistence.rs` the disk, `messages.rs`
-//! messages between members, `acks.rs` who holds a version, `locks.rs` locks, `seed_check.rs` who must be met before the first of them, `lines.rs`
-//! lines, `voters.rs` who votes for locks, `updates.rs` atomic updates, `leave.rs` leaving, `handover.rs` the writes of a member that leaves,
-//! `handshakes.rs` the handshakes of streams, `heal.rs` how a partition heals, `address.rs` and `mtu.rs` the way to others, `beats.rs` and `notice_limiter.rs` what
-//! was sent to them, `clock.rs` and `health.rs` what health reports and events tell, `logging.rs` what the user's logger receives.
-//! The state of a subject is private to its file.
+//! The engine dispatches messages and timers to the components, executes the actions that they return, and
+//! packs the outputs. It also has the commands for users.
 
 mod acks;
 mod actions;
@@ -24,15 +14,15 @@ mod claims;
 mod clock;
 mod cold_start;
 mod commands;
+mod contents;
 mod ephemeral;
 mod frames;
 mod handover;
 mod handshakes;
-mod heal;
 mod health;
 mod inbound;
 mod leave;
-mod lines;
+mod liveness_connections;
 mod locks;
 mod logging;
 mod messages;
@@ -42,9 +32,7 @@ mod outbound;
 mod persistence;
 mod ready;
 mod records;
-mod replaced;
 mod retention;
-mod seed_check;
 mod snapshot;
 mod staleness;
 #[cfg(test)]
@@ -52,7 +40,7 @@ mod tests;
 mod updates;
 mod voters;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -66,10 +54,14 @@ pub use crate::config::Seed;
 use crate::config::{Config, RepairRule};
 use crate::detector::Detector;
 use crate::entry::{Key, Version};
+use crate::exits::ExitDetector;
+use crate::handover::Handover;
+pub use crate::health::ClockOff;
+use crate::health::Health;
 use crate::join::Join;
 use crate::member::{
-    CHECKS_RECEIVER, Generation, HAS_LOGS, Incarnation, Liveness, Member, MemberId, Profile, QUERIES_BY_LOG,
-    READS_PARTIAL_LISTS, RESERVES_STAMPS, SERVES_MANY, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
+    Generation, Incarnation, Liveness, Member, Profile, READS_PARTIAL_LISTS, RESERVES_STAMPS,
+    SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
@@ -86,20 +78,19 @@ use crate::sync::Sync;
 use crate::sync::members::MemberIndex;
 use crate::time::{Mono, Now};
 use crate::transfer::Transfer;
+use crate::updates::Updates;
+pub use crate::updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten};
 use crate::wire;
 
 use beats::Beats;
-pub use clock::ClockOff;
 pub use handshakes::{SaltedVerdict, StreamReceiver};
-use heal::Heal;
 pub use health::HealthSignals;
 use leave::Leave;
-pub use lines::LineEnd;
+pub use liveness_connections::LineEnd;
 pub use locks::BootstrapProblem;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;
-pub use updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten};
 pub use voters::{QuorumRisk, Voter};
 
 /// Name, address and tags of a new member.
@@ -107,8 +98,8 @@ pub use voters::{QuorumRisk, Voter};
 pub struct Identity {
     /// 1..=128 bytes of printable UTF-8.
     pub name: String,
-    /// The generation that an earlier run of this member has saved. The new one is larger. Ignored if it is more than a day ahead of the
-    /// wall clock.
+    /// The generation that an earlier run of this member has saved. The new one is larger. Ignored if it is
+    /// more than a day ahead of the wall clock.
     pub generation_stored: Option<Generation>,
     /// The address that other members are to use.
     pub address: SocketAddr,
@@ -118,13 +109,14 @@ pub struct Identity {
 /// How many outputs the queue keeps room for while it is empty.
 const READY_CAPACITY: usize = 4;
 
-/// Makes `handle_timeout` and `deadline` of a list that has each timer once: when it is due, and what is done then, in this order.
+/// Makes `handle_timeout` and `deadline` of a list that has each timer once: when it is due, and what is done
+/// then, in this order.
 macro_rules! timers {
     ($self:ident, $now:ident; $($due:expr => $act:expr,)*) => {
         /// To be called at the time of the last [`Output::Wait`] or later.
         pub fn handle_timeout(&mut $self, $now: Now) {
             if !$self.has_stopped() {
-                $self.leave_future($now);
+                $self.reset_future_generation($now);
                 $(if $due <= $now.mono {
                     $act;
                 })*
@@ -141,8 +133,8 @@ macro_rules! timers {
     };
 }
 
-/// The protocol of one member. After each input (`handle_*`) or command, call [`Gossip::poll_output`] until it returns
-/// [`Output::Wait`].
+/// The protocol of one member. After each input (`handle_*`) or command, call [`Gossip::poll_output`] until
+/// it returns [`Output::Wait`].
 pub struct Gossip {
     config: Config,
     label: u16,
@@ -157,15 +149,13 @@ pub struct Gossip {
     staleness: Staleness,
     /// Users' keys whose old entries were dropped by `S7` and have not come back yet.
     dropped: BTreeMap<Key, Version>,
-    /// Live members that keep every tombstone for the full lifetime (`S10`).
-    tombstone_keepers: BTreeSet<MemberId>,
     join: Join,
     own_address: OwnAddress,
     observed_addresses: ObservedAddresses,
     mtu: MtuDiscovery,
     transfer: Transfer,
     acks: ReplicationAcks,
-    updates: updates::Updates,
+    updates: Updates,
     cold_start: ColdStart,
     persistence: Persistence,
     for_messages: messages::ForMessages,
@@ -180,7 +170,6 @@ pub struct Gossip {
     waits_until: Mono,
     traffic: Traffic,
     messages: MessageCounts,
-    logging: logging::Logging,
     /// What the engine itself counts for the metrics of these components.
     detector_counts: DetectorMetrics,
     rumor_counts: RumorMetrics,
@@ -189,14 +178,12 @@ pub struct Gossip {
     is_watched: bool,
     notice_limiter: NoticeLimiter,
     beats: Beats,
-    clock: clock::Clock,
-    reports: health::Reports,
-    capacity: capacity::Capacity,
-    heal: Heal,
+    health: Health,
     leave: Leave,
-    handover: handover::Handover,
+    handover: Handover,
     handshakes: handshakes::Handshakes,
     locking: locks::Locking,
+    exits: ExitDetector,
     voters: voters::Voters,
     /// Whether this member has stopped because another one has its name.
     conflicted: bool,
@@ -222,14 +209,7 @@ impl Gossip {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
             id: voters::draw_id_on_host(&config, &mut rng),
-            revision: HAS_LOGS
-                | QUERIES_BY_LOG
-                | CHECKS_RECEIVER
-                | SERVES_MANY
-                | RESERVES_STAMPS
-                | repairs
-                | voters::capabilities(&config)
-                | bulk::capabilities(&config),
+            revision: RESERVES_STAMPS | repairs | voters::capabilities(&config) | bulk::capabilities(&config),
             address: identity.address,
             tags: identity.tags,
         };
@@ -252,14 +232,13 @@ impl Gossip {
             index: MemberIndex::default(),
             staleness: Staleness::new(&config, now),
             dropped: BTreeMap::new(),
-            tombstone_keepers: BTreeSet::new(),
             join: Join::new(&config, now, &mut rng),
             own_address: OwnAddress::default(),
             observed_addresses: ObservedAddresses::default(),
             mtu: MtuDiscovery::new(limits.datagram_bytes_max, config.datagram_rate()),
             transfer: Transfer::new(&config, now),
             acks: ReplicationAcks::new(now),
-            updates: updates::Updates::default(),
+            updates: Updates::new(&config),
             cold_start: ColdStart::default(),
             persistence: Persistence::new(now, &config),
             for_messages: messages::ForMessages::default(),
@@ -271,21 +250,18 @@ impl Gossip {
             waits_until: now.mono,
             traffic: Traffic::default(),
             messages: MessageCounts::default(),
-            logging: logging::Logging::default(),
             detector_counts: DetectorMetrics::default(),
             rumor_counts: RumorMetrics::default(),
             changes: 0,
             is_watched: true,
             notice_limiter: NoticeLimiter::new(),
             beats: Beats::default(),
-            clock: clock::Clock::default(),
-            reports: health::Reports::default(),
-            capacity: capacity::Capacity::default(),
-            heal: Heal::new(),
+            health: Health::new(&config),
             leave: Leave::No,
-            handover: handover::Handover::default(),
+            handover: Handover::new(&config),
             handshakes: handshakes::Handshakes::default(),
             locking: locks::Locking::new(locks),
+            exits: ExitDetector::new(&config),
             voters: voters::Voters::default(),
             conflicted: false,
             rng,
@@ -293,7 +269,8 @@ impl Gossip {
         })
     }
 
-    /// Whether this member has left for good or was stopped by a name conflict. Then it sends and accepts nothing.
+    /// Whether this member has left for good or was stopped by a name conflict. Then it sends and accepts
+    /// nothing.
     fn has_stopped(&self) -> bool {
         self.conflicted || self.leave == Leave::Done
     }
@@ -312,12 +289,12 @@ impl Gossip {
         self.store.deadline() => self.expire(now),
         self.renewal_deadline() => self.renew_ephemerals(now),
         self.roster.deadline() => self.forget_members(now),
-        self.heal.deadline() => self.end_heal(now),
-        self.locking.deadline() => self.locks_timeout(now),
+        self.health.heal.deadline() => self.end_heal(now),
+        self.locking.deadline(self.exits.deadline()) => self.locks_timeout(now),
         self.calls_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
         self.split_brain_deadline() => self.split_brain_timeout(now),
         self.cold_start_deadline() => self.cold_start_timeout(now),
-        self.handover_deadline() => self.handover_timeout(now),
+        self.handover.deadline() => self.handover_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),
         // `poll_output` sends what is due of the relay tree, and saves what is due.
         self.relay.deadline(self.own_records_from()) => {},
@@ -338,11 +315,13 @@ impl Gossip {
         }
     }
 
-    /// The next thing that the host has to do. The bytes for `Transmit` and `Send` are put into `buf`, which is cleared first.
+    /// The next thing that the host has to do. The bytes for `Transmit` and `Send` are put into `buf`, which
+    /// is cleared first.
     pub fn poll_output(&mut self, now: Now, buf: &mut Vec<u8>) -> Output {
         buf.clear();
-        self.record_lateness(now.mono);
-        // A component whose deadline stays in the past must not keep the host busy: after a few passes it waits for a millisecond.
+        self.health.clocks.check_pause(now.mono, self.waits_until);
+        // A component whose deadline stays in the past must not keep the host busy: after a few passes it
+        // waits for a millisecond.
         let mut passes = 0;
         loop {
             if let Some(ready) = self.ready.pop_front() {
@@ -374,8 +353,8 @@ impl Gossip {
         }
     }
 
-    /// How many records this member sends in a second, or receives if those are more, smoothed over 250 ms. The host sees from it how busy the
-    /// member is.
+    /// How many records this member sends in a second, or receives if those are more, smoothed over 250 ms.
+    /// The host sees from it how busy the member is.
     pub fn records_per_second(&self, now: Now) -> f64 {
         self.relay.records_per_second(now.mono)
     }
@@ -437,21 +416,19 @@ impl Gossip {
     fn audit_tables(&self) -> Result<(), String> {
         let tables = [
             ("observed addresses", self.observed_addresses.len(), OBSERVED_MAX),
-            self.heal.size(),
             self.beats.size(),
-            ("clocks", self.clock.len(), clock::DRIFTS_MAX),
             ("outbox", self.outbox.len, outbound::OUTBOX_MAX),
             ("waits for confirmation", self.acks.len(), crate::acks::WAITERS_MAX),
         ];
-        let heard = self
+        let per_peer = self
             .staleness
             .tables()
             .into_iter()
-            .chain(self.reports.tables())
+            .chain(self.health.tables())
             .chain(self.notice_limiter.tables());
-        let strangers =
+        let never_synced =
             ("members never synchronised", self.staleness.strangers(), self.config.limits.members_max);
-        match tables.into_iter().chain(heard).chain([strangers]).find(|(_, len, max)| len > max) {
+        match tables.into_iter().chain(per_peer).chain([never_synced]).find(|(_, len, max)| len > max) {
             Some((name, len, max)) => Err(format!("{name} holds {len}, more than {max}")),
             None => self.outbox.audit().and_then(|()| self.relay.audit()),
         }

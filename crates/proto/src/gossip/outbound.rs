@@ -1,4 +1,5 @@
-//! The send queue. Messages for the same address share datagrams; datagrams of rumors are encoded once and sent to several members.
+//! The send queue. Messages for the same address share datagrams; datagrams of rumors are encoded once and
+//! sent to several members.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -94,8 +95,9 @@ impl Outbox {
         None
     }
 
-    /// Takes the oldest messages for `to` that fit into one datagram. If there are more, the address gets another turn.
-    fn take(&mut self, to: SocketAddr, room: usize) -> Option<Batch> {
+    /// Takes the oldest messages for `to` that fit into one datagram. If there are more, the address gets
+    /// another turn.
+    fn take(&mut self, to: SocketAddr, max_payload: usize) -> Option<Batch> {
         let posts = self.waiting.get_mut(&to)?;
         let first = posts.pop_front()?;
         let mut taken = Batch {
@@ -105,7 +107,8 @@ impl Outbox {
             bound_to: first.bound_to,
         };
         while posts.front().is_some_and(|post| {
-            taken.bytes + post.bytes <= room && post.bound_to.zip(taken.bound_to).is_none_or(|(a, b)| a == b)
+            taken.bytes + post.bytes <= max_payload
+                && post.bound_to.zip(taken.bound_to).is_none_or(|(a, b)| a == b)
         }) && let Some(post) = posts.pop_front()
         {
             taken.messages.push(post.message);
@@ -159,15 +162,16 @@ impl Gossip {
         Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
     }
 
-    /// Queues a message for an address. If it is too long for the path, it is split, or a record is only announced and then asked for
-    /// over a stream. Messages that cannot be split and those beyond [`OUTBOX_MAX`] are dropped and counted.
+    /// Queues a message for an address. If it is too long for the path, it is split, or a record is only
+    /// announced and then asked for over a stream. Messages that cannot be split and those beyond
+    /// [`OUTBOX_MAX`] are dropped and counted.
     pub(crate) fn post_to(&mut self, to: SocketAddr, message: Message, class: Class) {
         self.queue_message(to, None, message, class);
     }
 
     fn queue_message(&mut self, to: SocketAddr, bound_to: Option<MemberId>, message: Message, class: Class) {
         let bytes = wire::message_bytes(&message);
-        if bytes > self.config.base_room() && bytes > self.room_to(to) {
+        if bytes > self.config.base_room() && bytes > self.max_payload_to(to) {
             for part in self.split(message) {
                 self.queue_message(to, bound_to, part, class);
             }
@@ -180,7 +184,8 @@ impl Gossip {
         self.outbox.push(to, QueuedMessage { message, bytes, class, bound_to });
     }
 
-    /// The address to which datagrams for a member go: that in its record, unless it answers only at another one.
+    /// The address to which datagrams for a member go: that in its record, unless it answers only at another
+    /// one.
     pub(crate) fn address_of(&self, id: MemberId) -> Option<SocketAddr> {
         self.roster.profile(id).map(|p| self.observed_addresses.address_of(id, p.address))
     }
@@ -197,7 +202,8 @@ impl Gossip {
     /// Sends messages that must share one datagram. Together they fit [`crate::Config::room`].
     pub(crate) fn post_together(&mut self, now: Now, to: MemberId, messages: Vec<Message>, class: Class) {
         let Some(address) = self.address_of(to) else { return };
-        // What waits for this address leaves first. Otherwise it could fill the datagram, and `messages` would be split over two.
+        // What waits for this address leaves first. Otherwise it could fill the datagram, and `messages`
+        // would be split over two.
         while self.outbox.has(address) {
             self.pack_for(now, address);
         }
@@ -212,7 +218,8 @@ impl Gossip {
         self.post(to, Message::Claims(vec![claim]), Class::Detector);
     }
 
-    /// Makes the next datagrams of queued messages, of the relay tree or of rumors. Returns false if there is nothing to send.
+    /// Makes the next datagrams of queued messages, of the relay tree or of rumors. Returns false if there is
+    /// nothing to send.
     pub(crate) fn pack(&mut self, now: Now) -> bool {
         if let Some(to) = self.outbox.next() {
             self.pack_for(now, to);
@@ -221,17 +228,17 @@ impl Gossip {
         if self.relay.deadline(self.own_records_from()) <= now.mono && self.pack_relay(now) {
             return true;
         }
-        let parcel = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng);
-        let Some(parcel) = parcel else { return false };
+        let payload = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng);
+        let Some(payload) = payload else { return false };
         let may_split = self.config.room() > self.config.base_room();
-        let messages = if may_split { parcel.messages.clone() } else { Vec::new() };
-        let Some(bytes) = self.encode(parcel.messages) else { return true };
+        let messages = if may_split { payload.messages.clone() } else { Vec::new() };
+        let Some(bytes) = self.encode(payload.messages) else { return true };
         let is_long = bytes.len() - HEADER_BYTES > self.config.base_room();
-        for id in parcel.to {
+        for id in payload.to {
             let Some(to) = self.address_of(id) else { continue };
-            if is_long && bytes.len() - HEADER_BYTES > self.room_to(to) {
+            if is_long && bytes.len() - HEADER_BYTES > self.max_payload_to(to) {
                 for message in messages.iter().cloned() {
-                    self.post_to(to, message, parcel.class);
+                    self.post_to(to, message, payload.class);
                 }
             } else {
                 self.transmit(to, bytes.clone());
@@ -240,7 +247,8 @@ impl Gossip {
         true
     }
 
-    /// When this member may send its own records: a joining one waits for the list of members, but not if it is already leaving.
+    /// When this member may send its own records: a joining one waits for the list of members, but not if it
+    /// is already leaving.
     pub(crate) fn own_records_from(&self) -> Mono {
         if self.leave.has_begun() { Mono(0) } else { self.join.own_records_from() }
     }
@@ -270,8 +278,8 @@ impl Gossip {
         true
     }
 
-    /// Encodes a datagram with these messages. Those that break a rule of the wire format are left out and counted. None if no message is
-    /// left.
+    /// Encodes a datagram with these messages. Those that break a rule of the wire format are left out and
+    /// counted. None if no message is left.
     pub(crate) fn encode(&mut self, mut messages: Vec<Message>) -> Option<Arc<[u8]>> {
         merge_claims(&mut messages);
         let mut bytes = take(&mut self.encoding);
@@ -303,8 +311,10 @@ impl Gossip {
     fn pack_for(&mut self, now: Now, to: SocketAddr) {
         let base = self.config.base_room();
         let may_be_long = self.config.room() > base && self.outbox.bytes(to) > base;
-        let room = if may_be_long { self.room_to(to) } else { base };
-        let Some(Batch { mut messages, bytes, class, bound_to }) = self.outbox.take(to, room) else { return };
+        let max_payload = if may_be_long { self.max_payload_to(to) } else { base };
+        let Some(Batch { mut messages, bytes, class, bound_to }) = self.outbox.take(to, max_payload) else {
+            return;
+        };
         let wire_bytes = bytes + HEADER_BYTES + self.config.seal_bytes + DATAGRAM_OVERHEAD;
         if !self.budget.try_spend(now.mono, class, wire_bytes) {
             self.traffic.dropped_overload += 1;
@@ -316,8 +326,8 @@ impl Gossip {
         }
     }
 
-    /// Encodes a frame for a stream. If a message breaks a rule of the wire format, the stream is closed, because the other end would
-    /// wait for the message.
+    /// Encodes a frame for a stream. If a message breaks a rule of the wire format, the stream is closed,
+    /// because the other end would wait for the message.
     pub(crate) fn send_frame(&mut self, now: Now, stream: StreamId, messages: &[Message]) {
         let mut bytes = Vec::new();
         wire::begin(&self.header(), &mut bytes);
@@ -333,7 +343,8 @@ impl Gossip {
     }
 }
 
-/// The order of messages within a datagram: those that need an answer at once, then records, ids, claims and requests for records.
+/// The order of messages within a datagram: those that need an answer at once, then records, ids, claims and
+/// requests for records.
 fn order_in_datagram(message: &Message) -> u8 {
     match message {
         Message::Beat(_) | Message::Ack { .. } | Message::Ping { .. } | Message::PingVia { .. } => 0,

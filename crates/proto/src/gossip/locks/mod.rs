@@ -1,7 +1,9 @@
-//! Connects the locks to the engine: sends their messages, passes their events to the user, and reports exits, pauses and sleep to them.
+//! Connects the locks to the engine: sends their messages, passes their events to the user, and reports
+//! exits, pauses and sleep to them.
 
 mod bootstrap;
-mod evidence;
+mod exits;
+mod seeds;
 mod split_brain;
 
 use std::sync::Arc;
@@ -11,8 +13,8 @@ use hearsay_locks::types::{LockEvent, LockKey, Presence, REQUESTS_MAX, Refusal, 
 use hearsay_locks::{LockMessage, Locks, LocksState, VoterState};
 
 use super::Gossip;
-use super::seed_check::SeedChecks;
 use crate::budget::Class;
+use crate::exits::SeedChecks;
 use crate::member::{Liveness, MemberId};
 use crate::output::{CallError, Event, LockRefusal};
 use crate::persistence::rows::{Acquaintance, Write};
@@ -21,11 +23,10 @@ use crate::persistence::votes::Restored;
 use crate::time::{Mono, Now};
 use crate::wire::{self, Message};
 pub use bootstrap::BootstrapProblem;
-use evidence::Evidence;
-pub(super) use evidence::refusal_counts;
 use split_brain::SplitBrain;
 
-/// Where the clock of the locks starts, in microseconds. Times before the start of the process are then still above zero.
+/// Where the clock of the locks starts, in microseconds. Times before the start of the process are then still
+/// above zero.
 const ORIGIN: Time = 3_600_000_000;
 
 /// Most dead members that a health report names.
@@ -34,35 +35,36 @@ const NAMED_MAX: usize = 20;
 /// Time after a join in which a member meets the others, if it ever does.
 const MEET_MAX: Time = 5_250_000;
 
-/// Shortest pause of this process that can explain why a lock was not granted, and for how long after the pause it can.
+/// Shortest pause of this process that can explain why a lock was not granted, and for how long after the
+/// pause it can.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_EXPLAINS: Duration = Duration::from_secs(2);
 
-/// Time after which locks do not go on by themselves any more, once the missing voters are dead or have ended.
+/// Time after which locks do not go on by themselves any more, once the missing voters are dead or have
+/// ended.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The locks of this member, and what they need to know of other instances and of sleep.
+/// The locks of this member, and what they need to know of seeds, storage and sleep.
 pub(super) struct Locking {
     pub(super) locks: Locks,
-    evidence: Evidence,
     /// How long the machine has slept since the host's clock began, in microseconds (`L20`).
     slept: Time,
     /// When this process last resumed, and how long it had been paused or asleep.
     pause: Option<(Mono, Duration)>,
     /// When this member first had asked all its seeds.
-    pub(super) joined_at: Time,
-    pub(super) seed_checks: SeedChecks,
+    joined_at: Time,
+    seed_checks: SeedChecks,
     /// Whether this member has ever seen more than half of its seeds (`L17`).
-    pub(super) saw_most: bool,
+    has_seen_majority: bool,
     has_met: bool,
     skips_bootstrap_wait: bool,
     split_brain: SplitBrain,
-    /// The folder in which this member saves its votes (`L22`).
-    folder: Option<u64>,
+    /// The directory in which this member saves its votes (`L22`).
+    directory: Option<u64>,
     /// The votes of earlier runs, until all rows are restored.
     restored: Restored,
-    /// The member that used the folder last.
-    pub(super) last_run: Option<MemberId>,
+    /// The member that used the directory last.
+    pub(super) previous_instance: Option<MemberId>,
     /// How many changes of votes are on the disk once the batch under way is.
     saving: u64,
 }
@@ -71,18 +73,17 @@ impl Locking {
     pub(super) fn new(locks: Locks) -> Locking {
         Locking {
             locks,
-            evidence: Evidence::default(),
             slept: 0,
             pause: None,
             joined_at: 0,
             seed_checks: SeedChecks::default(),
-            saw_most: false,
+            has_seen_majority: false,
             has_met: false,
             skips_bootstrap_wait: false,
             split_brain: SplitBrain::default(),
-            folder: None,
+            directory: None,
             restored: Restored::default(),
-            last_run: None,
+            previous_instance: None,
             saving: 0,
         }
     }
@@ -100,8 +101,9 @@ impl Locking {
         ORIGIN + self.slept + at.0 / 1_000
     }
 
-    pub(super) fn deadline(&self) -> Mono {
-        match self.locks.deadline().min(self.evidence.deadline()) {
+    /// When the locks are due, or the exit detector, whose deadline is on the same clock.
+    pub(super) fn deadline(&self, exits_due: Time) -> Mono {
+        match self.locks.deadline().min(exits_due) {
             Time::MAX => Mono::FAR,
             at => Mono(at.saturating_sub(ORIGIN + self.slept).saturating_add(1).saturating_mul(1_000)),
         }
@@ -109,29 +111,30 @@ impl Locking {
 }
 
 impl Gossip {
-    /// Lets this member save its votes in a folder that no other process can use at the same time. `folder` must differ for each folder, also
-    /// for a copy of one. Call it after [`Gossip::enable_persistence`] and before [`Gossip::restore`].
-    pub fn use_folder(&mut self, folder: u64) {
-        self.locking.folder = Some(folder);
+    /// Lets this member save its votes in a directory that no other process can use at the same time.
+    /// `directory` must differ for each directory, also for a copy of one. Call it after
+    /// [`Gossip::enable_persistence`] and before [`Gossip::restore`].
+    pub fn use_folder(&mut self, directory: u64) {
+        self.locking.directory = Some(directory);
         self.locking.locks.persist_votes();
     }
 
     pub(crate) fn locks_restore(&mut self, row: &Acquaintance) {
-        if let Some(folder) = self.locking.folder {
-            self.locking.restored.add(row, folder);
+        if let Some(directory) = self.locking.directory {
+            self.locking.restored.add(row, directory);
         }
     }
 
     /// Adds the votes that have changed to a batch. As the first one is made, all rows have been restored.
     pub(crate) fn locks_save(&mut self, writes: &mut Vec<Write>) {
-        let Some(folder) = self.locking.folder else { return };
+        let Some(directory) = self.locking.directory else { return };
         self.locking.restored.take().into_iter().for_each(|vote| self.locking.locks.restore_vote(vote));
-        if let Some(id) = self.locking.last_run.take() {
+        if let Some(id) = self.locking.previous_instance.take() {
             self.locking.locks.end_restore(id);
         }
         let own = self.roster.me().address();
         let rows = self.locking.locks.take_unsaved_votes();
-        writes.extend(rows.into_iter().flat_map(|row| votes::write(row, folder, own)));
+        writes.extend(rows.into_iter().flat_map(|row| votes::write(row, directory, own)));
         self.locking.saving = self.locking.locks.unsaved_votes().1;
     }
 
@@ -140,7 +143,8 @@ impl Gossip {
         self.locking.locks.handle_saved(self.locking.saving);
     }
 
-    /// Sets how long the machine has slept in total, as [`Now::mono`] stands still meanwhile. Call it before each input.
+    /// Sets how long the machine has slept in total, as [`Now::mono`] stands still meanwhile. Call it before
+    /// each input.
     pub fn set_slept(&mut self, slept: Duration) {
         let slept = Time::try_from(slept.as_micros()).unwrap_or(0);
         let more = Duration::from_micros(slept.saturating_sub(self.locking.slept));
@@ -150,8 +154,9 @@ impl Gossip {
         self.locking.slept = self.locking.slept.max(slept);
     }
 
-    /// Asks for the lock of a key, and returns the number of the request. [`Event::LockGranted`] or [`Event::LockRefused`] follows, at
-    /// the latest after `timeout`. With a timeout of zero it is refused as soon as somebody else has the lock.
+    /// Asks for the lock of a key, and returns the number of the request. [`Event::LockGranted`] or
+    /// [`Event::LockRefused`] follows, at the latest after `timeout`. With a timeout of zero it is refused as
+    /// soon as somebody else has the lock.
     ///
     /// # Errors
     /// [`CallError`]: too many requests, or this member has left.
@@ -167,9 +172,9 @@ impl Gossip {
     fn update_locks_joined(&mut self, at: Time) {
         // A member that is alone may found a group in the very call that asks for its first lock.
         let counts = self.locking.locks.counts_strangers_at(at) && !self.presumes_dead(at);
-        let strangers = if counts { self.strangers().len() } else { 0 };
+        let unknown_seeds = if counts { self.unknown_seeds().len() } else { 0 };
         let joined = self.check_unseen_seeds(at);
-        self.locking.locks.set_joined(joined, strangers);
+        self.locking.locks.set_joined(joined, unknown_seeds);
         self.update_placement(self.roster.my_id());
     }
 
@@ -180,13 +185,13 @@ impl Gossip {
     }
 
     /// Seeds at which somebody may run whom this member has never met.
-    pub(crate) fn strangers(&self) -> Vec<String> {
-        let mut strangers = self.seeds_in_sight().1;
-        if !strangers.is_empty() {
-            let known = self.locking.evidence.addresses().collect();
-            strangers.retain(|seed| !self.join.knows_seed(&self.roster, seed, &known));
+    pub(crate) fn unknown_seeds(&self) -> Vec<String> {
+        let mut unknown_seeds = self.seed_census().1;
+        if !unknown_seeds.is_empty() {
+            let known = self.exits.addresses().collect();
+            unknown_seeds.retain(|seed| !self.join.knows_seed(&self.roster, seed, &known));
         }
-        strangers
+        unknown_seeds
     }
 
     /// The join has ended, so this member has asked all its seeds.
@@ -200,24 +205,26 @@ impl Gossip {
     pub fn unlock(&mut self, now: Now, request: u64) {
         let at = self.locking.time(now);
         self.locking.locks.release(at, request);
-        self.updates_unlocked(request);
+        self.updates.forget_lock(request);
     }
 
-    /// Whether this lock is held at this moment. The answer is right even if the process has just paused and no other input has come since.
+    /// Whether this lock is held at this moment. The answer is right even if the process has just paused and
+    /// no other input has come since.
     pub fn holds_lock(&self, now: Now, request: u64) -> bool {
         self.locking.locks.holds(self.locking.clock(now), request)
     }
 
-    /// Says that the event loop of the user's process turns, and returns after which time it must be said again. If no call comes for
-    /// `locks.blocked_max` more, all locks are given back (`L21`).
+    /// Says that the event loop of the user's process turns, and returns after which time it must be said
+    /// again. If no call comes for `locks.blocked_max` more, all locks are given back (`L21`).
     pub fn attend_locks(&mut self, now: Now) -> Duration {
         let at = self.locking.time(now);
         Duration::from_micros(self.locking.locks.attend(at))
     }
 
-    /// Whether this member has met the rest of the cluster: after it had asked its seeds, each was a living member or refused. Members
-    /// that start together may see a part of the others first. True at the latest some seconds after the join, as a seed may never come back.
-    /// So this is no guarantee, and refusals of other machines may shorten the wait, unlike that of the locks.
+    /// Whether this member has met the rest of the cluster: after it had asked its seeds, each was a living
+    /// member or refused. Members that start together may see a part of the others first. True at the latest
+    /// some seconds after the join, as a seed may never come back. So this is no guarantee, and refusals of
+    /// other machines may shorten the wait, unlike that of the locks.
     pub fn has_met(&mut self, now: Now) -> bool {
         if !self.locking.has_met {
             let at = self.locking.time(now);
@@ -229,7 +236,8 @@ impl Gossip {
         self.locking.has_met
     }
 
-    /// The keeper and the voters; `None` if nobody has ever asked for a lock, or if too few members live for the first one (`L23`).
+    /// The keeper and the voters; `None` if nobody has ever asked for a lock, or if too few members live for
+    /// the first one (`L23`).
     pub fn locks_state(&self) -> Option<LocksState> {
         self.locking.locks.state()
     }
@@ -239,7 +247,8 @@ impl Gossip {
         self.locking.locks.term()
     }
 
-    /// Which voters are missing, as text for the user: `1 of 3 voters answers; missing: api-2 (dead for 40 s)`. `None` if all are alive.
+    /// Which voters are missing, as text for the user:
+    /// `1 of 3 voters answers; missing: api-2 (dead for 40 s)`. `None` if all are alive.
     pub fn locks_missing(&self) -> Option<String> {
         if self.locking.locks.awaits_operator() {
             return Some("locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once".to_owned());
@@ -250,8 +259,8 @@ impl Gossip {
                     "this member has not joined a cluster yet, because no seed has answered".to_owned(),
                 );
             }
-            let (here, unseen) = self.seeds_in_sight();
-            if !self.locking.saw_most && !unseen.is_empty() {
+            let (here, unseen) = self.seed_census();
+            if !self.locking.has_seen_majority && !unseen.is_empty() {
                 let (all, unseen) = (here + unseen.len(), unseen.join(", "));
                 return Some(format!(
                     "before the first lock, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
@@ -259,7 +268,8 @@ impl Gossip {
             }
             let dead: Vec<Arc<str>> = self.roster.dead_ids().filter_map(|id| self.name_of(id)).collect();
             let mut missing = "a majority of the members must answer before the first lock".to_owned();
-            for (what, names) in [("dead:", dead.join(", ")), ("not seen yet:", self.strangers().join(", "))]
+            for (what, names) in
+                [("dead:", dead.join(", ")), ("not seen yet:", self.unknown_seeds().join(", "))]
             {
                 if !names.is_empty() {
                     missing += &format!("; {what} {names}");
@@ -300,8 +310,8 @@ impl Gossip {
         format!("{count} of {all} voters do not answer: {names}; restart them if they are down")
     }
 
-    /// Why no lock can be granted, and what frees the locks if that lasts, as text for the user. `None` if locks can be granted, or if
-    /// nobody has ever asked for one.
+    /// Why no lock can be granted, and what frees the locks if that lasts, as text for the user. `None` if
+    /// locks can be granted, or if nobody has ever asked for one.
     pub fn locks_problem(&self) -> Option<String> {
         let state = self.locks_state().filter(|state| !state.can_decide)?;
         let missing = self.locks_missing()?;
@@ -315,7 +325,7 @@ impl Gossip {
             let names: Option<Vec<Arc<str>>> = ids.map(|id| self.name_of(id)).collect();
             names.filter(|names| !names.is_empty()).map(|names| names.join(", "))
         };
-        let (living, missing): (Vec<&VoterState>, Vec<&VoterState>) =
+        let (live, missing): (Vec<&VoterState>, Vec<&VoterState>) =
             state.voters.iter().partition(|v| v.presence == Presence::Alive);
         let is_known = |id: &MemberId| self.roster.liveness(*id) == Some(Liveness::Dead);
         if !state.dead.is_empty() && state.dead.iter().all(is_known) {
@@ -326,17 +336,17 @@ impl Gossip {
         }
         // Nobody can give up a member whose name another one has taken, or one that has ended already.
         let lasts = missing.iter().all(|v| v.since >= STUCK_TIMEOUT || v.since.is_zero());
-        let living = list(&mut living.iter().map(|v| v.id)).filter(|_| lasts)?;
-        Some(format!("if they have exited, restart the remaining voters: {living}"))
+        let live = list(&mut live.iter().map(|v| v.id)).filter(|_| lasts)?;
+        Some(format!("if they have exited, restart the remaining voters: {live}"))
     }
 
     pub(crate) fn locks_timeout(&mut self, now: Now) {
         self.notice_pause(now);
         let at = self.locking.time(now);
         self.update_locks_joined(at);
-        self.evidence_timeout(now);
+        self.with_exits(now, |exits, cx| exits.handle_timeout(cx));
         self.locking.locks.handle_timeout(at);
-        self.greet_unseen(now);
+        self.send_hello_to_open_seeds(now);
     }
 
     pub(crate) fn handle_locks(&mut self, now: Now, from: MemberId, message: LockMessage) {
@@ -346,7 +356,7 @@ impl Gossip {
         let at = self.locking.time(now);
         self.update_locks_joined(at);
         if self.locking.locks.is_canvassed(from, &message) {
-            self.greet_all_unseen(now);
+            self.send_hello_to_unseen_seeds(now);
         }
         let voted_in = self.group_voted_in().filter(|_| !self.locking.locks.is_retiring(at));
         let (had_term, was_working) = (self.locks_term().is_some(), !self.locking.locks.lacks_group_at(at));
@@ -360,7 +370,7 @@ impl Gossip {
 
     /// Forgets a member that is dead or has left.
     pub(crate) fn locks_forget(&mut self, id: MemberId) {
-        self.locking.evidence.forget(id);
+        self.exits.forget(id);
         self.locking.locks.forget(id);
     }
 
@@ -370,7 +380,8 @@ impl Gossip {
         self.locking.locks.renew(at, id);
     }
 
-    /// Gives locks and the role of the keeper back before the leave spreads (`L16`). False if there is nothing to give back.
+    /// Gives locks and the role of the keeper back before the leave spreads (`L16`). False if there is
+    /// nothing to give back.
     pub(crate) fn locks_leave(&mut self, now: Now) -> bool {
         if self.locking.locks.is_idle() {
             return false;
@@ -391,8 +402,8 @@ impl Gossip {
     }
 
     /// Sends the term that this member knows beside a heartbeat, if that is due.
-    pub(crate) fn locks_beside_beat(&mut self, now: Now, to: MemberId) {
-        if self.locking.evidence.is_addressable(to) {
+    pub(crate) fn piggyback_term(&mut self, now: Now, to: MemberId) {
+        if self.exits.is_addressable(to) {
             let at = self.locking.time(now);
             if let Some(message) = self.locking.locks.heartbeat_piggyback(at) {
                 self.post(to, Message::Locks(Box::new(message)), Class::Detector);
@@ -400,7 +411,7 @@ impl Gossip {
         }
     }
 
-    pub(crate) fn locks_beside_welcome(&mut self, to: MemberId) {
+    pub(crate) fn piggyback_term_on_welcome(&mut self, to: MemberId) {
         if let Some(message) = self.locking.locks.welcome_piggyback() {
             self.post(to, Message::Locks(Box::new(message)), Class::Detector);
         }
@@ -418,7 +429,7 @@ impl Gossip {
     pub(crate) fn run_locks(&mut self, now: Now) -> bool {
         self.notice_pause(now);
         if let Some((to, message)) = self.locking.locks.poll_message() {
-            if self.locking.evidence.is_contested(to) {
+            if self.exits.is_contested(to) {
                 return true;
             }
             let message = Message::Locks(Box::new(message));
@@ -429,7 +440,8 @@ impl Gossip {
             }
             return true;
         }
-        match self.locking.locks.poll_event().inspect(|event| self.updates_lock_event(now, event)) {
+        match self.locking.locks.poll_event().inspect(|event| self.updates.handle_lock_event(now.mono, event))
+        {
             Some(LockEvent::Granted { request, token }) => {
                 self.record_granting(now);
                 self.emit(Event::LockGranted { request, token });

@@ -7,13 +7,13 @@ mod bulk;
 mod capacity;
 mod clocks;
 mod health;
+mod joining;
 mod locks;
 mod meeting;
 mod network;
-mod newcomers;
 mod repair;
 mod rewritten;
-mod room;
+mod small_store;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ use network::{World, address};
 use super::*;
 use crate::budget::Class;
 use crate::entry::{Entry, ephemeral_ttl_ms};
-use crate::member::{Accuser, Claim};
+use crate::member::{Accuser, Claim, MemberId};
 use crate::output::{Change, ChangeKind, Healed};
 use crate::record::Record;
 use crate::store::MergedEntry;
@@ -321,7 +321,7 @@ fn death_revival_and_heal_are_told_in_order_once_on_both_sides() {
         assert_eq!(world.hosts[host].gossip.metrics(world.now_of(host)).gauges.members_dead, 2);
         assert!(gone.iter().all(|n| {
             let id = world.hosts[host].gossip.member(n).unwrap().id();
-            !world.hosts[host].gossip.clock.knows(id)
+            !world.hosts[host].gossip.health.clocks.knows(id)
         }));
     }
     world.cut.clear();

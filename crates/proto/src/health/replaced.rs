@@ -1,15 +1,15 @@
-//! Dead members whose work another one does now. A platform that replaces processes gives the new ones other names and addresses, and old ones
-//! that do not leave in order count as dead.
+//! Dead members whose work another one does now. A platform that replaces processes gives the new ones other
+//! names and addresses, and old ones that do not leave in order count as dead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::Gossip;
 use crate::member::{Liveness, MemberId, Profile};
+use crate::roster::Roster;
 use crate::time::Now;
 
-/// A platform may start the new process this long before it ends the old one, in milliseconds. Members that started together, within this
-/// time of each other, do not replace each other so.
+/// A platform may start the new process this long before it ends the old one, in milliseconds. Members that
+/// started together, within this time of each other, do not replace each other so.
 const OVERLAP_MS: u64 = 300_000;
 
 /// A member that has died, and when, in milliseconds of the wall clock.
@@ -61,24 +61,19 @@ fn replaced(deaths: &[Death<'_>], mut all: Vec<&Profile>) -> BTreeSet<MemberId> 
     found
 }
 
-impl Gossip {
-    /// The dead members in whose place another one has started.
-    pub(super) fn replaced(&self, now: Now) -> BTreeSet<MemberId> {
-        if self.roster.dead() == 0 {
-            return BTreeSet::new();
-        }
-        let profile = |id: MemberId| self.roster.profile(id).map(Arc::as_ref);
-        let gone: Vec<_> = self.roster.gone().collect();
-        let dead = gone.iter().rev().filter(|(id, _)| self.roster.liveness(*id) == Some(Liveness::Dead));
-        let deaths = dead.filter_map(|(id, since)| {
-            let ago = now.mono.since(*since).as_millis() as u64;
-            Some(Death { of: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
-        });
-        let deaths: Vec<Death<'_>> = deaths.collect();
-        let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(OVERLAP_MS));
-        let all = self.roster.living_ids().chain(gone.iter().map(|(id, _)| *id)).filter_map(profile);
-        replaced(&deaths, all.filter(|p| p.generation.0 >= earliest).collect())
-    }
+/// The dead members for which a replacement has started.
+pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> {
+    let profile = |id: MemberId| roster.profile(id).map(Arc::as_ref);
+    let gone: Vec<_> = roster.gone().collect();
+    let dead = gone.iter().rev().filter(|(id, _)| roster.liveness(*id) == Some(Liveness::Dead));
+    let deaths = dead.filter_map(|(id, since)| {
+        let ago = now.mono.since(*since).as_millis() as u64;
+        Some(Death { of: profile(*id)?, at: now.wall.0.saturating_sub(ago) })
+    });
+    let deaths: Vec<Death<'_>> = deaths.collect();
+    let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(OVERLAP_MS));
+    let all = roster.living_ids().chain(gone.iter().map(|(id, _)| *id)).filter_map(profile);
+    replaced(&deaths, all.filter(|p| p.generation.0 >= earliest).collect())
 }
 
 #[cfg(test)]
@@ -96,7 +91,8 @@ mod tests {
         Profile { name: name.into(), generation, id: MemberId(id), revision: 0, address, tags }
     }
 
-    /// Ids of the dead members that nobody has replaced. Each comes with the minute of its death; 0 means that it lives.
+    /// Ids of the dead members that nobody has replaced. Each comes with the minute of its death; 0 means
+    /// that it lives.
     fn missing(members: &[(Profile, u64)]) -> Vec<u64> {
         let mut deaths: Vec<Death<'_>> = members
             .iter()
@@ -110,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_deployment_leaves_nobody_missing_and_a_crash_does() {
-        // Three pods, replaced twice one after the other; each new one starts a minute before the old one is killed.
+        // Three pods, replaced twice one after the other; each new one starts a minute before the old one is
+        // killed.
         let mut members: Vec<(Profile, u64)> = (0..9)
             .map(|n| {
                 let (round, name) = (n / 3, format!("api-{n}x{n}-{n}"));

@@ -1,0 +1,521 @@
+//! Decides what is evidence that a process instance has exited (`L14`). `docs/protocol/exit-evidence.md` has
+//! the assumption behind each rule.
+//!
+//! Evidence frees the locks of an instance before its lease expires, so it must be about that very instance.
+//! Records, names and addresses are never evidence: they may be outdated, and they pass from one process to
+//! another. Two more kinds of evidence need no fact from the gossip, so the locks apply them: a storage
+//! directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
+
+mod seeds;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_base::Backoff;
+use hearsay_locks::Locks;
+use hearsay_locks::types::{Time, stretch};
+
+pub use seeds::SeedChecks;
+
+use crate::config::Config;
+use crate::member::{HAS_LOCKS, Incarnation, Liveness, MemberId, Profile};
+use crate::rng::Rng;
+use crate::roster::Roster;
+use crate::tables::Recent;
+use crate::time::Mono;
+
+/// Most entries of `checks` and of `refuted`. When full, the oldest makes room.
+const RECENT_MAX: usize = 64;
+/// Time in which a member that counts as exited must answer. Its next message after that starts another
+/// check.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for which health reports name a member that counted as exited while it ran.
+const REFUTED_TTL: Duration = Duration::from_secs(600);
+
+/// The delays after which an unanswered ping to a contested address is repeated.
+const PING_RETRY: Backoff = Backoff::with_doublings(Duration::from_millis(100), 3);
+
+/// What the engine must do, in the order given.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ExitAction {
+    /// Send a PING to this address.
+    Ping { to: SocketAddr, seq: u32 },
+    /// Send a PING to the address at which this instance is expected.
+    PingInstance { id: MemberId, seq: u32 },
+    /// Pass the [verdict](ExitDetector::verdict) on this instance to the locks, because it may have changed.
+    Report(MemberId),
+    /// Notify the locks that an operator has called `forceLeave` for this instance.
+    GiveUp(MemberId),
+    /// Call [`ExitDetector::contest`], after the locks have received the earlier actions.
+    Contest { address: SocketAddr, new_id: Option<MemberId> },
+    /// Another instance has answered at the address of this one. Its leases still have to expire.
+    Displaced(MemberId),
+    /// This instance has proved that it runs, so the failure detector and the locks must drop their evidence
+    /// of its exit.
+    Refuted(MemberId),
+}
+
+/// What the [`ExitDetector`] needs from the engine to handle an input.
+pub struct ExitContext<'a> {
+    pub now: Mono,
+    /// The current time on the clock of the locks.
+    pub lock_time: Time,
+    pub roster: &'a Roster,
+    /// Knows which instances already count as exited.
+    pub locks: &'a Locks,
+    pub rng: &'a mut Rng,
+}
+
+/// What the failure detector knows about the exit of an instance (`D16`).
+#[derive(Clone, Copy)]
+pub struct Witnesses {
+    /// The instance was declared dead because witnesses saw it exit.
+    pub saw_exit: bool,
+    /// This member's liveness connection to the instance is open.
+    pub is_connected: bool,
+}
+
+/// What this member knows about another instance.
+#[derive(Clone, Copy, Debug)]
+struct Facts {
+    /// `None` if a newer instance has taken its name.
+    liveness: Option<Liveness>,
+    /// Its liveness connection closed and its ports then refused, as seen here or relayed (`D16`).
+    is_witnessed: bool,
+    /// A proxy or gateway is in front of it, so witnesses may have seen that exit instead.
+    is_forwarded: bool,
+    /// When another instance answered a ping to its address, if all leases from that time have expired.
+    displaced_at: Option<Time>,
+}
+
+/// What the locks may conclude about an instance.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    Running,
+    /// It may still run. That can start an election, but its leases run out first.
+    Silent,
+    /// It has lost its address at this time. That counts for revival (`L15`), and shortens no lease.
+    Displaced(Time),
+    /// Its leases are over.
+    Exited,
+}
+
+impl Facts {
+    fn verdict(self) -> Verdict {
+        match (self.liveness, self.displaced_at) {
+            // The instance said so after it had released its locks (`L16`), or an operator called
+            // `forceLeave`.
+            (Some(Liveness::Left), _) => Verdict::Exited,
+            (Some(Liveness::Dead) | None, _) if self.is_witnessed && !self.is_forwarded => Verdict::Exited,
+            // Other members reach it, whatever answers here.
+            (Some(Liveness::Alive), _) | (Some(Liveness::Suspect), None) => Verdict::Running,
+            (_, Some(at)) => Verdict::Displaced(at),
+            (Some(Liveness::Dead) | None, None) => Verdict::Silent,
+        }
+    }
+}
+
+/// Whether refused ports show that no process runs at a seed (`L17`). A firewall that rejects gives the same
+/// answers, so they count only on this member's own machine. `is_interface`: a network interface of this
+/// machine has the seed's IP address.
+pub fn refusal_counts(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
+    is_interface || seed.ip().is_loopback() || seed.ip() == me.address.ip() && !me.is_forwarded()
+}
+
+/// Another process instance that has locks.
+struct Instance {
+    /// The address in its latest record.
+    address: SocketAddr,
+    /// Its newest incarnation; `None` once it has left. A member that leaves raises it, and `forceLeave` does
+    /// not.
+    incarnation: Option<Incarnation>,
+    is_living: bool,
+    is_forwarded: bool,
+    /// Whether a witness has accused this incarnation. The failure detector forgets that when a restarted
+    /// process takes the name.
+    has_witness: bool,
+    /// Whether it has left by its own statement. It then still sends messages for a moment, which refute
+    /// nothing.
+    has_announced_leave: bool,
+    /// Whether another instance may have its address. Lock messages do not name their receiver, so none is
+    /// sent there.
+    is_contested: bool,
+    /// When another instance answered a ping to its address.
+    displaced_at: Option<Time>,
+}
+
+/// A ping that finds out which instance is at the address of a member. It is repeated until one answers.
+struct AddressPing {
+    seq: u32,
+    tries: u32,
+    due: Time,
+}
+
+/// Tracks the other process instances, and pings them when their exit or their address is in doubt.
+pub struct ExitDetector {
+    /// The longest time for which a lease can outlast its last renewal.
+    lease_max: Time,
+    instances: BTreeMap<MemberId, Instance>,
+    pings: BTreeMap<MemberId, AddressPing>,
+    /// Displaced instances whose leases may still run, with the time at which all have expired.
+    expiring: BTreeMap<MemberId, Time>,
+    /// Pings to instances that were heard from although they count as exited or displaced. A message may be
+    /// old, but the answer is fresh. Each has its sequence number, and whether the instance counted as
+    /// exited.
+    checks: Recent<MemberId, (u32, bool)>,
+    /// Instances that counted as exited and then answered, with name and address.
+    refuted: Recent<MemberId, (Arc<str>, SocketAddr)>,
+}
+
+impl ExitDetector {
+    pub fn new(config: &Config) -> ExitDetector {
+        ExitDetector {
+            lease_max: stretch(config.locks.session),
+            instances: BTreeMap::new(),
+            pings: BTreeMap::new(),
+            expiring: BTreeMap::new(),
+            checks: Recent::new(RECENT_MAX, CHECK_TIMEOUT),
+            refuted: Recent::new(RECENT_MAX, REFUTED_TTL),
+        }
+    }
+
+    /// Whether this member has locks, and lock messages to its address would reach no other instance.
+    pub fn is_addressable(&self, id: MemberId) -> bool {
+        self.instances.get(&id).is_some_and(|instance| !instance.is_contested)
+    }
+
+    /// Whether another instance may have the address of this one.
+    pub fn is_contested(&self, id: MemberId) -> bool {
+        self.instances.get(&id).is_some_and(|instance| instance.is_contested)
+    }
+
+    /// The address in the last record of this instance.
+    pub fn address_of(&self, id: MemberId) -> Option<SocketAddr> {
+        self.instances.get(&id).map(|instance| instance.address)
+    }
+
+    /// The addresses at which this member has known an instance.
+    pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.instances.values().map(|instance| instance.address)
+    }
+
+    pub fn deadline(&self) -> Time {
+        let pings = self.pings.values().map(|ping| ping.due);
+        pings.chain(self.expiring.values().copied()).min().unwrap_or(Time::MAX)
+    }
+
+    /// Drops every doubt about the address of this instance.
+    fn settle(&mut self, id: MemberId) {
+        self.pings.remove(&id);
+        self.expiring.remove(&id);
+        if let Some(instance) = self.instances.get_mut(&id) {
+            (instance.is_contested, instance.displaced_at) = (false, None);
+        }
+    }
+
+    pub fn forget(&mut self, id: MemberId) {
+        self.settle(id);
+        self.instances.remove(&id);
+    }
+
+    /// Whether the record of another living instance has the address of this one.
+    fn has_rival(&self, id: MemberId) -> bool {
+        let Some(address) = self.address_of(id) else { return false };
+        self.instances.iter().any(|(other, i)| *other != id && i.is_living && i.address == address)
+    }
+
+    /// What the locks may conclude about an instance.
+    pub fn verdict(&self, id: MemberId, roster: &Roster, witnesses: Witnesses) -> Verdict {
+        let (instance, liveness) = (self.instances.get(&id), roster.liveness(id));
+        let displaced_at = instance.and_then(|instance| instance.displaced_at);
+        // An instance that has lost its name cannot be suspected any more, so no second witness can come.
+        let is_one_enough = liveness.is_none() && !witnesses.is_connected;
+        let facts = Facts {
+            liveness,
+            is_witnessed: witnesses.saw_exit || is_one_enough && instance.is_some_and(|i| i.has_witness),
+            is_forwarded: instance.is_some_and(|instance| instance.is_forwarded),
+            displaced_at: displaced_at.filter(|_| !self.expiring.contains_key(&id)),
+        };
+        facts.verdict()
+    }
+
+    /// The name and address of each member that counted as exited and then answered, within [`REFUTED_TTL`].
+    pub fn refuted(&self, now: Mono) -> Vec<(Arc<str>, SocketAddr)> {
+        self.refuted.iter(now).map(|(_, member)| member.clone()).collect()
+    }
+
+    /// Handles a new member, or a change of a member's liveness or record.
+    pub fn handle_member(&mut self, id: MemberId, roster: &Roster) -> Vec<ExitAction> {
+        let profile = roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0);
+        let Some((profile, (incarnation, liveness))) = profile.zip(roster.live(id)) else {
+            return Vec::new();
+        };
+        let (address, has_left) = (profile.address, liveness == Liveness::Left);
+        let before = self.instances.get(&id);
+        let is_new = before.is_none();
+        let known = before.and_then(|instance| instance.incarnation);
+        let is_given_up = has_left && known == Some(incarnation);
+        // An instance that has moved, or has refuted a suspicion, ran later than what is known of its
+        // address.
+        let has_run = before.is_some_and(|instance| {
+            instance.address != address || instance.displaced_at.is_some() && known < Some(incarnation)
+        });
+        let is_back = liveness.is_living() && before.is_some_and(|instance| !instance.is_living);
+        let instance = Instance {
+            address,
+            incarnation: Some(incarnation).filter(|_| !has_left),
+            is_living: liveness.is_living(),
+            is_forwarded: profile.is_forwarded(),
+            has_witness: known == Some(incarnation) && before.is_some_and(|instance| instance.has_witness),
+            has_announced_leave: has_left && !is_given_up,
+            is_contested: before.is_some_and(|instance| instance.is_contested),
+            displaced_at: before.and_then(|instance| instance.displaced_at),
+        };
+        self.instances.insert(id, instance);
+        if has_run {
+            self.settle(id);
+        }
+        let mut actions = vec![ExitAction::Report(id)];
+        if is_given_up {
+            actions.push(ExitAction::GiveUp(id));
+        }
+        if is_new || has_run || is_back {
+            actions.push(ExitAction::Contest { address, new_id: is_new.then_some(id) });
+        }
+        actions
+    }
+
+    /// Records that a newer instance has taken the name of `old`, which therefore counts as dead.
+    pub fn handle_replaced(&mut self, old: MemberId) -> Option<ExitAction> {
+        self.instances.get_mut(&old)?.is_living = false;
+        Some(ExitAction::Report(old))
+    }
+
+    /// Records that a witness has seen this instance exit. `accused` is the incarnation in the witness's
+    /// claim, or `None` if this member is the witness.
+    pub fn handle_witness(
+        &mut self,
+        id: MemberId,
+        accused: Option<Incarnation>,
+        roster: &Roster,
+    ) -> Option<ExitAction> {
+        let instance = self.instances.get_mut(&id)?;
+        instance.has_witness |= accused.is_none() || accused >= instance.incarnation;
+        roster.liveness(id).is_none().then_some(ExitAction::Report(id))
+    }
+
+    /// The instances at this address that share it with this member or with another live instance.
+    pub fn contenders(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
+        let is_own = address == roster.me().address();
+        let there = || self.instances.iter().filter(|(_, instance)| instance.address == address);
+        let live = there().filter(|(_, instance)| instance.is_living).count();
+        there()
+            .filter(|(_, instance)| is_own || live > usize::from(instance.is_living))
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    /// Finds out which instance is at this address, if several records name it. The order in which the
+    /// records arrived does not show that. `new_id` is the instance whose first record has just arrived.
+    pub fn contest(
+        &mut self,
+        cx: &mut ExitContext<'_>,
+        address: SocketAddr,
+        new_id: Option<MemberId>,
+    ) -> Vec<ExitAction> {
+        let is_own = address == cx.roster.me().address();
+        let mut actions = Vec::new();
+        for id in self.contenders(address, cx.roster) {
+            if cx.locks.has_exited(id) && cx.roster.liveness(id).is_none() {
+                self.forget(id);
+                continue;
+            }
+            let Some(instance) = self.instances.get_mut(&id) else { continue };
+            let has_ended = cx.locks.has_ended(id);
+            // A new instance has no lock session yet, so no other instance could take its answers for its
+            // own.
+            instance.is_contested |= new_id != Some(id) || has_ended;
+            if has_ended || instance.displaced_at.is_some() {
+                continue;
+            }
+            if is_own {
+                // This member would answer the ping itself.
+                actions.extend(self.displace(cx.lock_time, id));
+            } else {
+                let ping = || AddressPing { seq: cx.rng.u32(), tries: 0, due: cx.lock_time };
+                self.pings.entry(id).or_insert_with(ping);
+            }
+        }
+        actions.extend(self.ping_addresses(cx));
+        actions
+    }
+
+    fn ping_addresses(&mut self, cx: &ExitContext<'_>) -> Vec<ExitAction> {
+        let mut actions = Vec::new();
+        let due = self.pings.iter().filter(|(_, ping)| ping.due <= cx.lock_time);
+        for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
+            if !self.has_rival(id) {
+                self.settle(id);
+            } else if cx.locks.has_exited(id) {
+                self.pings.remove(&id);
+            } else if let Some(ping) = self.pings.get_mut(&id) {
+                ping.due = cx.lock_time + PING_RETRY.delay(ping.tries).as_micros() as Time;
+                ping.tries = ping.tries.saturating_add(1);
+                actions.push(ExitAction::PingInstance { id, seq: ping.seq });
+            }
+        }
+        actions
+    }
+
+    /// Repeats pings, and reports the displaced instances whose leases have expired.
+    pub fn handle_timeout(&mut self, cx: &ExitContext<'_>) -> Vec<ExitAction> {
+        let mut actions = self.ping_addresses(cx);
+        self.expiring.retain(|id, until| {
+            let has_expired = *until <= cx.lock_time;
+            if has_expired {
+                actions.push(ExitAction::Report(*id));
+            }
+            !has_expired
+        });
+        actions
+    }
+
+    /// Handles a datagram from `sender`, which need not be in the member table. If the sender counts as
+    /// exited or displaced, it is pinged.
+    pub fn handle_sender(
+        &mut self,
+        cx: &mut ExitContext<'_>,
+        from: SocketAddr,
+        sender: MemberId,
+    ) -> Option<ExitAction> {
+        let is_doubted = match self.instances.get(&sender) {
+            Some(instance) if instance.has_announced_leave => false,
+            Some(instance) if instance.displaced_at.is_some() => true,
+            Some(instance) if instance.is_living => false,
+            _ => cx.locks.has_ended(sender),
+        };
+        if is_doubted { self.check_running(cx, sender, from) } else { None }
+    }
+
+    /// Pings an instance that counts as exited or displaced, unless such a ping is pending. Only a fresh
+    /// answer proves that it runs.
+    pub fn check_running(
+        &mut self,
+        cx: &mut ExitContext<'_>,
+        id: MemberId,
+        address: SocketAddr,
+    ) -> Option<ExitAction> {
+        if self.checks.contains(cx.now, &id) {
+            return None;
+        }
+        let seq = cx.rng.u32();
+        self.checks.insert(cx.now, id, (seq, cx.locks.has_ended(id)));
+        Some(ExitAction::Ping { to: address, seq })
+    }
+
+    /// Handles a direct ACK, which may answer one of this component's pings.
+    pub fn handle_ack(
+        &mut self,
+        cx: &ExitContext<'_>,
+        from: SocketAddr,
+        sender: MemberId,
+        seq: u32,
+    ) -> Vec<ExitAction> {
+        let check = self.checks.iter(cx.now).find(|(id, (sent, _))| **id == sender && *sent == seq);
+        if let Some(was_marked) = check.map(|(_, (_, was_marked))| *was_marked) {
+            self.checks.remove(&sender);
+            return self.handle_running(cx, from, sender, was_marked);
+        }
+        match self.pings.iter().find(|(_, ping)| ping.seq == seq).map(|(id, _)| *id) {
+            Some(id) if id == sender => {
+                self.settle(id);
+                Vec::new()
+            }
+            Some(id) => self.displace(cx.lock_time, id).into_iter().collect(),
+            None => Vec::new(),
+        }
+    }
+
+    /// Records that another instance has answered at the address of `id`, which may still run without a
+    /// network and hold leases.
+    fn displace(&mut self, at: Time, id: MemberId) -> Option<ExitAction> {
+        self.pings.remove(&id);
+        let instance = self.instances.get_mut(&id)?;
+        (instance.is_contested, instance.displaced_at) = (true, Some(at));
+        self.expiring.insert(id, at + self.lease_max);
+        Some(ExitAction::Displaced(id))
+    }
+
+    /// Drops all evidence against an instance that has proved that it runs. `was_marked`: the locks counted
+    /// it as exited.
+    fn handle_running(
+        &mut self,
+        cx: &ExitContext<'_>,
+        from: SocketAddr,
+        id: MemberId,
+        was_marked: bool,
+    ) -> Vec<ExitAction> {
+        match self.instances.get_mut(&id) {
+            Some(instance) if instance.has_announced_leave => return Vec::new(),
+            Some(instance) => instance.has_witness = false,
+            None => {}
+        }
+        self.settle(id);
+        if was_marked && let Some(member) = cx.roster.get(id).or_else(|| cx.roster.successor(id)) {
+            self.refuted.insert(cx.now, id, (member.name().clone(), from));
+        }
+        let mut actions = vec![ExitAction::Refuted(id)];
+        if cx.roster.is_living(id) {
+            actions.push(ExitAction::Report(id));
+        }
+        // The instance may run at another address than that of its record.
+        actions.extend(self.address_of(id).map(|address| ExitAction::Contest { address, new_id: None }));
+        actions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::{Generation, IS_FORWARDED, Tags};
+
+    #[test]
+    fn only_a_leave_and_witnesses_of_the_instance_itself_are_evidence() {
+        use Liveness::*;
+        let verdict = |liveness, is_witnessed, is_forwarded, displaced_at| {
+            Facts { liveness, is_witnessed, is_forwarded, displaced_at }.verdict()
+        };
+        assert_eq!(verdict(Some(Left), false, true, None), Verdict::Exited);
+        assert_eq!(verdict(Some(Dead), true, false, Some(7)), Verdict::Exited);
+        assert_eq!(verdict(Some(Dead), true, true, None), Verdict::Silent, "a proxy may have exited");
+        assert_eq!(verdict(Some(Dead), false, false, None), Verdict::Silent);
+        assert_eq!(verdict(None, false, false, None), Verdict::Silent, "it has only lost its name");
+        assert_eq!(verdict(None, true, false, None), Verdict::Exited);
+        for liveness in [Some(Suspect), Some(Dead), None] {
+            assert_eq!(verdict(liveness, false, false, Some(7)), Verdict::Displaced(7));
+        }
+        assert_eq!(verdict(Some(Alive), false, false, Some(7)), Verdict::Running);
+    }
+
+    #[test]
+    fn refusals_count_only_on_the_own_machine() {
+        let counts = |seed: &str, revision, is_interface| {
+            let (address, generation) = ("10.0.0.1:7946".parse().unwrap(), Generation(1));
+            let me = Profile {
+                name: "a".into(),
+                generation,
+                id: MemberId(1),
+                revision,
+                address,
+                tags: Tags::new(),
+            };
+            refusal_counts(seed.parse().unwrap(), &me, is_interface)
+        };
+        assert!(counts("127.0.0.1:7947", 0, false) && counts("[::1]:7947", 0, false));
+        assert!(counts("10.0.0.1:7947", 0, false) && counts("192.168.0.1:7947", 0, true));
+        assert!(!counts("10.0.0.2:7946", 0, false));
+        assert!(!counts("10.0.0.1:7947", IS_FORWARDED, false), "that is the address of a gateway");
+    }
+}

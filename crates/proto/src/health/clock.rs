@@ -1,0 +1,372 @@
+//! Compares this member's wall clock with those of other members, and finds out which ones are wrong.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::member::{Member, MemberId};
+use crate::roster::{GENERATION_AHEAD_MAX, Roster};
+use crate::tables::{Recent, make_room};
+use crate::time::{Mono, Now, millis};
+
+/// A clock that is off by more than this is wrong, and users are told.
+const WRONG_MS: u64 = 10_000;
+
+/// Clocks that differ by no more than this agree. Users are told again of a wrong clock only after it was
+/// this right.
+const AGREE_MS: u64 = 5_000;
+
+/// Most members whose clocks are compared. When full, the one that was not heard for longest makes room.
+const DRIFTS_MAX: usize = 64;
+
+/// If a member's clock has moved by less than this, the clocks are not compared anew.
+const DRIFT_STEP_MS: u64 = 50;
+
+/// A member that gets heartbeats from another one and sends it none tells it its clock this often.
+pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Clocks that differ without a majority are reported after this time, because at a start not all clocks have
+/// been heard yet.
+const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
+
+/// A member whose clock was not heard for this many periods no longer counts.
+const PERIODS_MAX: u32 = 3;
+
+/// A process that is this late for a deadline was paused.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
+
+/// It has read the datagrams that waited for it after this time.
+const CATCH_UP_DELAY: Duration = Duration::from_secs(2);
+
+/// The clock of another member.
+struct Drift {
+    /// When it was last heard.
+    received_at: Mono,
+    /// How far this member's clock is ahead of it.
+    off_ms: i64,
+}
+
+/// What comparing the clocks has shown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum ClockState {
+    /// Most clocks agree with this member's.
+    #[default]
+    Right,
+    /// Most clocks agree with each other, and not with this member's.
+    Wrong,
+    /// Since this time there is no majority of clocks that agree.
+    Unclear(Mono),
+}
+
+/// Most processes that are remembered because their clock is so far off that they and this member cannot join
+/// each other.
+const FAR_CLOCKS_MAX: usize = 16;
+
+/// How long a process in `far_clocks` is remembered.
+const FAR_CLOCKS_TTL: Duration = Duration::from_secs(60);
+
+/// A clock that differs from the others.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ClockOff {
+    /// This member's clock is wrong. It is ahead of the majority's by this many milliseconds.
+    Mine(i64),
+    /// The clock of another member is wrong. It is ahead of the majority's by this many milliseconds.
+    Member(MemberId, i64),
+    /// This member's clock is ahead of that of another member by this many milliseconds, and there is no
+    /// majority to tell which is right.
+    Unclear(MemberId, i64),
+    /// This member's clock is ahead of that of the process with this name and address by so many milliseconds
+    /// that the two cannot join each other.
+    Far(Arc<str>, SocketAddr, i64),
+}
+
+/// The offset of this member's clock after a comparison.
+pub struct OwnOffset {
+    /// How far the clock is ahead of the majority's, in milliseconds.
+    pub off_ms: i64,
+    /// Whether the clock is wrong and the user must be notified. It is set once, until the clock has been
+    /// correct again.
+    pub is_newly_wrong: bool,
+}
+
+/// The clocks of other members in comparison with this member's.
+pub struct Clocks {
+    drifts: BTreeMap<MemberId, Drift>,
+    /// Until then datagrams may arrive that have waited for this process, because it stood still. Their
+    /// clocks are those of before.
+    stale_until: Mono,
+    /// A time since which this member's clock has not jumped.
+    steady_since: Option<Now>,
+    /// Processes whose clock is too far off to join: name, and by how many milliseconds this member's clock
+    /// is ahead.
+    far_clocks: Recent<SocketAddr, (Arc<str>, i64)>,
+    /// How far this member's clock is ahead of the right time.
+    off_ms: i64,
+    state: ClockState,
+    /// Whether the user was told that this member's clock is wrong.
+    is_reported: bool,
+}
+
+impl Default for Clocks {
+    fn default() -> Clocks {
+        let far_clocks = Recent::new(FAR_CLOCKS_MAX, FAR_CLOCKS_TTL);
+        Clocks {
+            drifts: BTreeMap::new(),
+            stale_until: Mono(0),
+            steady_since: None,
+            far_clocks,
+            off_ms: 0,
+            state: ClockState::default(),
+            is_reported: false,
+        }
+    }
+}
+
+/// The largest group of sorted values that lie within [`AGREE_MS`] of each other.
+fn agreeing(sorted: &[i64]) -> &[i64] {
+    let mut best: &[i64] = &[];
+    for (start, &first) in sorted.iter().enumerate() {
+        let rest = sorted.get(start..).unwrap_or_default();
+        let count = rest.partition_point(|&off| off.abs_diff(first) <= AGREE_MS);
+        if count > best.len() {
+            best = rest.get(..count).unwrap_or_default();
+        }
+    }
+    best
+}
+
+fn median(sorted: &[i64]) -> i64 {
+    sorted.get(sorted.len() / 2).copied().unwrap_or(0)
+}
+
+impl Clocks {
+    /// How far this member's clock is ahead of that of the majority, in milliseconds. Without a majority it
+    /// is compared with the median of the others; without others the result is 0.
+    pub fn off_ms(&self) -> i64 {
+        self.off_ms
+    }
+
+    /// The name, length and limit of the table of clocks.
+    pub(super) fn size(&self) -> (&'static str, usize, usize) {
+        ("clocks", self.drifts.len(), DRIFTS_MAX)
+    }
+
+    #[cfg(test)]
+    pub fn knows(&self, id: MemberId) -> bool {
+        self.drifts.contains_key(&id)
+    }
+
+    /// Forgets the clock of a member that is gone.
+    pub fn forget(&mut self, now: Mono, id: MemberId) {
+        if self.drifts.remove(&id).is_some() {
+            self.compare(now);
+        }
+    }
+
+    /// Compares all clocks, including this member's. If more than half of them agree, these are right.
+    fn compare(&mut self, now: Mono) {
+        let mut all: Vec<i64> = self.drifts.values().map(|d| d.off_ms).collect();
+        all.sort_unstable();
+        let others = median(&all);
+        all.insert(all.partition_point(|&off| off < 0), 0);
+        let most = agreeing(&all);
+        let is_majority = most.len() * 2 > all.len();
+        self.off_ms = if is_majority { median(most) } else { others };
+        self.state = match self.state {
+            _ if is_majority && most.contains(&0) => ClockState::Right,
+            _ if is_majority => ClockState::Wrong,
+            ClockState::Unclear(since) => ClockState::Unclear(since),
+            _ => ClockState::Unclear(now),
+        };
+    }
+
+    /// If this member's clock has jumped, it has jumped away from all others.
+    fn follow_jump(&mut self, now: Now) {
+        let since = self.steady_since.get_or_insert(now);
+        let expected = since.wall.0.saturating_add(millis(now.mono.since(since.mono)));
+        let jump_ms = (now.wall.0 as i64).saturating_sub(expected as i64);
+        if jump_ms.unsigned_abs() >= DRIFT_STEP_MS {
+            *since = now;
+            self.drifts.values_mut().for_each(|drift| drift.off_ms = drift.off_ms.saturating_add(jump_ms));
+            self.compare(now.mono);
+        }
+    }
+
+    /// Records how far this member's clock is ahead of that of `from`. Forgets clocks that were not heard for
+    /// `keep`.
+    fn record(&mut self, now: Mono, from: MemberId, off_ms: i64, keep: Duration) {
+        let known = self.drifts.len();
+        self.drifts.retain(|id, drift| *id == from || drift.received_at + keep > now);
+        let some_left = self.drifts.len() < known;
+        if let Some(drift) = self.drifts.get_mut(&from) {
+            drift.received_at = now;
+            if !some_left && drift.off_ms.abs_diff(off_ms) < DRIFT_STEP_MS {
+                return;
+            }
+            drift.off_ms = off_ms;
+        } else {
+            make_room(&mut self.drifts, &from, DRIFTS_MAX, |drift| drift.received_at);
+            self.drifts.insert(from, Drift { received_at: now, off_ms });
+        }
+        self.compare(now);
+    }
+
+    /// Clocks that are over 10 s off.
+    fn wrong_clocks(&self, now: Mono) -> Vec<ClockOff> {
+        let mut wrong = self.wrong_members(now);
+        wrong.extend(
+            self.far_clocks.iter(now).map(|(at, (name, ms))| ClockOff::Far(Arc::clone(name), *at, *ms)),
+        );
+        wrong
+    }
+
+    /// Whether only its clock keeps the process at this address from joining this member. Its datagrams
+    /// arrive.
+    pub(super) fn is_far(&self, now: Mono, address: &SocketAddr) -> bool {
+        self.far_clocks.contains(now, address)
+    }
+
+    fn wrong_members(&self, now: Mono) -> Vec<ClockOff> {
+        let far = |off_ms: &i64| off_ms.unsigned_abs() > WRONG_MS;
+        match self.state {
+            ClockState::Wrong => Some(self.off_ms).filter(far).map(ClockOff::Mine).into_iter().collect(),
+            ClockState::Unclear(since) if since + NO_MAJORITY_DELAY > now => Vec::new(),
+            ClockState::Unclear(_) => {
+                let off = self.drifts.iter().filter(|(_, drift)| far(&drift.off_ms));
+                off.map(|(id, drift)| ClockOff::Unclear(*id, drift.off_ms)).collect()
+            }
+            ClockState::Right => {
+                let ahead = self.drifts.iter().map(|(id, drift)| (*id, self.off_ms - drift.off_ms));
+                ahead.filter(|(_, ms)| far(ms)).map(|(id, ms)| ClockOff::Member(id, ms)).collect()
+            }
+        }
+    }
+
+    /// The clocks that are over 10 s off, each with the name of its member.
+    pub fn named_wrong_clocks(&self, now: Mono, roster: &Roster) -> Vec<(ClockOff, Option<Arc<str>>)> {
+        let name_of = |off: &ClockOff| match off {
+            ClockOff::Mine(_) => None,
+            ClockOff::Member(id, _) | ClockOff::Unclear(id, _) => roster.profile(*id).map(|p| p.name.clone()),
+            ClockOff::Far(name, ..) => Some(Arc::clone(name)),
+        };
+        let named = self.wrong_clocks(now).into_iter().map(|off| {
+            let name = name_of(&off);
+            (off, name)
+        });
+        named.collect()
+    }
+
+    /// Returns whether a joining process and this member would reject each other's records, because their
+    /// clocks are too far apart. Health reports name such a process for a minute.
+    pub fn check_far(&mut self, now: Now, member: &Member, wall_ms: Option<u64>) -> bool {
+        let Some(wall_ms) = wall_ms else { return false };
+        let off_ms = (now.wall.0 as i64).saturating_sub(wall_ms as i64);
+        let is_far = u128::from(off_ms.unsigned_abs()) > GENERATION_AHEAD_MAX.as_millis();
+        if is_far {
+            self.far_clocks.insert(now.mono, member.address(), (member.name().clone(), off_ms));
+        } else {
+            self.far_clocks.remove(&member.address());
+        }
+        is_far
+    }
+
+    /// Detects a pause of this process, such as by SIGSTOP, from how late it is for its `deadline`. Call it
+    /// before setting the next deadline.
+    pub fn check_pause(&mut self, now: Mono, deadline: Mono) {
+        if deadline < now && now.since(deadline) >= PAUSE_THRESHOLD {
+            self.ignore_stale(now);
+        }
+    }
+
+    /// Ignores the clocks of other members for [`CATCH_UP_DELAY`], because their datagrams have waited in the
+    /// socket.
+    pub fn ignore_stale(&mut self, now: Mono) {
+        self.stale_until = now + CATCH_UP_DELAY;
+    }
+
+    /// Records the wall clock of another member and compares all clocks. Returns `None` if the reading may be
+    /// stale.
+    pub fn handle_reading(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        wall_ms: u64,
+        beat_period: Duration,
+    ) -> Option<OwnOffset> {
+        if now.mono < self.stale_until {
+            return None;
+        }
+        let keep = CLOCK_SEND_INTERVAL.max(beat_period) * PERIODS_MAX;
+        self.follow_jump(now);
+        self.record(now.mono, from, (now.wall.0 as i64).saturating_sub(wall_ms as i64), keep);
+        let distance_ms = self.off_ms.unsigned_abs();
+        let is_newly_wrong = self.state == ClockState::Wrong && distance_ms > WRONG_MS && !self.is_reported;
+        if is_newly_wrong {
+            self.is_reported = true;
+        } else if distance_ms < AGREE_MS {
+            self.is_reported = false;
+        }
+        Some(OwnOffset { off_ms: self.off_ms, is_newly_wrong })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::Wall;
+
+    const KEEP: Duration = Duration::from_secs(20);
+
+    fn clock(offs: &[i64]) -> Clocks {
+        let mut clock = Clocks::default();
+        for (id, &off_ms) in offs.iter().enumerate() {
+            clock.record(Mono(1), MemberId(id as u64 + 1), off_ms, KEEP);
+        }
+        clock
+    }
+
+    fn wrong_clocks(offs: &[i64]) -> Vec<ClockOff> {
+        clock(offs).wrong_clocks(Mono(1) + NO_MAJORITY_DELAY)
+    }
+
+    #[test]
+    fn the_majority_is_right_in_whatever_order_it_is_heard() {
+        let off = MemberId(2);
+        assert_eq!(wrong_clocks(&[20, 60_000]), [ClockOff::Member(off, -59_980)]);
+        assert_eq!(wrong_clocks(&[60_000, 20]), [ClockOff::Member(MemberId(1), -59_980)]);
+        assert_eq!(wrong_clocks(&[-60_000, -60_030]), [ClockOff::Mine(-60_000)]);
+        assert_eq!(wrong_clocks(&[-40, 15, 9]), []);
+        assert_eq!(wrong_clocks(&[-60_000, 60_000, 5, 0]).len(), 2);
+    }
+
+    #[test]
+    fn a_jump_of_the_own_clock_shows_at_once_whoever_is_heard_first() {
+        let mut clock = clock(&[20, 0, -10]);
+        let at = |mono_ms: u64, wall: u64| Now { mono: Mono(mono_ms * 1_000_000), wall: Wall(wall) };
+        clock.follow_jump(at(1_000, 500_000));
+        clock.follow_jump(at(2_000, 501_000));
+        assert_eq!(clock.off_ms(), 0);
+        clock.follow_jump(at(3_000, 562_000));
+        assert_eq!(clock.wrong_clocks(Mono(1)), [ClockOff::Mine(60_000)]);
+        clock.follow_jump(at(4_000, 503_000));
+        assert_eq!(clock.wrong_clocks(Mono(1)), []);
+    }
+
+    #[test]
+    fn a_clock_that_is_not_heard_any_more_does_not_count() {
+        let mut clock = clock(&[60_000, 60_000, 0]);
+        clock.record(Mono(2) + KEEP, MemberId(3), 0, KEEP);
+        assert_eq!((clock.drifts.len(), clock.wrong_clocks(Mono(2) + KEEP)), (1, vec![]));
+    }
+
+    #[test]
+    fn without_a_majority_nobody_is_blamed_and_not_at_once() {
+        let two = clock(&[60_000]);
+        assert_eq!(two.wrong_clocks(Mono(2)), [], "others may be heard yet");
+        assert_eq!(wrong_clocks(&[60_000]), [ClockOff::Unclear(MemberId(1), 60_000)]);
+        assert_eq!(two.off_ms(), 60_000);
+        assert_eq!(wrong_clocks(&[60_000, 60_000, 0]).len(), 2, "two against two");
+        assert_eq!(clock(&[]).off_ms(), 0);
+    }
+}

@@ -1,0 +1,480 @@
+//! The rounds of `state.update`: under the lock of a key, reserve a stamp and read the newest version from
+//! all live members, then write and wait for their acknowledgements. `docs/protocol/updates.md` has the
+//! rules.
+//!
+//! [`Updates`] neither sends nor writes anything itself. It queues [`UpdateAction`]s, and returns the entry
+//! to write.
+
+mod context;
+mod no_room;
+mod reservations;
+mod round;
+mod stalls;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_base::Backoff;
+
+pub use self::context::{PeerProbes, UpdateAction, UpdateContext, UpdateStore, UpdateView};
+use self::no_room::Rejected;
+use self::reservations::Reservations;
+use self::round::{Basis, Round, Stage};
+use self::stalls::{Progress, Stalls};
+pub use self::stalls::{UpdateObstacle, UpdateStatus};
+use crate::config::Config;
+use crate::entry::{Entry, Version, is_ephemeral_ttl};
+use crate::member::MemberId;
+use crate::record::{RecordHasher, RumorId};
+use crate::time::{Mono, Now, Stamp};
+use crate::wire::{HOP_COLD, Message, message_bytes};
+
+/// Longest time between two retries of a round. It also notices deaths and changes of the voters at this
+/// interval.
+const RETRY_MAX: Duration = Duration::from_millis(250);
+/// Rounds do not retry while the bandwidth limit holds back this many messages, which may include their
+/// earlier ones.
+const BACKLOG_MIN: usize = 256;
+
+/// Rules that experiments switch off, to show that the simulator's checker notices.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum UpdateRule {
+    /// `U3`: a round writes only while it holds the lock of the key.
+    HeldWrite,
+    /// `U3`: a fenced round writes only while it holds the caller's lock.
+    Fence,
+    /// `U4`: a round waits for every live member, not only for a quorum.
+    AllLive,
+    /// `U4`: the members that answered include a quorum of the voters.
+    Quorum,
+    /// `U4`: acknowledgements count only while the lock is held.
+    HeldConfirm,
+    /// `U5`: a round fetches the newest version that any member reports.
+    Read,
+    /// `U6`: a round writes with a stamp that it has reserved.
+    Reserve,
+    /// `U7`: a round writes even an unchanged value.
+    WriteBack,
+    /// `U8`: a member that has missed writes becomes no voter until it has caught up.
+    CaughtUp,
+    /// `U10`: a suspended round resumes only if no other round came between.
+    Resume,
+}
+
+/// The TTL of the value that a round writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum UpdateTtl {
+    /// It expires when the value that the round read would have.
+    Unchanged,
+    /// It expires after this many milliseconds, or never.
+    New(Option<u64>),
+}
+
+/// What a round writes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UpdateWrite {
+    /// `None` deletes the key.
+    pub value: Option<Arc<[u8]>>,
+    pub ttl: UpdateTtl,
+    /// The request of another lock that must be held too.
+    pub fence: Option<u64>,
+}
+
+/// Whether a round has written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum UpdateWritten {
+    /// `Event::UpdateAdvanced` follows once the write is confirmed.
+    Yes,
+    /// The lock of the key is no longer held.
+    LockLost,
+    /// The lock [`UpdateWrite::fence`] is no longer held.
+    Fenced,
+}
+
+/// What the engine must do with the result of a round.
+pub enum WritePlan {
+    /// Write nothing, and return this outcome to the caller.
+    Done(UpdateWritten),
+    /// Store this entry, then call [`Updates::confirm_write`]. `had_value`: the round read a value.
+    Store { entry: Entry, had_value: bool },
+}
+
+/// The rounds of this member, and the stamps that all members have reserved here.
+pub struct Updates {
+    /// The rounds by key hash. Each has a caller that removes it, and the host limits the number of callers.
+    rounds: BTreeMap<u64, Round>,
+    reservations: Reservations,
+    rejected: Rejected,
+    stalls: Stalls,
+    actions: VecDeque<UpdateAction>,
+    /// No round or idle lock is due before this time.
+    due: Option<Mono>,
+    without: Option<UpdateRule>,
+    /// The payload size that every datagram can carry.
+    max_payload: usize,
+    tombstone_lifetime: Duration,
+}
+
+impl Updates {
+    pub fn new(config: &Config) -> Updates {
+        Updates {
+            rounds: BTreeMap::new(),
+            reservations: Reservations::default(),
+            rejected: Rejected::default(),
+            stalls: Stalls::default(),
+            actions: VecDeque::new(),
+            due: None,
+            without: None,
+            max_payload: config.base_room(),
+            tombstone_lifetime: config.tombstone_lifetime,
+        }
+    }
+
+    pub fn poll_action(&mut self) -> Option<UpdateAction> {
+        self.actions.pop_front()
+    }
+
+    pub fn deadline(&self) -> Mono {
+        self.due.filter(|_| !self.rounds.is_empty() || self.stalls.has_idle_locks()).unwrap_or(Mono::FAR)
+    }
+
+    fn wake_at(&mut self, at: Mono) {
+        self.due = Some(self.due.map_or(at, |due| due.min(at)));
+    }
+
+    fn send(&mut self, to: MemberId, message: Message) {
+        self.actions.push_back(UpdateAction::Send { to, message });
+    }
+
+    /// Disables a rule. It has an effect only in the simulator's build.
+    pub fn disable(&mut self, rule: Option<UpdateRule>) {
+        self.without = rule;
+    }
+
+    /// Whether this rule is disabled.
+    pub fn lacks(&self, rule: UpdateRule) -> bool {
+        cfg!(feature = "experiments") && self.without == Some(rule)
+    }
+
+    /// Begins a round under the key lock `request`.
+    pub fn begin(&mut self, cx: &mut UpdateContext<'_>, request: u64, key: &[u8]) {
+        let key_hash = cx.roster.hasher().key_hash(key);
+        self.stalls.forget(request);
+        self.rounds.insert(key_hash, Round::new(cx.now.mono, request, key));
+        self.reserve(cx, key_hash);
+    }
+
+    /// Returns the value that a prepared round is to change, and remembers its version.
+    pub fn read(&mut self, view: UpdateView<'_>, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
+        let round = self.rounds.get_mut(&view.roster.hasher().key_hash(key));
+        let round =
+            round.filter(|round| round.request == request && matches!(round.stage, Stage::Prepared))?;
+        // A TTL counts from the stamp, so a value that expires before the reserved stamp cannot be written
+        // again.
+        let wall = view.now.wall.max(round.reserved.stamp.wall());
+        let entry = view.store.get(Now { wall, ..view.now }, key);
+        let value = entry.as_ref().map(|entry| entry.value.clone());
+        round.basis = Some(Basis { version: view.store.version_of(key), entry });
+        value
+    }
+
+    /// Checks the locks of a prepared round, and builds the entry that it writes (`U3`).
+    pub fn plan_write(
+        &mut self,
+        cx: &mut UpdateContext<'_>,
+        request: u64,
+        key: &[u8],
+        write: UpdateWrite,
+    ) -> WritePlan {
+        let is_lost = |lock: u64, rule: UpdateRule| !cx.view().holds_lock(lock) && !self.lacks(rule);
+        if write.fence.is_some_and(|fence| is_lost(fence, UpdateRule::Fence)) {
+            return WritePlan::Done(UpdateWritten::Fenced);
+        }
+        let key_hash = cx.roster.hasher().key_hash(key);
+        let round = self.round(key_hash, request).filter(|_| !is_lost(request, UpdateRule::HeldWrite));
+        let Some(Round { stage: Stage::Prepared, basis, reserved, .. }) = round else {
+            return WritePlan::Done(UpdateWritten::LockLost);
+        };
+        let (read, mut version) = (basis.as_ref().and_then(|basis| basis.entry.clone()), *reserved);
+        let held = cx.store.version_of(key);
+        // Lookups of unknown keys must not fill the store with tombstones (`U7`).
+        let is_unknown = held.is_none() && write.value.is_none() && write.fence.is_none();
+        let is_skipped = self.lacks(UpdateRule::WriteBack)
+            && read.as_ref().map(|entry| &entry.value) == write.value.as_ref();
+        if is_unknown || is_skipped {
+            self.finish_round(cx.now.mono, key_hash, request);
+            return WritePlan::Done(UpdateWritten::Yes);
+        }
+        // Only a `set` or `delete` since the reservation can have a higher version.
+        if held >= Some(version) || self.lacks(UpdateRule::Reserve) {
+            version.stamp = cx.store.clock().issue(cx.now.wall);
+        }
+        WritePlan::Store {
+            entry: entry_of(cx.now, key, version, write, read.as_deref()),
+            had_value: read.is_some(),
+        }
+    }
+
+    /// Sends the stored result of a round to all live members, and waits for their acknowledgements.
+    /// `planned` is the version in the [`WritePlan`].
+    pub fn confirm_write(&mut self, cx: &UpdateContext<'_>, planned: Version, entry: Arc<Entry>) {
+        let hasher = cx.roster.hasher();
+        let (key_hash, id) = (hasher.key_hash(&entry.key), hasher.entry_rumor(&entry));
+        if let Some(round) = self.rounds.get_mut(&key_hash) {
+            round.reserved = planned;
+            let written = Some(entry.clone()).filter(|entry| !entry.tombstone);
+            round.basis = Some(Basis { version: Some(entry.version), entry: written });
+        }
+        self.begin_stage(cx, key_hash, Stage::Confirming { entry, id });
+    }
+
+    /// Removes the round of this key lock, whether it has finished or not.
+    pub fn remove(&mut self, request: u64, key_hash: u64) {
+        if self.round(key_hash, request).is_some() {
+            self.rounds.remove(&key_hash);
+        }
+    }
+
+    /// The round of a key, if it runs under the lock `request`.
+    fn round(&self, key_hash: u64, request: u64) -> Option<&Round> {
+        self.rounds.get(&key_hash).filter(|round| round.request == request)
+    }
+
+    /// Issues a stamp above all that this member has seen, and requests its reservation on the other members
+    /// (`U6`).
+    fn reserve(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
+        let version = Version { stamp: cx.store.clock().issue(cx.now.wall), writer: cx.roster.my_id() };
+        self.reservations.reserve(cx.now.wall, key_hash, version);
+        let Some(round) = self.rounds.get_mut(&key_hash) else { return };
+        round.reserved = version;
+        self.begin_stage(cx, key_hash, Stage::Reserving);
+    }
+
+    fn begin_stage(&mut self, cx: &UpdateContext<'_>, key_hash: u64, stage: Stage) {
+        let Some(round) = self.rounds.get_mut(&key_hash) else { return };
+        round.stage = stage;
+        round.answers.clear();
+        round.full_members.clear();
+        round.progress = Progress::new(cx.now.mono);
+        round.retry_after = cx.peers.response_timeout();
+        if !self.advance(cx, key_hash) {
+            self.send_stage(cx, key_hash, true);
+        }
+    }
+
+    /// Sends the request of the current stage to the members that have not answered it, and schedules the
+    /// retry.
+    fn send_stage(&mut self, cx: &UpdateContext<'_>, key_hash: u64, is_first: bool) {
+        let Some(round) = self.rounds.get(&key_hash) else { return };
+        let unanswered = self.unanswered(cx.view(), round);
+        let reserve = || {
+            let held = cx.store.version_of(&round.key);
+            Message::Reserve { key_hash, stamp: round.reserved.stamp, held }
+        };
+        let offer = |entry| self.offer_of(entry, cx.roster.hasher());
+        let messages = match &round.stage {
+            _ if !is_first && cx.queued_messages >= BACKLOG_MIN => Vec::new(),
+            Stage::Prepared => Vec::new(),
+            Stage::Reserving => vec![reserve()],
+            // Rumors announce a large entry first, so that members also fetch it from each other.
+            Stage::Confirming { entry, id } if is_first && !self.fits_datagram(entry) => {
+                vec![Message::Poll(vec![*id])]
+            }
+            Stage::Confirming { entry, id } if is_first => vec![offer(entry), Message::Poll(vec![*id])],
+            // A member sends NO_ROOM only for a reserved stamp, and it may have joined since the reservation.
+            Stage::Confirming { entry, id } => vec![reserve(), offer(entry), Message::Poll(vec![*id])],
+        };
+        for &to in &unanswered {
+            for message in &messages {
+                self.send(to, message.clone());
+            }
+        }
+        let backoff = Backoff::new(Duration::ZERO, RETRY_MAX.max(cx.peers.response_timeout()));
+        let Some(round) = self.rounds.get_mut(&key_hash) else { return };
+        round.awaited = unanswered.into_iter().collect();
+        let retry_at = cx.now.mono + round.retry_after;
+        (round.retry_at, round.retry_after) = (retry_at, backoff.next(round.retry_after));
+        self.wake_at(retry_at);
+    }
+
+    /// Whether the round sends this entry in a datagram. Members fetch a larger one over a stream.
+    pub fn fits_datagram(&self, entry: &Arc<Entry>) -> bool {
+        message_bytes(&Message::entry(HOP_COLD, entry.clone())) <= self.max_payload
+    }
+
+    /// The message that gives an entry to one member, or makes it fetch a large one.
+    fn offer_of(&self, entry: &Arc<Entry>, hasher: &RecordHasher) -> Message {
+        if self.fits_datagram(entry) {
+            return Message::entry(HOP_COLD, entry.clone());
+        }
+        Message::IHave { repair: false, large: true, ids: vec![hasher.entry_rumor(entry)] }
+    }
+
+    /// Finishes the current stage if it has all its answers (`U4`), and returns whether it did.
+    fn advance(&mut self, cx: &UpdateContext<'_>, key_hash: u64) -> bool {
+        let Some(round) = self.rounds.get(&key_hash) else { return false };
+        let is_reading = matches!(round.stage, Stage::Reserving);
+        if !self.is_stage_complete(cx.view(), round) || is_reading && cx.awaits_voters {
+            return false;
+        }
+        let request = round.request;
+        if !is_reading {
+            self.finish_round(cx.now.mono, key_hash, request);
+        } else if self.is_superseded(cx.view(), round) {
+            self.abandon_round(key_hash);
+        } else {
+            self.actions.push_back(UpdateAction::ReadCompleted);
+            self.begin_stage(cx, key_hash, Stage::Prepared);
+            self.actions.push_back(UpdateAction::Advanced { request });
+        }
+        true
+    }
+
+    fn finish_round(&mut self, now: Mono, key_hash: u64, request: u64) {
+        self.rounds.remove(&key_hash);
+        self.await_caller(now, request);
+        self.actions.push_back(UpdateAction::Advanced { request });
+    }
+
+    fn record_answer(
+        &mut self,
+        cx: &UpdateContext<'_>,
+        key_hash: u64,
+        from: MemberId,
+        held: Option<Version>,
+    ) {
+        let Some(round) = self.rounds.get_mut(&key_hash) else { return };
+        if round.answers.insert(from, held).is_none() {
+            self.stalls.record_answer(cx.now.mono, &mut round.progress);
+        }
+        round.awaited.remove(&from);
+        if round.awaited.is_empty() {
+            self.advance(cx, key_hash);
+        }
+    }
+
+    /// The key hashes of the rounds that are due. At the deadline, the engine calls [`Updates::retry`] for
+    /// each, and then [`Updates::finish_timeout`]. Each retry thus sees the messages that the previous ones
+    /// have queued.
+    pub fn due_rounds(&self, now: Mono) -> Vec<u64> {
+        self.rounds.iter().filter(|(_, round)| round.retry_at <= now).map(|(key_hash, _)| *key_hash).collect()
+    }
+
+    /// Drops a round that has lost its lock. Otherwise repeats its requests, and suspends it if it has
+    /// stalled.
+    pub fn retry(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
+        let Some(round) = self.rounds.get(&key_hash) else { return };
+        let ignores_loss = self.lacks(UpdateRule::HeldWrite) || self.lacks(UpdateRule::HeldConfirm);
+        if !cx.view().holds_lock(round.request) && !round.is_suspended && !ignores_loss {
+            self.rounds.remove(&key_hash);
+        } else if !self.advance(cx, key_hash) {
+            self.send_stage(cx, key_hash, false);
+            if !ignores_loss {
+                self.suspend_if_stalled(cx, key_hash);
+            }
+        }
+    }
+
+    /// Revokes the idle key locks that are due, and sets the next deadline.
+    pub fn finish_timeout(&mut self, now: Mono) {
+        self.revoke_idle_locks(now);
+        let retries = self.rounds.values().map(|round| round.retry_at);
+        self.due = retries.chain(self.stalls.deadline()).min();
+    }
+
+    /// Handles RESERVE: `from` is about to write with this stamp, and has the version `theirs`.
+    pub fn handle_reserve(
+        &mut self,
+        cx: &mut UpdateContext<'_>,
+        from: MemberId,
+        key_hash: u64,
+        stamp: Stamp,
+        theirs: Option<Version>,
+    ) {
+        // This member would reject the write, so the round must fail before it makes one.
+        if !cx.store.clock().observe(cx.now.wall, stamp) {
+            return;
+        }
+        let highest = self.reservations.reserve(cx.now.wall, key_hash, Version { stamp, writer: from });
+        let held = cx.store.version_at(key_hash);
+        if held > theirs
+            && !self.lacks(UpdateRule::Read)
+            && let Some(entry) = cx.store.entry_at(key_hash)
+        {
+            self.send(from, self.offer_of(&entry, cx.roster.hasher()));
+        }
+        let rejected = self.rejected_version(cx.view(), key_hash);
+        if let Some(version) = rejected {
+            self.send(from, Message::NoRoom { key_hash, version });
+        }
+        self.send(from, Message::Reserved { key_hash, highest, held: rejected.or(held) });
+    }
+
+    /// Handles RESERVED, which has the highest reservation of a key at `from` and the version that `from`
+    /// holds.
+    pub fn handle_reserved(
+        &mut self,
+        cx: &mut UpdateContext<'_>,
+        from: MemberId,
+        key_hash: u64,
+        highest: Version,
+        held: Option<Version>,
+    ) {
+        let Some(&Round { stage: Stage::Reserving, reserved, is_suspended, .. }) = self.rounds.get(&key_hash)
+        else {
+            return;
+        };
+        // A lower reservation answers an earlier RESERVE, and its version may be out of date.
+        if highest < reserved {
+            return;
+        }
+        let newest = held.map_or(highest, |held| held.max(highest));
+        if newest == reserved || self.lacks(UpdateRule::Reserve) {
+            self.record_answer(cx, key_hash, from, held);
+        } else if cx.store.clock().observe(cx.now.wall, newest.stamp) {
+            // Without its lock, a round only waits for signs of life. A higher stamp would disturb the round
+            // that has the lock.
+            if is_suspended {
+                self.record_answer(cx, key_hash, from, held);
+            } else {
+                self.reserve(cx, key_hash);
+            }
+        }
+    }
+
+    /// Handles SEEN: `from` has these versions.
+    pub fn handle_seen(&mut self, cx: &UpdateContext<'_>, from: MemberId, ids: &[RumorId]) {
+        for seen in ids {
+            let first = u64::from(seen.bucket) << 48;
+            let bucket = self.rounds.range_mut(first..);
+            let mut bucket =
+                bucket.take_while(|(key_hash, _)| RecordHasher::bucket(**key_hash) == seen.bucket);
+            let found =
+                bucket.find(|(_, round)| matches!(round.stage, Stage::Confirming { id, .. } if id == *seen));
+            if let Some((&key_hash, round)) = found {
+                round.full_members.remove(&from);
+                self.record_answer(cx, key_hash, from, None);
+            }
+        }
+    }
+}
+
+/// The entry that a round writes. `read` is the entry whose value it changed.
+fn entry_of(now: Now, key: &[u8], version: Version, write: UpdateWrite, read: Option<&Entry>) -> Entry {
+    let stamp_ms = version.stamp.wall().0;
+    let expires_ms = match write.ttl {
+        UpdateTtl::New(ttl_ms) => ttl_ms.map(|ttl| stamp_ms.max(now.wall.0).saturating_add(ttl)),
+        UpdateTtl::Unchanged => read
+            .filter(|read| !read.is_ephemeral())
+            .and_then(|read| Some(read.version.stamp.wall().0.saturating_add(read.ttl_ms?))),
+    };
+    let ttl_ms = expires_ms.filter(|_| write.value.is_some()).map(|at| at.saturating_sub(stamp_ms).max(1));
+    Entry {
+        key: key.into(),
+        tombstone: write.value.is_none(),
+        value: write.value.unwrap_or_default(),
+        version,
+        ttl_ms: ttl_ms.map(|ttl| ttl + u64::from(is_ephemeral_ttl(Some(ttl)))),
+    }
+}

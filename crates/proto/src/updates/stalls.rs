@@ -1,0 +1,318 @@
+//! A round that makes no progress releases the lock of its key (`U9`), and can resume under a new lock if no
+//! other round came between (`U10`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_base::Backoff;
+use hearsay_locks::types::LockEvent;
+
+use super::round::{Round, Stage};
+use super::{UpdateAction, UpdateContext, UpdateView, Updates};
+use crate::member::MemberId;
+use crate::time::Mono;
+
+/// How long a round may hold its key without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// On a slow network, the timeout is at least this many round trips.
+const STALL_ROUND_TRIPS: u32 = 3;
+/// A large entry gets the time for a transfer at this rate in addition.
+const TRANSFER_BYTES_PER_SECOND: u64 = 256 << 10;
+/// How often the timeout doubles for a resumed round, or an event loop that is blocked repeatedly. A slow
+/// caller would otherwise never finish a round.
+const DOUBLINGS_MAX: u32 = 2;
+/// The doublings are forgotten after this time without a blocked event loop.
+const DOUBLINGS_TTL: Duration = Duration::from_secs(60);
+/// Most silent members that a stalled round has probed.
+const PROBED_MAX: usize = 8;
+
+/// Why a round cannot finish its stage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum UpdateObstacle {
+    /// Live members have not answered.
+    Silent,
+    /// The members that have answered are no quorum.
+    FewVoters,
+    /// The caller, or too many voters for a quorum, have no room for the value (`U11`). Waiting does not
+    /// help.
+    NoRoom,
+    /// Members know of a newer version for which they had no room, and no live member has it (`U11`).
+    MissingValue,
+}
+
+/// What a round is waiting for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UpdateStatus {
+    /// Whether the round has released the lock of its key. Without an obstacle, it can resume.
+    pub is_suspended: bool,
+    pub obstacle: Option<UpdateObstacle>,
+    /// Names of the members that cause the obstacle.
+    pub members: Vec<Arc<str>>,
+}
+
+/// When a round last made progress.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Progress {
+    stage_began_at: Mono,
+    at: Mono,
+    has_probed: bool,
+}
+
+impl Progress {
+    pub(super) fn new(now: Mono) -> Progress {
+        Progress { stage_began_at: now, at: now, has_probed: false }
+    }
+
+    /// Records progress at this time, unless there was some later.
+    fn record(&mut self, at: Mono) {
+        if at > self.at {
+            (self.at, self.has_probed) = (at, false);
+        }
+    }
+}
+
+/// What shows whether the holders of key locks make progress. The limit on lock requests bounds the tables.
+#[derive(Default)]
+pub(super) struct Stalls {
+    /// Requests for key locks that are not granted yet.
+    requested: BTreeSet<u64>,
+    /// Held key locks whose round has not begun or has finished, each with the time since when.
+    idle: BTreeMap<u64, Mono>,
+    /// The progress of the round that got the latest answer.
+    last_answered: Progress,
+    doublings: u32,
+    /// When a key lock was last taken from a blocked event loop.
+    blocked_at: Mono,
+}
+
+impl Stalls {
+    pub(super) fn has_idle_locks(&self) -> bool {
+        !self.idle.is_empty()
+    }
+
+    /// Stops tracking a lock that has ended or has a round now.
+    pub(super) fn forget(&mut self, request: u64) {
+        self.requested.remove(&request);
+        self.idle.remove(&request);
+    }
+
+    pub(super) fn record_answer(&mut self, now: Mono, progress: &mut Progress) {
+        progress.record(now);
+        self.last_answered = *progress;
+    }
+
+    /// How long a key lock waits for the next step of the event loop.
+    fn caller_timeout(&self, since: Mono) -> Duration {
+        let is_recent = self.blocked_at <= since && since < self.blocked_at + DOUBLINGS_TTL;
+        Backoff::with_doublings(STALL_TIMEOUT, DOUBLINGS_MAX).delay(if is_recent {
+            self.doublings
+        } else {
+            0
+        })
+    }
+
+    /// Records that the event loop has not taken a step that was due at `since`. All locks that one block
+    /// stalls count once.
+    fn record_blocked(&mut self, now: Mono, since: Mono) {
+        if since >= self.blocked_at {
+            let before = if since < self.blocked_at + DOUBLINGS_TTL { self.doublings } else { 0 };
+            (self.doublings, self.blocked_at) = ((before + 1).min(DOUBLINGS_MAX), now);
+        }
+    }
+
+    /// When the first idle lock is due.
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        self.idle.values().map(|since| *since + self.caller_timeout(*since)).min()
+    }
+}
+
+impl Updates {
+    /// Marks a lock request as that of a key lock, which is revoked if its round makes no progress.
+    pub fn track_lock(&mut self, request: u64) {
+        self.stalls.requested.insert(request);
+    }
+
+    /// Stops tracking a lock that was released, lost or refused.
+    pub fn forget_lock(&mut self, request: u64) {
+        self.stalls.forget(request);
+    }
+
+    /// Follows the key locks among the events of the locks.
+    pub fn handle_lock_event(&mut self, now: Mono, event: &LockEvent) {
+        match *event {
+            LockEvent::Granted { request, .. } if self.stalls.requested.remove(&request) => {
+                self.await_caller(now, request);
+            }
+            LockEvent::Lost { request } | LockEvent::Refused { request, .. } => self.forget_lock(request),
+            _ => {}
+        }
+    }
+
+    /// Continues the round that was suspended under the lock `before`, under the new lock `request` (`U10`).
+    /// Revokes the new lock if that round is gone.
+    pub fn resume(&mut self, cx: &mut UpdateContext<'_>, before: u64, request: u64, key: &[u8]) {
+        self.stalls.forget(request);
+        let key_hash = cx.roster.hasher().key_hash(key);
+        let round = self.rounds.get_mut(&key_hash);
+        let Some(round) = round.filter(|round| round.request == before && round.is_suspended) else {
+            return self.revoke_lock(request);
+        };
+        (round.request, round.is_suspended) = (request, false);
+        round.resumptions = round.resumptions.saturating_add(1);
+        self.reserve(cx, key_hash);
+    }
+
+    /// What the round of this lock is waiting for; `None` if there is no such round.
+    pub fn status(&self, view: UpdateView<'_>, request: u64, key: &[u8]) -> Option<UpdateStatus> {
+        let round = self.round(view.roster.hasher().key_hash(key), request)?;
+        let (obstacle, ids) = self.obstacle_of(view, round).unzip();
+        let profiles = ids.into_iter().flatten().filter_map(|id| view.roster.profile(id));
+        let members = profiles.map(|profile| profile.name.clone()).collect();
+        Some(UpdateStatus { is_suspended: round.is_suspended, obstacle, members })
+    }
+
+    fn obstacle_of(&self, view: UpdateView<'_>, round: &Round) -> Option<(UpdateObstacle, Vec<MemberId>)> {
+        let me = view.roster.my_id();
+        let unanswered = self.unanswered(view, round);
+        let silent: Vec<MemberId> =
+            unanswered.iter().copied().filter(|id| !round.full_members.contains(id)).collect();
+        match round.stage {
+            Stage::Prepared => None,
+            _ if round.full_members.contains(&me) => Some((UpdateObstacle::NoRoom, vec![me])),
+            _ if !silent.is_empty() => Some((UpdateObstacle::Silent, silent)),
+            _ if !unanswered.is_empty() => Some((UpdateObstacle::MissingValue, unanswered)),
+            _ if self.lacks_known_version(view, round) => Some((UpdateObstacle::MissingValue, vec![me])),
+            _ if self.has_quorum(view, round) => None,
+            Stage::Confirming { .. } if !round.full_members.is_empty() => {
+                Some((UpdateObstacle::NoRoom, round.full_members.iter().copied().collect()))
+            }
+            _ => Some((UpdateObstacle::FewVoters, Vec::new())),
+        }
+    }
+
+    /// Starts the time in which the caller must begin a round under this key lock, or release it.
+    pub(super) fn await_caller(&mut self, now: Mono, request: u64) {
+        self.stalls.idle.insert(request, now);
+        self.wake_at(now + STALL_TIMEOUT);
+    }
+
+    /// Revokes the key locks that a blocked event loop neither uses nor releases.
+    pub(super) fn revoke_idle_locks(&mut self, now: Mono) {
+        let stalls = &self.stalls;
+        let due = stalls.idle.iter().filter(|(_, since)| **since + stalls.caller_timeout(**since) <= now);
+        for (request, since) in due.map(|(request, since)| (*request, *since)).collect::<Vec<_>>() {
+            self.stalls.record_blocked(now, since);
+            self.revoke_lock(request);
+        }
+    }
+
+    /// Revokes the lock of a round that has made no progress for too long (`U9`).
+    pub(super) fn suspend_if_stalled(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
+        let Some(round) = self.rounds.get(&key_hash) else { return };
+        if round.is_suspended {
+            // The caller need not wait for the silent members to learn that its round cannot resume.
+            if self.is_superseded(cx.view(), round) {
+                self.abandon_round(key_hash);
+            }
+            return;
+        }
+        let (now, request, since) = (cx.now.mono, round.request, round.progress.at);
+        if matches!(round.stage, Stage::Prepared) {
+            if now < since + self.stalls.caller_timeout(since) {
+                return;
+            }
+            self.stalls.record_blocked(now, since);
+        } else if !self.is_stalled(cx, key_hash) {
+            return;
+        }
+        if let Some(round) = self.rounds.get_mut(&key_hash) {
+            round.is_suspended = true;
+        }
+        self.revoke_lock(request);
+    }
+
+    /// Whether a round has waited too long for members that other callers may well reach.
+    fn is_stalled(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) -> bool {
+        let Some(round) = self.rounds.get(&key_hash) else { return false };
+        let Some((obstacle, members)) = self.obstacle_of(cx.view(), round) else { return false };
+        let is_reserving = matches!(round.stage, Stage::Reserving);
+        if obstacle == UpdateObstacle::NoRoom
+            || is_reserving && members.iter().any(|id| cx.peers.is_unreachable(*id))
+        {
+            return true;
+        }
+        let (now, mut progress) = (cx.now.mono, round.progress);
+        let timeout = stall_timeout(round, cx.peers.response_timeout());
+        // Under a bandwidth limit, the requests of this round are queued behind those of earlier rounds.
+        let ahead = self.stalls.last_answered;
+        if ahead.stage_began_at <= progress.stage_began_at {
+            progress.record(ahead.at);
+        }
+        // Every other round would wait for a suspect too, until it refutes or is declared dead.
+        if members.iter().any(|id| !cx.roster.is_alive(*id)) {
+            progress.record(now);
+        }
+        let is_due = now >= progress.at + timeout;
+        if is_due && !std::mem::replace(&mut progress.has_probed, true) {
+            let me = cx.roster.my_id();
+            for id in members.iter().filter(|id| **id != me).take(PROBED_MAX) {
+                cx.peers.probe(now, *id, cx.roster);
+            }
+        }
+        if let Some(round) = self.rounds.get_mut(&key_hash) {
+            round.progress = progress;
+        }
+        let may_become_suspect =
+            now < progress.at + timeout * 2 && members.iter().any(|id| cx.peers.is_under_doubt(*id));
+        is_due && !may_become_suspect
+    }
+
+    /// Drops a round that cannot resume, because another round came between (`U10`).
+    pub(super) fn abandon_round(&mut self, key_hash: u64) {
+        if let Some(round) = self.rounds.remove(&key_hash).filter(|round| !round.is_suspended) {
+            self.revoke_lock(round.request);
+        }
+    }
+
+    fn revoke_lock(&mut self, request: u64) {
+        self.forget_lock(request);
+        self.actions.push_back(UpdateAction::RevokeLock { request });
+    }
+}
+
+/// How long a round may wait for other members without progress.
+fn stall_timeout(round: &Round, response_timeout: Duration) -> Duration {
+    let bytes = match &round.stage {
+        Stage::Confirming { entry, .. } => entry.value.len() as u64,
+        _ => 0,
+    };
+    let transfer = Duration::from_millis(bytes * 1_000 / TRANSFER_BYTES_PER_SECOND);
+    let timeout = STALL_TIMEOUT.max(response_timeout * STALL_ROUND_TRIPS);
+    Backoff::with_doublings(timeout + transfer, DOUBLINGS_MAX).delay(round.resumptions)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(secs: u64) -> Mono {
+        Mono(0) + Duration::from_secs(1_000 + secs)
+    }
+
+    #[test]
+    fn the_timeout_doubles_once_for_each_block_up_to_its_limit_and_recovers() {
+        let mut stalls = Stalls::default();
+        let timeout = |stalls: &Stalls, since| stalls.caller_timeout(at(since)).as_secs();
+        assert_eq!(timeout(&stalls, 0), 2);
+        stalls.record_blocked(at(2), at(0));
+        assert_eq!(timeout(&stalls, 1), 2, "another lock of the same block");
+        stalls.record_blocked(at(3), at(1));
+        assert_eq!(timeout(&stalls, 5), 4);
+        stalls.record_blocked(at(9), at(5));
+        stalls.record_blocked(at(18), at(10));
+        assert_eq!((timeout(&stalls, 20), timeout(&stalls, 80)), (8, 2));
+        stalls.record_blocked(at(82), at(80));
+        assert_eq!(timeout(&stalls, 90), 4);
+    }
+}
