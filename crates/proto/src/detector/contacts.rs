@@ -1,4 +1,5 @@
-//! Requests under way with their answers, and contacts: single BEATs to members without an edge (`D2`, `D11`, `D15`, `J4`).
+//! Tracks pending requests, and sends *contacts*: one-off BEATs to members that need not be partners (`D2`,
+//! `D11`, `D15`, `J4`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,39 +11,40 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
 
-/// Set in the sequence numbers of requests and not in those of edges, so that an ACK shows what it answers.
+/// Set in the sequence numbers of requests but not of periodic heartbeats, so that their ACKs can be
+/// distinguished.
 pub(super) const REQUEST_BIT: u32 = 1 << 31;
 
-/// Requests are remembered this long, for late answers.
+/// How long a request is tracked, so that late responses still count.
 const REQUEST_TTL: Duration = Duration::from_secs(10);
 
-/// Most requests remembered, enough for 1,024 probes of five rounds with three relays; the oldest makes room.
+/// Maximum requests tracked: enough for 1,024 probes of five rounds with three relays. When full, the oldest
+/// is evicted.
 const REQUESTS_MAX: usize = 32_768;
 
-/// Most contacts that wait for their time, and that wait for their ACK; the oldest is dropped.
+/// Maximum scheduled contacts, and maximum contacts awaiting an ACK. When full, the oldest is dropped.
 pub(super) const CONTACTS_MAX: usize = 64;
 
-/// Most contacts that wait after a death (`D11`).
+/// Maximum random contacts scheduled after a death (`D11`).
 pub(super) const SWEEP: usize = 4;
-/// The same while most relays are silent.
+/// Replaces [`SWEEP`] when fewer than half of a probe's relays responded (`D6`).
 pub(super) const SWEEP_WHEN_CUT: usize = 16;
 
 const KNOCK_DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// After a revival, members that are still dead are contacted within this span. Before it begins, the claims of a whole side have
-/// usually arrived.
+/// Minimum delay between a dead member's return and a contact to another dead member. After a partition
+/// heals, the refutations of the whole other side usually arrive within this time.
 const REVIVAL_KNOCK_DELAY: Duration = Duration::from_millis(500);
 
 const SWEEP_DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// The kind of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RequestKind {
-    /// BEAT with `once`.
+    /// A one-off BEAT.
     Once,
-    /// PING of a probe, or of the last questions (`D10`).
+    /// A direct PING.
     Ping,
-    /// PING_VIA for this subject.
+    /// A PING_VIA for this target.
     Via(MemberId),
 }
 
@@ -54,7 +56,7 @@ struct Request {
     answered: bool,
 }
 
-/// Requests of the last seconds, by sequence number; numbers are consecutive.
+/// Recent requests, indexed by their consecutive sequence numbers.
 #[derive(Debug)]
 pub(super) struct Requests {
     first: u32,
@@ -66,7 +68,7 @@ impl Requests {
         Requests { first: rng.u32() & !REQUEST_BIT, list: VecDeque::new() }
     }
 
-    /// Remembers a request and gives it its number.
+    /// Records a request and returns its sequence number.
     pub(super) fn push(&mut self, now: Mono, to: MemberId, request_kind: RequestKind) -> u32 {
         while self.list.len() >= REQUESTS_MAX || self.list.front().is_some_and(|r| r.at + REQUEST_TTL < now) {
             self.list.pop_front();
@@ -82,14 +84,15 @@ impl Requests {
         self.list.get_mut(place as usize).filter(|r| seq & REQUEST_BIT != 0 && r.to == from && !r.answered)
     }
 
-    /// The request with this number to the member `from`, and when it was sent. `None` if it was answered before.
+    /// Marks request `seq` to `from` as answered, and returns its kind and send time. `None` if it is unknown
+    /// or already answered.
     pub(super) fn answer(&mut self, seq: u32, from: MemberId, to_beat: bool) -> Option<(RequestKind, Mono)> {
         let request = self.find(seq, from).filter(|r| (r.request_kind == RequestKind::Once) == to_beat)?;
         request.answered = true;
         Some((request.request_kind, request.at))
     }
 
-    /// The subject of the PING_VIA with this number to the member `from`, and when it was sent. The request stays unanswered.
+    /// Returns the target and send time of PING_VIA `seq` to `from`, without marking it as answered.
     pub(super) fn relay(&mut self, seq: u32, from: MemberId) -> Option<(MemberId, Mono)> {
         match self.find(seq, from) {
             Some(Request { request_kind: RequestKind::Via(subject), at, .. }) => Some((*subject, *at)),
@@ -101,7 +104,7 @@ impl Requests {
 #[derive(Clone, Copy, Debug)]
 struct Scheduled {
     at: Mono,
-    /// `None`: a random living member, chosen when the contact is due.
+    /// `None` selects a random live member when the contact is due.
     id: Option<MemberId>,
 }
 
@@ -112,18 +115,19 @@ struct Awaited {
     confirm: bool,
 }
 
-/// Contacts that are planned, and contacts that wait for their ACK.
+/// Contacts that are scheduled or awaiting an ACK.
 #[derive(Debug)]
 pub(super) struct Contacts {
     scheduled: Vec<Scheduled>,
     awaited: Vec<Awaited>,
-    /// When the contact period ends; FAR before `start`.
+    /// When the next periodic contact is due; `FAR` before `start`.
     period_ends_at: Mono,
-    /// Earliest time of the next contact that is made because nothing is heard (`D15`).
+    /// Earliest time for the next contact triggered by receiving nothing (`D15`).
     silence_next: Mono,
-    /// When a dead member is contacted because another one came back; FAR if none did.
+    /// When to contact a dead member because another one has returned; `FAR` if none has.
     knock_at: Mono,
-    /// Sum of the shares of contacts that go to dead members. Whenever it reaches 1, a dead member is contacted.
+    /// Accumulates the share of contacts owed to dead members. Each time it reaches 1, a dead member is
+    /// contacted.
     knock_share: f64,
 }
 
@@ -139,11 +143,12 @@ impl Contacts {
         }
     }
 
-    /// Begins the contact period at a random phase.
+    /// Starts the contact timer at a random phase.
     pub(super) fn start(&mut self, now: Mono, period: Duration, silence_max: Duration, rng: &mut Rng) {
         self.period_ends_at = now + rng.up_to(period);
         self.silence_next = now + silence_max;
-        // Members that declared the same side dead at once must not all contact it in the same period.
+        // Stagger members that declared the same peers dead together, so that they do not all contact them in
+        // one period.
         self.knock_share = rng.unit();
     }
 
@@ -171,7 +176,7 @@ impl Contacts {
         self.awaited.push(Awaited { due, id, confirm });
     }
 
-    /// Stops waiting for ACKs of a member, because it has acknowledged something or is gone.
+    /// Stops waiting for ACKs from a member that has responded or is no longer live.
     pub(super) fn settle(&mut self, id: MemberId) {
         self.awaited.retain(|a| a.id != id);
     }
@@ -184,7 +189,7 @@ impl Contacts {
 }
 
 impl Detector {
-    /// Queues a BEAT with `once`; its ACK is due within the probe time (`D2`).
+    /// Queues a one-off BEAT, whose ACK is due within the probe time (`D2`).
     pub(super) fn send_once(&mut self, now: Mono, id: MemberId, confirm: bool) {
         let seq = self.requests.push(now, id, RequestKind::Once);
         let deaf = self.is_deaf(now);
@@ -194,7 +199,7 @@ impl Detector {
         self.metrics.contacts += u64::from(!confirm);
     }
 
-    /// Plans contacts, so that up to `most` are due within 500 ms (`D11`).
+    /// Schedules contacts to random members within the next 500 ms, until `most` are pending (`D11`).
     pub(super) fn sweep(&mut self, now: Mono, most: usize, rng: &mut Rng) {
         let sweep = if self.config.lacks(DetectorRule::Sweep) { 0 } else { most };
         for _ in self.contacts.sweeps()..sweep {
@@ -202,20 +207,21 @@ impl Detector {
         }
     }
 
-    /// A member held dead came back. Others of its side may live as well, though nobody here has met them yet (`J4`).
+    /// Schedules a contact to a dead member after another one has returned. A partition may have healed, and
+    /// hidden more live members (`J4`).
     pub fn handle_revival(&mut self, now: Now, rng: &mut Rng) {
         if self.running && self.contacts.knock_at == Mono::FAR {
             self.contacts.knock_at = now.mono + REVIVAL_KNOCK_DELAY + rng.up_to(KNOCK_DELAY_MAX);
         }
     }
 
-    /// Silence after which a member is contacted (`D15`): two heartbeat periods.
+    /// How long this member may receive nothing before it contacts a random member (`D15`).
     fn silence_max(&self) -> Duration {
         self.config.beat_period * 2
     }
 
-    /// How long no member has been heard or has answered, once that is too long to be chance: about 6 s with the preset for a LAN. A member
-    /// whose own datagrams are dropped still hears the others.
+    /// How long this member has been isolated, or `None` below the threshold (about 6 s with LAN defaults).
+    /// Unanswered probes count too, because a member that cannot send may still receive.
     pub fn long_silence(&self, now: Now) -> Option<Duration> {
         let unheard = self.is_deaf(now.mono).then(|| now.mono - self.last_received_at);
         let unanswered = self.unanswered_since(now.mono).map(|since| now.mono - since);
@@ -226,7 +232,8 @@ impl Detector {
         (self.config.beat_period + self.round_of(None) * self.config.probe_rounds) * 2
     }
 
-    /// Whether this member has received nothing for twice the heartbeat period and probe time (`D15`).
+    /// Whether this member has received nothing for twice the sum of heartbeat interval and probe time
+    /// (`D15`).
     pub(super) fn is_deaf(&self, now: Mono) -> bool {
         now - self.last_received_at > self.deaf_after() && !self.config.lacks(DetectorRule::DeafFlag)
     }
@@ -236,7 +243,7 @@ impl Detector {
         self.contacts.start(now, period, silence_max, rng);
     }
 
-    /// When silence from everybody leads to a contact.
+    /// When to contact a random member if nothing arrives until then.
     fn silence_due(&self) -> Mono {
         if !self.running {
             return Mono::FAR;
@@ -244,8 +251,8 @@ impl Detector {
         (self.last_received_at + self.silence_max()).max(self.contacts.silence_next)
     }
 
-    /// A contact period ends up to this much earlier or later, with the heartbeats that are due then: waking a process costs more
-    /// than a datagram. By default it is half of the time between the heartbeats of two partners.
+    /// How far a periodic contact may shift to share a wakeup with a heartbeat, since a wakeup costs more
+    /// than a datagram. By default, half the time between two heartbeats.
     fn contact_slack(&self) -> Duration {
         (self.config.beat_period / 4).min(self.config.contact_period / 10)
     }
@@ -255,7 +262,7 @@ impl Detector {
         self.contacts.deadline().min(self.silence_due()).min(period)
     }
 
-    /// Sends the contacts that are due, probes members whose ACK did not come, and ends the contact period.
+    /// Sends due contacts, probes members that failed to acknowledge one, and restarts the contact timer.
     pub(super) fn run_contacts(&mut self, now: Now, roster: &Roster, rng: &mut Rng) {
         let now = now.mono;
         let scheduled = self.contacts.scheduled.extract_if(.., |s| s.at <= now);
@@ -287,16 +294,20 @@ impl Detector {
         }
     }
 
-    /// A random alive member, or a suspect one if there is no other.
+    /// Picks a random alive member, falling back to a suspect.
     fn random_member(&self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let alive = roster.pick_alive(rng, 1, &[]).pop();
         alive.or_else(|| roster.pick_living(rng, 1).pop())
     }
 
-    /// The member to contact when a contact is due, and no seed is greeted or nobody else lives (`J4`). A share of
-    /// min(1/2, dead/(dead + living)) of the contacts goes to random dead members, or all if nobody else lives; the others go to random
-    /// living members. While every pair is an edge, they go to members of which no heartbeat has come: `None` if there is none and nobody
-    /// is dead. A share, not a chance: with few members a heal would wait for luck.
+    /// Picks the member for a periodic contact (`J4`).
+    ///
+    /// Dead members get min(1/2, dead / (dead + live)) of the contacts, or all if no other member is live.
+    /// The share is accumulated instead of drawn at random, so that a small cluster heals within a bounded
+    /// time.
+    ///
+    /// The other contacts go to random live members. A fully connected cluster prefers members that have
+    /// never sent a heartbeat, and needs no contact (`None`) if there are none and no member is dead.
     pub fn contact_target(&mut self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let (dead, living) = (roster.dead(), roster.living());
         let every_pair = living <= self.config.observe_all_up_to;
@@ -312,8 +323,8 @@ impl Detector {
         unheard.or_else(|| roster.pick_living(rng, 1).pop())
     }
 
-    /// A living member that has to choose the edge to this one and sends no heartbeats. It may have ended before its first one, and then
-    /// nobody else would miss it.
+    /// Picks a live member that should send heartbeats to this member but does not. If it crashed before its
+    /// first heartbeat, no member is monitoring it.
     fn pick_unheard(&self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let me = roster.my_id();
         let unheard = roster.living_ids().filter(|&id| id != me && !self.edges.has_record(id));

@@ -1,4 +1,4 @@
-//! Edges: who sends heartbeats to whom, and when a silence is suspicious (`D1` to `D4`).
+//! Chooses heartbeat partners, sends heartbeats and detects when they are overdue (`D1` to `D4`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,26 +14,27 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
 
-/// If the sequence numbers of an edge step by more than this, the interval is no sample: the edge was chosen anew, or its pace changed.
+/// Largest sequence number step for which an interval is sampled. A larger step means that the edge was
+/// recreated or its schedule changed.
 const STEP_MAX: u32 = 256;
 
-/// The step by which a sender tells that the interval is no sample.
+/// Sequence number step that makes the receiver skip one interval sample.
 const RESTART: u32 = 512;
 
-/// Sequence numbers of edges lack the bit of requests.
+/// Heartbeat sequence numbers never have [`REQUEST_BIT`] set.
 const SEQ_MASK: u32 = !REQUEST_BIT;
 
-/// Half of the range of sequence numbers: a larger step is a step back.
+/// Half of the sequence number range. A step of at least this size counts as going backwards.
 const SEQ_HALF: u32 = 1 << 30;
 
-/// Number of the latest BEATs of an edge whose ACKs are still recognised.
+/// Number of recent BEATs per edge whose ACKs are still accepted.
 const SENT: usize = 4;
 
 fn step(from: u32, to: u32) -> u32 {
     to.wrapping_sub(from) & SEQ_MASK
 }
 
-/// When heartbeats and ACKs of one member arrived on one edge (`D3`).
+/// Arrival statistics of one peer's heartbeats or ACKs on one edge (`D3`).
 #[derive(Debug)]
 pub(super) struct Arrivals {
     last: Mono,
@@ -42,7 +43,7 @@ pub(super) struct Arrivals {
     window: ArrivalWindow,
     threshold: Threshold,
     pub(super) limit: Duration,
-    /// Whether a probe of the member has begun since the last arrival.
+    /// Whether the peer has been probed since the last arrival.
     probed: bool,
     pub(super) rtt: Option<Rtt>,
 }
@@ -71,9 +72,12 @@ impl Arrivals {
         self.limit = limit.unwrap_or(config.beat_period);
     }
 
-    /// A BEAT or the ACK of one arrived. The interval, divided by the step of `seq`, becomes a sample. Left out are intervals that
-    /// ended a probed silence or exceeded the limit (this process may have stood still), bursts that follow a stall, and
-    /// sequence numbers that are old, known or far ahead.
+    /// Records a BEAT or its ACK. The interval is divided by the step in `seq`, so that lost packets do not
+    /// inflate it.
+    ///
+    /// Old and duplicate sequence numbers are ignored. An interval is not sampled if it triggered a probe,
+    /// exceeded the limit (this process may have been paused), is part of the burst after a pause, or steps
+    /// `seq` by more than [`STEP_MAX`].
     fn arrive(&mut self, now: Mono, seq: u32, config: &config::Detector) {
         if let Some(known) = self.seq {
             let step = step(known, seq);
@@ -92,7 +96,7 @@ impl Arrivals {
         self.probed = false;
     }
 
-    /// When the member's silence starts a probe (`D4`).
+    /// When the peer will be probed unless a heartbeat arrives (`D4`).
     fn silent_at(&self) -> Mono {
         self.last.max(self.probe_ended_at) + self.limit
     }
@@ -107,21 +111,21 @@ impl Arrivals {
     }
 }
 
-/// An edge that this member chose: the two exchange a BEAT and its ACK each heartbeat period.
+/// An edge on which this member sends a BEAT every heartbeat interval, and expects an ACK.
 #[derive(Debug)]
 pub(super) struct Edge {
     pub(super) id: MemberId,
-    /// Whether the edge was chosen by `D1`, and not only by `observe`.
+    /// Whether `D1` selected this partner. False for an edge that exists only for `observe`.
     chosen: bool,
     lasting: bool,
     pub(super) record: Arrivals,
     seq: u32,
-    /// Whether the next interval will differ from the heartbeat period, so that the BEAT must step by [`RESTART`].
+    /// Whether the next interval will be irregular, so that the next BEAT must step by [`RESTART`].
     restart: bool,
     sent: [(u32, Mono); SENT],
-    /// When the first BEAT must be acknowledged at the latest; `None` once it is.
+    /// Deadline for the ACK of the first BEAT; `None` once it has arrived.
     ack_by: Option<Mono>,
-    /// Number of probes in a row that were answered only through relays.
+    /// Number of consecutive probes answered only through relays.
     relayed: u8,
 }
 
@@ -138,7 +142,8 @@ impl Edge {
         self.sent[0].1
     }
 
-    /// When the BEAT of this number was sent, if its ACK has not come yet.
+    /// Marks BEAT `seq` as acknowledged and returns when it was sent. `None` if it is unknown or already
+    /// acknowledged.
     fn take_sent(&mut self, seq: u32) -> Option<Mono> {
         let sent = self.sent.iter_mut().find(|(s, _)| *s == seq && seq != 0)?;
         sent.0 = 0;
@@ -149,19 +154,19 @@ impl Edge {
 /// All edges of a member.
 #[derive(Debug)]
 pub(super) struct Edges {
-    /// The edges get their BEATs in turn, in as many groups as a member has partners. `turn` is the index of the next edge.
+    /// Outgoing edges, served round-robin in up to `partners` groups. `turn` indexes the next edge.
     list: Vec<Edge>,
     turn: usize,
     next_beat: Mono,
-    /// Members that chose this one as a partner.
+    /// Incoming edges: members that chose this member as a partner.
     pub(super) watched: BTreeMap<MemberId, Box<Arrivals>>,
     observed: BTreeSet<MemberId>,
-    /// A sequence number above those of all edges that ended.
+    /// A sequence number at least as high as that of any removed edge.
     seq_base: u32,
-    /// How many members lived when all partners were last chosen; 0 before the first choice.
+    /// Number of live members when all partners were last chosen; 0 before the first choice.
     living_at_choice: usize,
     every_pair: bool,
-    /// A partner that another one must replace, because two probes in a row were answered only through relays.
+    /// A partner to replace, because it answered two consecutive probes only through relays.
     replace: Option<MemberId>,
 }
 
@@ -211,17 +216,17 @@ impl Edges {
         chosen.chain(self.watched.get_mut(&id).map(|r| &mut **r))
     }
 
-    /// A probe of this member begins.
+    /// Records that a probe of `id` has started.
     pub(super) fn probe_began(&mut self, id: MemberId) {
         self.records_of(id).for_each(|r| r.probed = true);
     }
 
-    /// A probe or suspicion of this member has ended: its silence counts from now (`D4`).
+    /// Restarts the silence timer of `id`, after a probe or suspicion has finished (`D4`).
     pub(super) fn probe_ended_at(&mut self, now: Mono, id: MemberId) {
         self.records_of(id).for_each(|r| r.probe_ended_at = now);
     }
 
-    /// The smaller phi, if the member has two records: one as a partner, one because it chose this member.
+    /// The phi of `id`. If there is both an outgoing and an incoming edge, returns the lower value.
     pub(super) fn phi(&self, now: Mono, id: MemberId, config: &config::Detector) -> Option<f64> {
         let chosen = self.get(id).map(|e| e.record.phi(now, config));
         let watched = self.watched.get(&id).map(|r| r.phi(now, config));
@@ -236,7 +241,7 @@ impl Edges {
         chosen.or_else(|| self.watched.get(&id).and_then(|r| r.rtt))
     }
 
-    /// The round trip of the edge with the largest smoothed one.
+    /// The estimate of the edge with the largest smoothed round-trip time.
     pub(super) fn rtt_largest(&self) -> Option<Rtt> {
         self.records().filter_map(|(_, r)| r.rtt).max_by_key(|r| r.srtt)
     }
@@ -245,7 +250,7 @@ impl Edges {
         self.records_of(id).for_each(|r| Rtt::add(&mut r.rtt, sample));
     }
 
-    /// A partner has answered directly, so the way to it is open.
+    /// Records a direct response, which shows that the link to the partner works.
     pub(super) fn direct_answer(&mut self, id: MemberId) {
         if let Some(edge) = self.get_mut(id) {
             edge.ack_by = None;
@@ -253,7 +258,7 @@ impl Edges {
         }
     }
 
-    /// A probe of a partner was answered only through a relay. After the second one in a row the partner is replaced (`D1`).
+    /// Records that a partner answered a probe only through a relay. Two in a row get it replaced (`D1`).
     pub(super) fn relayed_answer(&mut self, id: MemberId) {
         let every_pair = self.every_pair;
         let Some(edge) = self.get_mut(id) else { return };
@@ -263,7 +268,7 @@ impl Edges {
         }
     }
 
-    /// The pace of all beats changes: the next interval of each edge is no sample.
+    /// Excludes every edge's next interval from sampling, because the heartbeat schedule is changing.
     fn restart_all(&mut self) {
         self.list.iter_mut().for_each(|e| e.restart = true);
     }
@@ -287,7 +292,8 @@ impl Edges {
     }
 }
 
-/// Whether `me` chooses the edge to `other` while every pair is one: the smaller id does if the lowest bits are equal, else the larger.
+/// Whether `me` initiates the edge to `other` in a fully connected cluster. The smaller ID initiates if the
+/// lowest bits of both are equal, and the larger one otherwise.
 pub(super) fn chooses(me: MemberId, other: MemberId) -> bool {
     if (me.0 ^ other.0) & 1 == 0 { me < other } else { me > other }
 }
@@ -305,7 +311,7 @@ impl Detector {
         self.edges.replace = None;
     }
 
-    /// A new edge is last in turn; its first BEAT leaves at once (`D2`).
+    /// Adds an edge at the back of the rotation, and sends its first BEAT immediately (`D2`).
     fn add_edge(&mut self, now: Mono, id: MemberId, chosen: bool, lasting: bool) {
         let edges = &mut self.edges;
         edges.restart_all();
@@ -328,7 +334,8 @@ impl Detector {
         self.first_beat(now, id);
     }
 
-    /// The first BEAT to a partner must be acknowledged within the probe time. It is sent again if the partner did not know this member (`J3`).
+    /// Sends the first BEAT to a partner, which must acknowledge it within the probe time. Called again if
+    /// the partner did not know this member (`J3`).
     pub fn first_beat(&mut self, now: Mono, id: MemberId) {
         let ack_by = now + self.probe_time(id);
         let deaf = self.is_deaf(now);
@@ -340,7 +347,7 @@ impl Detector {
         self.actions.push_back(DetectorAction::Beat { to: id, seq, once: false, deaf });
     }
 
-    /// Adds and removes edges until they are as `D1` says. Cheap if they already are.
+    /// Adds and removes edges to satisfy `D1`. Cheap if nothing has to change.
     pub(super) fn choose_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if !self.running {
             return;
@@ -414,7 +421,7 @@ impl Detector {
         unwanted.into_iter().for_each(|id| self.edges.remove(id));
     }
 
-    /// Replaces the partner in `Edges::replace`, if there is another living member to choose.
+    /// Replaces the partner in `Edges::replace`, if another alive member is available.
     fn replace_relayed(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let Some(old) = self.edges.replace.take() else { return };
         let except: Vec<MemberId> = self.edges.ids().collect();
@@ -428,10 +435,10 @@ impl Detector {
         }
     }
 
-    /// Watches a member by a lasting edge (`D1`), which follows the member's name to its next run.
+    /// Adds a permanent edge to a member (`D1`). If the member restarts, the edge moves to the new instance.
     ///
     /// # Errors
-    /// [`TooMany`] beyond [`OBSERVED_MAX`].
+    /// [`TooMany`] if [`OBSERVED_MAX`] other members are already observed.
     pub fn observe(&mut self, now: Now, id: MemberId, roster: &Roster) -> Result<(), TooMany> {
         if !self.edges.observed.contains(&id) && self.edges.observed.len() >= OBSERVED_MAX {
             return Err(TooMany);
@@ -447,7 +454,7 @@ impl Detector {
         Ok(())
     }
 
-    /// Ends a lasting edge.
+    /// Reverts [`Detector::observe`].
     pub fn unobserve(&mut self, id: MemberId) {
         self.edges.observed.remove(&id);
         if let Some(edge) = self.edges.get_mut(id) {
@@ -456,7 +463,7 @@ impl Detector {
         self.drop_unwanted();
     }
 
-    /// A lasting edge follows the name of a retired id to its successor; a forgotten member loses it.
+    /// When an observed ID leaves the roster, observes the instance that replaced it, if there is one.
     pub(super) fn follow_observed(&mut self, id: MemberId, roster: &Roster) {
         if roster.live(id).is_none()
             && self.edges.observed.remove(&id)
@@ -466,7 +473,8 @@ impl Detector {
         }
     }
 
-    /// Records a heartbeat of a member that chose this one; false if there is no room to judge it.
+    /// Records a heartbeat on an incoming edge. Returns false if the sender cannot be monitored, because it
+    /// is not live or the table is full.
     pub(super) fn feed_watched(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
         let watched = &mut self.edges.watched;
         if !watched.contains_key(&from) {
@@ -485,7 +493,7 @@ impl Detector {
         self.edges.watched.contains_key(&id)
     }
 
-    /// Adds the ACK of an edge's BEAT to the record, and returns when the BEAT was sent.
+    /// Records the ACK of a periodic BEAT, and returns when that BEAT was sent.
     pub(super) fn feed_edge(&mut self, now: Mono, from: MemberId, seq: u32) -> Option<Mono> {
         let edge = self.edges.get_mut(from)?;
         let at = edge.take_sent(seq)?;
@@ -499,12 +507,12 @@ impl Detector {
         }
         let acks = self.edges.list.iter().filter_map(|e| e.ack_by);
         let next = acks.fold(self.edges.next_beat, Mono::min);
-        // To look up the doubts takes longest, and is seldom needed.
+        // `is_under_doubt` is the expensive check, so it runs only for a timer that would be the earliest.
         let silences = self.edges.records().map(|(id, record)| (id, record.silent_at()));
         silences.fold(next, |next, (id, at)| if at < next && !self.is_under_doubt(id) { at } else { next })
     }
 
-    /// Sends the BEATs that are due (`D2`), and probes members that are silent for too long (`D4`).
+    /// Sends due BEATs (`D2`), and probes members whose heartbeats are overdue (`D4`).
     pub(super) fn run_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         self.replace_relayed(now, roster, rng);
         self.run_beat(now, rng);
@@ -535,7 +543,7 @@ impl Detector {
             edges.next_beat = Mono::FAR;
             return;
         }
-        // After a stall of this process no edge keeps its pace.
+        // A pause of this process distorts the next interval on every edge.
         let late = now - edges.next_beat > h / 8;
         if late {
             edges.restart_all();
@@ -543,7 +551,8 @@ impl Detector {
         let groups = count.min(self.config.partners);
         let end = ((edges.turn * groups / count + 1) * count).div_ceil(groups);
         for edge in edges.list.iter_mut().take(end).skip(edges.turn) {
-            // If the number of edges has changed, so have the groups: an interval much shorter than h is no sample.
+            // Groups shift when edges are added or removed. An interval shortened by that must not be
+            // sampled.
             edge.restart |= now - edge.last_sent() < h.mul_f64(0.9);
             let (to, seq) = (edge.id, edge.next_seq(now));
             self.actions.push_back(DetectorAction::Beat { to, seq, once: false, deaf });
@@ -551,7 +560,8 @@ impl Detector {
         edges.turn = end % count;
         edges.next_beat = now + rng.jitter(h / groups as u32, 0.02);
         if let Some(next) = edges.list.get(edges.turn).filter(|_| !late) {
-            // When edges were removed, none waits much longer than h for its turn.
+            // After edges were removed, keep the next edge from waiting much longer than one heartbeat
+            // interval.
             if edges.next_beat > next.last_sent() + h.mul_f64(1.04) {
                 edges.next_beat = (next.last_sent() + h).max(now);
             }

@@ -1,53 +1,53 @@
-//! The evidence for accusations and deaths, for a log. It is gathered only while somebody reads it.
+//! Records why a member was suspected or declared dead, for log messages. Disabled unless a logger reads it.
 
 use std::time::Duration;
 
 use super::Detector;
 use crate::member::{Accuser, MemberId};
 
-/// Most verdicts whose evidence is queued for the logger, which takes it immediately.
+/// Maximum verdicts queued for the logger, which normally takes each one immediately.
 const VERDICTS_MAX: usize = 1_024;
 
-/// Evidence for a verdict about a member.
+/// The observations behind a suspicion or death.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Evidence {
-    /// This member accuses the other one: it was silent, and then a probe failed.
+    /// This member suspects the peer because a probe failed.
     Probe {
-        /// Phi at the end of the probe, 0 without heartbeats.
+        /// Phi when the probe finished, or 0 if the peer is not monitored.
         phi: f64,
-        /// Direct pings that were not answered.
+        /// Number of unanswered direct pings.
         pings: u32,
-        /// Number of other members that were asked to ping the accused.
+        /// Number of PING_VIA requests sent to relays.
         relays: usize,
-        /// Whether one of them has confirmed that it was asked.
+        /// Whether any relay confirmed a request.
         relayed: bool,
     },
-    /// The member was declared dead, and all are told.
+    /// The peer was declared dead, and the death is gossiped.
     Death {
         /// The accusers, with the phi that each measured.
         accusers: Vec<Accuser>,
         /// Time since the first accusation.
         suspected_for: Duration,
-        /// Number of last questions that were not answered.
+        /// Number of unanswered final pings (`D10`).
         questions: u32,
-        /// Whether another member had declared it dead before.
+        /// Whether another member had already reported the death.
         reported: bool,
     },
-    /// Nobody answers this member, so it treats the other one as dead and tells nobody.
+    /// This member is isolated, and marked the peer as dead only locally (`D14`).
     Alone,
 }
 
-/// Evidence for the latest verdicts; `None` while nobody reads it.
+/// Details of the latest verdicts, or `None` if recording is disabled.
 #[derive(Debug, Default)]
 pub(super) struct EvidenceLog(Option<Vec<(MemberId, Evidence)>>);
 
 impl Detector {
-    /// Whether evidence is gathered.
+    /// Enables or disables the recording of verdict details.
     pub fn keep_evidence(&mut self, on: bool) {
         self.evidence = EvidenceLog(on.then(Vec::new));
     }
 
-    /// Takes the evidence for the latest verdict about a member.
+    /// Removes and returns the details of the latest verdict about `id`.
     pub fn take_evidence(&mut self, id: MemberId) -> Option<Evidence> {
         let kept = self.evidence.0.as_mut()?;
         let at = kept.iter().rposition(|(of, _)| *of == id)?;

@@ -1,5 +1,5 @@
-//! Lines (`D16`): idle connections to random members, which the host opens and watches. Their ends, and the ports that are closed
-//! afterwards, make witnesses of a process that has ended.
+//! Liveness connections (`D16`): idle TCP connections to random members, which the host opens and monitors. A
+//! member that sees one close, and then finds the peer's ports closed, is a *witness* of the peer's exit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,35 +9,36 @@ use crate::rng::Rng;
 use crate::roster::{Roster, mix_u64};
 use crate::time::Now;
 
-/// Average number of members that check for themselves when a single witness accuses a member.
+/// Expected number of members that check a suspect's ports while there is only one witness.
 const LOOKERS: f64 = 8.0;
 
-/// A member opens lines to ln N + this many others. When half of all members end at once, the chance that one of them had lines only to
-/// others that ended too is one in several hundred. Without the spare lines it is one in eight.
+/// Each member connects to ln N + `SPARE` peers. If half of the cluster exits together, the chance that some
+/// exited member had no connection to a survivor is one in several hundred. Without the spares it is one in
+/// eight.
 const SPARE: usize = 3;
 
-/// Most members whose ports the host must check; it takes the list at once.
+/// Maximum port checks queued for the host, which normally takes them immediately.
 const PORT_CHECKS_MAX: usize = 1_024;
 
-/// Most members whose lines are counted; any further one is treated as if it had none.
+/// Maximum peers whose open connections are tracked. Further peers count as not connected.
 const OPEN_MAX: usize = 1_024;
 
-/// The lines of this member, and what they have shown about others.
+/// This member's liveness connections, and the exits detected through them.
 #[derive(Default)]
 pub(super) struct Lines {
-    /// Members to which this one opens lines.
+    /// The peers that this member connects to.
     chosen: Vec<MemberId>,
     /// [`Roster::changes`] when `chosen` was last set.
     chosen_at: Option<u64>,
-    /// Whether members have come to which this one may open lines.
+    /// Whether members have joined that this member may need to connect to.
     pub(super) has_new_partners: bool,
-    /// Lines that are open, by the member at their other end. Two members that chose each other hold two.
+    /// Number of open connections per peer. Two members that chose each other have two.
     open: BTreeMap<MemberId, u32>,
-    /// Members declared dead because their process has ended.
+    /// Dead members whose process exit was witnessed.
     pub(super) gone: BTreeSet<MemberId>,
-    /// Dead members to which this one had an open line when they died. That spoke for them, and this member then closes the line itself.
+    /// Dead members that may still be running, for example because their connection was open when they were
+    /// declared dead. This member then closes the connection itself, so the close proves nothing.
     doubtful: BTreeSet<MemberId>,
-    /// Members whose ports the host must check.
     port_checks: Vec<MemberId>,
 }
 
@@ -46,7 +47,8 @@ impl Lines {
         self.open.contains_key(&id)
     }
 
-    /// The liveness of a member has changed; `None` if it is no longer known. So `gone` never outgrows the dead members of the roster.
+    /// Handles a liveness change; `None` means that the member was removed. This keeps `gone` and `doubtful`
+    /// limited to the roster's dead members.
     pub(super) fn follow(&mut self, id: MemberId, liveness: Option<Liveness>) {
         if liveness != Some(Liveness::Dead) {
             self.gone.remove(&id);
@@ -57,22 +59,26 @@ impl Lines {
     }
 }
 
-/// Chooses `count` of these members, by an order that is random for each `me` but never changes. So it is a random choice among all,
-/// however the cluster grew, and few members of it change with the cluster. Members that started together often end together.
+/// Picks `count` members by rendezvous hashing with `me`.
+///
+/// The choice changes little when members join or leave, and is uniform regardless of join order. That
+/// matters because members that started together often exit together.
 pub(super) fn preferred(me: MemberId, of: impl Iterator<Item = MemberId>, count: usize) -> Vec<MemberId> {
     let mut ranked: Vec<(u64, MemberId)> = of.map(|id| (mix_u64(me.0.rotate_left(32), id.0), id)).collect();
     if ranked.len() > count {
         ranked.select_nth_unstable(count);
         ranked.truncate(count);
     }
-    // `into_iter` would keep the memory of the whole ranking.
+    // `into_iter` would reuse the allocation of the whole ranking.
     ranked.iter().map(|&(_, id)| id).collect()
 }
 
 impl Detector {
-    /// Members to which this one opens a line. While every pair exchanges heartbeats, every pair has a line; in a larger cluster a member
-    /// opens lines to ln N + [`SPARE`] random others. Every pair of the `close` members has one as well, to which this member belongs. The host
-    /// asks about once a second.
+    /// The peers that this member should open liveness connections to. The host calls this about once a
+    /// second.
+    ///
+    /// A small cluster is fully connected. In a larger one, each member connects to ln N + [`SPARE`] random
+    /// peers. The members in `close`, a group that includes this member, are always fully connected.
     pub fn line_partners(&mut self, roster: &Roster, close: &[MemberId]) -> Vec<MemberId> {
         let me = roster.my_id();
         let lines = &mut self.lines;
@@ -98,7 +104,7 @@ impl Detector {
         partners
     }
 
-    /// A line to another member was opened, or has ended.
+    /// Records that a liveness connection to `id` has opened or closed.
     pub fn handle_line(&mut self, now: Now, id: MemberId, is_open: bool) {
         let open = &mut self.lines.open;
         if is_open {
@@ -115,13 +121,13 @@ impl Detector {
         }
     }
 
-    /// Whether a line to this member is open.
+    /// Whether a liveness connection to `id` is open.
     pub fn has_line(&self, id: MemberId) -> bool {
         self.lines.is_open(id)
     }
 
-    /// A single witness has accused a member, perhaps because its other lines went to members that ended with it. So some other members
-    /// check its ports too.
+    /// Randomly decides whether to check the ports of a suspect that has too few witnesses. The suspect's
+    /// other connections may have led to members that exited with it.
     pub fn queue_port_check(&mut self, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let me = roster.my_id();
         if !self.wants_witnesses(id, me) || self.lines.is_open(id) || !has_lines(roster, me) {
@@ -135,8 +141,8 @@ impl Detector {
         }
     }
 
-    /// Whether the host should ask for [`Detector::line_partners`] soon. True once for each time that new members have come. A newcomer
-    /// that is killed before it has lines is found by its silence.
+    /// Returns true once after members have joined, so that the host calls [`Detector::line_partners`] early.
+    /// Only heartbeats can detect a member that is killed before it has liveness connections.
     pub fn take_new_partners(&mut self) -> bool {
         std::mem::take(&mut self.lines.has_new_partners)
     }
@@ -146,19 +152,21 @@ impl Detector {
         std::mem::take(&mut self.lines.port_checks)
     }
 
-    /// Another member says that witnesses have seen the process of this dead member end. Returns whether that is new, and certain here.
+    /// Accepts another member's report that the exit of a dead member was witnessed. Returns false if that
+    /// was already known, or if this member has reason to doubt it.
     pub fn confirm_end(&mut self, id: MemberId) -> bool {
         !self.lines.doubtful.contains(&id) && self.lines.gone.insert(id)
     }
 
-    /// A member has answered although witnesses have seen its process exit. Their verdict is dropped, and not taken over again.
+    /// Withdraws the exit verdict for a member that has responded after all. Later reports of its exit are
+    /// ignored.
     pub fn doubt_end(&mut self, id: MemberId) {
         if self.lines.gone.remove(&id) {
             self.lines.doubtful.insert(id);
         }
     }
 
-    /// Whether the process of this dead member has ended, as witnesses have seen.
+    /// Whether the process exit of a dead member was witnessed.
     pub fn was_gone(&self, id: MemberId) -> bool {
         self.lines.gone.contains(&id)
     }

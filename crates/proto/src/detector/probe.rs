@@ -1,4 +1,5 @@
-//! Probes: rounds of PINGs, direct and relayed, and the verdict (`D5`, `D6`, `D14`).
+//! Probes a silent member with rounds of direct and relayed PINGs, and decides whether to suspect it (`D5`,
+//! `D6`, `D14`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,23 +14,24 @@ use crate::tables::Timed;
 use crate::time::Mono;
 use crate::wire::Message;
 
-/// Most probes under way, and most that wait for their turn. Beyond it the one that has waited longest is dropped.
+/// Maximum running probes, and maximum queued probes. When the queue is full, its oldest probe is dropped.
 pub(super) const PROBES_MAX: usize = 1_024;
 
-/// Most repetitions of a probe during which other members answered, but no relay (`D6`).
+/// Maximum retries of a probe during which some members responded, but no relay did (`D6`).
 const LONELY_TRIES_MAX: u32 = 3;
 
 const ISOLATED_TRIES_MAX: u32 = 7;
 
-/// Pause after the first probe that nobody answered; the n-th pause is n times as long, up to eight (`D6`).
+/// Delay before retrying a probe that no member responded to. It grows linearly, up to eight times this value
+/// (`D6`).
 const ISOLATED_DELAY: Duration = Duration::from_secs(1);
 
-/// A probe that no member answered counts for this long, which outlasts the longest pause before the next attempt.
+/// How long a probe without any response counts as evidence of isolation. Exceeds the longest retry delay.
 const UNANSWERED_TTL: Duration = Duration::from_secs(15);
 
-/// How often a member that no relay answers looks for others.
+/// Minimum time between searches for reachable members while no relay responds.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// It then asks one of so many members, and no more than [`SEARCH_MAX`].
+/// Each search pings 1 / `SEARCH_PART` of the live members, and at most [`SEARCH_MAX`].
 const SEARCH_PART: usize = 8;
 const SEARCH_MAX: usize = 256;
 
@@ -40,19 +42,20 @@ const ROUND_MIN: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 struct Probe {
     incarnation: Incarnation,
-    /// The dead claim that is sent with each PING, so that the subject can refute it (`D12`).
+    /// A dead claim to send with each PING, so that the target can refute it (`D12`).
     report: Option<Box<Claim>>,
     first_began_at: Mono,
-    /// When this attempt began.
+    /// When the current attempt started.
     began: Mono,
-    /// `Detector::answers` when this attempt began. If it has not grown since, nobody answers this member.
+    /// `Detector::answers` when this attempt started. If it is unchanged at the end, this member may be
+    /// isolated.
     answers: u64,
     /// Number of rounds sent in this attempt.
     round: u32,
     length: Duration,
-    /// How many relays have confirmed in this attempt.
+    /// Number of RECEIPTs in this attempt.
     receipts: usize,
-    /// Relays asked in this attempt.
+    /// Relays used in this attempt.
     relays: Vec<MemberId>,
     isolated_tries: u32,
     lonely_tries: u32,
@@ -65,12 +68,12 @@ struct QueuedProbe {
     report: Option<Box<Claim>>,
 }
 
-/// Probes under way, by subject.
+/// Running and queued probes, by target.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     running: Timed<MemberId, Probe>,
     waiting: VecDeque<QueuedProbe>,
-    /// When this member may look for others again.
+    /// Earliest time for the next search for reachable members.
     search_from: Mono,
 }
 
@@ -84,13 +87,13 @@ impl Probes {
         (self.running.len(), self.waiting.len())
     }
 
-    /// The incarnation of a member for which it is probed; `None` if it is not.
+    /// The incarnation at which `id` is being probed, if it is.
     pub(super) fn incarnation(&self, id: MemberId) -> Option<Incarnation> {
         let running = self.running.get(&id).map(|p| p.incarnation);
         running.or_else(|| self.waiting.iter().find(|w| w.id == id).map(|w| w.incarnation))
     }
 
-    /// A relay has received the PING_VIA that was sent at `at`. That counts only for the attempt to which it belongs.
+    /// Counts the RECEIPT for a PING_VIA sent at `at`, unless it belongs to an earlier attempt.
     pub(super) fn receipt(&mut self, subject: MemberId, at: Mono) {
         if let Some(probe) = self.running.get_mut(&subject).filter(|p| p.began <= at) {
             probe.receipts += 1;
@@ -103,7 +106,8 @@ impl Probes {
 }
 
 impl Detector {
-    /// Length r of a probe round for this subject: from its round trip, else from the largest smoothed one of any edge, else `rtt_initial`.
+    /// Duration of one probe round. Based on the target's round-trip time, falling back to the slowest edge
+    /// and then to `rtt_initial`.
     pub(super) fn round_of(&self, id: Option<MemberId>) -> Duration {
         let max = self.config.probe_round_max;
         let own = id.and_then(|id| self.edges.rtt_of(id));
@@ -111,17 +115,18 @@ impl Detector {
         rtt.map_or(self.rtt_initial, |r| r.round()).clamp(ROUND_MIN.min(max), max)
     }
 
-    /// Probe time P of this subject: as long as all rounds.
+    /// Duration of all rounds of a probe of `id`.
     pub(super) fn probe_time(&self, id: MemberId) -> Duration {
         self.round_of(Some(id)) * self.config.probe_rounds
     }
 
-    /// Whether a member is suspected, being probed or waiting for a probe. Its silence then starts no other probe.
+    /// Whether `id` is a suspect, or has a running or queued probe. Missed heartbeats then start no further
+    /// probe.
     pub fn is_under_doubt(&self, id: MemberId) -> bool {
         self.suspicions.contains(id) || self.probes.contains(id)
     }
 
-    /// Probes a member if it lives.
+    /// Probes `id` if it is a live peer.
     pub fn probe_living(&mut self, now: Mono, id: MemberId, roster: &Roster) {
         if let Some((incarnation, liveness)) = roster.live(id)
             && liveness.is_living()
@@ -131,7 +136,7 @@ impl Detector {
         }
     }
 
-    /// Starts the probe of a living member. If one runs already, that one takes over the report.
+    /// Starts or queues a probe. If `id` already has one, only attaches `report` to it.
     pub(super) fn start_probe(
         &mut self,
         now: Mono,
@@ -167,7 +172,7 @@ impl Detector {
         self.begin_attempt(now, id);
     }
 
-    /// Ends a probe; true if one ran.
+    /// Cancels the probe of `id`. Returns whether it was running.
     pub(super) fn end_probe(&mut self, now: Mono, id: MemberId) -> bool {
         if self.probes.running.remove(&id).is_none() {
             self.probes.waiting.retain(|w| w.id != id);
@@ -180,7 +185,7 @@ impl Detector {
         true
     }
 
-    /// Begins an attempt with its first round, a PING alone.
+    /// Starts an attempt. Its first round is a direct PING without relays.
     fn begin_attempt(&mut self, now: Mono, id: MemberId) {
         let length = self.round_of(Some(id));
         let answers = self.answers;
@@ -196,7 +201,7 @@ impl Detector {
         self.ping(now, id);
     }
 
-    /// Sends a PING, with the report or accusation that the subject must refute.
+    /// Sends a PING, preceded by the dead or suspect claim that the target needs to refute.
     fn ping(&mut self, now: Mono, id: MemberId) {
         let report = self.probes.running.get(&id).and_then(|p| p.report.as_deref().cloned());
         if let Some(claim) = report.or_else(|| self.claim_of(id)) {
@@ -206,7 +211,7 @@ impl Detector {
         self.send(id, Message::Ping { seq, origin: None });
     }
 
-    /// Begins the rounds that are due, and decides on probes whose last round is over.
+    /// Starts the rounds that are due, and concludes probes whose last round has timed out.
     pub(super) fn run_probes(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         while let Some(id) = self.probes.running.next_due(now) {
             let Some(probe) = self.probes.running.get(&id) else { return };
@@ -220,7 +225,7 @@ impl Detector {
         }
     }
 
-    /// Begins a later round: a PING, and PING_VIA through relays that were not asked yet.
+    /// Starts a later round: a direct PING, and a PING_VIA to each of a few new relays.
     fn next_round(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         probe.round += 1;
@@ -228,7 +233,7 @@ impl Detector {
         let mut relays = roster.pick(rng, self.config.relays, |relay| {
             relay != id && roster.is_alive(relay) && !probe.relays.contains(&relay)
         });
-        // No relay has confirmed yet, so few others may be within reach. One of them is asked whatever chance says.
+        // No relay has confirmed, so few members may be reachable. Include the one that was heard from last.
         let heard = self.last_sender;
         if probe.round > 2
             && probe.receipts == 0
@@ -239,7 +244,7 @@ impl Detector {
             relays.truncate(self.config.relays.saturating_sub(1));
             relays.push(heard);
         }
-        // In a small cluster all relays were soon asked: then some are asked again.
+        // A small cluster soon runs out of unused relays, so reuse some.
         let except: Vec<MemberId> = relays.iter().copied().chain([id]).collect();
         relays.extend(roster.pick_alive(rng, self.config.relays - relays.len(), &except));
         probe.relays.extend(&relays);
@@ -251,11 +256,11 @@ impl Detector {
         }
     }
 
-    /// Decides on a probe whose last round is over (`D6`).
+    /// Concludes an attempt whose last round has timed out (`D6`).
     fn verdict(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let (answers, unanswered_since) = (self.answers, self.unanswered_since(now));
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
-        // The member left, died or refuted meanwhile.
+        // Drop the probe if the target has left, died or refuted in the meantime.
         let live = roster.live(id).filter(|(_, liveness)| liveness.is_living());
         let Some((incarnation, _)) = live.filter(|(known, _)| *known <= probe.incarnation) else {
             self.end_probe(now, id);
@@ -264,7 +269,7 @@ impl Detector {
         let unseen =
             !probe.relays.is_empty() && probe.receipts == 0 && !self.config.lacks(DetectorRule::Receipts);
         if unseen && answers == probe.answers {
-            // Nobody answers at all: this member may be the isolated one.
+            // No member responded, so this member may be isolated.
             self.metrics.isolated += 1;
             let asking_since = self.answered_at.max(probe.first_began_at);
             self.unanswered = Some((unanswered_since.unwrap_or(asking_since), now));
@@ -278,17 +283,17 @@ impl Detector {
             self.probes.running.set_due(id, due);
             self.search(now, roster, rng);
         } else if unseen && probe.lonely_tries < LONELY_TRIES_MAX {
-            // Others answer, but no relay does: the subject is probed again, through other relays.
+            // Some members responded, but no relay did. Retry with longer rounds and other relays.
             probe.lonely_tries += 1;
             self.begin_attempt(now, id);
             self.search(now, roster, rng);
         } else {
-            // Relays confirm that they asked, and the member is silent.
+            // A relay confirmed, none was available, or the retries are used up: suspect the target.
             let (pings, relays, receipts) = (probe.round, probe.relays.len(), probe.receipts);
             let relayed = receipts > 0;
             self.end_probe(now, id);
             if relayed && receipts * 2 < relays {
-                // What silences this member has silenced most relays too.
+                // Most relays are silent too, so the failure probably affects more members.
                 self.sweep(now, SWEEP_WHEN_CUT, rng);
             }
             if self.suspicions.accused_by(id, incarnation, roster.my_id()) {
@@ -301,13 +306,13 @@ impl Detector {
         }
     }
 
-    /// Since when the probes of this member have had no answer from any member, if they still fail.
+    /// Since when probes have had no response from any member, if that is still the case.
     pub(super) fn unanswered_since(&self, now: Mono) -> Option<Mono> {
         self.unanswered.filter(|(_, at)| now - *at <= UNANSWERED_TTL).map(|(since, _)| since)
     }
 
-    /// Asks a part of all members whether they are within reach (`D6`). A member that is cut off together with a few others would
-    /// otherwise meet them by chance only.
+    /// Pings a sample of members to find reachable ones (`D6`). On the small side of a partition, random
+    /// relays would rarely find them.
     fn search(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if now < self.probes.search_from {
             return;
@@ -321,7 +326,7 @@ impl Detector {
         }
     }
 
-    /// Treats the member as dead without telling anybody (`D14`).
+    /// Marks a member as dead locally, without gossiping it (`D14`).
     pub(super) fn declare_alone(&mut self, now: Mono, id: MemberId) {
         self.end_probe(now, id);
         self.suspicions.remove(id);

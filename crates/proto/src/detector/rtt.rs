@@ -1,12 +1,12 @@
-//! Round-trip times: smoothed for each edge, and the longest recent one.
+//! Round-trip time estimates: a smoothed value per edge, and a recent maximum.
 
 use std::time::Duration;
 
 use crate::time::Mono;
 
-/// Longer samples count as this long, because an ACK that waited for a stalled process says nothing about the network.
+/// Samples are capped at this value, because an ACK delayed by a paused process does not measure the network.
 const SAMPLE_MAX: Duration = Duration::from_secs(1);
-/// Half of the span that [`RecentMax`] looks back.
+/// Length of each of the two buckets of [`RecentMax`].
 const BUCKET_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Smoothed round-trip time and its variation (RFC 6298, section 2, alpha 1/8, beta 1/4).
@@ -18,7 +18,7 @@ pub(super) struct Rtt {
 }
 
 impl Rtt {
-    /// Adds a sample; the first sets srtt to it and rttvar to half of it.
+    /// Adds a sample. The first one sets `srtt` to the sample and `rttvar` to half of it.
     pub(super) fn add(rtt: &mut Option<Rtt>, sample: Duration) {
         let sample = sample.min(SAMPLE_MAX);
         *rtt = Some(match *rtt {
@@ -29,7 +29,7 @@ impl Rtt {
         });
     }
 
-    /// Length of a probe round before its clamp: 2 srtt + 4 rttvar.
+    /// Duration of a probe round, before clamping.
     pub(super) fn round(self) -> Duration {
         self.srtt * 2 + self.rttvar * 4
     }

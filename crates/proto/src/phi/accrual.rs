@@ -1,4 +1,4 @@
-//! The phi accrual detector as a tool for users, who tell it of heartbeats and ask it for phi.
+//! A standalone phi accrual detector for applications, which record heartbeats and query phi themselves.
 
 use core::fmt;
 use core::time::Duration;
@@ -9,19 +9,24 @@ use super::window::{ArrivalWindow, WINDOW_MAX};
 /// Options of a [`PhiAccrualDetector`]. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PhiOptions {
-    /// The model of the arrivals. Default: [`Model::Normal`].
+    /// The distribution of heartbeat intervals. Default: [`Model::Normal`].
     pub model: Model,
-    /// From this phi on the watched thing counts as not available. Default 8; above 0.
+    /// Phi at which the monitored resource counts as unavailable. Must be positive. Default: 8.
     pub threshold: f64,
-    /// Samples kept. Default 1000; 1..=[`WINDOW_MAX`].
+    /// Number of samples kept, from 1 to [`WINDOW_MAX`]. Default: 1000.
     pub window_size: usize,
-    /// The least deviation phi reckons with; `mean` and `std_dev` do not show it. Default 100; 0 or above.
+    /// Lower bound for the standard deviation used in phi; it does not affect `std_dev()`. Must not be
+    /// negative. Default: 100.
     pub min_std_dev_ms: f64,
-    /// Silence that is accepted on top of the mean (Pekko's `acceptable-heartbeat-pause`). Default 0; 0 or above.
+    /// Extra silence tolerated beyond the mean (Pekko's `acceptable-heartbeat-pause`). Must not be negative.
+    /// Default: 0.
     pub acceptable_pause_ms: f64,
-    /// What the interval is thought to be before any was seen; with it, phi rises from the first heartbeat on. It enters the
-    /// window at that heartbeat: as est - est/4 and est + est/4 (as in Pekko), for the exponential model as one sample (as in
-    /// Cassandra). Default `None`: phi is 0 before two heartbeats; for [`Model::Pekko`] `None` means 1000.
+    /// Expected interval, which seeds the window at the first heartbeat so that phi rises from then on. It
+    /// becomes two samples at 75% and 125% (as in Pekko), or one sample for the exponential model (as in
+    /// Cassandra).
+    ///
+    /// Default: `None`, which keeps phi at 0 until the second heartbeat. For [`Model::Pekko`], `None`
+    /// means 1000.
     pub first_heartbeat_estimate_ms: Option<f64>,
 }
 
@@ -38,26 +43,26 @@ impl Default for PhiOptions {
     }
 }
 
-/// What a [`PhiAccrualDetector`] refuses. The caller must act; the detector is unchanged.
+/// Invalid input to a [`PhiAccrualDetector`]. The detector is left unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PhiError {
     /// An option is out of its range.
     Option {
         /// The option's name.
         name: &'static str,
-        /// The value that was refused.
+        /// The rejected value.
         value: f64,
-        /// The values that are allowed, in words.
+        /// A description of the valid range.
         must_be: &'static str,
     },
     /// A time is NaN or infinite.
     TimeNotFinite {
-        /// The time given.
+        /// The rejected time.
         now_ms: f64,
     },
-    /// A time lies before the last heartbeat.
+    /// A time is earlier than the last heartbeat.
     TimeBackwards {
-        /// The time given.
+        /// The rejected time.
         now_ms: f64,
         /// The time of the last heartbeat.
         last_ms: f64,
@@ -83,11 +88,11 @@ impl fmt::Display for PhiError {
 
 impl core::error::Error for PhiError {}
 
-/// A phi accrual failure detector for one watched thing. The caller brings the time, in milliseconds of any monotonic
-/// clock, and every interval it gives is a sample.
+/// A phi accrual failure detector for one resource. The caller supplies times in milliseconds from any
+/// monotonic clock, and every interval between heartbeats is sampled.
 ///
-/// With [`Model::Pekko`] it behaves as Pekko's `PhiAccrualFailureDetector`: two prior samples, the logistic formula, and
-/// the interval that ends an outage (phi at or above the threshold) moves the last arrival but is no sample.
+/// With [`Model::Pekko`] it matches Pekko's `PhiAccrualFailureDetector`: it seeds two samples, uses the
+/// logistic formula, and does not sample an interval in which phi reached the threshold.
 #[derive(Clone, Debug)]
 pub struct PhiAccrualDetector {
     pub(super) options: PhiOptions,
@@ -96,7 +101,7 @@ pub struct PhiAccrualDetector {
 }
 
 impl PhiAccrualDetector {
-    /// A detector that has heard nothing. Errors: [`PhiError::Option`].
+    /// Creates a detector without heartbeats. Errors: [`PhiError::Option`].
     pub fn new(options: PhiOptions) -> Result<Self, PhiError> {
         let refuse = |name, value, must_be| Err(PhiError::Option { name, value, must_be });
         let at_least_0 = |value: f64| value.is_finite() && value >= 0.0;
@@ -136,14 +141,14 @@ impl PhiAccrualDetector {
         Ok(())
     }
 
-    /// phi at `now_ms`: 0 while the window is empty, that is before two heartbeats, or before one if there is an estimate of
-    /// the first. Errors as [`Self::heartbeat`].
+    /// Phi at `now_ms`, or 0 while the window is empty (see [`PhiOptions::first_heartbeat_estimate_ms`]).
+    /// Fails like [`Self::heartbeat`].
     pub fn phi(&self, now_ms: f64) -> Result<f64, PhiError> {
         Ok(self.silence_ms(now_ms)?.map_or(0.0, |silence_ms| self.phi_after(silence_ms)))
     }
 
-    /// The mean and deviation in milliseconds that phi reckons with until the next heartbeat: the mean with the accepted pause,
-    /// the deviation with its floor. `None` while phi stays 0.
+    /// The mean and standard deviation that phi currently uses, in milliseconds, including the acceptable
+    /// pause and the lower bound. `None` while the window is empty.
     #[must_use]
     pub fn fit(&self) -> Option<(f64, f64)> {
         if self.window.is_empty() {
@@ -155,13 +160,13 @@ impl PhiAccrualDetector {
         ))
     }
 
-    /// The mean of the window in milliseconds, as it is; 0 while it is empty.
+    /// The mean interval in milliseconds, without the acceptable pause; 0 while the window is empty.
     #[must_use]
     pub fn mean(&self) -> f64 {
         self.window.mean_ms()
     }
 
-    /// The population standard deviation of the window in milliseconds, as it is, without the floor.
+    /// The population standard deviation in milliseconds, without the lower bound.
     #[must_use]
     pub fn std_dev(&self) -> f64 {
         self.window.std_dev_ms()
@@ -202,7 +207,7 @@ impl PhiAccrualDetector {
     }
 }
 
-/// Whole microseconds, rounded; the float cast saturates.
+/// Rounds to whole microseconds. The float cast saturates.
 fn duration(interval_ms: f64) -> Duration {
     Duration::from_micros((interval_ms * 1e3).round() as u64)
 }

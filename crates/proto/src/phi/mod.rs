@@ -1,9 +1,12 @@
-//! The phi accrual failure detector: computes a suspicion level from the times of heartbeats. It knows neither members nor a clock.
+//! The phi accrual failure detector: computes a suspicion level from heartbeat arrival times. The caller
+//! supplies all timestamps.
 //!
-//! phi(t) = -log10 P(the next heartbeat comes later than t after the last one), so a threshold of 8 is wrong once in 10^8
-//! if the model holds (Hayashibara, Defago, Yared, Katayama: "The phi accrual failure detector", JAIST IS-RR-2004-010).
-//! Three models of that probability stand side by side, see [`Model`]. All are computed in log space: phi is finite for
-//! every finite input, never NaN, and rises with t.
+//! phi(t) = -log10 P(the next heartbeat arrives more than t after the last one). If the model holds, a
+//! threshold of 8 gives one false positive in 10^8 (Hayashibara, Defago, Yared, Katayama: "The phi accrual
+//! failure detector", JAIST IS-RR-2004-010).
+//!
+//! [`Model`] offers three distributions. All are computed in log space, so phi is finite for every finite
+//! input, is never NaN, and increases with t.
 
 mod accrual;
 mod model;

@@ -1,30 +1,30 @@
-//! The models of the time between arrivals, and what phi is by each of them.
+//! Probability distributions of the heartbeat interval, and the phi that each one gives.
 
 use core::f64::consts::{LN_10, LOG10_E};
 
 use super::tail::{logistic_tail, logistic_z, normal_tail, normal_z};
 
-/// How the time between arrivals is thought to be distributed.
+/// The assumed distribution of heartbeat intervals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Model {
     /// A normal distribution with its exact tail: the paper's own model (eq. 3-4).
     #[default]
     Normal,
-    /// An exponential distribution, phi = t / (mean ln 10): Cassandra's model. It looks at the mean only.
+    /// An exponential distribution, as in Cassandra: phi = t / (mean ln 10). Ignores the standard deviation.
     Exponential,
-    /// The logistic approximation of Akka and Pekko, for those who tuned their threshold against it.
-    /// Near the mean it is the normal tail to 1.4e-4 of probability; far out it is much steeper.
+    /// The logistic approximation of Akka and Pekko, for thresholds tuned on those systems. Near the mean,
+    /// its probability is within 1.4e-4 of the normal tail; far from the mean, it is much steeper.
     Pekko,
 }
 
-/// The least mean and deviation by which phi divides, in the unit of the caller, so that intervals without any spread cause no division
-/// by zero. In milliseconds it is the resolution of [`ArrivalWindow`](super::ArrivalWindow).
+/// Lower bound for the mean and standard deviation, which avoids division by zero when all intervals are
+/// equal. In milliseconds, it matches the resolution of [`ArrivalWindow`](super::ArrivalWindow).
 const RESOLUTION: f64 = 1e-3;
 
-/// phi after `elapsed` of silence for arrivals with this mean and deviation, all in one unit (milliseconds in this crate).
+/// Computes phi after a silence of `elapsed`. All arguments share one unit (milliseconds in this crate).
 ///
-/// Clamped rather than refused: a negative or NaN `elapsed` counts as 0, a mean or deviation that is not above 0.001 as
-/// 0.001. The value is never NaN, never infinite and never below 0.
+/// Invalid inputs are clamped: a negative or NaN `elapsed` counts as 0, and a divisor (`mean` or `std_dev`)
+/// as at least 0.001. The result is always finite and non-negative.
 #[must_use]
 pub fn phi(model: Model, elapsed: f64, mean: f64, std_dev: f64) -> f64 {
     let elapsed = elapsed.clamp(0.0, f64::MAX);
@@ -36,18 +36,18 @@ pub fn phi(model: Model, elapsed: f64, mean: f64, std_dev: f64) -> f64 {
     }
 }
 
-/// A threshold of phi, prepared for computing the silence that reaches it. Creating one takes Newton's method, using it one
-/// multiplication.
+/// A phi threshold, inverted in advance. Construction runs Newton's method, so that [`Threshold::timeout`]
+/// needs only a multiplication.
 #[derive(Clone, Copy, Debug)]
 pub struct Threshold {
     model: Model,
-    /// For the exponential model phi itself, for the others the number of standard deviations above the mean.
+    /// Phi itself for the exponential model; otherwise the number of standard deviations above the mean.
     level: f64,
 }
 
 impl Threshold {
     #[must_use]
-    /// The threshold at which phi reaches `phi` in this model.
+    /// Prepares the threshold `phi` for `model`.
     pub fn new(model: Model, phi: f64) -> Threshold {
         let level = match model {
             Model::Exponential => phi,
@@ -57,9 +57,8 @@ impl Threshold {
         Threshold { model, level }
     }
 
-    /// The silence at which [`phi`] reaches this threshold: mean + normal_z(threshold) deviations for the normal model (`D4`), the
-    /// root of the logistic formula for Pekko's, mean x threshold x ln 10 for the exponential. Never negative, never NaN; a
-    /// threshold of 0 or below is reached at 0. Units and clamps as [`phi`].
+    /// The silence after which [`phi`] reaches this threshold (`D4`). Never negative or NaN, and 0 for a
+    /// threshold of 0 or below. Units and clamping are as for [`phi`].
     #[must_use]
     pub fn timeout(self, mean: f64, std_dev: f64) -> f64 {
         let limit = match self.model {

@@ -1,8 +1,9 @@
 //! Tails of the arrival models in log space, and their inverses.
 //!
-//! `erf` and the scaled complement `erfcx(x) = exp(x^2) erfc(x)` use the rational minimax approximations of W. J. Cody,
-//! "Rational Chebyshev approximations for the error function", Math. Comp. 23 (1969), pp. 631-637, with the
-//! coefficients of his routine CALERF (SPECFUN, Argonne, 1990). Their relative error is below 1e-15.
+//! `erf` and the scaled complement `erfcx(x) = exp(x^2) erfc(x)` use the rational minimax approximations of
+//! W. J. Cody, "Rational Chebyshev approximations for the error function", Math. Comp. 23 (1969), pp.
+//! 631-637, with the coefficients of his routine CALERF (SPECFUN, Argonne, 1990). Their relative error is
+//! below 1e-15.
 
 use core::f64::consts::{FRAC_1_SQRT_2, LN_2, LN_10, LOG10_E};
 
@@ -12,7 +13,8 @@ const TWO_LN_10: f64 = 2.0 * LN_10;
 /// Up to this |x| Cody approximates `erf`, beyond it `erfcx`.
 const ERF_RANGE_END: f64 = 0.46875;
 
-// Cody's coefficients, the highest power first: A/B for erf up to 0.46875, C/D for erfcx up to 4, P/Q for erfcx beyond 4.
+// Cody's coefficients, the highest power first: A/B for erf up to 0.46875, C/D for erfcx up to 4, P/Q for
+// erfcx beyond 4.
 const A: [f64; 5] = [
     1.857_777_061_846_031_5e-1,
     3.161_123_743_870_565_6,
@@ -89,8 +91,8 @@ fn erfcx(x: f64) -> f64 {
 /// phi of the standard normal tail at `y` standard deviations above the mean: `-log10(erfc(y / sqrt 2) / 2)`
 /// (Hayashibara et al. 2004, eq. 2-4), computed without leaving log space.
 ///
-/// Relative error below 1e-12 for -5 <= y <= 1000, finite for every finite `y`: where `y^2` itself overflows (y > 1e154)
-/// the value stays at `f64::MAX`. NaN counts as minus infinity, the state in which nothing is late.
+/// The relative error is below 1e-12 for -5 <= y <= 1000. The result saturates at `f64::MAX` where `y^2`
+/// overflows (y > 1e154), and is 0 for NaN.
 #[must_use]
 pub fn normal_tail(y: f64) -> f64 {
     if y.is_nan() {
@@ -108,9 +110,10 @@ pub fn normal_tail(y: f64) -> f64 {
     if square < f64::MAX { square - (0.5 * erfcx(x)).log10() } else { f64::MAX }
 }
 
-/// phi of the logistic approximation of Akka and Pekko (`PhiAccrualFailureDetector.phi`), `y` as in [`normal_tail`]:
-/// `log10(1 + exp(y (1.5976 + 0.070566 y^2)))`. It is the same function as Pekko's for either side of the mean, but does
-/// not overflow at y = 21.6. Its tail grows with y^3, so it is no approximation of the normal tail above phi = 4.
+/// phi of the logistic approximation of Akka and Pekko (`PhiAccrualFailureDetector.phi`), `y` as in
+/// [`normal_tail`]: `log10(1 + exp(y (1.5976 + 0.070566 y^2)))`. Equivalent to Pekko's formula on both sides
+/// of the mean, but without its overflow at y = 21.6. It grows with y^3, so it diverges from the normal tail
+/// above phi = 4.
 #[must_use]
 pub fn logistic_tail(y: f64) -> f64 {
     if y.is_nan() {
@@ -124,8 +127,9 @@ pub fn logistic_tail(y: f64) -> f64 {
 const LOGISTIC_LINEAR: f64 = 1.5976;
 const LOGISTIC_CUBIC: f64 = 0.070566;
 
-/// The inverse of [`normal_tail`]: the number of standard deviations above the mean at which it reaches `phi`. Relative error about
-/// 1e-15. A phi of 0 or below, or NaN, gives minus infinity, because every silence has reached it.
+/// The inverse of [`normal_tail`]: the number of standard deviations above the mean at which it reaches
+/// `phi`. Relative error about 1e-15. A phi of 0 or below, or NaN, gives minus infinity, because every
+/// silence has reached it.
 #[must_use]
 pub fn normal_z(phi: f64) -> f64 {
     if phi.is_nan() || phi <= 0.0 {
@@ -140,8 +144,9 @@ pub fn normal_z(phi: f64) -> f64 {
     upper_z(phi)
 }
 
-/// [`normal_z`] for a silence above the mean, by Newton's method. The function is convex and increasing and the start lies to the right of
-/// the solution, so each step goes left and never too far; the method ends when a step no longer does.
+/// [`normal_z`] for a silence above the mean, by Newton's method. The function is convex and increasing, and
+/// the initial guess is too high. Each step therefore decreases `y` without overshooting, and iteration stops
+/// when it no longer does.
 fn upper_z(phi: f64) -> f64 {
     let mut y =
         if phi < 1e300 { (phi * TWO_LN_10).sqrt() } else { phi.min(f64::MAX).sqrt() * TWO_LN_10.sqrt() };
@@ -162,8 +167,8 @@ fn upper_z(phi: f64) -> f64 {
     y
 }
 
-/// The inverse of [`logistic_tail`]: the number of standard deviations at which it reaches `phi`. For a phi of 0 or below it is as
-/// [`normal_z`].
+/// The inverse of [`logistic_tail`]: the number of standard deviations at which it reaches `phi`. Like
+/// [`normal_z`], returns minus infinity for a phi of 0 or below.
 #[must_use]
 pub fn logistic_z(phi: f64) -> f64 {
     if phi.is_nan() || phi <= 0.0 {

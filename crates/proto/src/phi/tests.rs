@@ -23,7 +23,7 @@ fn ms(value: u64) -> Duration {
     Duration::from_millis(value)
 }
 
-/// mpmath, 60 digits.
+/// Pairs of `y` and phi, computed with mpmath at 60 digits.
 const NORMAL: [(f64, f64); 31] = [
     (-10.0, 3.3092601213067223e-24),
     (-5.0, 1.2449121373882917e-7),
@@ -196,7 +196,7 @@ fn the_logistic_tail_is_pekkos_formula() {
         // The table prints six digits, three for the smallest value.
         close(logistic_tail(y), want, if want < 1e-6 { 5e-3 } else { 1e-5 }, &format!("y = {y}"));
     }
-    // The printed formula, where it does not overflow.
+    // Compare with Pekko's original formula, in the range where it does not overflow.
     for step in -300..=2100 {
         let y = f64::from(step) / 100.0;
         let e = (-y * (1.5976 + 0.070566 * y * y)).exp();
@@ -252,7 +252,8 @@ fn phi_is_finite_whatever_comes() {
 fn phi_rises_strictly_with_time() {
     for model in MODELS {
         let mut last = -1.0;
-        // From five deviations below the mean to far beyond, in steps small against every seam of the approximations.
+        // Start five standard deviations below the mean, with steps small enough to catch a jump between
+        // approximations.
         for step in 0..400_000 {
             let t = 500.0 + f64::from(step) * 0.01;
             let now = phi(model, t, 1000.0, 100.0);
@@ -265,7 +266,7 @@ fn phi_rises_strictly_with_time() {
             last = now;
         }
     }
-    // The seams of the rational approximations, at a thousandth of a deviation's millionth.
+    // Check the boundaries between the rational approximations in steps of 1e-9 standard deviations.
     for seam in [-4.0, -0.46875, 0.0, 0.46875, 4.0] {
         let y = seam * std::f64::consts::SQRT_2;
         for step in -1000..1000 {
@@ -347,7 +348,7 @@ fn the_window_does_not_drift() {
         window.push(ms(1000 + sample % 2));
     }
     assert_eq!((window.mean_ms(), window.variance_ms2()), (1000.5, 0.25));
-    // The extremes stay inside the sums.
+    // Extreme samples do not overflow the sums.
     let mut window = ArrivalWindow::new(usize::MAX);
     for sample in 0..2 * WINDOW_MAX {
         window.push(if sample % 2 == 0 { Duration::MAX } else { Duration::ZERO });
@@ -374,7 +375,7 @@ fn pekko() -> PhiOptions {
     PhiOptions { model: Model::Pekko, ..PhiOptions::default() }
 }
 
-/// A detector under a clock that steps by the next interval at each reading, as in Pekko's specs.
+/// A detector whose clock advances by the next scripted interval on each reading, as in Pekko's tests.
 struct Scripted<'a> {
     detector: PhiAccrualDetector,
     intervals: std::slice::Iter<'a, u32>,
@@ -437,7 +438,7 @@ fn pekko_phi_values() {
     ] {
         near(phi(Model::Pekko, t, 1000.0, 100.0), want, 0.1);
     }
-    // The exact tail is another function there.
+    // The exact normal tail differs this far from the mean.
     assert!((phi(Model::Normal, 1600.0, 1000.0, 100.0) - 10.8).abs() > 1.0);
     assert!((phi(Model::Normal, 10.0, 0.0, 1.0) - 38.0).abs() > 1.0);
 }
@@ -504,7 +505,7 @@ fn pekko_the_outage_interval_is_not_recorded() {
     assert!(fd.available());
     fd.beat(1);
     assert!(fd.available());
-    // Every other model takes every interval.
+    // The other models sample every interval.
     let mut fd = scripted(PhiOptions { model: Model::Normal, ..with_pause }, &intervals);
     fd.beat(1000);
     assert!(!fd.available());
@@ -556,7 +557,7 @@ fn cassandra_arrival_window() {
     let ln_10 = LN_10;
     near(fd.phi(666.0).unwrap() * ln_10, 1.0, 0.01);
     near(fd.phi(3000.0).unwrap() * ln_10, 22.03, 0.01);
-    // In log10 units, as in 2010.
+    // The same values in log10 units, as Cassandra reported them in 2010.
     near(fd.phi(666.0).unwrap(), 0.4342, 1e-4);
     near(fd.phi(3000.0).unwrap(), 9.566, 1e-3);
 }
@@ -568,7 +569,7 @@ fn the_detector_keeps_the_promises_of_the_api() {
     fd.heartbeat(1000.0).unwrap();
     assert_eq!((fd.phi(1e9), fd.samples(), fd.fit()), (Ok(0.0), 0, None));
     fd.heartbeat(1500.0).unwrap();
-    // The floor acts in phi alone.
+    // The lower bound on the standard deviation affects only phi.
     assert_eq!((fd.mean(), fd.std_dev()), (500.0, 0.0));
     close(fd.phi(2000.0).unwrap(), std::f64::consts::LOG10_2, 1e-15, "at the mean");
     close(fd.phi(3000.0).unwrap(), normal_tail(10.0), 1e-15, "ten floors late");
@@ -578,13 +579,13 @@ fn the_detector_keeps_the_promises_of_the_api() {
         1e-12,
         "timeout",
     );
-    // Refused, unchanged.
+    // Invalid times are rejected and leave the detector unchanged.
     assert_eq!(fd.heartbeat(1499.0), Err(PhiError::TimeBackwards { now_ms: 1499.0, last_ms: 1500.0 }));
     assert_eq!(fd.phi(1499.0), Err(PhiError::TimeBackwards { now_ms: 1499.0, last_ms: 1500.0 }));
     assert!(matches!(fd.heartbeat(f64::NAN), Err(PhiError::TimeNotFinite { .. })));
     assert!(matches!(fd.phi(f64::INFINITY), Err(PhiError::TimeNotFinite { .. })));
     assert_eq!((fd.samples(), fd.mean()), (1, 500.0));
-    // An interval of nothing and one of an hour are samples.
+    // Intervals of zero and of one hour are both sampled.
     fd.heartbeat(1500.0).unwrap();
     fd.heartbeat(3_601_500.0).unwrap();
     assert_eq!(fd.samples(), 3);

@@ -1,20 +1,20 @@
-//! The arrival window: the last n intervals, their mean and deviation.
+//! A sliding window of heartbeat intervals, with their mean and standard deviation.
 
 use core::time::Duration;
 use std::collections::VecDeque;
 
 use super::model::{Model, Threshold, phi};
 
-/// The largest window, in samples.
+/// Maximum window size, in samples.
 pub const WINDOW_MAX: usize = 65_536;
-/// The longest interval that a window holds: 2^46 microseconds, 814 days. A longer one is stored as this. Together with
-/// [`WINDOW_MAX`] it keeps the products that the variance needs within 128 bits.
+/// Samples are capped at 2^46 microseconds (814 days). With [`WINDOW_MAX`], this keeps the variance
+/// calculation within 128 bits.
 pub const INTERVAL_MAX: Duration = Duration::from_micros(1 << 46);
 
 /// The last `capacity` intervals between arrivals (Hayashibara et al. 2004, section V-A; rule `D3`).
 ///
-/// Intervals are kept in whole microseconds and their sums as integers, so a push costs O(1) and nothing drifts however
-/// many samples pass through. The estimators are those of the population, as in the paper and in Pekko.
+/// Samples and their sums are integers (microseconds), so a push is O(1) and accumulates no rounding error.
+/// The variance is the population variance, as in the paper and in Pekko.
 #[derive(Clone, Debug)]
 pub struct ArrivalWindow {
     capacity: usize,
@@ -24,7 +24,8 @@ pub struct ArrivalWindow {
 }
 
 impl ArrivalWindow {
-    /// An empty window of `capacity` samples, taken as 1..=[`WINDOW_MAX`]. Memory grows with the samples held.
+    /// Creates an empty window. `capacity` is clamped to 1..=[`WINDOW_MAX`], and memory is allocated as
+    /// samples arrive.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self {
@@ -35,8 +36,8 @@ impl ArrivalWindow {
         }
     }
 
-    /// A window that starts with two prior samples, `mean - spread` and `mean + spread`, so that its mean and deviation are
-    /// `mean` and `spread` before anything arrived (`D3`: h(1 +- .1); Pekko: est +- est/4). They are evicted like any sample.
+    /// Creates a window seeded with `mean - spread` and `mean + spread`, so that its initial mean is `mean`
+    /// and its standard deviation is `spread` (`D3`). The two seeds are evicted like any other sample.
     #[must_use]
     pub fn with_prior(capacity: usize, mean: Duration, spread: Duration) -> Self {
         let mut window = Self::new(capacity);
@@ -45,7 +46,8 @@ impl ArrivalWindow {
         window
     }
 
-    /// Adds an interval, in whole microseconds and at most [`INTERVAL_MAX`]; the oldest leaves when the window is full.
+    /// Adds an interval, truncated to microseconds and capped at [`INTERVAL_MAX`]. Evicts the oldest sample
+    /// if the window is full.
     pub fn push(&mut self, interval: Duration) {
         let sample = interval.min(INTERVAL_MAX).as_micros() as u64;
         if self.samples_us.len() >= self.capacity
@@ -65,7 +67,7 @@ impl ArrivalWindow {
         self.samples_us.len()
     }
 
-    /// Whether no sample is held.
+    /// Whether the window has no samples.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.samples_us.is_empty()
@@ -87,7 +89,7 @@ impl ArrivalWindow {
             return 0.0;
         }
         let count = self.samples_us.len() as u128;
-        // n * sum(x^2) >= sum(x)^2 for integers, so this neither cancels nor goes below zero.
+        // Integer arithmetic is exact, so this difference loses no precision and is never negative.
         let spread = (count * self.sum_squares_us).saturating_sub(self.sum_us * self.sum_us);
         spread as f64 / ((count * count) as f64 * 1e6)
     }
@@ -98,7 +100,8 @@ impl ArrivalWindow {
         self.variance_ms2().sqrt()
     }
 
-    /// phi after `elapsed` of silence, with a deviation of at least `min_std`; 0 for an empty window. Always finite.
+    /// Phi after a silence of `elapsed`, using a standard deviation of at least `min_std`. Always finite, and
+    /// 0 for an empty window.
     #[must_use]
     pub fn phi(&self, elapsed: Duration, model: Model, min_std: Duration) -> f64 {
         if self.samples_us.is_empty() {
@@ -107,8 +110,8 @@ impl ArrivalWindow {
         phi(model, millis(elapsed), self.mean_ms(), self.std_dev_ms().max(millis(min_std)))
     }
 
-    /// The silence after which phi reaches the threshold (the limit of rule `D4`), with a deviation of at least `min_std`,
-    /// rounded up to a microsecond; `None` for an empty window, whose phi never rises.
+    /// The silence after which phi reaches `threshold` (`D4`), rounded up to a microsecond and using a
+    /// standard deviation of at least `min_std`. `None` for an empty window, whose phi stays 0.
     #[must_use]
     pub fn timeout(&self, threshold: Threshold, min_std: Duration) -> Option<Duration> {
         if self.samples_us.is_empty() {

@@ -1,5 +1,5 @@
-//! Many detectors on a lossy network with an idealised rumor: each claim reaches every other member 20 to 220 ms later.
-//! It shows that the rules work together; the simulator of the whole protocol measures them.
+//! Runs many detectors on a lossy network with idealised gossip: each claim reaches all members after 20 to
+//! 220 ms. These tests check that the rules work together; `crates/sim` measures the whole protocol.
 
 use super::*;
 
@@ -35,7 +35,7 @@ impl Cluster {
         let config = Config::lan();
         let mut rng = Rng::from_number(seed);
         let now = Now { mono: Mono(1_000_000_000), wall: Wall(1_700_000_000_000) };
-        // Random ids, because their lowest bits decide who chooses an edge.
+        // Use random IDs, because their lowest bits decide which member initiates an edge.
         let ids: Vec<u64> = (0..n).map(|_| rng.u64() | 1 << 40).collect();
         let mut members = BTreeMap::new();
         for (at, &me) in ids.iter().enumerate() {
@@ -63,7 +63,7 @@ impl Cluster {
         };
         let all: Vec<MemberId> = cluster.members.keys().copied().collect();
         for &id in &all {
-            // The members start at random times within two seconds, so that their heartbeats are not in phase.
+            // Stagger the starts over two seconds, so that heartbeats are not in phase.
             let step = cluster.rng.up_to(MS(2_000));
             if let Some(peer) = cluster.members.get_mut(&id) {
                 peer.starts = now.mono + step;
@@ -140,7 +140,7 @@ impl Cluster {
                 _ => None,
             }
         });
-        // Only a member that accuses somebody itself spreads the claim, because the idealised rumor reaches all.
+        // Only accusers gossip the claim, because idealised gossip needs no forwarding.
         if let Some(Some(hot)) = hot
             && hot.accusers.iter().any(|a| a.id == me)
         {
@@ -286,7 +286,8 @@ impl Cluster {
     }
 }
 
-/// Times of the first accusation and of the last death in a view, for crashes in one cluster; no other member dies.
+/// Crashes `count` members in turn. Returns for each the time until the first accusation, and until all
+/// members consider it dead. Asserts that there are no false deaths.
 fn crashes(n: u64, loss: f64, count: usize, seed: u64) -> Vec<(Duration, Duration)> {
     let mut cluster = Cluster::new(n, loss, seed);
     cluster.run(MS(60_000));
@@ -340,7 +341,8 @@ fn each_pair_has_one_edge_while_few_live() {
     }
 }
 
-/// 200 crashes for each size and loss: ten in each cluster of 100 members, two in each of 10.
+/// Simulates 200 crashes per cluster size and loss rate: ten per cluster of 100 members, two per cluster
+/// of 10.
 #[test]
 fn slow_crashes_are_known_to_all_within_the_acceptance_times() {
     for (n, loss, first_ms, last_ms, p99_ms) in [

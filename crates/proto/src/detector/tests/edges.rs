@@ -1,4 +1,4 @@
-//! D1-D4, D15, contacts, phi.
+//! Heartbeats (`D1` to `D4`, `D15`), contacts and phi.
 
 use super::*;
 use crate::detector::edges::chooses;
@@ -20,7 +20,7 @@ fn d1_while_few_live_every_pair_is_one_edge() {
     assert!(chooses(id(1), id(3)) && chooses(id(2), id(1)) && !chooses(id(1), id(2)));
     let mut w = World::started(8);
     assert_eq!(w.partners(), BTreeSet::from([id(3), id(5), id(7)]));
-    // With a ninth member not every pair is an edge any more: only as many partners as configured stay.
+    // A ninth member exceeds `observe_all_up_to`, so only the configured number of partners remains.
     w.join(9);
     assert_eq!(w.partners().len(), 2);
     // When the ninth member dies, every pair is an edge again.
@@ -73,7 +73,7 @@ fn d1_answers_only_through_relays_twice_running_replace_the_partner() {
     w.run_until(|a| is_via(a, victim));
     w.run(MS(20));
     assert!(w.partners().contains(&victim), "once is not enough");
-    // A direct answer in between starts the count anew.
+    // A direct response resets the count.
     w.cut.remove(&victim);
     w.run(MS(4_000));
     w.cut.insert(victim);
@@ -262,11 +262,12 @@ fn d3_samples_are_intervals_over_steps_and_nothing_else() {
     let limit = w.d.edges.watched_record(id(x)).unwrap().limit;
     // The mean is 2 s and the deviation at its minimum, so the limit is 2 s + 5.612 x 0.1 s.
     assert!(limit >= MS(2_560) && limit <= MS(2_563), "{limit:?}");
-    // A beat that comes two seconds late ends a probed silence.
+    // A heartbeat that is two seconds late has triggered a probe, so its interval is not sampled.
     w.run(MS(4_000));
     w.beat(x, 700);
     assert_eq!(w.d.edges.watched_record(id(x)).unwrap().limit, limit);
-    // After a stall of this member the delayed heartbeats come at once: neither the pause nor the burst are samples.
+    // After this member pauses, queued heartbeats arrive in a burst. Neither the pause nor the burst is
+    // sampled.
     w.stall(MS(8_000));
     for seq in 702..706 {
         w.beat(x, seq);
@@ -363,7 +364,7 @@ fn d4_silence_over_the_limit_starts_a_probe_and_its_end_counts_as_an_arrival() {
     assert!(limit > MS(3_100) && limit < MS(3_130), "two prior samples of deviation .1 h: {limit:?}");
     let took = w.run_until(|a| is_ping(a, id(x)));
     assert!(took >= limit && took <= limit + MS(2));
-    // The member answers the probe. The next one follows one silence limit after the answer.
+    // The member responds, so the next probe starts one silence limit later.
     let took = w.run_until(|a| is_ping(a, id(x)));
     assert!(took >= limit && took <= limit + MS(5), "{took:?}");
 }
@@ -375,7 +376,8 @@ fn d14_and_d15_silence_from_all_leads_to_contacts_then_to_the_flag() {
     w.down = (2..=50).map(id).collect();
     let from = w.log.len();
     let deaf_at = w.run_until(|a| matches!(a, DetectorAction::Beat { deaf: true, .. }));
-    // Twice (h + P) after the last datagram, which came within the last second before.
+    // The flag is set 2 x (heartbeat interval + probe time) after the last datagram, which is under a second
+    // old.
     assert!(deaf_at >= MS(4_000) && deaf_at <= MS(6_100), "{deaf_at:?}");
     let first = w.contacts(from)[0].0;
     let heard = w.d.last_received_at;
@@ -398,7 +400,7 @@ fn d15_the_deaf_flag_makes_a_partner_probe_and_no_deaf_beat_ends_that() {
     w.beat_with(x, 2, false, true);
     w.run(MS(500));
     assert!(!w.logged(0, |a| is_accuse(a, id(x))).is_empty());
-    // The `deaf` flag of a member that is not watched has no effect.
+    // The `deaf` flag of an unmonitored member is ignored.
     let y = (2..50).find(|&p| p != x && !w.partners().contains(&id(p))).unwrap();
     w.beat_with(y, 1 << 31, true, true);
     assert!(w.logged(0, |a| is_ping(a, id(y))).is_empty());
@@ -464,7 +466,7 @@ fn j4_who_sees_a_revival_knocks_at_one_more_dead_member_within_a_second() {
     assert_eq!(knocks(&w, from), 0, "most come back by claims meanwhile");
     w.run(MS(520));
     assert_eq!(knocks(&w, from), 1);
-    // Nobody is dead any more: nothing is sent.
+    // Without dead members, a revival triggers no contact.
     (3..=4).for_each(|n| w.set(id(n), Liveness::Alive));
     w.d.handle_revival(w.now, &mut w.rng);
     let from = w.log.len();

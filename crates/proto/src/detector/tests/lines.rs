@@ -1,4 +1,4 @@
-//! `D16`.
+//! Liveness connections and witnessed exits (`D16`).
 
 use super::*;
 use crate::detector::lines::preferred;

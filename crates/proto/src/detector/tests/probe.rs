@@ -1,9 +1,9 @@
-//! D5, D6, D14, relays.
+//! Probes, verdicts and relaying (`D5`, `D6`, `D14`).
 
 use super::*;
 use crate::detector::probe::PROBES_MAX;
 
-/// A started world of `n` members, and a silent one of them that is being probed because it was reported dead.
+/// Returns a started world of `n` members, and a silent member that is being probed after a death report.
 fn probing(n: u64, change: impl FnOnce(&mut Config)) -> (World, MemberId) {
     let mut w = World::new(n, change);
     w.start();
@@ -53,7 +53,7 @@ fn d5_an_answer_direct_or_relayed_a_beat_or_a_newer_incarnation_ends_it() {
             }
             _ => w.refute(x.0, 1),
         }
-        // This is shorter than the silence limit that begins with the heartbeat.
+        // Stay below the silence limit, which the heartbeat has just restarted.
         w.run(MS(2_500));
         assert_eq!(w.d.metrics.accusations, 0, "{how}");
         assert!(!w.d.probes.contains(x));
@@ -109,7 +109,7 @@ fn d6b_without_any_answer_i_am_isolated_and_accuse_nobody() {
     assert_eq!(attempts(&w)[..8], [1_500, 2_500, 3_500, 4_500, 5_500, 6_500, 7_500, 8_500]);
     assert_eq!(w.d.metrics.accusations, 0);
     assert!(w.roster.is_alive(x));
-    // D14: after a minute the subject is dead for this member alone, until it hears anybody.
+    // D14: after a minute the target is marked as dead locally, until any datagram arrives.
     w.run(MS(30_000));
     assert!(!w.logged(0, |a| *a == DetectorAction::DeclareAlone { id: x }).is_empty());
     assert!(w.logged(0, |a| matches!(a, DetectorAction::Declare { .. })).is_empty());
@@ -131,7 +131,7 @@ fn d6c_others_answer_but_no_relay_does_three_repetitions_stretched() {
     let pings = w.logged(0, |a| is_ping(a, x));
     let starts: Vec<Mono> = pings.iter().map(|(at, _)| *at).step_by(5).collect();
     let gaps: Vec<u64> = starts.windows(2).map(|p| (p[1] - p[0]).as_millis() as u64).collect();
-    // Only partners answer, by ACKs to heartbeats. If none has answered during one of the first attempts, a pause follows it.
+    // The only responses are heartbeat ACKs. An early attempt that sees none is followed by an extra delay.
     assert!(gaps.ends_with(&[500, 1_000, 1_500]), "{gaps:?} {took:?}");
     let last = pings[pings.len() - 1].0 - starts[starts.len() - 1];
     assert_eq!(last, MS(1_600), "the third repetition has rounds of four times the length");
@@ -145,7 +145,7 @@ fn d6d_with_nobody_to_relay_i_accuse() {
     w.beat(2, 1);
     let took = w.run_until(|a| is_accuse(a, id(2)));
     assert!(took <= MS(3_630), "limit and one probe: {took:?}");
-    // While only two members live, one accusation makes the patience short, and nobody else can answer the last questions.
+    // With two members, one accuser gives the short timeout, and no third member has to respond.
     let took = w.run_until(|a| *a == DetectorAction::Declare { id: id(2) });
     assert!(took >= MS(3_990) && took <= MS(4_010), "{took:?}");
 }
@@ -192,7 +192,7 @@ fn relays_serve_known_members_only() {
 
 #[test]
 fn a_relay_passes_on_the_answer_of_the_member_that_was_meant_and_of_no_other() {
-    // Another member has taken over the address of a dead one. So it gets the PINGs to the dead one, and answers them.
+    // Member 7 has taken over the address of dead member 9, so it receives and answers PINGs meant for 9.
     let mut w = World::started(20);
     w.d.handle_ping_via(w.now, id(5), 77, id(9), &w.roster);
     w.drain();
@@ -202,7 +202,7 @@ fn a_relay_passes_on_the_answer_of_the_member_that_was_meant_and_of_no_other() {
     w.drain();
     assert_eq!(w.log, [], "9 would count as alive for as long as 7 lives");
     assert_eq!(w.d.handle_ack(w.now, id(9), 77, &flags, Some(id(5)), &w.roster), AckMatch::Relay);
-    // However many PINGs a relay passes on, it remembers at most `RELAYED_MAX`.
+    // A relay tracks at most `RELAYED_MAX` PINGs.
     for seq in 0..2 * relayed::RELAYED_MAX as u32 {
         w.d.handle_ping_via(w.now, id(5), seq, id(9), &w.roster);
     }
@@ -227,7 +227,7 @@ fn receipts_count_only_from_relays_that_were_asked() {
     w.d.handle_receipt(w.now, to, seq ^ 1);
     w.run(MS(400));
     assert_eq!(w.d.metrics.isolated, 1);
-    // In the next attempt one honest receipt is enough to accuse.
+    // In the next attempt, one valid receipt is enough to suspect the target.
     w.run(MS(1_100));
     let from = w.log.len();
     let took = w.run_until(|a| is_via(a, x));
@@ -255,7 +255,7 @@ fn beyond_1024_probes_wait_in_order_and_the_oldest_are_dropped() {
         w.report_dead(n, 0, 2);
     }
     assert_eq!(w.d.probes.counts(), (PROBES_MAX, PROBES_MAX));
-    // Of 2,198 probes 1,024 run and 1,174 would have to wait, so the first 150 of these were dropped.
+    // Of 2,198 probes, 1,024 run. The other 1,174 overflow the queue, which drops the first 150.
     assert!(!w.d.probes.contains(id(3 + 1_024)) && w.d.probes.contains(id(3 + 1_024 + 150)));
     w.refute(3, 1);
     assert_eq!(w.d.probes.counts(), (PROBES_MAX, PROBES_MAX - 1));

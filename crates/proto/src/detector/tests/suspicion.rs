@@ -1,4 +1,4 @@
-//! D8-D12.
+//! Suspicion, its timeout and death reports (`D8` to `D12`).
 
 use super::*;
 
@@ -75,7 +75,7 @@ fn d9_patience_is_short_with_c_accusers_or_a_dead_claim_and_double_below() {
     w.run(MS(1_000));
     assert_eq!(w.report_dead(x, 0, 9), DeathNews::CountsAsAll);
     within(declared(&mut w, x), 3_000);
-    // The patience becomes short when it is already over: all last questions are asked nevertheless.
+    // The second accuser arrives after the short timeout has passed. All final pings are still sent.
     let (mut w, x) = quiet(1_000);
     w.suspect(x, 0, &[7]);
     w.run(MS(6_000));
@@ -95,7 +95,7 @@ fn d9_the_claim_of_one_accuser_is_spread_once_more_when_half_of_the_patience_is_
     let told = reminders(&w);
     assert_eq!(told.len(), 1);
     assert_eq!(told[0].0 - began, MS(4_000));
-    // There is no reminder with a second accuser, nor with a dead claim.
+    // A second accuser or a dead claim cancels the reminder.
     let (mut w, x) = quiet(1_000);
     w.suspect(x, 0, &[7]);
     w.run(MS(3_000));
@@ -123,7 +123,7 @@ fn d9_an_ack_does_not_end_a_suspicion_a_newer_incarnation_does() {
     assert!(w.d.claim_of(id(x)).is_none());
     w.run(MS(10_000));
     assert_eq!((w.d.metrics.deaths, w.d.metrics.refutations), (0, 1));
-    // A suspicion also ends when a new run takes the name, and when the member leaves.
+    // A restart or a leave also cancels the suspicion.
     w.suspect(x, 1, &[7, 8]);
     w.restart(x, 5_000);
     assert!(w.d.suspicions().is_empty());
@@ -147,7 +147,7 @@ fn d10_four_questions_within_the_last_probe_time() {
         let DetectorAction::Send { message: Message::Claims(claims), .. } = action else { panic!() };
         assert_eq!(claims[0].accusers.iter().map(|a| a.id).collect::<Vec<_>>(), [id(1)]);
     }
-    // A PING to another member goes with each question until any member has answered something.
+    // Each final ping also pings another member, until any member responds.
     let pings = w.logged(0, |a| matches!(a, DetectorAction::Send { message: Message::Ping { .. }, .. }));
     assert_eq!(pings.len(), 1);
 }
@@ -166,7 +166,7 @@ fn d10_who_may_be_deaf_asks_again_and_buries_nobody() {
     world.down = BTreeSet::from([id(x)]);
     let took = world.run_until(|a| *a == DetectorAction::Declare { id: id(x) });
     assert!(took <= MS(1_100), "as soon as somebody answers: {took:?}");
-    // D14: if nobody answers for a minute, the suspect is dead for this member alone.
+    // D14: after a minute without responses, the suspect is marked as dead locally.
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     w.down = (2..=100).map(id).collect();
@@ -243,7 +243,8 @@ fn d12_a_dead_claim_about_a_living_member_only_asks_it() {
     w.down.clear();
     w.run(MS(200));
     assert_eq!(w.d.metrics.suspicions, 0);
-    // A dead claim at another incarnation than the suspicion starts a probe, and does not count as accusers.
+    // A dead claim for a newer incarnation than the suspicion's starts a probe instead of counting as an
+    // accuser.
     w.suspect(x, 6, &[7]);
     assert_eq!(w.report_dead(x, 7, 9), DeathNews::Probing);
     assert_eq!(w.report_dead(x, 6, 9), DeathNews::CountsAsAll);
