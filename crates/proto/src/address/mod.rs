@@ -1,10 +1,11 @@
-//! Addresses (`J7`, `J8`). [`OwnAddress`] chooses the address of this member, unless the user gave one. [`ObservedAddresses`] knows
-//! members that are reached at another address than their record says.
+//! Address discovery (`J7`, `J8`). [`OwnAddress`] chooses the address that this member advertises, unless the
+//! user configured one. [`ObservedAddresses`] tracks peers that are reachable only at an address they do not
+//! advertise.
 //!
-//! The host reports the addresses of its interfaces and proposes one. Other members are then asked where they reach this one. They
-//! answer both to the address in its record and to the source of the question, and each answer names the address to which it was sent. An
-//! answer that arrives proves that this address works. A question has a random number that only its receiver knows, so nobody can answer
-//! for another member.
+//! The host reports its network interfaces and proposes an address. This member then sends REACH queries to
+//! peers. Each peer responds to both the advertised address and the query's source address, and names the
+//! destination in each response. A response that arrives thus proves that its destination works. A random
+//! nonce in each query keeps other members from forging responses.
 
 mod observed;
 
@@ -17,33 +18,33 @@ use crate::wire::Message;
 
 pub use observed::{OBSERVED_MAX, ObservedAddresses};
 
-/// How many members are asked in a round, in which they vote on this member's address.
+/// Number of peers that vote on this member's address in each round.
 pub const VOTERS: usize = 5;
-/// Most questions that wait for answers; when full, the oldest is forgotten.
+/// Maximum queries awaiting responses. When full, the oldest is evicted.
 const QUESTIONS_MAX: usize = 64;
-/// Answers count for this long after the question.
+/// How long responses to a query are accepted.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// After a member has confirmed the current address, a single other member cannot change it for this long.
+/// How long a confirmed address cannot be overridden by a single peer.
 const CONFIRMED_TTL: Duration = Duration::from_secs(60);
-/// A round begins this long after the first other member is met or the interfaces change.
+/// Delay before a round, after startup, an interface change or a response that names another address.
 const FIRST_ROUND_DELAY: Duration = Duration::from_secs(2);
-/// Least time between two rounds.
+/// Minimum time between rounds.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// Time between two rounds when nothing changes.
+/// Time between rounds when nothing changes.
 const ROUND_INTERVAL: Duration = Duration::from_secs(300);
-/// Most questions of unknown senders that are answered in one second (`J6`).
+/// Maximum responses per second to queries from unknown senders (`J6`).
 const STRANGERS_PER_SECOND: u32 = 1_000;
 
-/// An address of an interface of this machine.
+/// The address of a local network interface.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Interface {
     pub ip: IpAddr,
-    /// How many bits of `ip` are its network's prefix.
+    /// Length of the subnet prefix, in bits.
     pub prefix: u8,
 }
 
 impl Interface {
-    /// Whether this address is in the network of the interface.
+    /// Whether `ip` is in this interface's subnet.
     pub fn reaches(&self, ip: IpAddr) -> bool {
         let differ = match (self.ip, ip) {
             (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
@@ -54,18 +55,19 @@ impl Interface {
     }
 }
 
-/// What the host knows of this machine's addresses.
+/// The host's report of this machine's addresses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Local {
-    /// Interfaces by which other machines may reach this one, so without loopback.
+    /// The interfaces that other machines may reach, which excludes loopback.
     pub interfaces: Vec<Interface>,
-    /// The address that the host would choose. It is used until other members say that they reach this one elsewhere.
+    /// The host's preferred address, used until peers report reaching this member elsewhere.
     pub proposed: SocketAddr,
-    /// The reason for this choice, in words for users.
+    /// A user-facing reason for the proposal.
     pub why: String,
-    /// Whether it is the address from which datagrams to a seed leave, and not a guess.
+    /// Whether the proposal is the source address of the route to a seed, instead of a guess.
     pub by_seed: bool,
-    /// Whether the user named the interfaces. Then no address of another interface is used, whatever other members see.
+    /// Whether the user restricted the interfaces. If so, no other address is advertised, whatever peers
+    /// report.
     pub only: bool,
 }
 
@@ -74,7 +76,7 @@ impl Local {
         self.interfaces.iter().any(|i| i.ip == ip)
     }
 
-    /// Whether this member's record may name this address at all.
+    /// Whether this member may advertise `to`.
     fn admits(&self, to: SocketAddr) -> bool {
         let ip = to.ip();
         if self.has(ip) {
@@ -85,39 +87,40 @@ impl Local {
     }
 }
 
-/// The address that is chosen for this member's record, and the reason.
+/// The address to advertise, and why it was chosen.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AddressChoice {
     pub address: SocketAddr,
-    /// The reason in words for users.
+    /// A user-facing reason for the choice.
     pub why: String,
 }
 
-/// A question to another member that waits for answers.
+/// A REACH query awaiting its responses.
 struct Question {
     nonce: u64,
     queried_at: Mono,
-    /// Whether its answer counts as a vote of the current round.
+    /// Whether the responses count as a vote in the current round.
     votes: bool,
-    /// The addresses at which the asked member's answers have arrived.
+    /// The addresses at which the peer's responses arrived.
     reached: Vec<SocketAddr>,
 }
 
-/// Chooses this member's address. Before [`OwnAddress::handle_local`] is called, it is the one that the user gave, and nobody is asked.
+/// Chooses the address that this member advertises. Until [`OwnAddress::handle_local`] is called, it keeps
+/// the configured address and sends no queries.
 pub struct OwnAddress {
     local: Option<Local>,
     questions: Vec<Question>,
-    /// When a member last confirmed the current address.
+    /// When a peer last confirmed the current address.
     confirmed_at: Option<Mono>,
     round_ends_at: Mono,
     next_round: Mono,
     last_round_at: Option<Mono>,
-    /// The current second, and how many questions of unknown senders were answered in it.
+    /// The current second, and the number of queries from unknown senders in it.
     stranger_answers: (u64, u32),
 }
 
 impl Default for OwnAddress {
-    /// Keeps the address that the user gave until the host reports its interfaces.
+    /// Keeps the configured address until the host reports its interfaces.
     fn default() -> OwnAddress {
         OwnAddress {
             local: None,
@@ -132,13 +135,14 @@ impl Default for OwnAddress {
 }
 
 impl OwnAddress {
-    /// Whether the host has reported an interface of this machine with this address.
+    /// Whether the host has reported a local interface with this address.
     pub fn has_interface(&self, ip: IpAddr) -> bool {
         self.local.as_ref().is_some_and(|local| local.has(ip))
     }
 
-    /// Takes the host's report of its interfaces. The first time the current address stays. Later it changes only if its interface has
-    /// gone, or if no member has confirmed it and datagrams to a seed leave from another address.
+    /// Handles the host's report of its interfaces. The first report keeps the current address. Later ones
+    /// change it only if its interface has disappeared, or if this member is alone, unconfirmed, and routes
+    /// to a seed from another address.
     pub fn handle_local(
         &mut self,
         now: Mono,
@@ -155,7 +159,8 @@ impl OwnAddress {
             self.schedule_round(now, FIRST_ROUND_DELAY);
         }
         let local = self.local.as_ref()?;
-        // Without any interface nobody can be reached, and the current address will probably work again later.
+        // With no interfaces at all, keep the current address, which will probably work again when the
+        // network returns.
         let gone = !local.interfaces.is_empty()
             && !local.has(me.ip())
             && (before.has(me.ip()) || me.ip().is_loopback() || self.confirmed_at.is_none());
@@ -167,12 +172,13 @@ impl OwnAddress {
         Some(AddressChoice { address: proposed, why })
     }
 
-    /// Whether this is the address of an interface of this machine, as far as the host has told.
+    /// Whether `address` belongs to this machine. Always true before the host has reported its interfaces.
     pub fn is_own(&self, address: SocketAddr) -> bool {
         self.local.as_ref().is_none_or(|local| local.has(address.ip()) || address.ip().is_loopback())
     }
 
-    /// The question to be sent to the member at this address. None if the user gave this member's address. `votes`: it belongs to a round.
+    /// Builds a REACH query for the peer at `to`, or `None` if the user configured the address. `votes` marks
+    /// it as part of a round.
     pub fn next_query(&mut self, now: Mono, to: SocketAddr, votes: bool, rng: &mut Rng) -> Option<Message> {
         self.local.as_ref()?;
         if self.questions.len() >= QUESTIONS_MAX {
@@ -183,8 +189,9 @@ impl OwnAddress {
         Some(Message::Reach { asks: true, nonce, to })
     }
 
-    /// Takes the answer that a member sent to the address `to` and that arrived. If only that member is known (`alone`), `to` is used at
-    /// once unless the current address works. Otherwise the answer is one vote of a round.
+    /// Handles a response that arrived at `to`. If there is only one peer (`alone`), switches to `to`
+    /// immediately unless the current address is confirmed. With more peers, only a round of votes can change
+    /// the address.
     pub fn handle_answer(
         &mut self,
         now: Mono,
@@ -218,9 +225,9 @@ impl OwnAddress {
         Some(AddressChoice { address: to, why: "a member reaches this one there".to_owned() })
     }
 
-    /// Called when a newcomer joins this member while it is alone. If the newcomer sent from the network of another interface, that
-    /// interface's address is chosen. This is for members of older versions, which do not answer questions. `claimed` is the address in
-    /// the newcomer's record.
+    /// Called when the first peer joins this member. If the peer sent from another interface's subnet,
+    /// switches to that interface. This serves older releases, which do not answer REACH queries. `claimed`
+    /// is the peer's advertised address.
     pub fn handle_newcomer(
         &mut self,
         now: Mono,
@@ -231,7 +238,7 @@ impl OwnAddress {
         let local = self.local.as_ref().filter(|_| !self.is_confirmed(now))?;
         let near = |i: &&Interface| i.reaches(from.ip());
         let is_near = local.interfaces.iter().filter(near).any(|i| i.ip == me.ip());
-        // A newcomer with IPv4 and IPv6 may send by one of them and have an address of the other in its record.
+        // A dual-stack peer may send over one address family and advertise the other.
         if is_near || local.has(from.ip()) || from.is_ipv4() != claimed.is_ipv4() {
             return None;
         }
@@ -240,7 +247,7 @@ impl OwnAddress {
         Some(AddressChoice { address: SocketAddr::new(ip, local.proposed.port()), why })
     }
 
-    /// Whether one more question of an unknown sender may be answered in this second; counts it.
+    /// Counts a query from an unknown sender, and returns whether the rate limit allows a response.
     pub fn may_answer_stranger(&mut self, now: Mono) -> bool {
         let second = now.0 / 1_000_000_000;
         if self.stranger_answers.0 != second {
@@ -254,18 +261,19 @@ impl OwnAddress {
         self.confirmed_at.is_some_and(|at| now.since(at) < CONFIRMED_TTL)
     }
 
-    /// Makes the next round begin after `delay` at the latest, but not within [`ROUND_INTERVAL_MIN`] of the last one.
+    /// Schedules a round within `delay`, but no sooner than [`ROUND_INTERVAL_MIN`] after the last one.
     fn schedule_round(&mut self, now: Mono, delay: Duration) {
         let earliest = self.last_round_at.map_or(now, |last| last + ROUND_INTERVAL_MIN);
         self.next_round = self.next_round.min((now + delay).max(earliest));
     }
 
-    /// When [`OwnAddress::is_round_due`] or [`OwnAddress::end_round`] has something to do.
+    /// When [`OwnAddress::is_round_due`] or [`OwnAddress::end_round`] must next be called.
     pub fn deadline(&self) -> Mono {
         self.round_ends_at.min(self.next_round)
     }
 
-    /// Returns true once for each round; then [`VOTERS`] members are to be asked with `votes`. Never true for a member that is alone.
+    /// Starts a round if one is due and this member has peers. If it returns true, the caller sends voting
+    /// queries to [`VOTERS`] peers.
     pub fn is_round_due(&mut self, now: Mono, alone: bool) -> bool {
         if self.next_round > now {
             return false;
@@ -280,8 +288,8 @@ impl OwnAddress {
         true
     }
 
-    /// Counts the votes when a round is over. Another address is chosen only if more than half of the answers name it, and more than name
-    /// the current one.
+    /// Counts the votes once a round has timed out. A new address needs a majority of the responding peers,
+    /// and more votes than the current address.
     pub fn end_round(&mut self, now: Mono, me: SocketAddr) -> Option<AddressChoice> {
         if self.round_ends_at > now {
             return None;
@@ -302,7 +310,7 @@ impl OwnAddress {
         if mine > 0 || choice.is_some() {
             self.confirmed_at = Some(now);
         } else {
-            // Answers were lost or late, so nothing is decided and another round follows soon.
+            // The round was inconclusive, so retry soon.
             self.schedule_round(now, ROUND_INTERVAL_MIN);
         }
         choice

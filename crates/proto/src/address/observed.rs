@@ -1,6 +1,8 @@
-//! Members whose datagrams come from another address than their record says (`J8`). Mostly they can be reached at the recorded address all
-//! the same. If nobody answers there, and the member answers at the address from which it sends, datagrams go there. So two members
-//! that share a private network, or are separated by NAT, reach each other whatever address the rest of the cluster uses.
+//! Tracks peers whose datagrams come from an *observed address* that differs from the advertised one (`J8`).
+//!
+//! The advertised address usually works anyway, and is preferred. Datagrams go to the observed address only
+//! if the peer responds there and not at the advertised one. This connects members across NAT or a private
+//! network, whatever address the rest of the cluster uses.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,53 +13,53 @@ use crate::rng::Rng;
 use crate::time::Mono;
 use crate::wire::Message;
 
-/// Most members with a second address. When full, further ones are reached by their record only.
+/// Maximum peers with an observed address. Further peers are reached only at their advertised address.
 pub const OBSERVED_MAX: usize = 1_024;
-/// How many PINGs are sent to each of the two addresses.
+/// Number of PINGs sent to each address in one check.
 const PINGS_MAX: u8 = 3;
-/// Time between two PINGs to the same address.
+/// Interval between PINGs to the same address.
 const PING_INTERVAL: Duration = Duration::from_millis(400);
-/// After this time both addresses are tried again if the recorded one was answering.
+/// Time until the next check if the advertised address responded.
 const RECORDED_TTL: Duration = Duration::from_secs(300);
-/// After this time both addresses are tried again if only the second one was answering.
+/// Time until the next check if only the observed address responded.
 const SEEN_TTL: Duration = Duration::from_secs(60);
-/// After this time both addresses are tried again if neither was answering.
+/// Time until the next check if neither address responded.
 const SILENT_TTL: Duration = Duration::from_secs(10);
 
-/// A member's two addresses, and which of them is used.
+/// A peer's two addresses, and which one is in use.
 struct ObservedAddress {
-    /// The address in its record.
+    /// The advertised address.
     recorded: SocketAddr,
-    /// The address from which its datagrams come.
+    /// The source address of its datagrams.
     seen: SocketAddr,
-    /// Whether datagrams to it go to `seen`.
+    /// Whether datagrams are sent to `seen`.
     uses_seen: bool,
     /// Sequence numbers of the PINGs to `recorded` and to `seen`.
     seqs: [u32; 2],
     /// Whether a PING to `seen` was answered.
     seen_answers: bool,
-    /// How many steps the current trial has left. 0: none is running, and the next one begins at `next_at`.
+    /// Steps remaining in the current check. If 0, the next check starts at `next_at`.
     steps_left: u8,
     next_at: Mono,
 }
 
-/// The address to which datagrams are sent, for members whose datagrams come from another address than their record says.
+/// Chooses the destination address for peers whose datagrams do not come from their advertised address.
 #[derive(Default)]
 pub struct ObservedAddresses(BTreeMap<MemberId, ObservedAddress>);
 
 impl ObservedAddresses {
-    /// How many members have a second address.
+    /// Number of peers with an observed address.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether the datagrams of all members come from the address in their record.
+    /// Whether no peer has an observed address.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Records that a datagram of a known member came from `from`. `proved`: the member has answered there, so that this address is used at
-    /// once, until the recorded one answers.
+    /// Records that a datagram from a known member came from `from`. If the member has already responded
+    /// there (`proved`), that address is used until the advertised one responds.
     pub fn handle_source(
         &mut self,
         now: Mono,
@@ -91,30 +93,30 @@ impl ObservedAddresses {
         self.0.insert(id, observed);
     }
 
-    /// The address to which datagrams for this member are sent.
+    /// The address to send datagrams to for member `id`.
     pub fn address_of(&self, id: MemberId, recorded: SocketAddr) -> SocketAddr {
         let observed = self.0.get(&id).filter(|w| w.uses_seen && w.recorded == recorded);
         observed.map_or(recorded, |w| w.seen)
     }
 
-    /// The address to which datagrams are sent for the member whose record has the address `recorded`.
+    /// The address to send datagrams to for the member that advertises `recorded`.
     pub fn address_for(&self, recorded: SocketAddr) -> SocketAddr {
         let observed = self.0.values().find(|w| w.uses_seen && w.recorded == recorded);
         observed.map_or(recorded, |w| w.seen)
     }
 
-    /// The address to which a stream is opened for the member whose record has the address `recorded`. The port is always the recorded one,
-    /// because NAT gives datagrams another port but not streams.
+    /// The address to open a stream to for the member that advertises `recorded`. Keeps the advertised port,
+    /// because NAT's mapping of the UDP port does not apply to TCP.
     pub fn stream_to(&self, recorded: SocketAddr) -> SocketAddr {
         SocketAddr::new(self.address_for(recorded).ip(), recorded.port())
     }
 
-    /// Whether this member's two addresses have been tried.
+    /// Whether the check of both addresses of `id` has finished.
     pub fn is_known(&self, id: MemberId) -> bool {
         self.0.get(&id).is_some_and(|w| w.steps_left == 0)
     }
 
-    /// ACK: records which address has answered a PING. Returns false if the PING was not one of these.
+    /// Records which address answered a PING. Returns false if the ACK does not belong to an address check.
     pub fn handle_ack(&mut self, now: Mono, id: MemberId, seq: u32) -> bool {
         let Some(observed) = self.0.get_mut(&id).filter(|w| w.seqs.contains(&seq)) else { return false };
         if observed.seqs[0] == seq {
@@ -125,7 +127,7 @@ impl ObservedAddresses {
         true
     }
 
-    /// Forgets a member whose id is not used any more.
+    /// Removes a member whose ID is no longer in use.
     pub fn forget(&mut self, id: MemberId) {
         self.0.remove(&id);
     }
@@ -135,7 +137,7 @@ impl ObservedAddresses {
         self.0.values().map(|w| w.next_at).min().unwrap_or(Mono::FAR)
     }
 
-    /// The PINGs that are to be sent now, with their addresses.
+    /// Advances the checks that are due, and returns the PINGs to send with their destinations.
     pub fn handle_timeout(&mut self, now: Mono, rng: &mut Rng) -> Vec<(SocketAddr, Message)> {
         let mut questions = Vec::new();
         self.0.retain(|_, observed| {

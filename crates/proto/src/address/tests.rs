@@ -25,7 +25,7 @@ fn local(proposed: &str, interfaces: &[&str]) -> Local {
     }
 }
 
-/// A member with a cluster network and one that has the default route.
+/// A member with two interfaces: one on the cluster's network, and one with the default route.
 struct Case {
     own: OwnAddress,
     me: SocketAddr,
@@ -55,7 +55,8 @@ impl Case {
         }
     }
 
-    /// Each voter names where it reaches me; none: it does not answer.
+    /// Runs a round. Each vote lists the addresses at which one peer reaches this member; an empty vote means
+    /// no response.
     fn round(&mut self, votes: &[&[&str]]) -> Option<SocketAddr> {
         self.now = self.now + ROUND_INTERVAL;
         assert!(self.own.is_round_due(self.now, false));
@@ -206,7 +207,8 @@ mod ways {
         seq.unwrap()
     }
 
-    /// What is used after a check in which these addresses answer.
+    /// Runs a full check in which the given addresses respond. Returns the table, and the advertised and
+    /// observed address.
     fn checked(recorded_answers: bool, seen_answers: bool) -> (ObservedAddresses, SocketAddr, SocketAddr) {
         let (mut ways, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
         let (recorded, seen) = (address("10.0.0.1:1"), address("172.16.0.1:1"));

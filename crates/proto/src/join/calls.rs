@@ -1,5 +1,6 @@
-//! Calls: HELLOs to the seed addresses that have no live member (`L17`). A process that restarts there knows nothing of the running
-//! members. It waits for such a call before it bootstraps a group of lock voters.
+//! *Calls* are periodic HELLOs to seed addresses that have no live member (`L17`). A process that restarts at
+//! such an address does not know the running members, so it waits for a call before it bootstraps a group of
+//! lock voters.
 
 use std::time::Duration;
 
@@ -10,13 +11,15 @@ use crate::time::Mono;
 
 /// Shortest interval between the calls of one member.
 pub const CALL_INTERVAL: Duration = Duration::from_millis(250);
-/// The interval grows by this much per live member, so that an address gets eight calls a second from a cluster of any size.
+/// The interval grows by this much per live member, so that an address gets eight calls a second from a
+/// cluster of any size.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(125);
 /// Maximum addresses called at a time. If more have no live member, they are chosen at random.
 const ADDRESSES_MAX: usize = 8;
 
 fn interval(roster: &Roster, is_coordinator: bool) -> Duration {
-    // The phases of the other members are random, so only the coordinator's calls leave no gap in a large cluster.
+    // The phases of the other members are random, so only the coordinator's calls leave no gap in a large
+    // cluster.
     let members = if is_coordinator { 0 } else { u32::try_from(roster.living()).unwrap_or(u32::MAX) };
     CALL_INTERVAL.max(INTERVAL_PER_MEMBER * members)
 }
@@ -30,13 +33,15 @@ impl Join {
         }
     }
 
-    /// When [`Join::call_seeds`] is due. It follows the current size of the cluster, so that the survivors of a mass exit call soon.
+    /// When [`Join::call_seeds`] is due. It follows the current size of the cluster, so that the survivors of
+    /// a mass exit call soon.
     pub fn call_at(&self, roster: &Roster, is_coordinator: bool) -> Mono {
         let called_at = self.called_at.filter(|_| self.is_settled());
         called_at.map_or(Mono::FAR, |at| at + interval(roster, is_coordinator))
     }
 
-    /// Sends HELLO to the seed addresses without a live member. If there is none, calls stop until [`Join::resume_calls`].
+    /// Sends HELLO to the seed addresses without a live member. If there is none, calls stop until
+    /// [`Join::resume_calls`].
     pub fn call_seeds(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let mut vacant = self.seeds.unclaimed_of(roster, usize::MAX);
         vacant.retain(|at| !self.is_other_cluster_at(now, *at));
@@ -47,7 +52,7 @@ impl Join {
         }
     }
 
-    /// Whether this member has seeds, and none of them is a live member or this member itself.
+    /// Whether this member has seeds, but none of them is a live member or this member itself.
     pub fn has_lost_seeds(&self, roster: &Roster) -> bool {
         !self.seeds.names_me(roster.me().address()) && self.seeds.census(roster, false, &|_| false).0 == 0
     }

@@ -1,4 +1,5 @@
-//! Cookies, by which a newcomer proves its address without any state here, and the limits on answers to strangers (`J6`).
+//! Stateless cookies that verify a joining member's address, and rate limits for responses to unknown senders
+//! (`J6`).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,11 +10,12 @@ use crate::rng::Rng;
 use crate::time::Mono;
 
 const CHALLENGES_PER_SECOND: f64 = 1_000.0;
-/// The least burst of answers in bytes: one WELCOME and one CHALLENGE of any size.
+/// Minimum burst size, which fits the largest WELCOME plus a CHALLENGE.
 const BURST_BYTES_MIN: f64 = 3_000.0;
 const MINUTE_NS: u64 = 60_000_000_000;
 
-/// Issues and checks cookies. A cookie is a hash of address, id and minute, keyed with a secret of this process.
+/// Issues and verifies cookies. A cookie is a hash of the address, member ID and current minute, keyed with a
+/// per-process secret.
 pub(super) struct Cookies {
     secret: [u8; 32],
 }
@@ -40,12 +42,12 @@ impl Cookies {
         u64::from_le_bytes(word).max(1)
     }
 
-    /// The cookie for this address and id. It is never 0, which stands for no cookie.
+    /// Issues the cookie for an address and ID. Never 0, which means "no cookie".
     pub(super) fn issue(&self, now: Mono, address: SocketAddr, id: MemberId) -> u64 {
         self.compute(now.0 / MINUTE_NS, address, id)
     }
 
-    /// Whether this cookie was issued for this address and id, in this minute or the one before.
+    /// Whether `cookie` was issued for this address and ID in the current or previous minute.
     pub(super) fn check(&self, now: Mono, cookie: u64, address: SocketAddr, id: MemberId) -> bool {
         let minute = now.0 / MINUTE_NS;
         cookie != 0
@@ -54,9 +56,11 @@ impl Cookies {
     }
 }
 
-/// Limits answers to strangers and newcomers, which the budget does not hold back: at most 1,000 CHALLENGEs per second, and CHALLENGEs and
-/// WELCOMEs together at most half of the bandwidth. At once no more may leave than in a tenth of a second, within
-/// [`BURST_BYTES_MIN`] and [`BURST_BYTES`]. A newcomer that gets no answer asks again.
+/// Rate limits for handshake responses, which bypass the bandwidth budget.
+///
+/// Allows 1,000 CHALLENGEs per second, and half of the bandwidth for CHALLENGEs and WELCOMEs together. The
+/// burst size is 100 ms of that rate, clamped between [`BURST_BYTES_MIN`] and [`BURST_BYTES`]. A joining
+/// member that gets no response retries.
 pub(super) struct AnswerLimit {
     bytes: Bucket,
     challenges: Bucket,
@@ -72,7 +76,8 @@ impl AnswerLimit {
         }
     }
 
-    /// Whether an answer of this many bytes may leave now. If so, it is counted. `challenge`: it is a CHALLENGE and not a WELCOME.
+    /// Takes the tokens for a response of `bytes` bytes, or returns false. `challenge` is true for a
+    /// CHALLENGE and false for a WELCOME.
     pub(super) fn allow(&mut self, now: Mono, bytes: usize, challenge: bool) -> bool {
         let (bytes_left, challenges_left) = (self.bytes.fill(now), self.challenges.fill(now));
         if bytes_left < bytes as f64 || challenge && challenges_left < 1.0 {

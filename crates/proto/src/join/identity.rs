@@ -1,8 +1,8 @@
-//! The identity of a cluster, and the rules by which two clusters may become one (`J9`).
+//! Cluster identities, which keep unrelated clusters from merging by accident (`J9`).
 //!
-//! A founder draws the identity of its cluster, and newcomers take it over. Two clusters become one only if that is intended: through a
-//! seed that a user named, or through a member that belonged to both. All others are refused, because a process of another service may
-//! have got an address that a member of this cluster had.
+//! The bootstrapping member generates a random identity, and joining members adopt it. Two clusters merge
+//! only through a seed that the user configured, or through a member that belonged to both. Other handshakes
+//! are rejected, because another service may have reused a former member's address.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,36 +15,39 @@ use crate::tables::{Recent, take_out};
 use crate::time::{Mono, Now};
 use crate::wire::{CLUSTER_IDS_MAX, Cluster, Message};
 
-/// Most addresses of members of other clusters that are remembered.
+/// Maximum remembered addresses that belong to other clusters.
 const OTHER_CLUSTERS_MAX: usize = 256;
 
-/// How long such an address is remembered. Meanwhile nobody is looked for there.
+/// How long an address of another cluster is remembered, and therefore not contacted.
 const OTHER_CLUSTERS_TTL: Duration = Duration::from_secs(3_600);
 
-/// The time between two such tellings.
+/// Interval between announcements of a new identity.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How many times a member tells others of a new identity.
+/// Number of times a member announces a new identity.
 const ANNOUNCEMENTS: u32 = 3;
 
-/// A member that has looked for others for less than this may belong to a cluster that has only begun, and finds the rest of it.
+/// Merges within this time of a member's start are not logged, because the cluster may simply still be
+/// forming.
 const BEGINNING: Duration = Duration::from_secs(60);
 
-/// If that member has told none, every other one draws an identity after this time and a random part of it.
+/// If the member with the smallest ID announces no identity, the others generate one after one to two times
+/// this delay.
 const DRAW_ID_FALLBACK_DELAY: Duration = Duration::from_secs(60);
 
-/// If nobody knows an identity of the cluster, the member with the smallest id draws one this long after it has joined.
+/// If a cluster has no identity, the member with the smallest ID generates one this long after joining.
 const DRAW_ID_DELAY: Duration = Duration::from_secs(5);
 
-/// What a member knows of its cluster's identity.
+/// This member's view of its cluster's identity.
 pub(super) struct Identity {
-    /// In ascending order. The smallest one is the cluster's identity; the others belonged to clusters that became part of it.
+    /// Known identities in ascending order. The smallest is the current one; the others come from merged
+    /// clusters.
     ids: Vec<u64>,
-    /// When this member draws an identity if it has learnt none.
+    /// When to generate an identity if none is known by then.
     draw_at: Mono,
-    /// Whether it does so even if its id is not the smallest.
+    /// Whether to generate it even if another member has a smaller ID.
     draws_anyway: bool,
-    /// When to tell others of a new identity, and how often.
+    /// When to send the next announcement of a new identity.
     announce_at: Mono,
     announcements_left: u32,
     /// Addresses at which a member of another cluster answered.
@@ -67,7 +70,8 @@ impl Identity {
         self.draw_at.min(self.announce_at)
     }
 
-    /// Adds identities and returns whether any is new. If there are too many, the smallest ones stay, which are the same on all members.
+    /// Adds identities, and returns whether the set changed. On overflow the smallest are kept, so that all
+    /// members keep the same ones.
     fn add(&mut self, ids: &[u64]) -> bool {
         let before = self.ids.clone();
         self.ids.extend(ids);
@@ -83,24 +87,25 @@ impl Identity {
 }
 
 impl Join {
-    /// The identity of this member's cluster first, then those of clusters that became part of it.
+    /// The cluster's current identity, followed by those of clusters that merged into it.
     pub fn cluster_ids(&self) -> &[u64] {
         &self.identity.ids
     }
 
-    /// Adds an identity that an earlier run has saved.
+    /// Adds an identity saved by an earlier instance.
     pub fn restore_cluster(&mut self, id: u64) {
         self.identity.add(&[id]);
     }
 
-    /// Draws an identity for a cluster that this member has founded, unless an earlier run had one.
+    /// Generates an identity for a newly bootstrapped cluster, unless one was restored.
     pub fn draw_cluster(&mut self, rng: &mut Rng) {
         if self.identity.ids.is_empty() {
             self.identity.add(&[rng.u64().max(1)]);
         }
     }
 
-    /// The CLUSTER message that is sent with a HELLO to this address: this cluster's identities, and why this member may join there.
+    /// Builds the CLUSTER message for a HELLO to `to`: this cluster's identities, and the grounds for
+    /// admitting this member.
     pub fn cluster_for_hello(&self, to: SocketAddr, roster: &Roster) -> Message {
         let pending = self.pending.get(&to);
         let target = pending.map_or(to, |p| p.target);
@@ -110,13 +115,13 @@ impl Join {
         Message::Cluster(Cluster { named, known, name, ids: self.identity.ids.clone(), ..Cluster::default() })
     }
 
-    /// The CLUSTER message that is sent with a WELCOME: this cluster's identities.
+    /// Builds the CLUSTER message for a WELCOME, which lists this cluster's identities.
     pub fn my_cluster(&self) -> Message {
         let ids = self.identity.ids.clone();
         Message::Cluster(Cluster { ids, ..Cluster::default() })
     }
 
-    /// Whether the newcomer at this address, which is of the cluster `theirs`, may be let in.
+    /// Decides whether the joining member at `at` may enter this cluster, and if so adopts its identities.
     pub(super) fn admits_newcomer(
         &mut self,
         now: Mono,
@@ -125,7 +130,7 @@ impl Join {
         roster: &Roster,
     ) -> bool {
         let mine = roster.hasher().key_hash(roster.me().name().as_bytes());
-        // Neither cluster has drawn an identity yet, but each side has met a member at the other's address.
+        // Neither side has an identity yet, but each has met a member at the other's address.
         let both_new = theirs.ids.is_empty() && self.identity.ids.is_empty() && theirs.name != 0;
         let fits = theirs.named
             || theirs.known
@@ -140,13 +145,14 @@ impl Join {
         fits
     }
 
-    /// Hash of the name of the member that is known at this address, from this run or an earlier one.
+    /// Name hash of the member known at `at`, from the roster or the saved peers.
     fn name_at(&self, at: SocketAddr, roster: &Roster) -> Option<u64> {
         let name = roster.name_at(at).map(|name| roster.hasher().key_hash(name.as_bytes()));
         name.or_else(|| self.seeds.name_at(at))
     }
 
-    /// Whether this member may join the cluster of `by`, which has answered its HELLO with WELCOME.
+    /// Decides whether this member may join the cluster of `by`, the sender of a WELCOME, and if so adopts
+    /// its identities.
     pub(super) fn accepts_welcome(
         &mut self,
         now: Mono,
@@ -171,15 +177,15 @@ impl Join {
         fits
     }
 
-    /// CLUSTER of a member of the same cluster, at the address `from`: takes over its identities.
+    /// Adopts the identities in a CLUSTER message from a member of this cluster.
     pub fn handle_cluster(&mut self, now: Now, from: Option<SocketAddr>, theirs: &Cluster) {
         if !theirs.refused {
             self.take_ids(now.mono, &theirs.ids, from);
         }
     }
 
-    /// Takes over identities, of which the member at `from` has told. If this member had joined before, two clusters have become one, and it
-    /// tells others of new identities.
+    /// Adopts identities reported by the member at `from`. Outside the initial join, new identities are
+    /// announced to other members, since they usually mean that two clusters have merged.
     fn take_ids(&mut self, now: Mono, ids: &[u64], from: Option<SocketAddr>) {
         let had_none = self.identity.ids.is_empty();
         let joins = had_none && self.phase != Phase::Joined;
@@ -192,7 +198,7 @@ impl Join {
         }
     }
 
-    /// CLUSTER with a refusal, the answer to a HELLO: the member at this address belongs to another cluster.
+    /// Handles a CLUSTER rejection of a HELLO, which shows that `from` belongs to another cluster.
     pub fn handle_refused(&mut self, now: Now, from: SocketAddr) {
         if self.has_pending_hello(now, from) {
             take_out(&mut self.pending, &from);
@@ -200,25 +206,25 @@ impl Join {
         }
     }
 
-    /// Remembers that a member of another cluster is at this address. Users are told when it is new.
+    /// Remembers that `at` belongs to another cluster, and emits an event if that is new.
     fn record_other_cluster(&mut self, now: Mono, at: SocketAddr) {
         if self.identity.other_clusters.insert_new(now, at) {
             self.actions.push_back(JoinAction::OtherCluster { at });
         }
     }
 
-    /// Whether a member of another cluster was met at this address lately, so that nobody is contacted there.
+    /// Whether `at` was recently found to belong to another cluster, and must not be contacted.
     pub fn is_other_cluster_at(&self, now: Mono, at: SocketAddr) -> bool {
         self.identity.other_clusters.contains(now, &at)
     }
 
-    /// Whether the member that last answered a HELLO to this address is known to belong to this cluster. Another member may have told of it
-    /// since it answered.
+    /// Whether the sender of the latest CHALLENGE for `hello` is known to belong to this cluster. Gossip may
+    /// have introduced it since then.
     fn knows_answerer(&self, at: SocketAddr, hello: &PendingHello, roster: &Roster) -> bool {
         hello.by.is_some_and(|by| self.knows(at, by, roster))
     }
 
-    /// Whether this member knows the id `id` at this address from its own cluster.
+    /// Whether the member `id` at `at` is known to belong, or to have belonged, to this cluster.
     pub(super) fn knows(&self, at: SocketAddr, id: MemberId, roster: &Roster) -> bool {
         roster.liveness(id).is_some()
             || roster.is_retired(id)
@@ -227,7 +233,7 @@ impl Join {
             || self.seeds.has_met(at, id)
     }
 
-    /// Called when this member has joined. If it has learnt no identity, it will draw one later.
+    /// Called after joining. Schedules the generation of an identity if none is known yet.
     pub fn await_cluster_id(&mut self, now: Mono) {
         if self.identity.ids.is_empty() {
             self.identity.draw_at = now + DRAW_ID_DELAY;
@@ -241,7 +247,7 @@ impl Join {
             let me = roster.my_id();
             let smallest = || roster.living_ids().all(|id: MemberId| me <= id);
             if !self.identity.ids.is_empty() {
-                // An identity has come meanwhile.
+                // An identity has arrived in the meantime.
             } else if self.identity.draws_anyway || smallest() {
                 self.take_ids(now, &[rng.u64().max(1)], None);
             } else {

@@ -1,4 +1,4 @@
-//! Pulls the lists of members and entries, and chooses the members to pull them from (`J1`).
+//! Pulls the member list and the state entries, and chooses the *source* to pull them from (`J1`).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,17 +13,17 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, Page};
 
-/// After this many PULLs without progress, to whatever members, the list of members is left to anti-entropy.
+/// Maximum PULLs without progress, across all sources, before the member list is left to anti-entropy.
 const MEMBER_TRIES_MAX: u32 = 16;
-/// After this many PULLs without progress, to whatever members, the list of entries is left to anti-entropy.
+/// Maximum PULLs without progress, across all sources, before the entries are left to anti-entropy.
 const ENTRY_TRIES_MAX: u32 = 8;
-/// After this many sources that are joining themselves, the member that sent the WELCOME is asked.
+/// Number of sources that may decline, because they are still joining, before falling back to the seed.
 const REFUSALS_MAX: u32 = 3;
-/// If this many members do not answer, the one that sent the WELCOME is asked. It is certainly living, but it comes last because a list
-/// costs it tens of kilobytes, and a thousand newcomers may use the same seed.
+/// Number of unresponsive sources before falling back to the seed. The seed is known to be live, but comes
+/// last: each list costs it tens of kilobytes, and a thousand members may join through it.
 const SILENT_MAX: u32 = 3;
-/// When partners are contacted after the failure detector has started. Members that join at the same moment may not hear of each other. A
-/// contact finds that out; later ones are needed because partners may still be joining themselves.
+/// Delays from receiving the member list to each contact with the heartbeat partners. The contacts reveal
+/// members that joined concurrently, and repeat because the partners may still be joining too.
 const CONTACTS_AFTER: [Duration; CONTACTS] = [
     Duration::from_millis(100),
     Duration::from_millis(200),
@@ -33,7 +33,8 @@ const CONTACTS_AFTER: [Duration; CONTACTS] = [
 ];
 
 impl Join {
-    /// Begins to pull the list of members. `seed` sent the WELCOME, which suggested `peers`. `admitted`: `seed` has let this member in.
+    /// Starts pulling the member list from the first of `peers`, or else from `seed`. `admitted` is whether
+    /// `seed` has already admitted this member.
     pub(super) fn begin_pull(
         &mut self,
         now: Mono,
@@ -55,14 +56,15 @@ impl Join {
         self.send_pull(now, roster);
     }
 
-    /// Asks the source to tell all others of this member, if no member does so yet.
+    /// Asks the source to announce this member to the cluster, unless another member already does.
     fn request_spread(&mut self, now: Mono, source: PullSource, roster: &Roster) {
         if source.admitted && self.pull.as_ref().is_some_and(|p| !p.is_spread) {
             self.send_hello(now, source.address, HelloReason::Source, true, roster);
         }
     }
 
-    /// Pulls from a random member if this one knows any: then it was let in and only missed the WELCOME. Returns false if it knows nobody.
+    /// Starts pulling from a random known member, for when this member was admitted but missed the WELCOME.
+    /// Returns false if no other member is known.
     pub(super) fn pull_from_any(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
         let other = roster.pick_living(rng, 1).first().and_then(|&id| roster.get(id));
         if let Some(other) = &other {
@@ -71,19 +73,20 @@ impl Join {
         other.is_some()
     }
 
-    /// Joins again under a new id after a conflict of histories (`S7`), and pulls both lists from the member `from`.
+    /// Rejoins under a new ID after a synchronization history conflict (`S7`), pulling both lists from
+    /// `from`.
     pub fn pull_again(&mut self, now: Now, from: &Member, roster: &Roster) {
         self.pending.clear();
         self.partner_contacts = [Mono::FAR; CONTACTS];
         self.greet_at = Mono::FAR;
         self.metrics.renewals += 1;
-        // Old entries were dropped, so those from the disk are no longer complete.
+        // Stale entries were dropped, so the state restored from disk is incomplete.
         self.holds_entries = false;
         self.readiness.reset(now);
         self.begin_pull(now.mono, from, false, &[], roster);
     }
 
-    /// Sends the next PULL, or HELLO if the source has not let this member in yet.
+    /// Sends the next PULL, or a HELLO if the source has not admitted this member yet.
     fn send_pull(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         let (tree, source, cursor) = (pull.tree, pull.source, pull.cursor);
@@ -101,7 +104,7 @@ impl Join {
         });
     }
 
-    /// Records that a member that was asked for a list has let this one in. The first one to do so becomes the source.
+    /// Handles admission by a candidate source. The first candidate to respond becomes the source.
     pub(super) fn handle_let_in(&mut self, now: Mono, from: SocketAddr, by: &Member, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.is_spread = true;
@@ -109,7 +112,8 @@ impl Join {
             return;
         }
         if [from, by.address()].contains(&pull.source.address) {
-            // The process at this address was replaced, so the new one is not to be asked again under the old id.
+            // The process at this address may have restarted. Update the fallback too, so that the old ID is
+            // not used again.
             if let Some(known) = self.welcomed_by.as_mut().filter(|w| w.id == pull.source.id) {
                 known.id = by.id();
             }
@@ -121,7 +125,7 @@ impl Join {
         self.send_pull(now, roster);
     }
 
-    /// PAGE, from a datagram or a stream: records it, and sends the next PULL if need be.
+    /// Records a PAGE from a datagram or stream, and sends the next PULL when needed.
     pub fn handle_page(&mut self, now: Now, from: MemberId, page: &Page, roster: &Roster) -> PullProgress {
         if self.pull.as_ref().is_some_and(|p| p.is_refused(from, page)) {
             self.handle_no_list(now.mono, roster);
@@ -146,8 +150,8 @@ impl Join {
         PullProgress::More
     }
 
-    /// Changes the source because the current one is joining itself and has no list. Two others are asked, then the member that sent the
-    /// WELCOME. If all members are new, no one has a list, and the pull is left to anti-entropy.
+    /// Switches source because the current one is still joining and has no list. Tries two other peers, then
+    /// the seed. If all of them are new, the list is left to anti-entropy.
     fn handle_no_list(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.refusals += 1;
@@ -174,7 +178,8 @@ impl Join {
         self.finish_pull(now, tree, source, roster);
     }
 
-    /// Goes on after a list is complete or was given up: with the entries after the members, or with the end of the join.
+    /// Advances after a pull has completed or been abandoned: from the member list to the entries, or from
+    /// the entries to the end of the join.
     fn finish_pull(&mut self, now: Mono, tree: Tree, source: PullSource, roster: &Roster) {
         let pull = self.pull.take();
         let (whole, is_spread) = pull.as_ref().map_or((false, false), |p| (p.complete, p.is_spread));
@@ -200,7 +205,7 @@ impl Join {
         }
     }
 
-    /// Pulls the entries from a member, after the join has ended without them.
+    /// Pulls the entries from `from`, for a member that has joined without them.
     pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, roster: &Roster) {
         if let Some(profile) = roster.profile(from).filter(|_| self.pull.is_none()) {
             let source = PullSource::new((profile.id, profile.address), true);
@@ -220,8 +225,8 @@ impl Join {
         self.end_join_call(true);
     }
 
-    /// A PULL over a stream was refused (`busy`), or the stream broke. The missing part is asked for again after a pause, by datagrams if
-    /// the stream broke.
+    /// Handles a stream PULL that was declined (`busy`) or whose stream broke. The rest is requested again
+    /// after a delay; if the stream broke, the member list falls back to datagrams.
     pub fn handle_pull_failed(&mut self, now: Now, tree: Tree, busy: bool) {
         if let Some(pull) = self.pull.as_mut().filter(|p| p.tree == tree && p.streaming) {
             pull.streaming = false;
@@ -230,8 +235,8 @@ impl Join {
         }
     }
 
-    /// A member died, left or was replaced. If a list is being pulled from it, another one is asked at once. A new process at its address
-    /// has another list, and must accept a HELLO first.
+    /// Handles a member that died, left or restarted. If it was the source, switches source immediately. A
+    /// new process at its address has a different list, and needs a new handshake.
     pub fn handle_gone(&mut self, now: Now, id: MemberId) {
         self.record_source_gone(id);
         if let Some(pull) = self.pull.as_mut().filter(|p| p.source.id == id) {
@@ -241,7 +246,7 @@ impl Join {
         }
     }
 
-    /// Repeats a PULL that was not answered in time, to another member if need be.
+    /// Retries a PULL that has timed out, switching source if necessary.
     pub(super) fn retry_pull(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let Some(pull) = self.pull.as_mut().filter(|p| p.retry_at <= now) else { return };
         self.metrics.pulls_repeated += 1;
@@ -252,7 +257,8 @@ impl Join {
             self.give_up(now, roster);
             return;
         }
-        // A member that does not answer the HELLO may be dead. Another one is asked, too, and the first to answer becomes the source.
+        // A candidate that ignores HELLO may be dead. Try another one as well; the first to respond becomes
+        // the source.
         let silent = !pull.source.admitted;
         if pull.tries >= TRIES_MAX || silent {
             let fit = |id: MemberId| id != pull.source.id && !pull.tried.contains(&id);
@@ -272,7 +278,8 @@ impl Join {
         self.resend_pull(now, roster);
     }
 
-    /// Sends a PULL again, or HELLO if the source is no longer living, because a new process at its address must let this member in first.
+    /// Resends the PULL. If the source is no longer live, sends HELLO instead, because a new process at its
+    /// address must admit this member first.
     fn resend_pull(&mut self, now: Mono, roster: &Roster) {
         if let Some(pull) = self.pull.as_mut() {
             pull.source.admitted &= roster.is_living(pull.source.id);

@@ -1,4 +1,5 @@
-//! Handles two members with one name (`J2`): before a member loses its name to a newcomer, it is asked whether it is still running.
+//! Resolves name conflicts (`J2`). Before a name passes to a joining member, its current owner is probed to
+//! see whether it is still running.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,31 +11,31 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
-/// Hop count of the RECORD that a newcomer gets instead of WELCOME if its name is taken (`J2`).
+/// Special hop count that marks a RECORD as a rejection: the joining member's name is taken (`J2`).
 pub const HOP_REFUSED: u8 = 254;
-/// How many times the owner of a name is asked.
+/// Number of attempts to reach the owner of a name.
 pub(super) const QUESTIONS: u32 = 4;
 
-/// Least time between two unasked-for records with this member's name that make it ask their owner.
+/// Minimum time between probes triggered by unsolicited rejections.
 const OWNER_QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Most newcomers that wait until the owner of their name has been asked. Further ones have to send HELLO again.
+/// Maximum joining members waiting for a probe of their name's owner. Further ones must resend HELLO.
 const ADMISSIONS_MAX: usize = 64;
 
-/// Repeated questions to one member.
+/// A series of attempts to reach one member.
 struct Probe {
     id: MemberId,
     questions_left: u32,
     next_at: Mono,
 }
 
-/// A newer run with this member's name. If it is running, this member stops.
+/// A newer instance with this member's name. If it responds, this member stops.
 pub(super) struct Rival {
     record: Member,
     probe: Probe,
 }
 
-/// A newcomer whose name belongs to another member, which is asked whether it still lives.
+/// A joining member that is waiting while the current owner of its name is probed.
 pub(super) struct Admission {
     newcomer: Member,
     owner: Member,
@@ -42,13 +43,13 @@ pub(super) struct Admission {
     probe: Probe,
 }
 
-/// The questions to owners of names that are under way.
+/// The running probes of name owners.
 pub(super) struct NameProbes {
-    /// Time between two questions.
+    /// Time between the attempts of a probe.
     question_gap: Duration,
     rival: Option<Rival>,
     admissions: Vec<Admission>,
-    /// When this member last looked for a newer owner of its name because of a record that it had not asked for.
+    /// When an unsolicited rejection last triggered a probe.
     owner_queried_at: Option<Mono>,
 }
 
@@ -63,7 +64,8 @@ impl NameProbes {
     }
 }
 
-/// The RECORD that tells a newcomer which member has its name. A dead one is sent as suspect.
+/// Builds the RECORD that rejects a joining member because `owner` has its name. A dead owner is reported as
+/// suspect.
 pub(super) fn refusal(owner: &Member) -> Message {
     let mut owner = owner.clone();
     if owner.liveness == Liveness::Dead {
@@ -73,7 +75,8 @@ pub(super) fn refusal(owner: &Member) -> Message {
 }
 
 impl Join {
-    /// Asks the owner of the newcomer's name whether it is running. A refusal follows if it answers, or else [`JoinAction::Admit`].
+    /// Probes the owner of a joining member's name. A response causes a rejection, and silence causes
+    /// [`JoinAction::Admit`].
     pub(super) fn probe_owner(&mut self, now: Mono, newcomer: &Member, owner: Member, rng: &mut Rng) {
         let known = self.names.admissions.iter().any(|a| a.newcomer.id() == newcomer.id());
         if known || self.names.admissions.len() >= ADMISSIONS_MAX {
@@ -93,7 +96,8 @@ impl Join {
                 return true;
             }
             if a.probe.questions_left == 0 {
-                // Other members still know the former owner. If they are told of the newcomer at once, they need not ask it, too.
+                // Announce the takeover immediately, so that other members need not probe the previous owner
+                // too.
                 silent.push(JoinAction::Admit { member: a.newcomer.clone(), spread: true });
                 return false;
             }
@@ -127,7 +131,7 @@ impl Join {
         self.query_rival(now, roster);
     }
 
-    /// Joins again under a generation that is higher than `beaten`.
+    /// Rejoins with a generation higher than `beaten`.
     fn renew(&mut self, now: Mono, beaten: Generation) {
         let generation = Generation(beaten.0.saturating_add(1).min(Generation::MAX.0));
         self.names.rival = None;
@@ -139,7 +143,7 @@ impl Join {
         self.begin_hello(now);
     }
 
-    /// Stops this member, because the living member `other` has its name.
+    /// Stops this member, because the live member `other` has its name.
     fn stop(&mut self, other: Member) {
         self.metrics.conflicts += 1;
         self.phase = Phase::Stopped;
@@ -152,7 +156,7 @@ impl Join {
         self.end_join_call(false);
     }
 
-    /// Records that the member `from` is running, because an authentic datagram came from it. This ends the questions to it (`J2`).
+    /// Records an authenticated datagram from `from`. If `from` is being probed, it keeps its name (`J2`).
     pub fn handle_sender_alive(&mut self, now: Now, from: MemberId) {
         let _ = now;
         if self.names.rival.as_ref().is_some_and(|o| o.probe.id == from)
@@ -173,14 +177,17 @@ impl Join {
         }
     }
 
-    /// RECORD with the hop [`HOP_REFUSED`]: another run has this member's name. The newer one of two runs stays. So an older run stops this
-    /// member only if nobody has let it in yet; otherwise the older run is told of this one. A newer run is asked whether it is running.
+    /// Handles a rejection (a RECORD with [`HOP_REFUSED`]) naming another instance with this member's name.
+    ///
+    /// The newer instance normally wins. If the other one is older, this member stops only if it has not been
+    /// admitted yet, and otherwise rejects that instance in turn. If the other one is newer, it is probed.
     pub fn handle_refusal(&mut self, now: Now, from: SocketAddr, record: &Member, roster: &Roster) {
         let me = roster.me();
         let asked = self.has_pending_hello(now, from);
         let mine = record.name() == me.name() && record.id() != me.id();
         let older = (record.profile.generation, record.id()) < (me.profile.generation, me.id());
-        // An earlier run at this member's own address has ended. Such a refusal was meant for the generation that this member had before.
+        // An older instance at this member's own address must have exited. The rejection was meant for this
+        // member's previous generation.
         let ended = older && record.address() == me.address();
         if self.phase == Phase::Stopped || !mine || ended {
             return;
@@ -194,14 +201,14 @@ impl Join {
         }
     }
 
-    /// Whether no other member has let this one in, and it has not become ready as a founder either.
+    /// Whether this member has neither been admitted nor become synced by bootstrapping.
     fn is_unadmitted(&self) -> bool {
         matches!(self.phase, Phase::Idle | Phase::Hello)
             || self.phase == Phase::Founder && !self.readiness.ready
     }
 
-    /// Whether an unasked-for record may make this member ask its owner now. This is limited, because anybody could otherwise make it
-    /// send to other addresses (`J6`).
+    /// Rate limits probes triggered by unsolicited rejections, which an attacker could use to direct traffic
+    /// at other addresses (`J6`).
     fn may_follow_unasked(&mut self, now: Mono) -> bool {
         let is_due = self.names.owner_queried_at.is_none_or(|at| now.since(at) >= OWNER_QUERY_INTERVAL);
         if is_due {
@@ -210,7 +217,8 @@ impl Join {
         is_due
     }
 
-    /// A newer run has this member's name (`Merged::MyName`). It is asked whether it is running, unless it is known to be gone (`J2`).
+    /// Handles a newer instance with this member's name (`Merged::MyName`). Rejoins if that instance is known
+    /// to be gone, and otherwise probes it (`J2`).
     pub fn handle_my_name(&mut self, now: Now, record: &Member, roster: &Roster) {
         if self.phase == Phase::Stopped || record.id() == roster.my_id() {
             return;

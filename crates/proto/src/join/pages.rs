@@ -1,4 +1,4 @@
-//! Answers a PULL of the members with pages of living members, sorted by the hash of their names.
+//! Serves the member list in pages of live members, sorted by name hash.
 
 use std::time::Duration;
 
@@ -8,14 +8,15 @@ use crate::roster::Roster;
 use crate::time::Mono;
 use crate::wire::{Page, claim_bytes, record_bytes};
 
-/// With more members than this, the sorted list is rebuilt at most every [`REBUILD_INTERVAL`]. Newcomers learn of later changes by rumors.
+/// Above this many members, the sorted list is rebuilt at most every [`REBUILD_INTERVAL`]. Joining members
+/// learn of later changes through gossip.
 const REBUILD_ALWAYS_UP_TO: usize = 512;
 const REBUILD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Bytes of a PAGE message without its records: kind, length, tree, from, next, last, two counts.
 const PAGE_OVERHEAD_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 2 * 3;
 
-/// The living members sorted by the hash of their names. Rebuilt when the roster has changed.
+/// Cache of the live members sorted by name hash, rebuilt after roster changes.
 #[derive(Default)]
 pub(super) struct MemberOrder {
     roster_changes: Option<u64>,
@@ -43,7 +44,8 @@ impl MemberOrder {
         self.order.sort_unstable();
     }
 
-    /// The page that begins at the key hash `from`, and the bytes of its message: at most `bytes_max`, unless its only record is longer.
+    /// Builds the page that starts at key hash `from`, and returns it with its encoded size. That size
+    /// exceeds `bytes_max` only if a single record does.
     pub(super) fn page(
         &mut self,
         now: Mono,

@@ -1,4 +1,5 @@
-//! The state of pulling one list. Pages may arrive in any order, twice, or not at all; the next PULL asks for the first missing one.
+//! Tracks the download of one list. Pages may be reordered, duplicated or lost; each PULL resumes at the
+//! first missing page.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,19 +10,20 @@ use crate::record::Tree;
 use crate::time::Mono;
 use crate::wire::Page;
 
-/// A PULL by datagram is answered with this many PAGEs.
+/// Maximum PAGEs in response to one datagram PULL.
 pub(super) const PAGES_PER_PULL: usize = 8;
-/// If there are more living members than this, their list is pulled over a stream.
+/// A member list longer than this is pulled over a stream.
 const DATAGRAM_LIVING_MAX: f64 = 200.0;
-/// The wait before a PULL is repeated grows by this with each try.
+/// Step of the linear backoff between PULL retries.
 const RETRY_STEP: Duration = Duration::from_millis(200);
-/// The first wait for a source to answer a HELLO. It doubles three times.
+/// Initial timeout for a source's response to HELLO. It doubles with each retry, up to eight times this
+/// value.
 const ADMISSION_TIMEOUT: Duration = Duration::from_millis(100);
-/// Most tries with one source.
+/// Maximum attempts per source.
 pub(super) const TRIES_MAX: u32 = 4;
-/// Most pages that are recorded although an earlier one is missing.
+/// Maximum out-of-order pages tracked.
 const LATER_PAGES_MAX: usize = 64;
-/// A stream that brings no page for this long counts as broken.
+/// A stream that delivers no page for this long counts as broken.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The member from which a list is pulled.
@@ -29,7 +31,7 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct PullSource {
     pub(super) id: MemberId,
     pub(super) address: SocketAddr,
-    /// Whether it has let this member in and therefore answers a PULL.
+    /// Whether the source has admitted this member, which it must before serving a PULL.
     pub(super) admitted: bool,
     /// Whether a stream to it failed, so that datagrams are used.
     pub(super) stream_failed: bool,
@@ -41,38 +43,38 @@ impl PullSource {
     }
 }
 
-/// A page that has arrived, by the key hash at which it begins.
+/// Summary of a received page.
 struct ArrivedPage {
     next: u64,
     last: bool,
     records: usize,
 }
 
-/// The state of pulling one list.
+/// The progress of pulling one list.
 pub(super) struct Pull {
     pub(super) tree: Tree,
     pub(super) source: PullSource,
-    /// Sources that were given up. Pages that still come from them are used.
+    /// Previous sources. Late pages from them are still accepted.
     pub(super) tried: Vec<MemberId>,
     pub(super) tries: u32,
-    /// Tries without progress, with whatever source.
+    /// Attempts since the last progress, across all sources.
     pub(super) tries_total: u32,
     pub(super) streaming: bool,
-    /// How many sources had no list, because they are joining themselves.
+    /// Number of sources that declined because they are still joining.
     pub(super) refusals: u32,
     pub(super) retry_at: Mono,
-    /// Whether a member has accepted a HELLO with `spread`, and tells all others of this one.
+    /// Whether a member has accepted a HELLO with `spread`, and so announces this member to the cluster.
     pub(super) is_spread: bool,
-    /// The key hash up to which everything has arrived.
+    /// All records below this key hash have arrived.
     pub(super) cursor: u64,
     pub(super) complete: bool,
-    /// Whether a page came from a member that was not ready.
+    /// Whether any page came from an unsynced source.
     pub(super) is_doubtful: bool,
-    /// How many records have arrived up to `cursor`.
+    /// Number of records below `cursor`.
     records: usize,
-    /// How many pages have arrived since the last PULL.
+    /// Number of pages received since the last PULL.
     pages: usize,
-    /// Pages that have arrived beyond a missing one.
+    /// Out-of-order pages, by their starting key hash.
     later_pages: BTreeMap<u64, ArrivedPage>,
 }
 
@@ -102,22 +104,22 @@ impl Pull {
         self.cursor == 0 && self.later_pages.is_empty()
     }
 
-    /// Whether to pull over a stream: always for entries. For members if the pages so far suggest more than 200 of them, or if datagrams
-    /// brought nothing, because a source that serves many newcomers may have no bandwidth left for them.
+    /// Whether to pull over a stream. Entries always use one. The member list does if it seems to exceed 200
+    /// members, or if a datagram PULL timed out, since a busy source may have no datagram bandwidth left.
     pub(super) fn wants_stream(&self) -> bool {
         let share = self.cursor as f64 / u64::MAX as f64;
         let many = self.cursor > 0 && self.records as f64 > DATAGRAM_LIVING_MAX * share;
         self.tree == Tree::Entries || !self.source.stream_failed && (many || self.tries > 0)
     }
 
-    /// Records that a PULL is sent now.
+    /// Records that a PULL has just been sent.
     pub(super) fn record_pull_sent(&mut self, now: Mono, streaming: bool) {
         self.streaming = streaming;
         self.pages = 0;
         self.restart_wait(now);
     }
 
-    /// Begins the wait for an answer anew.
+    /// Restarts the response timeout.
     pub(super) fn restart_wait(&mut self, now: Mono) {
         self.retry_at = now
             + if self.streaming {
@@ -129,14 +131,14 @@ impl Pull {
             };
     }
 
-    /// Whether this page belongs to this list.
+    /// Whether `page` is a valid part of this pull.
     pub(super) fn is_mine(&self, from: MemberId, page: &Page) -> bool {
         page.tree == self.tree
             && (from == self.source.id || self.tried.contains(&from))
             && (page.last || page.next > page.from)
     }
 
-    /// Whether this page says that the source has no list to give. Such a page is empty and not the last one.
+    /// Whether `page` is the source's refusal to serve the list: a non-final page that covers no range.
     pub(super) fn is_refused(&self, from: MemberId, page: &Page) -> bool {
         page.tree == self.tree
             && self.streaming
@@ -145,7 +147,8 @@ impl Pull {
             && page.next <= page.from
     }
 
-    /// Records a page. Returns whether all pages for the last PULL have come, so that the next one may be sent at once.
+    /// Records a page. Returns whether the last PULL has been answered in full, so that the next can be sent
+    /// immediately.
     pub(super) fn add_page(&mut self, now: Mono, page: &Page) -> bool {
         let before = self.cursor;
         if self.later_pages.len() < LATER_PAGES_MAX || page.from <= self.cursor {
@@ -169,7 +172,7 @@ impl Pull {
         !self.streaming && self.pages >= PAGES_PER_PULL && self.later_pages.is_empty()
     }
 
-    /// Continues with another source.
+    /// Switches to another source, keeping the progress.
     pub(super) fn change_source(&mut self, source: PullSource) {
         if !self.tried.contains(&self.source.id) && self.tried.len() < 64 {
             self.tried.push(self.source.id);

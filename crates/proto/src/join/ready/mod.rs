@@ -1,12 +1,16 @@
-//! Decides when a member is ready, which means that it has joined and has the whole state (`J1`).
+//! Decides when a member is *synced*, meaning that it has joined and has the full state (`J1`). Identifiers
+//! call this *ready*, after `cluster.ready()`.
 //!
-//! A newcomer is ready once it has pulled all entries of a ready member, or once its entries equal those of one (`others.rs`). A founder is
-//! ready at once if its seeds name only itself. If it is one of several seeds and nobody answers at the others, it is ready after
-//! [`SEEDS_TIMEOUT`]: the members there may be gone for good. If it is none of its seeds, it waits until somebody answers: a cluster may run
-//! that it cannot reach now.
+//! A joining member is synced once it has pulled all entries from a synced member, or its entries match that
+//! member's. A member that bootstrapped a cluster is synced:
 //!
-//! Platforms often list a process under a name, or start the next one, only once its readiness probe passes. So whoever waits may serve
-//! before it is ready, if it has found that nobody runs at its seeds ([`Join::may_serve`]).
+//! - immediately, if it is its only seed;
+//! - after [`SEEDS_TIMEOUT`], if it is one of several seeds, because the others may be gone permanently;
+//! - otherwise only when a seed responds, because a cluster may be running that it cannot reach yet.
+//!
+//! Many platforms add a process to DNS, or start the next one, only after its readiness probe passes. A
+//! waiting member may therefore accept traffic before it is synced, once it knows that no process runs at its
+//! seeds ([`Join::may_serve`]).
 
 mod others;
 mod sources;
@@ -22,79 +26,82 @@ use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, Second, Stamp, Wall};
 use crate::wire::Compared;
 use others::Others;
 
-/// A member that has joined without the whole state pulls it after this time, and again after each further one, if nobody could compare
-/// their entries.
+/// Interval at which a joined but unsynced member pulls the entries again, while comparisons do not make it
+/// synced.
 pub(super) const PULL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The budget does not hold back answers to comparisons. So members compare so rarely that these take at most this share of the bandwidth,
-/// even if all ask the same member.
+/// Maximum share of a member's bandwidth for responses to comparisons, even if all members query it. These
+/// responses bypass the budget, so the requesters limit their rate.
 const ANSWER_SHARE: f64 = 1.0 / 8.0;
 
-/// A founder is not ready until this long after the last sign of other members that it cannot join.
+/// How long a bootstrapped member stays unsynced after the last sign of a cluster that it cannot join.
 const UNJOINABLE_DELAY: Duration = Duration::from_secs(30);
 
-/// A member that waits for its seeds is ready after this time if their names have no address: a program may answer its readiness probe only
-/// once this member is ready, and the names may list only processes whose probe passes.
+/// How long to wait for seed names without any address before becoming synced alone. This breaks a deadlock:
+/// DNS may list only processes that pass their readiness probe, and the probe may wait for `ready()`.
 const UNLISTED_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// A founder that is one of its seeds is ready after this time, though the others do not answer or do not resolve.
+/// How long a member that is itself a seed waits for the other seeds to resolve and respond before becoming
+/// synced alone.
 const SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For this long after it has joined without the whole state, a member that has no entries gives no list, so that newcomers ask another one.
-/// Later it does, because those whose clocks are too far apart for comparisons have no other way to become ready.
+/// For this long after joining, an unsynced member without entries declines PULLs, so that joining members
+/// try another source. Afterwards it serves them, because members with too much clock skew for comparisons
+/// can become synced only by pulling.
 const WITHHOLD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For so many seconds after its start a member has the present entries compared. By then it gets all new versions as rumors, so it lacks
-/// none that a session of an earlier second could not bring.
+/// For this many seconds after starting, a member compares its current entries instead of a settled snapshot.
+/// By then gossip delivers all new writes to it, so anti-entropy on older snapshots covers everything else.
 const PRESENT_SECS: u32 = 2;
 
-/// How this member has found that it has the entries of another one.
+/// How this member found that its entries match a peer's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Matched {
-    /// The root in a heartbeat of the other member equals the one here.
+    /// The Merkle root in the peer's heartbeat equals the local one.
     Beat,
-    /// The other member has answered a heartbeat with "equal".
+    /// The peer's ACK reported equal roots.
     Ack,
-    /// A session has moved all that differed.
+    /// An anti-entropy session transferred all differences.
     Session,
 }
 
-/// Whether this member is ready, and what it waits for.
+/// Whether this member is synced, and what it is still waiting for.
 pub(super) struct Readiness {
-    /// Whether this member has got the whole state, or was the first one and needed none.
+    /// Whether this member has the full state, or bootstrapped the cluster and needed none.
     pub(super) ready: bool,
-    /// Whether [`JoinAction::Ready`](super::JoinAction::Ready) was sent.
+    /// Whether [`JoinAction::Ready`](super::JoinAction::Ready) has been emitted.
     is_reported: bool,
-    /// When the search for others began.
+    /// When this member started looking for peers.
     pub(super) since: Mono,
-    /// Since when no seed has an address; [`Mono::FAR`] if one has, or if the name service did not answer.
+    /// Since when no seed name has had an address; [`Mono::FAR`] if one has, or if the lookup failed.
     unlisted_since: Mono,
-    /// Since when nobody runs at any seed; [`Mono::FAR`] if somebody may.
+    /// Since when no process has been running at any seed; [`Mono::FAR`] if one may be.
     vacant_since: Mono,
-    /// Whether the host may put this member into service, though it still waits for its seeds.
+    /// Whether this member may accept traffic while it is still waiting for its seeds.
     serves: bool,
-    /// Whether another member could compare its entries with those of this one. Their clocks must be close enough for that.
+    /// Whether any peer has been able to compare entries with this member, which requires similar clocks.
     comparable: bool,
-    /// When this member pulls the entries again, if nobody could compare them by then; [`Mono::FAR`] if it need not.
+    /// When to pull the entries again if no peer could compare them by then; [`Mono::FAR`] if not needed.
     pub(super) pull_at: Mono,
-    /// Until then a founder waits because of [`Join::record_unjoinable`].
+    /// A bootstrapped member stays unsynced until this time. See [`Join::record_unjoinable`].
     unjoinable_until: Mono,
-    /// The latest second of entries that were refused because this member's clock is behind, and that have not come since. 0 if there are
-    /// none.
+    /// Newest timestamp among the still missing entries that were rejected because the local clock is behind;
+    /// 0 if there are none.
     refused_until: Second,
-    /// When this member started, dropped its entries or had no room for one. Equality as of an earlier second does not show that it has all.
+    /// When this member last started, dropped its entries or ran out of store capacity. A match of older
+    /// snapshots does not prove that its state is complete.
     incomplete_at: Now,
-    /// The latest second of the entries that came before this member was ready. It may have missed the versions before them, so what it
-    /// holds as of an earlier second shows nothing.
+    /// Newest timestamp among the entries received before becoming synced. Their earlier versions may have
+    /// been skipped, so snapshots older than this are unreliable.
     whole_from: Second,
-    /// When this member ended its join, with or without the entries.
+    /// When the join finished, with or without the entries.
     pub(super) joined_at: Mono,
-    /// Before this time it does not pull the entries from a member that it has found ready since then.
+    /// Earliest time to pull the entries from a synced peer found after joining.
     pub(super) pull_ready_at: Mono,
     others: Others,
-    /// The share of a member's bandwidth that its answers to comparisons may take, in bytes a second.
+    /// Bytes per second that one member may spend on responses to comparisons.
     answer_rate: f64,
-    /// Whether the store was too small for an entry that a pull brought. It ends with the first match.
+    /// Whether a pulled entry was dropped because the store was full. Cleared by the next match.
     lacks_room: bool,
 }
 
@@ -121,23 +128,24 @@ impl Readiness {
         }
     }
 
-    /// The first second as of which equal entries show that this member has all. If the wall clock was set back since, so is this.
+    /// The earliest snapshot second at which a match proves that the state is complete. Follows the wall
+    /// clock if that is set back.
     fn present(&self, now: Now) -> Second {
         let passed_ms = now.mono.since(self.incomplete_at.mono).as_millis() as u64;
         self.incomplete_at.wall.min(Wall(now.wall.0.saturating_sub(passed_ms))).second()
     }
 
-    /// Makes this member ready without telling the user, for simulations.
+    /// Marks this member as synced without emitting an event, for simulations.
     pub(super) fn adopt(&mut self) {
         (self.ready, self.is_reported) = (true, true);
     }
 
-    /// Whether entries are missing because they were refused when this member's clock was behind.
+    /// Whether entries are missing that were rejected because the local clock was behind.
     pub(super) fn lacks_entries(&self) -> bool {
         self.refused_until > Second(0)
     }
 
-    /// Records that the entries are no longer complete and are pulled again.
+    /// Marks this member as unsynced, because its entries are incomplete and will be pulled again.
     pub(super) fn reset(&mut self, now: Now) {
         (self.ready, self.lacks_room) = (false, false);
         self.incomplete_at = now;
@@ -145,35 +153,36 @@ impl Readiness {
 }
 
 impl Join {
-    /// Whether this member has joined a cluster or founded one.
+    /// Whether this member has joined or bootstrapped a cluster.
     pub(super) fn is_settled(&self) -> bool {
         matches!(self.phase, Phase::Founder | Phase::Joined)
     }
 
-    /// Whether this member is in the cluster and has the whole state.
+    /// Whether this member is synced: it is in the cluster and has the full state.
     pub fn is_ready(&self) -> bool {
         self.readiness.ready && !self.is_joining() && self.phase != Phase::Stopped
     }
 
-    /// Whether this member is ready, or has the same entries as another one in a cluster that has no ready member yet.
+    /// Whether this member is synced, or has matched a peer in a cluster that has no synced member yet.
     pub fn has_compared(&self) -> bool {
         let others = &self.readiness.others;
         self.is_ready() || self.compares() && others.has_matched && !others.knows_source()
     }
 
-    /// Whether this member has the whole state, or at least all that its clock and its store let it take.
+    /// Whether this member is synced, or has all the entries that its clock and store capacity allow.
     pub fn has_what_fits(&self) -> bool {
         let lacks = self.readiness.lacks_entries() || self.lacks_room();
         self.is_ready() || self.phase == Phase::Joined && lacks
     }
 
-    /// Whether the host may put this member into service: it is ready, or it waits and has found for [`SEEDS_TIMEOUT`] that nobody runs at its
-    /// seeds. Locks, claims and whoever needs the state wait for [`Join::is_ready`] all the same.
+    /// Whether this member is ready for traffic: it is synced, or no process has been running at its seeds
+    /// for [`SEEDS_TIMEOUT`]. Locks, claims and other users of the state still wait for [`Join::is_ready`].
     pub fn may_serve(&self) -> bool {
         self.is_ready() || self.readiness.serves && self.phase == Phase::Founder
     }
 
-    /// Records whether a process may run at any seed. `is_vacant`: both ports of this address refuse.
+    /// Checks whether a process may be running at any seed. `is_vacant` returns whether both ports of an
+    /// address refuse traffic.
     pub fn record_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
         let readiness = &mut self.readiness;
         if self.phase != Phase::Founder || self.awaits_seeds || readiness.ready || readiness.serves {
@@ -187,14 +196,15 @@ impl Join {
         readiness.serves = readiness.vacant_since + SEEDS_TIMEOUT <= now && readiness.unjoinable_until <= now;
     }
 
-    /// Records that this member is one of its own seeds. It may have learnt the others only now, so it looks for them before it is ready alone.
+    /// Records that this member is one of its own seeds. Restarts the search period, because the other seeds
+    /// may only just have resolved.
     pub(super) fn become_seed(&mut self, now: Mono) {
         if !std::mem::replace(&mut self.is_seed, true) {
             self.readiness.since = now;
         }
     }
 
-    /// Records what the name service said of the seeds.
+    /// Updates the timers after a seed lookup.
     pub(super) fn record_seeds(&mut self, now: Mono, roster: &Roster) {
         if self.seeds.names_me(roster.me().address()) {
             self.become_seed(now);
@@ -203,13 +213,14 @@ impl Join {
         self.readiness.unlisted_since = if self.seeds.are_unlisted() { since } else { Mono::FAR };
     }
 
-    /// Records that another member could compare its entries with those of this one, so anti-entropy brings what is missing.
+    /// Records that a peer was able to compare entries with this member, so that anti-entropy can deliver the
+    /// missing ones.
     pub fn record_comparable(&mut self) {
         self.readiness.comparable = true;
     }
 
-    /// Pulls the entries again if nobody can compare them: that takes clocks which are close enough. Members that join each other at the same
-    /// moment have no state to give at first.
+    /// Pulls the entries again if clock skew prevents all comparisons. The first pull may have been empty,
+    /// because members that join each other concurrently have no state to offer yet.
     pub(super) fn pull_incomparable(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if self.readiness.pull_at > now {
             return;
@@ -221,8 +232,9 @@ impl Join {
         }
     }
 
-    /// Another member has answered a heartbeat with the result of its comparison. If it is ready, and this one is not so by now, its entries
-    /// are pulled: at once if this member has none, and else if anti-entropy takes long.
+    /// Handles the comparison result in a heartbeat's ACK. If the peer is synced and this member still is
+    /// not, pulls the peer's entries: immediately if none were restored from disk, and otherwise once
+    /// anti-entropy has taken too long.
     pub fn handle_compared(&mut self, now: Mono, with: MemberId, entries: Compared, roster: &Roster) {
         if !self.compares() {
             return;
@@ -238,7 +250,7 @@ impl Join {
         }
     }
 
-    /// Whether this member gives its entries to newcomers. `is_empty`: it has none.
+    /// Whether this member serves its entries to joining members. `is_empty` is whether its store is empty.
     pub fn gives_entries(&self, now: Mono, is_empty: bool) -> bool {
         let is_new =
             is_empty && self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLD_TIMEOUT;
@@ -248,41 +260,43 @@ impl Join {
             || is_new && !self.readiness.ready)
     }
 
-    /// Whether this member waits for nothing but equal entries to become ready.
+    /// Whether this member needs only a matching comparison to become synced.
     fn compares(&self) -> bool {
         self.is_settled() && !self.readiness.ready && !self.readiness.lacks_entries() && !self.lacks_room()
     }
 
-    /// How old the states are that this member has others compare. While it waits to be ready, they are not from before its start: at first
-    /// they are the present ones, and then older and older, because no session can begin while the compared entries change.
+    /// Age, in seconds, of the snapshots that this member offers for comparison.
+    ///
+    /// An unsynced member must not use snapshots from before its start. It begins with its current state and
+    /// ramps up to the configured age, because anti-entropy cannot start on entries that are still changing.
     pub fn settle_secs(&self, now: Now) -> u8 {
         let passed = now.wall.second().0.saturating_sub(self.readiness.present(now).0 + PRESENT_SECS);
         let is_young = self.compares() && self.needs_present && passed < u32::from(self.settle_secs);
         if is_young { passed as u8 } else { self.settle_secs }
     }
 
-    /// Records whether another member is ready, which it has told in a comparison or with a list.
+    /// Records whether a peer is synced, as reported in a comparison or with a list.
     pub fn record_other(&mut self, id: MemberId, is_ready: bool) {
         if !self.readiness.ready {
             self.readiness.others.record(id, is_ready);
         }
     }
 
-    /// Records whether a member is ready, which any of its datagrams tells.
+    /// Records whether a peer is synced, as reported in each of its datagrams.
     pub fn record_source(&mut self, id: MemberId, is_ready: bool, roster: &Roster) {
         if !self.readiness.ready {
             self.readiness.others.sources.record(id, is_ready, roster);
         }
     }
 
-    /// Records that a member is gone.
+    /// Records that a peer has died, left or restarted.
     pub(super) fn record_source_gone(&mut self, id: MemberId) {
         if !self.readiness.ready {
             self.readiness.others.sources.record_missing(id);
         }
     }
 
-    /// AWAITS: another member that is not ready waits for the state of these dead members.
+    /// Handles AWAITS, in which an unsynced peer lists the dead members whose state it is waiting for.
     pub fn handle_awaits(&mut self, now: Mono, members: &[MemberId], roster: &Roster) {
         for &id in members.iter().filter(|_| !self.readiness.ready) {
             self.readiness.others.sources.record_awaited(now, id, roster);
@@ -294,31 +308,34 @@ impl Join {
         self.readiness.others.sources.dead(roster)
     }
 
-    /// Records whether one of [`Join::dead_sources`] may still be running. Only a ready member can make this one ready then.
+    /// Sets whether one of [`Join::dead_sources`] may still be running. If so, only a synced peer can make
+    /// this member synced.
     pub fn set_awaits(&mut self, awaits: bool) {
         self.readiness.others.awaits = awaits;
     }
 
-    /// Records an entry that has come from another member.
+    /// Records the timestamp of an entry received from a peer.
     pub fn record_entry(&mut self, stamp: Stamp) {
         if !self.readiness.ready {
             self.readiness.whole_from = self.readiness.whole_from.max(stamp.second());
         }
     }
 
-    /// Whether this member is ready, but may not have had all versions up to the second `settled`.
+    /// Whether this member is synced, but may have skipped versions that belong in its snapshot of second
+    /// `settled`.
     pub fn is_too_new(&self, now: Now, settled: Second) -> bool {
-        // A later second than this was recorded before the wall clock was set back.
+        // Ignore a `whole_from` beyond this, which was recorded before the wall clock was set back.
         let latest = now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32);
         self.readiness.ready && settled < self.readiness.whole_from && self.readiness.whole_from <= latest
     }
 
-    /// Whether this member was ready when it last said so, or says nothing of it.
+    /// Whether `id` counts as synced: it last reported so, or has not reported either way.
     pub(super) fn vouches(&self, id: MemberId) -> bool {
         self.readiness.others.is_ready(id)
     }
 
-    /// Records that all entries were pulled, the last ones from this member. `is_vouched`: all came from members that were ready.
+    /// Handles a completed pull of the entries, whose last source was `from`. `is_vouched` is whether all its
+    /// sources were synced.
     pub(super) fn handle_pulled(&mut self, from: MemberId, is_vouched: bool) {
         if is_vouched {
             self.become_ready();
@@ -327,13 +344,13 @@ impl Join {
         }
     }
 
-    /// Records that this member's entries as of the second `settled` equal those of another one.
+    /// Handles a match between this member's entries and a peer's, in the snapshot of second `settled`.
     pub fn handle_match(&mut self, now: Now, with: MemberId, settled: Second, how: Matched) {
         if !self.is_settled() || self.readiness.ready || settled < self.readiness.refused_until {
             return;
         }
         let counts = match how {
-            // Only in its answer does a ready member say whether it is too new for that second.
+            // A synced peer's snapshot may be unreliable (`is_too_new`), which only its ACK reveals.
             Matched::Beat => !(self.compares() && self.vouches(with)),
             Matched::Ack => true,
             Matched::Session => self.readiness.others.record_session(with),
@@ -352,7 +369,8 @@ impl Join {
         }
     }
 
-    /// When [`Join::take_comparisons`] is due. It is if this member is among others, or those with which it was equal have gone.
+    /// When [`Join::take_comparisons`] is due. Never for a member that is alone, unless it has met peers
+    /// before.
     pub fn compare_at(&self, roster: &Roster) -> Mono {
         let others = &self.readiness.others;
         if self.compares() && (roster.living() > 1 || others.has_matched || self.is_found_seed()) {
@@ -362,8 +380,8 @@ impl Join {
         }
     }
 
-    /// Makes this member ready if nobody is, and it has all that the others have. Else returns those with which to compare the entries.
-    /// `has_met`: no member is left to be found at its seeds.
+    /// Returns the peers to compare entries with, or makes this member synced if a cold start has matched
+    /// enough of them. `has_met` is whether all members at the seeds have been found.
     pub fn take_comparisons(
         &mut self,
         now: Mono,
@@ -378,32 +396,36 @@ impl Join {
         self.readiness.others.take_due(now, self.readiness.answer_rate, roster, rng)
     }
 
-    /// Records that an entry was refused because its stamp is ahead of this member's clock. A newcomer is not ready before it has the entry.
+    /// Records that an entry was rejected for being ahead of the local clock. A joining member stays unsynced
+    /// until it has that entry.
     pub fn handle_refused_ahead(&mut self, stamp: Stamp) {
         if !self.readiness.ready {
             self.readiness.refused_until = self.readiness.refused_until.max(stamp.second());
         }
     }
 
-    /// The store had no room for an entry of the list that is pulled. So its end does not make this member ready, but a match does later.
+    /// Records that a pulled entry did not fit in the store. Finishing the pull then does not make this
+    /// member synced, but a later match does.
     pub fn handle_no_room(&mut self, now: Now) {
         self.readiness.incomplete_at = now;
         (self.readiness.ready, self.readiness.is_reported) = (false, false);
         self.readiness.lacks_room = true;
     }
 
-    /// Whether entries are missing because the store is too small. Nobody may take the rest for the whole state.
+    /// Whether entries are missing because the store is full. Peers must not mistake the rest for the full
+    /// state.
     pub fn lacks_room(&self) -> bool {
         self.readiness.lacks_room
     }
 
-    /// Records a sign of other members that this one cannot join, because of a wrong key or clock. A founder then becomes ready later. A
-    /// member that is ready already stays so, because strangers must not be able to stop it.
+    /// Records a sign of a cluster that this member cannot join, because of a wrong encryption key or clock
+    /// skew. This delays a bootstrapped member's becoming synced. A synced member is unaffected, so that
+    /// unauthenticated senders cannot disable it.
     pub fn record_unjoinable(&mut self, now: Mono) {
         self.readiness.unjoinable_until = now + UNJOINABLE_DELAY;
     }
 
-    /// Makes this member ready, and tells the user the first time.
+    /// Marks this member as synced, and emits `Ready` unless it already has.
     pub(super) fn become_ready(&mut self) {
         self.readiness.ready = true;
         self.readiness.lacks_room = false;
@@ -413,14 +435,14 @@ impl Join {
         }
     }
 
-    /// Whether this member is a seed that had started alone, and that a cluster with state has found since. It gets that state by anti-entropy,
-    /// which can take longer than [`SEEDS_TIMEOUT`].
+    /// Whether this member is a seed that started alone and has since been found by a cluster with state. It
+    /// must wait for that state, even if anti-entropy takes longer than [`SEEDS_TIMEOUT`].
     fn is_found_seed(&self) -> bool {
         let is_found = self.readiness.comparable && self.readiness.others.knows_source();
         self.phase == Phase::Founder && self.is_seed && is_found
     }
 
-    /// When a founder stops waiting for its seeds and becomes ready.
+    /// When a bootstrapped member stops waiting for its seeds and becomes synced.
     pub(super) fn give_up_seeds_at(&self) -> Mono {
         let Readiness { ready, since, unlisted_since, unjoinable_until, .. } = self.readiness;
         if ready || self.is_found_seed() || self.phase != Phase::Founder {
@@ -430,7 +452,7 @@ impl Join {
         at.max(unjoinable_until)
     }
 
-    /// Makes a founder ready if its seeds name only itself, or if it has waited for them long enough.
+    /// Makes a bootstrapped member synced if it is its only seed, or has waited long enough for the others.
     pub(super) fn check_founder_ready(&mut self, now: Mono, roster: &Roster) {
         if self.phase != Phase::Founder || self.readiness.ready {
             return;

@@ -1,5 +1,5 @@
-//! What a member that is not ready knows of the others. Only one that is ready can vouch for the state. If none is, they are all new, and
-//! each has to compare its entries with those of all others (`J1`).
+//! An unsynced member's view of its peers. One match with a synced peer proves that the state is complete. In
+//! a *cold start* no member is synced, so each must match all the others (`J1`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,21 +10,23 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// In a larger cluster in which nobody is ready, equality with so many members suffices.
+/// In the cold start of a large cluster, matching this many peers is enough.
 const EQUAL_MAX: usize = 64;
-/// So many sessions count as equal roots, which may never come while keys change all the time. One does not, because a newer version may
-/// follow its end (`S5`).
+/// Number of anti-entropy sessions with one peer that count as a match, since roots may never be equal under
+/// constant writes. One is not enough, because a newer version may arrive just after it (`S5`).
 const SESSIONS: u8 = 5;
-/// So many members are compared with at a time.
+/// Maximum peers compared with in one round.
 const COMPARED_MAX: usize = 16;
-/// Time between two comparisons with the same member: at first, if the bandwidth allows it, and once this member has waited for [`FAST_COMPARE_TTL`].
+/// Minimum and maximum interval between comparison rounds. The minimum applies during [`FAST_COMPARE_TTL`],
+/// if the bandwidth allows.
 const COMPARE_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 const FAST_COMPARE_TTL: Duration = Duration::from_secs(2);
-/// Bytes of the answer to a comparison, with all headers.
+/// Size of the response to a comparison, including all headers.
 const ANSWER_BYTES: usize = 64;
-/// If nobody is ready, equality with one member suffices once no other one has differed for this long. The rest may be out of reach for good.
+/// In a cold start, one match is enough after this long without a mismatch, because the remaining peers may
+/// be permanently unreachable.
 const NO_DIFFERENCE_DELAY: Duration = Duration::from_secs(8);
-/// It does after this time in any case, because a difference may stay for good as well.
+/// After this long, one match is enough despite mismatches, which may also be permanent.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -32,22 +34,22 @@ pub(super) struct Others {
     pub(super) sources: Sources,
     /// Whether one of the dead `sources` may still be running.
     pub(super) awaits: bool,
-    /// Whether each member has said that it is ready.
+    /// Whether each peer last reported being synced.
     ready: BTreeMap<MemberId, bool>,
-    /// How many sessions with each member have ended since it last said the opposite.
+    /// Number of sessions completed with each peer since its synced status last changed.
     sessions: BTreeMap<MemberId, u8>,
-    /// Members whose entries have equalled those of this one, or were pulled, while they were not ready.
+    /// Unsynced peers whose entries have matched this member's, or were pulled completely.
     equal: BTreeSet<MemberId>,
-    /// Whether the entries have equalled those of any such member, as of whatever second.
+    /// Whether any unsynced peer has matched, even in a snapshot from before this member's start.
     pub(super) has_matched: bool,
-    /// Since when this member is among others.
+    /// When this member started comparing with peers.
     since: Option<Mono>,
     /// When a comparison last found a difference.
     pub(super) differed_at: Mono,
-    /// When a member with more state last may have been running.
+    /// The last time at which a member with more state may have been running.
     blocked_at: Mono,
     compare_at: Mono,
-    /// When something may have changed that [`Others::suffice`] looks at.
+    /// When to evaluate [`Others::suffice`] again.
     pub(super) check_at: Mono,
 }
 
@@ -62,7 +64,7 @@ impl Others {
         self.ready.get(&id) != Some(&false)
     }
 
-    /// A session with this member has ended. Returns whether that counts as equal roots.
+    /// Records a completed session with `id`. Returns whether enough have completed to count as a match.
     pub(super) fn record_session(&mut self, id: MemberId) -> bool {
         (self.check_at, self.compare_at) = (Mono(0), Mono(0));
         let sessions = self.sessions.entry(id).or_default();
@@ -70,7 +72,8 @@ impl Others {
         *sessions >= SESSIONS
     }
 
-    /// The entries equal those of a member that is not ready. `is_present`: as of the start of this member or later.
+    /// Records a match with an unsynced peer. `is_present` is whether the compared snapshot is no older than
+    /// this member's start.
     pub(super) fn record_equal(&mut self, id: MemberId, is_present: bool) {
         self.has_matched = true;
         if is_present && self.equal.insert(id) {
@@ -78,7 +81,8 @@ impl Others {
         }
     }
 
-    /// Whether a member with the whole state is or was in the cluster, so that equal entries with an unsynced one say little.
+    /// Whether the cluster has or had a synced member, which makes a match with an unsynced peer
+    /// inconclusive.
     pub(super) fn knows_source(&self) -> bool {
         self.awaits || self.sources.had_synced
     }
@@ -87,7 +91,8 @@ impl Others {
         self.ready.iter().filter(|(id, is_ready)| **is_ready && roster.is_living(**id)).map(|(id, _)| *id)
     }
 
-    /// Whether nobody is ready, and this member has all that the others have. `has_met`: no member is left to be found at its seeds.
+    /// Whether a cold start is complete: no peer is synced, and enough of them have matched. `has_met` is
+    /// whether all members at the seeds have been found.
     pub(super) fn suffice(&mut self, now: Mono, has_met: bool, roster: &Roster) -> bool {
         let since = self.blocked_at.max(*self.since.get_or_insert(now));
         self.ready.retain(|id, _| roster.is_living(*id));
@@ -105,8 +110,8 @@ impl Others {
         has_all || self.has_matched && has_waited && self.sources.are_all_unsynced(roster)
     }
 
-    /// The members with which to compare the entries now: one that is ready, or else those that were not equal yet. `answer_rate`: the
-    /// bytes a second with which a member may answer all others.
+    /// Returns the peers to compare with now: one synced peer, or else those that have not matched yet.
+    /// `answer_rate` is each peer's total budget for responses, in bytes per second.
     pub(super) fn take_due(
         &mut self,
         now: Mono,

@@ -1,5 +1,6 @@
-//! The members that may have more state than this unsynced one. While one of them may be running, equal entries with other unsynced members
-//! do not make this member synced: they may all have the same part of an interrupted copy (`J1`).
+//! Tracks the members that may have more state than this unsynced member. While one of them may be running,
+//! matching other unsynced peers proves nothing: they may all hold the same part of an interrupted copy
+//! (`J1`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,10 +9,11 @@ use crate::member::MemberId;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// How long AWAITS holds this member back if it names a member without a record here. Each comparison with the sender repeats it.
+/// How long an AWAITS that names an unknown member keeps this member unsynced. Each comparison with the
+/// sender renews it.
 const AWAITS_TTL: Duration = Duration::from_secs(10);
 
-/// What a member has last said about its state.
+/// The synced status that a member last reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Heard {
     Nothing,
@@ -22,14 +24,15 @@ enum Heard {
 #[derive(Default)]
 pub(super) struct Sources {
     members: BTreeMap<MemberId, Heard>,
-    /// The cluster has had a synced member, so any other member may have copied more from it than this one.
+    /// Whether the cluster has had a synced member, from which any peer may have copied more than this
+    /// member.
     pub(super) had_synced: bool,
-    /// Until this time another member waits for one that had died before this member joined.
+    /// Until this time, a peer is waiting for a member that died before this member joined.
     pub(super) awaited_until: Mono,
 }
 
 impl Sources {
-    /// Records what a member of the roster has said about itself.
+    /// Records the synced status that a known member has reported.
     pub(super) fn record(&mut self, id: MemberId, is_synced: bool, roster: &Roster) {
         self.members.insert(id, if is_synced { Heard::Synced } else { Heard::Unsynced });
         self.had_synced |= is_synced;
@@ -38,12 +41,13 @@ impl Sources {
         }
     }
 
-    /// Records a member that has died, or whose state another member waits for. What it has said before still counts.
+    /// Adds a member that has died, or that a peer is waiting for. Keeps any status that it reported earlier.
     pub(super) fn record_missing(&mut self, id: MemberId) {
         self.members.entry(id).or_insert(Heard::Nothing);
     }
 
-    /// Records that another member waits for the state of this one. A member list has no dead members, so it may be unknown here.
+    /// Records that a peer is waiting for the state of `id`. That member may be unknown here, because pulled
+    /// member lists omit dead members.
     pub(super) fn record_awaited(&mut self, now: Mono, id: MemberId, roster: &Roster) {
         if roster.liveness(id).is_some() {
             self.record_missing(id);
@@ -59,7 +63,7 @@ impl Sources {
         may_have_more.map(|(id, _)| *id).filter(|id| roster.liveness(*id).is_some_and(|is| !is.is_living()))
     }
 
-    /// Whether every other live member has said that it is not synced.
+    /// Whether every live peer has reported that it is unsynced.
     pub(super) fn are_all_unsynced(&self, roster: &Roster) -> bool {
         roster.living_ids().all(|id| id == roster.my_id() || self.members.get(&id) == Some(&Heard::Unsynced))
     }

@@ -1,4 +1,5 @@
-//! Several members over a simulated network: rosters, joins and transfers, with just enough engine around them.
+//! A simulated network of members, each with a roster, `Join`, `Transfer` and a minimal stand-in for the
+//! engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -41,13 +42,13 @@ pub(super) fn seed(address: SocketAddr) -> Seed {
     Seed { name: address.to_string(), addresses: Ok(vec![address]) }
 }
 
-/// What every member says of its cluster.
+/// The CLUSTER message that every member sends.
 pub(super) fn cluster() -> Cluster {
     Cluster { ids: vec![1], ..Cluster::default() }
 }
 
 pub(super) struct Peer {
-    /// Where its socket is; its record may say otherwise.
+    /// The socket's actual address, which may differ from the advertised one.
     pub(super) bound: SocketAddr,
     pub(super) up: bool,
     pub(super) accepts_streams: bool,
@@ -100,14 +101,14 @@ pub(super) struct World {
     pub(super) peers: Vec<Peer>,
     pub(super) loss: f64,
     pub(super) lose_pages_only: bool,
-    /// Break a stream after so many of its frames.
+    /// Breaks each stream after this many frames.
     pub(super) break_after: Option<usize>,
     pub(super) frames: BTreeMap<StreamId, usize>,
     pub(super) breaks: usize,
-    /// Datagrams and their bytes sent by member 0, headers and seal included.
+    /// Number of datagrams sent by member 0. `bytes` is their size, including headers and seal.
     pub(super) datagrams: u64,
     pub(super) bytes: u64,
-    /// New members are told to all known.
+    /// Whether new members are announced to all known members.
     pub(super) rumors: bool,
     pub(super) biggest: usize,
     queue: BTreeMap<(Mono, u64), Event>,
@@ -142,7 +143,7 @@ impl World {
         }
     }
 
-    /// A member whose number also makes its address and id.
+    /// Adds a member whose name, address and ID derive from its index.
     pub(super) fn add(&mut self) -> usize {
         let n = self.peers.len();
         let generation = self.now.wall.0;
@@ -178,7 +179,7 @@ impl World {
         n
     }
 
-    /// So many members, each of which joined through the first this long after the one before.
+    /// Creates `members` members that join through the first one, `pause` apart.
     pub(super) fn joined(seed_of_run: u64, members: usize, pause: Duration) -> World {
         let mut world = World::new(seed_of_run);
         for n in 0..members {
@@ -199,7 +200,7 @@ impl World {
         self.drain(n);
     }
 
-    /// Gives a member entries of this many bytes each.
+    /// Gives member `n` `count` entries with values of `bytes` bytes.
     pub(super) fn fill(&mut self, n: usize, count: usize, bytes: usize) {
         for i in 0..count {
             let key = format!("key{i}");
@@ -216,7 +217,7 @@ impl World {
         self.run_until(until, |_| false);
     }
 
-    /// Runs until `done`, or this time has come; says whether it was done.
+    /// Runs until `done` holds or the time reaches `until`. Returns whether `done` holds.
     pub(super) fn run_until(&mut self, until: Mono, done: impl Fn(&World) -> bool) -> bool {
         loop {
             if done(self) {
@@ -388,7 +389,7 @@ impl World {
         }
     }
 
-    /// A rumor of sorts: to all known.
+    /// Stands in for gossip by sending the record to all known members.
     fn flood(&mut self, n: usize, record: &Member) {
         if !self.rumors {
             return;
@@ -542,13 +543,13 @@ impl World {
         self.push(LATENCY, Event::Writable { at: n, stream });
     }
 
-    /// Members `ids` all alive in the view of `n`, and nobody else?
+    /// Whether the live members in the roster of `n` are exactly `ids`.
     pub(super) fn sees(&self, n: usize, ids: impl Iterator<Item = usize>) -> bool {
         let view: BTreeSet<MemberId> = self.peers[n].roster.living_ids().collect();
         view == ids.map(|m| self.peers[m].roster.my_id()).collect()
     }
 
-    /// Members that `n` knows, those that they know, and so on.
+    /// The members that `n` knows directly or transitively.
     pub(super) fn reached_from(&self, n: usize) -> BTreeSet<MemberId> {
         let mut reached = BTreeSet::from([self.peers[n].roster.my_id()]);
         loop {
