@@ -1,6 +1,6 @@
-//! Members on several networks: which addresses they tell, and that they reach each other.
+//! Tests which addresses members on several networks advertise, and that they reach each other.
 
-// Outside of a test's own function these are as welcome as inside.
+// Clippy exempts only `#[test]` functions from these lints, not their helpers.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ fn at(ip: &str) -> SocketAddr {
     SocketAddr::new(ip.parse().unwrap(), PORT)
 }
 
-/// One machine: its addresses, each in a network of 24 bits.
+/// A machine whose addresses are each in a /24 subnet.
 struct Host {
     gossip: Gossip,
     ips: Vec<IpAddr>,
@@ -47,7 +47,7 @@ impl World {
         Now { mono: Mono(self.now), wall: Wall(1_700_000_000_000 + self.now / MS) }
     }
 
-    /// A member that guesses the first of its addresses; `automatic`: it may learn better.
+    /// Adds a member that advertises the first of `ips`. With `automatic`, address discovery may change that.
     fn add(&mut self, ips: &[&str], seed: Option<&str>, automatic: bool) -> usize {
         let host = self.hosts.len();
         let address = at(ips[0]);
@@ -56,7 +56,7 @@ impl World {
         let mut gossip = Gossip::new(Config::lan(), identity, [host as u8 + 1; 32], self.clock()).unwrap();
         let ips: Vec<IpAddr> = ips.iter().map(|ip| ip.parse().unwrap()).collect();
         if automatic {
-            // The runtime leaves out loopback, too.
+            // Like the runtime, exclude loopback.
             let interfaces =
                 ips.iter().filter(|ip| !ip.is_loopback()).map(|&ip| Interface { ip, prefix: 24 }).collect();
             let (why, by_seed) = ("guessed".to_owned(), false);
@@ -92,7 +92,8 @@ impl World {
         }
     }
 
-    /// Only machines with a network in common hear each other; the source is the sender's address in it.
+    /// Delivers a datagram if both machines share a subnet, using the sender's address in that subnet as the
+    /// source.
     fn carry(&mut self, host: usize, to: SocketAddr, bytes: &[u8]) {
         let source = self.hosts[host].ips.iter().copied().find(|&ip| near(ip, to.ip()));
         let receiver = self.hosts.iter().position(|h| h.ips.contains(&to.ip()));
@@ -177,7 +178,7 @@ fn members_of_two_networks_reach_the_one_between_them_whatever_it_tells() {
     assert_eq!(world.address(0), at("10.1.0.1"));
 }
 
-/// As on Windows, nothing that is sent from a loopback address arrives at an address of another interface.
+/// As on Windows, datagrams from a loopback address cannot reach another interface.
 #[test]
 fn a_member_on_all_interfaces_joins_a_seed_on_loopback() {
     for automatic in [true, false] {

@@ -1,4 +1,4 @@
-//! Allocations for each write on its whole way through the engine: storing it, sending it, and merging it on other members.
+//! Counts the allocations per write across the engine: storing, sending, and merging on other members.
 
 #![allow(clippy::unwrap_used)]
 
@@ -24,7 +24,7 @@ fn address(index: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], 1_000 + index as u16))
 }
 
-/// Members with default options and no watchers, which know each other.
+/// Creates a fully joined cluster with default options and no watchers.
 fn cluster(size: usize) -> Vec<Gossip> {
     let start = |index: usize| {
         let (name, address) = (format!("m{index}"), address(index));
@@ -40,7 +40,7 @@ fn cluster(size: usize) -> Vec<Gossip> {
     members
 }
 
-/// For a member and one of its streams, the member and the stream at the other end.
+/// Maps each end of a stream (member index and stream ID) to the other end.
 type Streams = BTreeMap<(usize, StreamId), (usize, StreamId)>;
 
 /// Delivers the datagrams and frames that are due.
@@ -68,7 +68,7 @@ fn exchange(members: &mut [Gossip], streams: &mut Streams, now: Now, buffer: &mu
     }
 }
 
-/// The allocations of all members together, for each new key that the first one writes.
+/// Average allocations, across all members, per new key written on the first member.
 fn allocations_per_write(size: usize, writes_per_ms: u64) -> f64 {
     let (mut members, mut streams, mut buffer) = (cluster(size), Streams::new(), Vec::new());
     let value: Arc<[u8]> = Arc::from([b'v'; 100]);
@@ -88,7 +88,7 @@ fn allocations_per_write(size: usize, writes_per_ms: u64) -> f64 {
 
 #[test]
 fn allocations_for_each_write_stay_within_their_budget() {
-    // A trickle travels by datagram, and a burst in batches over streams.
+    // Occasional writes travel by datagram, and bursts in batches over streams.
     for (size, writes_per_ms, budget) in [(1, 1_000, 4.0), (3, 1, 32.0), (3, 1_000, 18.0)] {
         let each = allocations_per_write(size, writes_per_ms);
         println!("{size} members, {writes_per_ms} writes a millisecond: {each:.2} allocations for each");

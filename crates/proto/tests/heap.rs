@@ -1,4 +1,4 @@
-//! How much memory the store and its Merkle tree need, by what they allocate.
+//! Measures the heap usage of the store and its Merkle tree.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -15,7 +15,7 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::store::Store;
 use hearsay_proto::time::{Mono, Now, Wall};
 
-/// The heap that a value holds, in bytes.
+/// Runs `make`, and returns its result with the net bytes that it allocated.
 fn heap<T>(make: impl FnOnce() -> T) -> (T, isize) {
     let before = BYTES.get();
     let made = make();
@@ -45,7 +45,7 @@ fn slow_the_store_needs_at_most_sixty_bytes_beside_each_key_and_value() {
             let key = format!("{:016x}", rng.u64());
             store.set(now(n / 4), key.as_bytes(), value.clone(), None, MemberId(7)).unwrap();
         }
-        // The log of changes is short once nothing has changed lately.
+        // Let the change log expire, so that it is not counted.
         let later = now(KEYS as u64);
         store.settled_root(later, later.wall.second());
     });
@@ -67,7 +67,8 @@ fn a_write_takes_three_allocations_and_a_read_none() {
                 store.set(now, key.as_bytes(), value.clone(), None, MemberId(7)).unwrap();
             }
         });
-        // The entry that is returned, its key, and its phases. Pages and indexes grow rarely.
+        // One allocation each for the returned entry, its key and its phases. Pages and indexes grow only
+        // rarely.
         let each = calls as f64 / KEYS as f64;
         assert!(each < 3.5, "{each:.2} allocations for each {round} key");
     }
@@ -91,6 +92,6 @@ fn a_store_without_peers_frees_its_change_log_by_a_timer() {
         }
     });
     assert_eq!(store.deadline(), Mono::FAR);
-    // The change itself takes 64 to 80 B, and the sums of its bucket the rest.
+    // Each logged change takes 64 to 80 B, and its bucket's sums take the rest.
     assert!((-120..=-100).contains(&(change / KEYS)), "{} B for each change", change / KEYS);
 }

@@ -1,5 +1,5 @@
-//! The layers of the code (`docs/architecture.md`): imports point down, components form no cycle and do not know each other, files
-//! stay short, and the protocol has no unsafe code.
+//! Enforces the layering in `docs/architecture.md`: imports point downward, components are independent and
+//! acyclic, and the protocol has no unsafe code.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Modules of `crates/proto` that components share, lowest first: each may use those before it.
+/// Modules of `crates/proto` that components share, lowest first. Each may import only those before it.
 const SHARED: [&str; 19] = [
     "phi",
     "merkle",
@@ -29,9 +29,9 @@ const SHARED: [&str; 19] = [
     "replica",
     "roster",
 ];
-/// Modules of `hearsay-base`, which `lib.rs` passes on and all may use.
+/// Modules of `hearsay-base`, which `lib.rs` re-exports for all to use.
 const BASE: [&str; 4] = ["bucket", "rng", "tables", "time"];
-/// None of them may use another one.
+/// Components, which must not import each other.
 const COMPONENTS: [&str; 11] = [
     "staleness",
     "detector",
@@ -75,7 +75,7 @@ fn is_test(path: &Path) -> bool {
     })
 }
 
-/// The code of a Rust file: without comments, blank lines and tests, which come last unless they are a file of their own.
+/// The code lines of a Rust file, without comments, blank lines and the trailing test module.
 fn code(text: &str) -> Vec<&str> {
     let mut lines = Vec::new();
     let mut rest = text.lines();
@@ -95,7 +95,7 @@ fn code(text: &str) -> Vec<&str> {
     lines
 }
 
-/// Modules of this crate that a piece of code names as `crate::x`, or as `crate::x::y` where that is a shared one.
+/// The modules that `code` refers to as `crate::x`, or as `crate::x::y` if that is in [`SHARED`].
 fn uses(code: &[&str]) -> BTreeSet<String> {
     let text = code.join("\n");
     text.match_indices("crate::")
@@ -156,7 +156,7 @@ fn imports_of_the_protocol_point_down_and_components_do_not_know_each_other() {
     assert!(faults.is_empty(), "imports that point up or sideways:\n{}", faults.join("\n"));
 }
 
-/// The paths that an import names: `a::{b, c::{d, e}}` has three.
+/// Expands a `use` tree into its paths: `a::{b, c::{d, e}}` has three.
 fn paths(tree: &str, before: &str, found: &mut Vec<String>) {
     let Some((head, (inner, _))) = tree.split_once('{').and_then(|(a, b)| Some((a, b.rsplit_once('}')?)))
     else {
@@ -172,7 +172,7 @@ fn paths(tree: &str, before: &str, found: &mut Vec<String>) {
     }
 }
 
-/// The module that a path names, as seen from the module `own`. `None`: it is in another crate.
+/// Resolves `path` to a module, relative to the module `own`. `None` if it is in another crate.
 fn named(own: &[String], path: &str, modules: &BTreeMap<Vec<String>, String>) -> Option<Vec<String>> {
     let below = |at: &[String], part: &str| [at, &[part.trim().to_owned()]].concat();
     let (first, mut at) = (path.split("::").next()?, own.to_vec());
@@ -213,7 +213,7 @@ fn components_form_no_import_cycle() {
                 let tree = statement.trim_end_matches(';').split_once("use ").unwrap().1;
                 paths(tree, "", &mut found);
             }
-            // Code also names items without an import.
+            // Include qualified paths that are used without an import.
             let is_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
             found.extend(text.split(|c| !is_path(c)).filter(|path| path.contains("::")).map(str::to_owned));
             let named = found.iter().filter_map(|path| named(own, path, &modules));

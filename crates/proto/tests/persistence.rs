@@ -1,4 +1,4 @@
-//! What leaves for the disk, when it counts as saved, and what comes back at a start.
+//! Tests what the engine writes to disk, when a write counts as saved, and what a restart restores.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -56,7 +56,7 @@ impl Disk {
     }
 }
 
-/// A run of member `a` at this time, from a disk.
+/// Starts an instance of member `a` from `disk`.
 fn start(now: Now, disk: &Disk) -> Gossip {
     let identity = Identity {
         name: "a".into(),
@@ -72,10 +72,10 @@ fn start(now: Now, disk: &Disk) -> Gossip {
     gossip
 }
 
-/// Where it goes, and what it says.
+/// A datagram's destination and messages.
 type Datagram = (SocketAddr, Vec<Message>);
 
-/// Outputs until `Wait`: batches, addresses of datagrams with their messages, and when to come again.
+/// Polls outputs until `Wait`. Returns the batches to persist, the datagrams sent and the next deadline.
 fn drain(gossip: &mut Gossip, now: Now) -> (Vec<Batch>, Vec<Datagram>, Mono) {
     let (mut batches, mut sent, mut buf) = (Vec::new(), Vec::new(), Vec::new());
     loop {
@@ -91,7 +91,7 @@ fn drain(gossip: &mut Gossip, now: Now) -> (Vec<Batch>, Vec<Datagram>, Mono) {
     }
 }
 
-/// Saves everything there is at this time.
+/// Flushes all pending writes to `disk`.
 fn save_all(gossip: &mut Gossip, now: Now, disk: &mut Disk) {
     let asked = gossip.flush();
     loop {
@@ -155,7 +155,7 @@ fn writes_share_batches_and_count_as_saved_only_once_they_are() {
         batches.iter().map(entries).collect::<Vec<_>>(),
         [[("k".into(), "1".into()), ("l".into(), "1".into())]]
     );
-    // While it is under way nothing else leaves, however much is asked for; each key waits once.
+    // No second batch starts while one is in flight, even on `flush`. Repeated writes to a key are coalesced.
     let asked = gossip.flush();
     for n in 2..9 {
         set(&mut gossip, later, "k", &n.to_string());
@@ -167,7 +167,7 @@ fn writes_share_batches_and_count_as_saved_only_once_they_are() {
     assert!(gossip.persisted() < asked, "another batch's number says nothing");
     gossip.handle_persisted(batches[0].seq);
     assert!(gossip.persisted() >= asked && gossip.persisted() < next);
-    // Somebody waits: the next leaves at once.
+    // A flush is pending, so the next batch starts without delay.
     let (batches, ..) = drain(&mut gossip, later);
     assert_eq!(batches.iter().map(entries).collect::<Vec<_>>(), [[("k".into(), "8".into())]]);
     gossip.handle_persisted(batches[0].seq);
@@ -217,7 +217,7 @@ fn a_restart_brings_back_what_was_saved() {
     again.audit().unwrap();
     let me = again.me().unwrap();
     assert!(me.profile.generation > before.profile.generation);
-    // What ended meanwhile is saved as it is now; nothing else is written again.
+    // Only the entry that expired during the downtime is written again, as a tombstone.
     let (batches, ..) = drain(&mut again, at(10_200));
     let rows = batches
         .iter()
@@ -236,14 +236,14 @@ fn the_clock_and_the_generation_never_go_back() {
     let mut gossip = start(late, &disk);
     let first = gossip.set(late, b"k", Arc::from(&b"1"[..]), None).unwrap().version;
     save_all(&mut gossip, late, &mut disk);
-    // The same file, an hour earlier: what is held counts, and is not refused for its stamp.
+    // Restart with the clock an hour earlier. Stored entries are accepted despite their future stamps.
     let mut again = start(at(0), &disk);
     assert_eq!(value(&again, at(0), "k").as_deref(), Some("1"));
     let second = again.set(at(0), b"k", Arc::from(&b"2"[..]), None).unwrap().version;
     assert!(second > first);
     assert!(again.me().unwrap().profile.generation > gossip.me().unwrap().profile.generation);
     assert_eq!(again.me().unwrap().profile.generation, Generation(late.wall.0 + 1));
-    // Even if every key is gone: the clock is kept for itself.
+    // The clock is saved separately, so it survives even without any entries.
     disk.entries.clear();
     let mut third = start(at(0), &disk);
     assert!(third.set(at(0), b"k", Arc::from(&b"3"[..]), None).unwrap().version.stamp > first.stamp);
@@ -255,7 +255,7 @@ fn a_wall_clock_that_was_wrong_when_something_was_saved_does_not_outlast_the_run
     let mut gossip = start(at(0), &disk);
     set(&mut gossip, at(0), "k", "v");
     save_all(&mut gossip, at(10), &mut disk);
-    // A day ahead for as long as it takes to save once; nothing is written.
+    // The clock jumps a day ahead for one save, during which no key is written.
     let wrong = at(86_400_000);
     let (batches, ..) = drain(&mut gossip, wrong);
     assert!(!batches.is_empty());
@@ -287,7 +287,7 @@ fn what_is_purged_is_removed_from_the_disk() {
     gossip.handle_timeout(later);
     save_all(&mut gossip, later, &mut disk);
     assert!(disk.entries.is_empty());
-    // A disk that missed it loses it at the next start.
+    // A tombstone that outlived its grace period during downtime is removed at the next start.
     let mut old = Disk::default();
     let mut gossip = start(at(0), &old);
     set(&mut gossip, at(0), "k", "v");
@@ -319,7 +319,7 @@ fn members_are_remembered_and_knocked_at_without_seeds() {
         gossip.handle_timeout(at(ms));
         save_all(&mut gossip, at(ms), &mut disk);
     }
-    // The identity of the cluster is kept as a member with a name that none may have.
+    // The cluster identity is stored as a member row with a reserved name.
     let names: Vec<&str> = disk.members.keys().map(|name| &**name).collect();
     assert_eq!(names, ["\u{1}0000000000000001", "b2", "b3"]);
     assert_eq!(disk.members["b2"].address, address(2));
@@ -334,7 +334,7 @@ fn members_are_remembered_and_knocked_at_without_seeds() {
     assert!(known.iter().all(|line| disk.heard.contains(line)), "the next run goes on with what was heard");
     again.join(at(10_000), Vec::new());
     let mut asked = std::collections::BTreeSet::new();
-    // One of the two at random each time, after five seconds at most.
+    // At least every five seconds, one of the two peers is contacted at random.
     for ms in (10_000..60_000).step_by(100) {
         again.handle_timeout(at(ms));
         let (batches, sent, _) = drain(&mut again, at(ms));
@@ -343,7 +343,7 @@ fn members_are_remembered_and_knocked_at_without_seeds() {
         asked.extend(sent.into_iter().filter(|(_, m)| m.iter().any(hello)).map(|(to, _)| to));
     }
     assert_eq!(asked.into_iter().collect::<Vec<_>>(), [address(2), address(3)]);
-    // Who is never met again is forgotten as a dead member is.
+    // Saved peers that never respond expire like dead members.
     let later = at(10_000 + 25 * 3_600_000);
     again.handle_timeout(later);
     for batch in drain(&mut again, later).0 {

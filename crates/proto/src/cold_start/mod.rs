@@ -1,8 +1,10 @@
-//! After a restart of all members from disk, updates wait for the voters of the newest saved term (`U12`). A voter that is still down may
-//! have continued alone, so only its directory may have the latest confirmed updates.
+//! Blocks atomic updates after the whole cluster restarts from disk, until the voters of the newest saved
+//! term are back (`U12`). A voter that is still down may have continued alone, so its storage directory may
+//! hold the only copy of the latest confirmed updates.
 //!
-//! Once a cluster has run an update, each member saves the voters that have storage. A process that starts with such a list *waits*, until
-//! a member that kept running vouches for the cluster's state, or each listed voter's directory is back.
+//! Once a cluster has run an update, each member saves the list of voters that have storage. A process that
+//! starts with such a list *waits* until each listed voter's directory is in use again, or until a member
+//! that kept running (a *voucher*) can supply the state.
 
 mod rows;
 
@@ -20,37 +22,39 @@ pub use rows::is_row;
 
 /// Interval between the reports of a waiting member.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-/// Once all voters are back for this long, the wait ends without equal Merkle roots, which a full member never has.
+/// Once all voters have been back for this long, the wait finishes even without matching Merkle roots, which
+/// a member with a full store never reaches.
 const MATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The voters with storage of one term.
+/// The voters of one term that have storage.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Voters {
     group: u64,
-    /// The first token of the term. Tokens increase across terms and groups, so the newest list has the highest.
+    /// The term's first fencing token. Tokens increase across terms and groups, so the newest list has the
+    /// highest.
     base: u64,
     list: Vec<SavedVoter>,
 }
 
-/// A live member that may have newer entries: it has the directory of a listed voter, or is not waiting.
+/// A live member that may have newer entries: either it uses a listed voter's directory, or it is a voucher.
 struct Successor {
     id: MemberId,
-    /// When it first reported, by this member's wall clock. Its directory has no later entries.
+    /// Local wall time of its first report. Its directory has no later entries.
     reported: Second,
-    /// Whether this member has had the same entries as of that time.
+    /// Whether this member's entries have matched the successor's, as of `reported` or later.
     is_merged: bool,
 }
 
 struct Wait {
-    /// By the ID of the listed voter.
+    /// The member that now uses each listed voter's directory, by the voter's ID.
     successors: BTreeMap<MemberId, Successor>,
-    /// Listed voters that an operator has given up.
+    /// Listed voters that are no longer awaited, because an operator or timeout gave up on them.
     given_up: BTreeSet<MemberId>,
-    /// A member that is not waiting, and so has the cluster's updates.
+    /// A member that is not waiting, and therefore has all confirmed updates.
     voucher: Option<Successor>,
-    /// This member became synced without a voucher, so it may have copied only other outdated directories.
+    /// Whether this member became synced without a voucher, and so may have copied only outdated state.
     is_synced_alone: bool,
-    /// Whether updates were blocked at the last check, and since when that has been so.
+    /// Whether updates were blocked at the last check, and when that last changed.
     blocked: (bool, Mono),
     report_at: Mono,
 }
@@ -73,13 +77,13 @@ impl Wait {
     }
 }
 
-/// What one member knows about the directories that may hold confirmed updates.
+/// Tracks which storage directories may hold confirmed updates that this member lacks.
 #[derive(Default)]
 pub struct ColdStart {
     /// `None` until this member learns that the cluster uses updates.
     voters: Option<Voters>,
     wait: Option<Wait>,
-    /// The IDs of the processes that have used this member's directory.
+    /// IDs of the instances that have used this member's directory.
     former_ids: Vec<MemberId>,
     /// The group, term number and [`Roster::changes`] from which `voters` was last derived.
     derived_from: (u64, u64, u64),
@@ -87,7 +91,7 @@ pub struct ColdStart {
 }
 
 impl ColdStart {
-    /// Whether this member has the cluster's updates, and knows that there are some.
+    /// Whether the cluster uses updates, and this member has all confirmed ones.
     pub fn is_current(&self) -> bool {
         self.voters.is_some() && self.wait.is_none()
     }
@@ -123,11 +127,11 @@ impl ColdStart {
         listed.filter(move |voter| !is_mine(voter.id) && !wait.given_up.contains(&voter.id))
     }
 
-    /// What this member reports to others. A request is answered by the receiver's report.
+    /// Builds this member's report. If `is_request` is set, the receiver responds with its own.
     pub fn report(&self, is_request: bool, roster: &Roster) -> SavedVoters {
         let Voters { group, base, list } = self.voters.clone().unwrap_or_default();
         let given_up = self.wait.iter().flat_map(|wait| &wait.given_up).copied().collect();
-        // A listed voter that is still running stands for itself.
+        // Include the current ID, so that a listed voter that is still running counts as its own successor.
         let mut former_ids = self.former_ids.clone();
         self.add_id(&mut former_ids, roster.my_id());
         SavedVoters {
@@ -141,7 +145,7 @@ impl ColdStart {
         }
     }
 
-    /// Appends an ID. When the list is full, it drops the first ID that no listed voter has.
+    /// Appends an ID. On overflow, drops the oldest ID that is not a listed voter's.
     fn add_id(&self, ids: &mut Vec<MemberId>, id: MemberId) {
         if !ids.contains(&id) {
             ids.push(id);
@@ -152,7 +156,7 @@ impl ColdStart {
         }
     }
 
-    /// Handles the report of another member.
+    /// Handles another member's report.
     pub fn handle_report(&mut self, now: Now, from: MemberId, report: &SavedVoters, roster: &Roster) {
         if self.is_current() || report.base == 0 && self.voters.is_none() {
             return;
@@ -168,7 +172,7 @@ impl ColdStart {
         wait.given_up.retain(|id| listed.contains(id));
         wait.successors.retain(|id, _| listed.contains(id));
         for id in report.former_ids.iter().filter(|id| listed.contains(id)) {
-            // Entries that an earlier successor brought are still here.
+            // Entries merged from an earlier successor still count.
             let is_merged = wait.successors.get(id).is_some_and(|known| known.is_merged);
             if wait.successors.get(id).is_none_or(|known| known.id != from) {
                 wait.successors.insert(*id, Successor { id: from, reported: now.wall.second(), is_merged });
@@ -179,7 +183,7 @@ impl ColdStart {
         }
     }
 
-    /// Records that this member's entries equal those of `peer` as of the second `settled`.
+    /// Records that this member's entries match those of `peer` in the snapshot of second `settled`.
     pub fn record_match(&mut self, peer: MemberId, settled: Second) {
         let Some(wait) = &mut self.wait else { return };
         for successor in wait.successors.values_mut().chain(&mut wait.voucher) {
@@ -187,8 +191,8 @@ impl ColdStart {
         }
     }
 
-    /// Records that all live members have answered a round of this member, so none of them is waiting. Returns whether this is the first
-    /// update that this member knows of.
+    /// Records that all live members have responded to an update round, which shows that none is waiting.
+    /// Returns whether this is the first update that this member has seen.
     pub fn record_update(&mut self, term: &Term, roster: &Roster) -> bool {
         let is_first = self.voters.is_none();
         if is_first {
@@ -197,7 +201,7 @@ impl ColdStart {
         is_first
     }
 
-    /// Stops waiting for the listed voter of this name. Returns false if updates do not wait for such a voter.
+    /// Stops waiting for the voter called `name`. Returns false if updates are not waiting for it.
     pub fn give_up(&mut self, now: Mono, name: &str, roster: &Roster) -> bool {
         let named = self.missing_voters(roster).filter(|voter| &*voter.name == name);
         let ids: Vec<MemberId> = named.map(|voter| voter.id).collect();
@@ -212,7 +216,7 @@ impl ColdStart {
     pub fn deadline(&self, term: Option<&Term>, is_synced: bool, roster: &Roster) -> Mono {
         let is_outdated = |term: &Term| self.derived_from != (term.group, term.number, roster.changes());
         match &self.wait {
-            // The timeout either ends the wait or sets the flag. It must not be late, because the voucher may be about to leave.
+            // Run immediately, to finish the wait or set `is_synced_alone` before the voucher can leave.
             Some(wait) if is_synced && !wait.is_synced_alone => Mono(0),
             Some(wait) => wait.report_at,
             None if self.voters.is_some() && term.is_some_and(is_outdated) => Mono(0),
@@ -220,8 +224,10 @@ impl ColdStart {
         }
     }
 
-    /// Ends the wait if it can, and keeps the list of voters up to date. `is_synced`: this member has copied the state of its peers.
-    /// Returns the successors whose entries this member must still compare with its own; `None` if it is not waiting.
+    /// Finishes the wait if possible, and keeps the voter list up to date. `is_synced` is whether this member
+    /// has copied its peers' state.
+    ///
+    /// Returns the successors that it must still compare entries with, or `None` if it is not waiting.
     pub fn handle_timeout(
         &mut self,
         now: Mono,
@@ -249,7 +255,8 @@ impl ColdStart {
             };
             let unmerged: Vec<MemberId> = sources.iter().filter(|s| !s.is_merged).map(|s| s.id).collect();
             let is_merged = unmerged.is_empty() || wait.blocked.1 + MATCH_TIMEOUT <= now;
-            // Members of older releases do not report. If their group still has a live voter, the cluster has not restarted.
+            // Members of older releases send no reports. A live voter of the same group shows that the
+            // cluster has not restarted.
             let continues = |term: &Term| {
                 self.voters.as_ref().is_some_and(|voters| voters.group == term.group)
                     && term.voters.iter().any(|id| roster.is_living(*id) && !has_storage(*id, roster))
@@ -266,7 +273,8 @@ impl ColdStart {
         None
     }
 
-    /// Lists the voters of this term. A voter that has left the member table stays listed, because its directory may be the newest.
+    /// Updates the voter list from `term`. A voter that was removed from the roster stays listed, because its
+    /// directory may be the newest.
     fn follow(&mut self, term: &Term, roster: &Roster) {
         self.derived_from = (term.group, term.number, roster.changes());
         let known = self.voters.take().unwrap_or_default();
@@ -278,7 +286,7 @@ impl ColdStart {
         };
         let list: Vec<SavedVoter> = term.voters.iter().take(VOTERS_MAX).filter_map(voter).collect();
         let is_same = known.group == term.group && known.list == list;
-        // Another member's report can arrive before its term.
+        // A peer's report can be newer than the locally known term.
         let is_older = known.group == term.group && term.base < known.base;
         let base = term.base.max(known.base);
         self.voters =

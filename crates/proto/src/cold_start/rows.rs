@@ -1,5 +1,5 @@
-//! The rows in which a directory keeps the listed voters and its own former IDs. They are saved as members with names that no member can
-//! have, so the file format stays the same.
+//! Saves the voter list and the directory's former IDs. They are stored as member rows with reserved names,
+//! which keeps the file format unchanged.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use crate::roster::Roster;
 use crate::time::Mono;
 use crate::wire::{SavedVoter, name_is_valid};
 
-/// What is on disk, or being written.
+/// The state that is on disk or being written.
 #[derive(Default)]
 pub(super) struct Saved {
     voters: Option<Voters>,
@@ -35,7 +35,7 @@ impl ColdStart {
             return self.former_ids.push(row.id);
         };
         let voters = self.voters.get_or_insert_default();
-        // Two merged directories can have the rows of two lists.
+        // A directory that was merged from two others can contain two lists. Keep the newer one.
         if voters.base < row.generation.0 {
             *voters = Voters { group: row.incarnation.0, base: row.generation.0, list: Vec::new() };
         }
@@ -59,7 +59,8 @@ impl ColdStart {
         let mut ids = std::mem::take(&mut self.former_ids);
         self.add_id(&mut ids, roster.my_id());
         self.former_ids = ids;
-        // With this member's own address in them, older releases contact no other member because of these rows.
+        // Use this member's own address, so that older releases, which treat these rows as peers, contact no
+        // other process.
         let own = roster.me().address();
         let listed = voters.list.iter().enumerate().map(|(place, voter)| {
             let mut name = format!("{VOTER}{place}{}", voter.name);

@@ -1,9 +1,12 @@
-//! A consistent-hash ring over names with weights and zones. Knows names, not members.
+//! A consistent-hash ring over names, with weights and zones. It is independent of cluster membership.
 //!
-//! Each name has `virtual_nodes x weight` points on a circle of 2^64 (Karger et al., STOC 1997); a key belongs to the name
-//! of the first point at or after the key's hash. So a name that joins takes keys, one that leaves gives keys, and none
-//! moves between others. With V points a name the shares deviate by 1/sqrt(V) of their mean. Points are BLAKE3, keys
-//! MurmurHash3 ([`key_hash`]), which is quick wherever it runs: the same on every machine and in every version.
+//! Each name has `virtual_nodes x weight` points on a circle of 2^64 positions (Karger et al., STOC 1997). A
+//! key belongs to the owner of the first point at or after the key's hash, so adding or removing a name never
+//! moves keys between other names. With V points per name, the shares have a relative standard deviation of
+//! 1/sqrt(V).
+//!
+//! Points are hashed with BLAKE3, and keys with the faster MurmurHash3 ([`key_hash`]). Both give the same
+//! results on every platform and in every release.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +15,15 @@ use core::fmt;
 #[cfg(test)]
 mod tests;
 
-/// The most points a ring holds: 16.7 million.
+/// Maximum points in a ring: 16.7 million.
 pub const POINTS_MAX: usize = 1 << 24;
 
 /// Options of a [`HashRing`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RingOptions {
-    /// Points of a name of weight 1. Default 100; 1..=65,536.
+    /// Number of points for a name of weight 1, from 1 to 65,536. Default: 100.
     pub virtual_nodes: u32,
-    /// Whether [`HashRing::owners`] spreads over zones. Default false.
+    /// Whether [`HashRing::owners`] spreads its results across zones. Default: false.
     pub zone_aware: bool,
 }
 
@@ -33,23 +36,24 @@ impl Default for RingOptions {
 /// One name on the ring.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RingMember {
-    /// The name; not empty.
+    /// Must not be empty.
     pub name: String,
-    /// How many keys it owns in proportion to others. Above 0. It has `virtual_nodes x weight` points, rounded, and at least 1.
+    /// Relative share of the keys; must be positive. The name gets `virtual_nodes x weight` points, rounded,
+    /// and at least one.
     pub weight: f64,
-    /// Members that may fail together have the same zone. All members without one count as one zone.
+    /// Failure domain. All members without one count as a single zone.
     pub zone: Option<String>,
 }
 
 impl RingMember {
-    /// A name of weight 1 without a zone.
+    /// Creates a member with weight 1 and no zone.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), weight: 1.0, zone: None }
     }
 }
 
-/// What a [`HashRing`] refuses. The caller must act; the ring is unchanged.
+/// Invalid input to a [`HashRing`]. The ring is left unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RingError {
     /// `virtual_nodes` is not in 1..=65,536.
@@ -79,30 +83,30 @@ impl fmt::Display for RingError {
 
 impl core::error::Error for RingError {}
 
-/// The ring. A lookup is one hash and about two steps whatever its size; adding or removing a name is one pass over the points.
-/// Equal contents give equal owners and versions whatever the order of changes.
+/// A consistent-hash ring. A lookup takes one hash and about two steps at any size, and a change takes one
+/// pass over the points. Owners and versions depend only on the contents, not on the order of changes.
 #[derive(Clone, Debug, Default)]
 pub struct HashRing {
     options: RingOptions,
-    /// The members. The index of a member stands for it in other tables.
+    /// The members. Other fields refer to them by index.
     slots: Vec<Option<RingMember>>,
     by_name: BTreeMap<String, u32>,
-    /// How many members each zone has.
+    /// Number of members in each zone.
     zones: BTreeMap<Option<String>, usize>,
-    /// All points in ascending order; equal ones by the names of their owners.
+    /// All points in ascending order, with ties ordered by owner name.
     points: Vec<u64>,
-    /// For each point the index of its owner in `slots`.
+    /// The slot of each point's owner.
     owners: Vec<u32>,
-    /// For each value of the top `bits` bits of a hash the index of the first point at or above it. It has about as many entries as there
-    /// are points.
+    /// Lookup table from the top `bits` bits of a hash to the first point at or above that prefix. Has about
+    /// one entry per point.
     starts: Vec<u32>,
     bits: u32,
-    /// Sum of the hashes of the members, which does not depend on their order.
+    /// Order-independent sum of the members' hashes.
     contents: u128,
 }
 
 impl HashRing {
-    /// An empty ring. Errors: [`RingError::VirtualNodes`].
+    /// Creates an empty ring. Errors: [`RingError::VirtualNodes`].
     pub fn new(options: RingOptions) -> Result<Self, RingError> {
         if options.virtual_nodes == 0 || options.virtual_nodes > 65_536 {
             return Err(RingError::VirtualNodes(options.virtual_nodes));
@@ -110,9 +114,12 @@ impl HashRing {
         Ok(Self { options, ..Self::default() })
     }
 
-    /// Adds names, or gives them a new weight or zone, and removes others, in one pass over the points; false if nothing changed. A change
-    /// of weight keeps all points that both weights have, so it moves no more keys than it must. A name in both lists stays. On an error
-    /// nothing changes. Errors: all but [`RingError::VirtualNodes`].
+    /// Adds or updates `members` and removes `removed`, in one pass over the points. Returns whether anything
+    /// changed.
+    ///
+    /// A name in both lists is kept. A weight change keeps the points common to both weights, so it moves as
+    /// few keys as possible. On any error (all except [`RingError::VirtualNodes`] are possible), the ring is
+    /// unchanged.
     pub fn change<'a>(
         &mut self,
         members: impl IntoIterator<Item = RingMember>,
@@ -129,7 +136,7 @@ impl HashRing {
         if changed.is_empty() && removed.is_empty() {
             return Ok(false);
         }
-        // The points that replaced names free are ignored here, because the limit is far above normal use.
+        // Ignore the points that this change frees, because the limit is far above normal use.
         let added = changed.values().fold(0usize, |sum, (count, _)| sum.saturating_add(*count));
         if self.points.len().saturating_add(added) > POINTS_MAX {
             return Err(RingError::TooManyPoints);
@@ -151,10 +158,11 @@ impl HashRing {
         Ok(true)
     }
 
-    /// The first `n` distinct names from the key's hash on, the owner first; all of them if there are fewer.
+    /// The first `n` distinct names clockwise from the key's hash, starting with its owner. Returns all names
+    /// if there are fewer.
     ///
-    /// Zone-aware, no zone is used twice while another is unused, nor a third time while another was used once, and so on:
-    /// first one name of each zone in ring order, then a second of each, until there are `n`.
+    /// A zone-aware ring balances the zones: it takes one name from each zone in ring order, then a second
+    /// from each, and so on.
     #[must_use]
     pub fn owners(&self, key: &[u8], n: usize) -> Vec<&str> {
         let slots = if self.options.zone_aware && self.zones.len() > 1 {
@@ -165,8 +173,8 @@ impl HashRing {
         slots.into_iter().map(|slot| self.name(slot)).collect()
     }
 
-    /// A hash of the contents and the options: equal rings have equal versions on every machine, whatever the order of their
-    /// changes; different ones differ (but for one in 2^64).
+    /// A 64-bit hash of the contents and options. Equal rings have the same version on every machine,
+    /// whatever the order of their changes.
     #[must_use]
     pub fn version(&self) -> u64 {
         let mut block = [0u8; 29];
@@ -182,26 +190,26 @@ impl HashRing {
         self.slots[*self.by_name.get(name)? as usize].as_ref()
     }
 
-    /// The points in order, for lookups elsewhere; equal points in order of name.
+    /// The sorted points, for callers that do their own lookups. Ties are ordered by name.
     #[must_use]
     pub fn points(&self) -> &[u64] {
         &self.points
     }
 
-    /// For each of [`Self::points`] the index of its owner in [`Self::names`].
+    /// The owner of each of [`Self::points`], as an index into [`Self::names`].
     #[must_use]
     pub fn point_owners(&self) -> &[u32] {
         &self.owners
     }
 
-    /// For each value of the top bits of a hash the index of the first point at or above it, or the number of points if there is none. The
-    /// length is a power of two, or 0 without points.
+    /// Lookup table from the top bits of a hash to the index of the first point at or above that prefix, or
+    /// to the number of points if there is none. Its length is a power of two, or 0 for an empty ring.
     #[must_use]
     pub fn starts(&self) -> &[u32] {
         &self.starts
     }
 
-    /// The names to which [`Self::point_owners`] refers by their indexes; `None` where an index is unused.
+    /// The names that [`Self::point_owners`] indexes, with `None` for unused slots.
     pub fn names(&self) -> impl Iterator<Item = Option<&str>> {
         self.slots.iter().map(|slot| slot.as_ref().map(|member| member.name.as_str()))
     }
@@ -281,7 +289,6 @@ impl HashRing {
         self.owners = owners;
     }
 
-    /// Rebuilds `starts`.
     fn rebuild_starts(&mut self) {
         self.starts.clear();
         if self.points.is_empty() {
@@ -299,7 +306,7 @@ impl HashRing {
         self.starts[next..].fill(self.points.len() as u32);
     }
 
-    /// Index of the first point at or after `hash`. After the last point comes the first one.
+    /// Index of the first point at or after `hash`, wrapping around.
     fn first_at(&self, hash: u64) -> usize {
         let start =
             self.starts.get((hash >> (64 - self.bits.max(1))) as usize).map_or(0, |start| *start as usize);
@@ -307,7 +314,7 @@ impl HashRing {
         if place < self.points.len() { place } else { 0 }
     }
 
-    /// The owners of the points from `hash` on, in ring order, each once.
+    /// The distinct owners of the points from `hash` on, in ring order.
     fn distinct(&self, hash: u64) -> impl Iterator<Item = u32> {
         let (before, after) = self.owners.split_at(self.first_at(hash));
         let mut seen = vec![false; self.slots.len()];
@@ -318,10 +325,11 @@ impl HashRing {
             .filter(move |slot| !core::mem::replace(&mut seen[*slot as usize], true))
     }
 
-    /// The first `n` owners from `hash` on if no zone may be used more often than necessary.
+    /// The first `n` owners from `hash` on, balanced across zones.
     fn spread_over_zones(&self, hash: u64, n: usize) -> Vec<u32> {
         let n = n.min(self.by_name.len());
-        // `cap` is the least number of members per zone that allows n in all, and `below` is how many there are with one fewer per zone.
+        // `cap` is the smallest per-zone limit that yields `n` members. `below` is the number that a limit of
+        // `cap - 1` yields.
         let capped = |cap: usize| self.zones.values().map(|members| *members.min(&cap)).sum::<usize>();
         let Some(cap) = (1..=n).find(|cap| capped(*cap) >= n) else { return Vec::new() };
         let below = capped(cap - 1);
@@ -350,8 +358,8 @@ impl HashRing {
     }
 }
 
-/// The position of a key on the ring: the first 64 bits of its `MurmurHash3_x86_128` with seed 0 (Appleby 2011), the first word high. This
-/// hash uses only 32-bit words, so that JavaScript computes it quickly, too.
+/// A key's position on the ring: the first 64 bits of `MurmurHash3_x86_128` with seed 0 (Appleby 2011), first
+/// word high. This variant uses only 32-bit words, so it is fast in JavaScript too.
 #[must_use]
 pub fn key_hash(key: &[u8]) -> u64 {
     let mut hash = [0u32; 4];
@@ -396,7 +404,8 @@ fn murmur_last(mut hash: u32) -> u32 {
     hash ^ hash >> 16
 }
 
-/// The first `count` points of a name, from the output stream of one hash. So a change of weight keeps the points that both weights have.
+/// The first `count` points of a name. They are a prefix of one hash's output stream, so a weight change
+/// keeps the common points.
 fn points_of(name: &str, count: usize) -> Vec<u64> {
     let mut stream =
         blake3::Hasher::new_derive_key("hearsay 2026 ring point v1").update(name.as_bytes()).finalize_xof();

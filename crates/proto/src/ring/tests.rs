@@ -50,7 +50,7 @@ fn owner<'a>(ring: &'a HashRing, key: &[u8]) -> Option<&'a str> {
     ring.owner_of_hash(key_hash(key))
 }
 
-/// The exact part of all keys that belongs to a name.
+/// The exact fraction of the key space that `name` owns.
 fn share(ring: &HashRing, name: &str) -> f64 {
     let (points, slot) = (ring.points(), ring.names().position(|held| held == Some(name)));
     if points.len() == 1 && slot.is_some() {
@@ -62,7 +62,7 @@ fn share(ring: &HashRing, name: &str) -> f64 {
     own.map(|(arc, _)| arc).sum::<u128>() as f64 / 2f64.powi(64)
 }
 
-/// The owner as the definition says, point by point.
+/// Finds the owner by brute force, as a reference.
 fn naive_owner(ring: &HashRing, hash: u64) -> Option<String> {
     let all = members(ring).flat_map(|member| {
         let count = (f64::from(ring.options.virtual_nodes) * member.weight).round().max(1.0) as usize;
@@ -134,7 +134,7 @@ fn weights_are_shares_and_a_change_moves_little() {
         let after = ring.owner_of_hash(*key).unwrap();
         assert!(after == before || after == "heavy", "a heavier name only takes");
     }
-    // However light, a name has a point.
+    // Even a tiny weight gets one point.
     ring.add(RingMember { weight: 1e-9, ..RingMember::new("feather") }).unwrap();
     assert!(share(&ring, "feather") > 0.0);
 }
@@ -148,7 +148,7 @@ fn owners_are_distinct_and_in_ring_order() {
         assert_eq!(owners.iter().collect::<BTreeSet<_>>().len(), 5);
         assert_eq!(Some(owners[0]), owner(&ring, &key.to_le_bytes()));
         assert_eq!(ring.owners(&key.to_le_bytes(), 3), owners[..3]);
-        // The second is the owner once the first is gone.
+        // Removing the first owner promotes the second.
         let mut without = ring.clone();
         without.remove(owners[0]);
         assert_eq!(Some(owners[1]), owner(&without, &key.to_le_bytes()));
@@ -171,7 +171,7 @@ fn owners_spread_over_zones() {
             for owner in &owners {
                 *used.entry(zone(owner)).or_default() += 1;
             }
-            // No zone is used twice more than one that still has an unused name.
+            // No zone is used two times more often than a zone that still has unused names.
             for (small, size) in [("a", 10), ("b", 10), ("c", 3), ("", 1)] {
                 let here = used.get(small).copied().unwrap_or(0);
                 assert!(here == size || used.values().all(|there| *there <= here + 1), "{n}: {used:?}");
@@ -181,12 +181,12 @@ fn owners_spread_over_zones() {
         assert_eq!(Some(four[0]), owner(&ring, &key));
         assert_eq!(ring.owners(&key, 10)[..4], four[..], "longer lists begin as shorter ones");
     }
-    // One zone, or none named: as if zones did not matter.
+    // With a single zone, zone awareness has no effect.
     let one = zoned(&[("a", 8)]);
     let mut blind = HashRing::new(RingOptions::default()).unwrap();
     blind.extend(members(&one).cloned()).unwrap();
     assert_eq!(one.owners(b"key", 5), blind.owners(b"key", 5));
-    // A zone that empties is forgotten.
+    // Removing a zone's last member removes the zone.
     let mut ring = zoned(&[("a", 2), ("b", 1)]);
     ring.remove("b-0");
     assert_eq!(ring.owners(b"key", 3).len(), 2);
@@ -220,7 +220,7 @@ fn the_version_is_that_of_the_contents() {
     assert_eq!(other.version(), forward.version());
     assert_eq!(other.add(RingMember::new("7")), Ok(false));
     assert!(!other.remove("nobody"));
-    // Of a name given twice the last holds, also when it is what the ring has.
+    // If a name is given twice, the last value wins, even if that means no change.
     let heavy = RingMember { weight: 3.0, ..RingMember::new("7") };
     assert_eq!(other.extend([heavy.clone(), RingMember::new("7")]), Ok(false));
     assert_eq!(other.extend([RingMember::new("7"), heavy.clone()]), Ok(true));
@@ -240,7 +240,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
     assert_eq!((ring.version(), ring.len()), (version, 1));
     assert!(HashRing::new(RingOptions { virtual_nodes: 0, zone_aware: false }).is_err());
     assert!(RingError::TooManyPoints.to_string().contains("points"));
-    // An empty ring owns nothing; a lone point owns all.
+    // An empty ring has no owners, and a single point owns every key.
     let empty = HashRing::new(RingOptions { virtual_nodes: 1, zone_aware: true }).unwrap();
     assert_eq!((owner(&empty, b"x"), empty.owners(b"x", 3), empty.len()), (None, vec![], 0));
     let mut lone = empty;
@@ -251,7 +251,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
 
 #[test]
 fn key_hashes_are_those_of_the_reference() {
-    // mmh3 5 for Python, hash_bytes(x64arch=False).
+    // Expected values from the Python package mmh3 5, with `hash_bytes(x64arch=False)`.
     assert_eq!(key_hash(b""), 0x0000_0000_0000_0000);
     assert_eq!(key_hash(b"a"), 0xa794_933c_5556_b01b);
     assert_eq!(key_hash(b"user:42"), 0x681d_4381_214a_3142);
@@ -284,7 +284,7 @@ fn one_change_adds_and_removes() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Whatever the order of changes, lookups are those of the definition and equal contents are equal rings.
+    /// After any sequence of changes, lookups match the brute-force reference and a freshly built ring.
     #[test]
     fn the_ring_agrees_with_its_definition(
         steps in proptest::collection::vec((0..12u8, 0..4u8), 1..40), hashes in proptest::collection::vec(any::<u64>(), 20)

@@ -8,12 +8,12 @@ use super::shared::shared;
 use crate::member::{Generation, INCARNATION_JUMP_MAX, Incarnation, Liveness, Member, MemberId, live_wins};
 use crate::time::{Mono, Now, Wall};
 
-/// Most replaced ids that are remembered. When full, the smallest one is forgotten, which is a random choice.
+/// Maximum replaced IDs remembered. When full, the smallest is evicted, which is effectively random.
 const RETIRED_MAX: usize = 4_096;
 
 impl Roster {
-    /// Merges a member record. Dead is never merged: a record that says so counts as alive if the member is new, and does not change the
-    /// liveness of a known one.
+    /// Merges a member record from a peer. A dead status is never adopted: it counts as alive for a new
+    /// member, and leaves a known member's liveness unchanged.
     pub fn merge(&mut self, now: Now, record: &Member) -> Merged {
         let p = &record.profile;
         if p.id == MemberId::NONE {
@@ -78,13 +78,15 @@ impl Roster {
         if profile || live.is_some() { Merged::Updated { profile, live } } else { Merged::Unchanged }
     }
 
-    /// Merges incarnation and liveness of a member: the larger incarnation wins, then the larger liveness. Dead changes nothing, and
-    /// neither does an unknown id. Returns the liveness before if anything changed.
+    /// Merges a member's incarnation and liveness. The higher incarnation wins, with ties broken by liveness.
+    /// A dead status or unknown ID is ignored. Returns the previous liveness if anything changed.
     ///
-    /// A dead member comes back only with a higher incarnation, and becomes a left one also with the same.
+    /// A dead member needs a higher incarnation to become live again, but can be marked as left at the same
+    /// one.
     ///
     /// # Errors
-    /// [`Refusal::IncarnationJump`] if the incarnation is over [`INCARNATION_JUMP_MAX`] above the known one.
+    /// [`Refusal::IncarnationJump`] if the incarnation exceeds the known one by more than
+    /// [`INCARNATION_JUMP_MAX`].
     pub fn merge_live(
         &mut self,
         now: Mono,
@@ -109,8 +111,8 @@ impl Roster {
         Ok(Some(was))
     }
 
-    /// Sets a member dead, or alive again, without changing its incarnation (`D10`, `D11`, `D14`). Returns the liveness before if it
-    /// changed.
+    /// Sets a member's liveness without changing its incarnation (`D10`, `D11`, `D14`). Returns the previous
+    /// liveness if it changed.
     pub fn set_liveness(&mut self, now: Mono, id: MemberId, liveness: Liveness) -> Option<Liveness> {
         let slot = self.find_slot(id).filter(|_| id != self.me)?;
         let was = self.slots[slot as usize].liveness;
@@ -133,7 +135,7 @@ impl Roster {
         });
     }
 
-    /// Gives this member a new generation and id (`J2`, `S7`). The old id counts as replaced.
+    /// Gives this member a new generation and ID, and retires the old ID (`J2`, `S7`).
     pub fn renew_me(&mut self, now: Mono, generation: Generation, id: MemberId) {
         let Some(slot) = self.find_slot(self.me) else { return };
         let old = self.me;
@@ -153,7 +155,7 @@ impl Roster {
         self.retire(old, slot);
     }
 
-    /// Remembers that the id `old` was replaced by the run in this slot.
+    /// Records that the instance in `slot` has replaced the ID `old`.
     fn retire(&mut self, old: MemberId, slot: u32) {
         if self.retired.len() >= RETIRED_MAX {
             self.retired.pop_first();
@@ -161,12 +163,13 @@ impl Roster {
         self.retired.insert(old, slot);
     }
 
-    /// Whether this id was replaced by a newer run of the same name.
+    /// Whether a newer instance with the same name has replaced `id`.
     pub fn is_retired(&self, id: MemberId) -> bool {
         self.retired.contains_key(&id)
     }
 
-    /// Forgets the dead or left member that has been so for longest, if the table is full. Returns false if all members are living.
+    /// Ensures a free slot, evicting the member that has been dead or left the longest. Returns false if the
+    /// table is full of live members.
     fn make_room(&mut self) -> bool {
         if self.slots.len() - self.free_slots.len() < self.members_max {
             return true;
@@ -177,7 +180,7 @@ impl Roster {
         true
     }
 
-    /// Forgets a dead or left member.
+    /// Removes a member that is dead or has left.
     pub(super) fn forget(&mut self, id: MemberId) {
         let Some(slot) = self.find_slot(id) else { return };
         self.remove_from_counts(slot);

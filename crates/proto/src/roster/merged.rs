@@ -1,10 +1,10 @@
-//! What merging a member record has done.
+//! The outcomes of merging a member record.
 
 use std::time::Duration;
 
 use crate::member::{Liveness, MemberId};
 
-/// A generation that is further than this ahead of this member's wall clock is refused.
+/// Maximum distance by which a generation may be ahead of the local wall clock.
 pub const GENERATION_AHEAD_MAX: Duration = Duration::from_secs(86_400);
 
 /// The result of merging a member record.
@@ -12,39 +12,39 @@ pub const GENERATION_AHEAD_MAX: Duration = Duration::from_secs(86_400);
 pub enum Merged {
     /// The name was not known before.
     New,
-    /// The record is that of a newer run of a known name, which has replaced the older one.
+    /// A newer instance has replaced the member with this name.
     Replaced {
-        /// The id of the older run.
+        /// The ID of the replaced instance.
         old: MemberId,
-        /// The liveness of the older run.
+        /// The liveness of the replaced instance.
         was: Liveness,
     },
-    /// The member was known, and something has changed.
+    /// A known member has changed.
     Updated {
         /// Whether address or tags have changed.
         profile: bool,
-        /// The liveness before, if incarnation or liveness have changed.
+        /// The previous liveness, if the incarnation or liveness changed.
         live: Option<Liveness>,
     },
     /// The record has nothing new.
     Unchanged,
-    /// The record is that of an older run of a known name.
+    /// The record belongs to an instance that has already been replaced.
     Stale,
-    /// The record is that of a newer run with this member's own name (`J2`).
+    /// The record belongs to a newer instance with this member's own name (`J2`).
     MyName,
-    /// The record was refused.
+    /// The record was rejected.
     Refused(Refusal),
 }
 
-/// Why a record was refused.
+/// Why a record was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
     /// Its generation is too far in the future.
     GenerationAhead,
     /// Its incarnation is too far above the known one.
     IncarnationJump,
-    /// The table is full of living members.
+    /// The table is full of live members.
     Full,
-    /// Its id is zero or belongs to another name.
+    /// Its ID is zero or belongs to another name.
     Id,
 }

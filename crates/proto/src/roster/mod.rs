@@ -1,7 +1,8 @@
-//! The member table: all known members and whether they are living.
+//! The member table: every known member and its liveness.
 //!
-//! There is one slot for each name. Profiles are shared (`Arc<Profile>`) and indexes hold slot numbers, so a simulator can keep ten
-//! thousand tables. The root of the Merkle tree is kept up to date; anti-entropy sessions build its levels when they need them.
+//! Each name has one slot. Profiles are shared (`Arc<Profile>`) and indexes store slot numbers, so that the
+//! simulator can hold ten thousand tables. Only the Merkle root is maintained incrementally; anti-entropy
+//! builds the other levels on demand.
 
 mod merge;
 mod merged;
@@ -22,47 +23,47 @@ use crate::record::{RecordHasher, RumorId};
 use crate::rng::Rng;
 use crate::time::Mono;
 
-/// The place of a member on the ring of the relay tree, which is the low half of its random id.
+/// A member's position on the relay tree's ring: the low 32 bits of its random ID.
 pub fn place_of(id: MemberId) -> u32 {
     id.0 as u32
 }
 
-/// Most members on the ring at which [`Roster::next_on_ring`] looks for one that nobody suspects.
+/// Maximum ring positions that [`Roster::next_on_ring`] scans for a member that is not suspect.
 const RING_STEPS: usize = 64;
 
-/// The members known to one member, itself included.
+/// All members that this member knows, including itself.
 pub struct Roster {
     hasher: RecordHasher,
     hash_seed: u64,
     me: MemberId,
-    /// A free slot has the id 0.
+    /// Free slots have the ID 0.
     slots: Vec<Member>,
     free_slots: Vec<u32>,
     by_id: HashTable<u32>,
     by_name: HashTable<u32>,
     by_rumor: Option<BTreeMap<RumorId, u32>>,
-    /// The ring: place and slot of each living member, in ascending order.
+    /// The ring: position and slot of each live member, in ascending order.
     living: Vec<(u32, u32)>,
-    /// Dead and left members, and since when they are so.
+    /// Members that are dead or have left, with the time of that change.
     gone: BTreeMap<MemberId, Mono>,
-    /// The entries of `gone` by time, to find the member that is forgotten next.
+    /// The entries of `gone` in expiry order.
     gone_by_time: BTreeSet<(Mono, MemberId)>,
-    /// How many of the members in `gone` are dead.
+    /// Number of dead members in `gone`.
     dead: usize,
-    /// Members that were forgotten for lack of room, and that [`Roster::handle_timeout`] has not returned yet.
+    /// Members evicted from a full table, until [`Roster::handle_timeout`] returns them.
     evicted: Vec<Member>,
-    /// Ids that were replaced by a newer run of the same name, with the slot of that run.
+    /// IDs of replaced instances, each with the slot of the newer instance that took its name.
     retired: BTreeMap<MemberId, u32>,
-    /// Sum of the hashes of all living members, from which the root of the Merkle tree follows.
+    /// Sum of the hashes of all live members. The Merkle root is derived from it.
     sum: u128,
     alive: usize,
-    /// Counts all changes of the table.
+    /// Incremented on every change.
     changes: u64,
     members_max: usize,
     forget_after: Duration,
 }
 
-/// A hash of `v`, another one for each key.
+/// A fast, non-cryptographic keyed hash of `v`.
 pub(crate) fn mix_u64(key: u64, v: u64) -> u64 {
     let m = u128::from(v ^ key) * 0x9E37_79B9_7F4A_7C15_u128;
     (m as u64) ^ ((m >> 64) as u64)
@@ -77,7 +78,7 @@ fn mix_bytes(key: u64, bytes: &[u8]) -> u64 {
 }
 
 impl Roster {
-    /// A roster that has only this member, `me`. `hash_seed` seeds the hashes of its indexes.
+    /// Creates a roster that contains only `me`. `hash_seed` randomizes its hash tables.
     pub fn new(
         hasher: RecordHasher,
         me: Member,
@@ -110,7 +111,7 @@ impl Roster {
         roster
     }
 
-    /// Computes the hashes of records.
+    /// The hasher for this cluster's records.
     pub fn hasher(&self) -> &RecordHasher {
         &self.hasher
     }
@@ -119,12 +120,12 @@ impl Roster {
         self.me
     }
 
-    /// The record of this member, which is the first one of the table.
+    /// This member's own record, which is always in slot 0.
     pub fn me(&self) -> Member {
         self.member(0)
     }
 
-    /// A number that grows with every change of the table.
+    /// A counter that increases with every change, for invalidating caches.
     pub fn changes(&self) -> u64 {
         self.changes
     }
@@ -145,17 +146,17 @@ impl Roster {
         self.slots[slot as usize].clone()
     }
 
-    /// The member with this id, living or not.
+    /// The member with this ID, whatever its liveness.
     pub fn get(&self, id: MemberId) -> Option<Member> {
         self.find_slot(id).map(|s| self.member(s))
     }
 
-    /// The profile of the member with this id.
+    /// The profile of the member with this ID.
     pub fn profile(&self, id: MemberId) -> Option<&Arc<Profile>> {
         self.find_slot(id).map(|s| &self.slots[s as usize].profile)
     }
 
-    /// Incarnation and liveness of the member with this id.
+    /// The incarnation and liveness of the member with this ID.
     pub fn live(&self, id: MemberId) -> Option<(Incarnation, Liveness)> {
         self.find_slot(id).map(|s| (self.slots[s as usize].incarnation, self.slots[s as usize].liveness))
     }
@@ -164,12 +165,12 @@ impl Roster {
         self.live(id).map(|(_, l)| l)
     }
 
-    /// Whether the member is known, and alive or suspect.
+    /// Whether the member is *live*: alive or suspect.
     pub fn is_living(&self, id: MemberId) -> bool {
         self.liveness(id).is_some_and(Liveness::is_living)
     }
 
-    /// Whether the member is known and alive.
+    /// Whether the member is alive, and so not a suspect.
     pub fn is_alive(&self, id: MemberId) -> bool {
         self.liveness(id) == Some(Liveness::Alive)
     }
@@ -178,78 +179,80 @@ impl Roster {
         self.find_name(name).map(|s| self.member(s))
     }
 
-    /// If this id was replaced by a newer run of the same name, the record of that run.
+    /// The newer instance that replaced `id`, if any.
     pub fn successor(&self, id: MemberId) -> Option<Member> {
         self.retired.get(&id).map(|&s| self.member(s))
     }
 
-    /// Name of the other member whose record has this address; the newest one if there are several. Looks at all records.
+    /// Name of the peer that advertises `address`, or of the newest one if there are several. Scans the whole
+    /// table.
     pub fn name_at(&self, address: SocketAddr) -> Option<&Arc<str>> {
         let others = self.slots.iter().map(|s| &s.profile);
         let there = others.filter(|p| p.address == address && p.id != self.me && p.id != MemberId::NONE);
         there.max_by_key(|p| p.generation).map(|p| &p.name)
     }
 
-    /// How many members are living (alive or suspect), including this one.
+    /// Number of live (alive or suspect) members, including this one.
     pub fn living(&self) -> usize {
         self.living.len()
     }
 
-    /// Whether so many members are living that nobody else can join.
+    /// Whether the number of live members has reached the limit, so that no more can join.
     pub fn is_full(&self) -> bool {
         self.living() >= self.members_max
     }
 
-    /// How many members are alive and not suspect, including this one.
+    /// Number of alive members, excluding suspects and including this member.
     pub fn alive(&self) -> usize {
         self.alive
     }
 
-    /// How many dead members are remembered.
+    /// Number of dead members still in the table.
     pub fn dead(&self) -> usize {
         self.dead
     }
 
-    /// How many members are remembered that have left.
+    /// Number of members still in the table that have left.
     pub fn left(&self) -> usize {
         self.gone.len() - self.dead()
     }
 
-    /// All members, living or not, in no particular order.
+    /// All members, whatever their liveness, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = Member> + '_ {
         self.slots.iter().filter(|member| member.id() != MemberId::NONE).cloned()
     }
 
-    /// Ids of the living members, including this one, in no particular order.
+    /// IDs of the live members, including this one, in no particular order.
     pub fn living_ids(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.living.iter().map(|&(_, s)| self.slots[s as usize].profile.id)
     }
 
-    /// The profiles of the living members, in the same order as [`Roster::living_ids`].
+    /// Profiles of the live members, in the same order as [`Roster::living_ids`].
     pub fn living_profiles(&self) -> impl Iterator<Item = &Profile> + '_ {
         self.living.iter().map(|&(_, s)| &*self.slots[s as usize].profile)
     }
 
-    /// The living member at this index of the ring. After the last one comes the first. None if no member is living.
+    /// The live member at a ring index, wrapping around. `None` if no member is live.
     pub fn living_at(&self, index: usize) -> Option<MemberId> {
         let (_, slot) = self.living.get(index.checked_rem(self.living.len())?)?;
         Some(self.slots[*slot as usize].profile.id)
     }
 
-    /// The index of this member on the ring.
+    /// The ring index of `id`.
     ///
     /// # Errors
-    /// If the member is not living: the index at which it would be.
+    /// If the member is not live, returns the index where it would be inserted.
     pub fn ring_index(&self, id: MemberId) -> Result<usize, usize> {
         self.living.binary_search(&(place_of(id), self.find_slot(id).unwrap_or(0)))
     }
 
-    /// How many living members have a smaller place. This is also the index of the first one at this place or after it.
+    /// Number of live members before ring position `place`, which is also the index of the first one at or
+    /// after it.
     pub fn living_below(&self, place: u32) -> usize {
         self.living.partition_point(|&(other, _)| other < place)
     }
 
-    /// The next member on the ring that is alive, or else the next one that is living. None if no other member is living.
+    /// This member's successor on the ring, skipping suspects if possible. `None` if no other member is live.
     pub fn next_on_ring(&self) -> Option<MemberId> {
         let after = place_of(self.me).checked_add(1).map_or(0, |place| self.living_below(place));
         let others =
@@ -261,7 +264,8 @@ impl Roster {
         self.gone.keys().copied().filter(|&id| self.liveness(id) == Some(Liveness::Dead)).take(self.dead)
     }
 
-    /// This member, the living ones and, if `with_dead`, the dead ones, in the order of [`Roster::iter`].
+    /// This member and all live members, plus the dead ones if `with_dead` is set, in the order of
+    /// [`Roster::iter`].
     pub fn not_left(&self, with_dead: bool) -> Vec<Member> {
         let dead = self.dead_ids().take(if with_dead { self.dead } else { 0 });
         let others = dead.chain([self.me]).filter_map(|id| self.find_slot(id));
@@ -271,17 +275,17 @@ impl Roster {
         slots.into_iter().map(|slot| self.member(slot)).collect()
     }
 
-    /// When this member learned that the member with this id is dead or has left.
+    /// When this member learned that `id` is dead or has left.
     pub fn gone_since(&self, id: MemberId) -> Option<Mono> {
         self.gone.get(&id).copied()
     }
 
-    /// Dead and left members, each with the time when this member learned of it. The latest come first.
+    /// Members that are dead or have left, each with the time this member learned of it, most recent first.
     pub fn gone(&self) -> impl Iterator<Item = (MemberId, Mono)> + '_ {
         self.gone_by_time.iter().rev().map(|&(since, id)| (id, since))
     }
 
-    /// Up to `count` different random living members for which `fit` is true, never this one.
+    /// Picks up to `count` distinct random live peers that satisfy `fit`.
     pub fn pick(&self, rng: &mut Rng, count: usize, fit: impl Fn(MemberId) -> bool) -> Vec<MemberId> {
         let n = self.living.len();
         let mut picked: Vec<MemberId> = Vec::with_capacity(count);
@@ -312,17 +316,18 @@ impl Roster {
         picked
     }
 
-    /// Up to `count` different random members that are alive and not in `except`, never this one.
+    /// Picks up to `count` distinct random alive peers that are not in `except`.
     pub fn pick_alive(&self, rng: &mut Rng, count: usize, except: &[MemberId]) -> Vec<MemberId> {
         self.pick(rng, count, |id| self.is_alive(id) && !except.contains(&id))
     }
 
-    /// Up to `count` different random living members, never this one.
+    /// Picks up to `count` distinct random live peers.
     pub fn pick_living(&self, rng: &mut Rng, count: usize) -> Vec<MemberId> {
         self.pick(rng, count, |_| true)
     }
 
-    /// As [`Roster::pick_living`], with one suspect at most if enough others live. So news spreads though many members have just ended.
+    /// Like [`Roster::pick_living`], but includes at most one suspect if there are enough alive peers. This
+    /// keeps gossip spreading after a mass failure.
     pub fn pick_hearers(&self, rng: &mut Rng, count: usize) -> Vec<MemberId> {
         let picked = self.pick_living(rng, count);
         let (mut hearers, suspects): (Vec<_>, Vec<_>) = picked.into_iter().partition(|id| self.is_alive(*id));
@@ -341,19 +346,19 @@ impl Roster {
         dead.get(rng.below(dead.len())).copied()
     }
 
-    /// The hash by which a member counts in the Merkle tree.
+    /// The hash that a member contributes to the Merkle tree.
     fn element(&self, slot: u32) -> u128 {
         let s = &self.slots[slot as usize];
         let hash = self.hasher.profile_hash(&s.profile);
         self.hasher.member_element(s.profile.id, hash, s.incarnation.0)
     }
 
-    /// The root of the Merkle tree of living members.
+    /// The Merkle root of the live members.
     pub fn root(&self) -> u32 {
         self.hasher.key().root(0, self.sum)
     }
 
-    /// The sum of the hashes of the living members.
+    /// The sum of the hashes of the live members.
     pub fn sum(&self) -> u128 {
         self.sum
     }
@@ -386,8 +391,8 @@ impl Roster {
         }
     }
 
-    /// Builds the index of rumor ids if there is none yet. Simulated members that never need it save its memory. The nodes of a
-    /// map that is built at once are full.
+    /// Builds the rumor ID index on first use, which saves memory in simulated members that never need it.
+    /// Building it in bulk also packs the B-tree nodes fully.
     pub fn index_rumors(&mut self) {
         if self.by_rumor.is_none() {
             let used = (0..).zip(&self.slots).filter(|(_, s)| s.profile.id != MemberId::NONE);
@@ -396,7 +401,7 @@ impl Roster {
         }
     }
 
-    /// The member whose record has this rumor id. To be called after [`Roster::index_rumors`].
+    /// The member whose record has this rumor ID. Requires an earlier call to [`Roster::index_rumors`].
     pub fn find_rumor(&self, id: RumorId) -> Option<Member> {
         self.by_rumor.as_ref().and_then(|index| index.get(&id)).map(|&slot| self.member(slot))
     }
@@ -420,7 +425,8 @@ impl Roster {
         (place_of(self.slots[slot as usize].profile.id), slot)
     }
 
-    /// Sets the liveness of a slot that is in no list or count, and adds it to those of `liveness`.
+    /// Sets a slot's liveness and adds it to the matching lists and counters. The slot must not be in any of
+    /// them yet.
     fn add_to_counts(&mut self, slot: u32, liveness: Liveness, since: Mono) {
         self.slots[slot as usize].liveness = liveness;
         if liveness.is_living() {
@@ -437,7 +443,7 @@ impl Roster {
         }
     }
 
-    /// Removes a slot from all lists and counts.
+    /// Removes a slot from all lists and counters.
     fn remove_from_counts(&mut self, slot: u32) {
         let (liveness, id) = (self.slots[slot as usize].liveness, self.slots[slot as usize].profile.id);
         if let Ok(at) = self.living.binary_search(&self.ring_key(slot)) {
@@ -468,7 +474,7 @@ impl Roster {
         self.index_rumor(slot);
     }
 
-    /// When [`Roster::handle_timeout`] is due, because a dead or left member is to be forgotten or was forgotten for lack of room.
+    /// When [`Roster::handle_timeout`] next has an expired or evicted member to return.
     pub fn deadline(&self) -> Mono {
         if !self.evicted.is_empty() {
             return Mono(0);
@@ -476,7 +482,8 @@ impl Roster {
         self.gone_by_time.first().map_or(Mono::FAR, |&(since, _)| since + self.forget_after)
     }
 
-    /// Forgets dead and left members after their time. Returns them together with those that were forgotten for lack of room.
+    /// Removes members that have been dead or left for `forget_after`, and returns them along with any
+    /// evicted members.
     pub fn handle_timeout(&mut self, now: Mono) -> Vec<Member> {
         let mut forgotten = std::mem::take(&mut self.evicted);
         while let Some(&(since, id)) = self.gone_by_time.first()
@@ -488,10 +495,10 @@ impl Roster {
         forgotten
     }
 
-    /// Checks for tests that indexes and counts agree with the slots.
+    /// Verifies that the indexes and counters agree with the slots. For tests.
     ///
     /// # Errors
-    /// Describes the first difference.
+    /// Describes the first inconsistency found.
     pub fn audit(&self) -> Result<(), String> {
         let sum = self.living.iter().fold(0u128, |sum, &(_, s)| sum.wrapping_add(self.element(s)));
         if sum != self.sum {

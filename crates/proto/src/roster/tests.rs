@@ -25,7 +25,7 @@ fn roster() -> Roster {
     Roster::new(RecordHasher::new("test"), me, 7, 64, Duration::from_secs(100))
 }
 
-/// The member tree with all its levels, as sessions build it.
+/// Builds the full Merkle tree of the members, as anti-entropy does.
 fn tree(roster: &Roster) -> MerkleTree {
     let mut tree = MerkleTree::new();
     for &(_, slot) in &roster.living {

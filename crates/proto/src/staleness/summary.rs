@@ -1,4 +1,5 @@
-//! The summary of its history that a member sends as HISTORY before old entries are exchanged, and the comparison of two summaries.
+//! The summary that members exchange in HISTORY messages before sharing old entries, and how two summaries
+//! are compared.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +7,28 @@ use crate::member::MemberId;
 use crate::time::Second;
 use crate::wire::Message;
 
-/// The content of a HISTORY message: how far back a member's knowledge goes, and when it was last synchronised with each other member.
+/// The content of a HISTORY message: how far back a member's state goes, and when each peer was last
+/// synchronized with it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HistorySummary {
-    /// Second of the oldest entry that the member has or may have had. On the wire it is the first line with the sender's id.
+    /// Timestamp of the oldest entry that the member has or may have had. Encoded as the first row with the
+    /// sender's ID.
     pub began: Second,
-    /// When this member, or the one whose state it took over, was started. A rejoin does not change it. On the wire it is the second line with
-    /// the sender's id.
+    /// Start time of the member, or of the member whose state it copied. Unaffected by a rejoin. Encoded as
+    /// the second row with the sender's ID.
     pub up: Second,
-    /// How many living members were synchronised with the sender within G/2, including the sender.
+    /// Number of live members synchronized with the sender within G/2, including the sender.
     pub living: u16,
-    /// When each member was last synchronised with the sender.
+    /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,
 }
 
-/// The result of comparing two summaries, as seen by the member that compares.
+/// The result of comparing two summaries, from the local member's point of view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reconciliation {
-    /// Unknown yet, because this member is still taking over the state of another one.
+    /// Undecided, because this member is still copying another member's state.
     Later,
-    /// No conflict: entries of any age may move.
+    /// No conflict: entries of any age may replicate.
     Agree,
     /// Conflict, and the other member drops its old entries.
     Win,
@@ -34,7 +37,7 @@ pub enum Reconciliation {
 }
 
 impl HistorySummary {
-    /// Reads the lines of a HISTORY message.
+    /// Decodes the rows of a HISTORY message.
     pub fn from_wire(from: MemberId, living: u16, lines: &[(MemberId, Second)]) -> HistorySummary {
         let mut own = lines.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
         let (began, up) = (own.next().unwrap_or_default(), own.next().unwrap_or_default());
@@ -46,20 +49,23 @@ impl HistorySummary {
         HistorySummary { living, began, up, table }
     }
 
-    /// Whether the sender is taking over the state of another member. It then lists only itself, and its history begins now.
+    /// Whether the sender is in a takeover, which it signals with an empty history: it lists only itself, and
+    /// `began` is the current time.
     pub(super) fn takes_over(&self) -> bool {
         self.table.len() <= 1 && self.table.values().all(|now| *now == self.began)
     }
 
     pub(super) fn message(&self, me: MemberId) -> Message {
         let lines = self.table.iter().map(|(id, t)| (*id, *t));
-        // Members of the last release look at the last line: without it, they decide a conflict by the rules of older ones.
+        // Repeat `began` in the last row. Without it, some earlier releases fall back to older rules for
+        // deciding a conflict.
         let table = [(me, self.began), (me, self.up)].into_iter().chain(lines).chain([(me, self.began)]);
         Message::History { living: self.living, table: table.collect() }
     }
 }
 
-/// Compares two summaries by the table in `docs/protocol/deletes.md`. `old_secs` is G/2. The other member gets the opposite result.
+/// Compares two summaries by the decision table in `docs/protocol/deletes.md`. `old_secs` is G/2. The peer
+/// computes the mirrored result.
 pub fn compare(
     me: MemberId,
     mine: &HistorySummary,
@@ -73,7 +79,7 @@ pub fn compare(
         mine.table.iter().filter_map(|(id, &t)| Some((t, *theirs.table.get(id)?))).collect();
     let were_apart = common.iter().any(|(a, b)| a.0.abs_diff(b.0) > old_secs);
     let share_a_recent_one = common.iter().any(|(a, b)| *a.min(b) >= before);
-    // If both were down at the same time, nothing was deleted meanwhile.
+    // If both were down at the same time, neither can have deleted a key that the other missed.
     let were_down_together =
         mine.up.min(theirs.up) >= before && common.iter().all(|(a, b)| a.0.abs_diff(b.0) <= old_secs / 4);
     let are_strangers = common.is_empty() || (!share_a_recent_one && !were_down_together);
@@ -82,8 +88,8 @@ pub fn compare(
     if !is_conflict {
         return Reconciliation::Agree;
     }
-    // The side that sees more living members wins. If both see the same number, it is the side that was running while the other one was
-    // down, or else the one without the smallest id among the members that only one side saw lately.
+    // The side that sees more live members wins. Ties go to the side that kept running while the other was
+    // down, and then to the side with the smallest ID among the members that only one side has seen recently.
     let went_on = |of: Second, other: Second| of.0.saturating_sub(other.0) > old_secs / 4;
     let newest = common.iter().fold((Second(0), Second(0)), |(a, b), (x, y)| (a.max(*x), b.max(*y)));
     let lately = |of: &HistorySummary, id: &MemberId| of.table.get(id).is_some_and(|t| *t >= before);

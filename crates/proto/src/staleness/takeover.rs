@@ -1,9 +1,10 @@
-//! The state of a takeover, in which a member pulls all entries of another one and with them its history (`S7`).
+//! Tracks a *takeover*, in which a member pulls all entries from a source and adopts the source's history
+//! (`S7`).
 
 use crate::member::MemberId;
 use crate::time::Second;
 
-/// The states from an empty store to a member with a history of its own.
+/// The stages from an empty store to a member with its own history.
 ///
 /// ```text
 /// Empty --pull--> Pulling --complete--> AwaitingTable --table--> Own
@@ -12,36 +13,37 @@ use crate::time::Second;
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// Nothing was pulled yet, and this member has no old entries.
+    /// Nothing has been pulled yet, and this member has no old entries.
     Empty,
     /// Entries are being pulled from `source`.
     Pulling {
         source: MemberId,
-        /// This member had no old entries when the pull began, so it accepts old entries that the pages bring.
+        /// Whether to accept old entries from the pull. True if this member had none when it started.
         trusts_pages: bool,
         /// Whether the source's HISTORY is still missing.
         awaits_table: bool,
     },
-    /// The entries are complete, but the source's HISTORY has not come yet, as happens after a short pull.
+    /// All entries have arrived, but the source's HISTORY has not. This happens after a short pull.
     AwaitingTable { source: MemberId },
-    /// This member has a history of its own, which describes its entries.
+    /// This member has a history that describes its entries.
     Own,
 }
 
-/// The state of a takeover, and how long it may last.
+/// The stage of a takeover, and its deadline.
 pub(super) struct Takeover {
     state: State,
-    /// After this second the takeover is no longer trusted, because entries held when it began may have outlived their tombstones.
+    /// The takeover is not trusted after this time, because entries held at its start may have outlived their
+    /// tombstones.
     until: Second,
 }
 
 impl Takeover {
-    /// The state of a member whose store is empty.
+    /// Creates the state for a member with an empty store.
     pub fn new(until: Second) -> Takeover {
         Takeover { state: State::Empty, until }
     }
 
-    /// Begins a pull from `source`. `is_old`: this member has old entries, and keeps its own history.
+    /// Starts a pull from `source`. A member with old entries (`is_old`) keeps its own history.
     pub fn begin(&mut self, source: MemberId, is_old: bool, until: Second) {
         self.state = State::Pulling { source, trusts_pages: !is_old, awaits_table: !is_old };
         self.until = until;
@@ -53,7 +55,7 @@ impl Takeover {
         self.state = State::Pulling { source, trusts_pages, awaits_table };
     }
 
-    /// Records that the pull is complete, or that there was nobody to pull from.
+    /// Records that the pull is complete, or that no source was available.
     pub fn handle_complete(&mut self) {
         self.state = match self.state {
             State::Pulling { source, awaits_table: true, .. } | State::AwaitingTable { source } => {
@@ -63,7 +65,7 @@ impl Takeover {
         };
     }
 
-    /// Records that the source's HISTORY has come.
+    /// Records that the source's HISTORY has arrived.
     pub fn handle_table(&mut self) {
         self.state = match self.state {
             State::Pulling { source, trusts_pages, .. } => {
@@ -74,7 +76,8 @@ impl Takeover {
         };
     }
 
-    /// Records that the HISTORY of the member `id` will not come. If all its entries have come, this member goes on without the HISTORY.
+    /// Records that no HISTORY will arrive from `id`. If that was the only thing missing, finishes the
+    /// takeover without it.
     pub fn handle_lost(&mut self, id: MemberId) {
         if self.state == (State::AwaitingTable { source: id }) {
             self.state = State::Own;
@@ -89,12 +92,12 @@ impl Takeover {
         }
     }
 
-    /// Whether old entries are accepted if they come in a page of the pull.
+    /// Whether old entries in the pull's pages are accepted.
     pub fn trusts_pages(&self, now: Second) -> bool {
         self.state.trusts_pages() && now <= self.until
     }
 
-    /// Whether this member's history is still missing, because it will be that of its source.
+    /// Whether this member is still waiting to adopt its source's history.
     pub fn awaits_table(&self, now: Second) -> bool {
         self.state.awaits_table() && now <= self.until
     }

@@ -48,7 +48,7 @@ fn told(living: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
     HistorySummary { living, began: second(began), up: second(began), table }
 }
 
-/// The verdicts of both ends.
+/// The verdicts that `a` and `b` each compute.
 fn both(a: u64, mine: &HistorySummary, b: u64, theirs: &HistorySummary) -> (Reconciliation, Reconciliation) {
     let (a, b) = (MemberId(a), MemberId(b));
     (compare(a, mine, b, theirs, HALF), compare(b, theirs, a, mine, HALF))
@@ -112,7 +112,7 @@ fn whom_both_lost_long_ago_joins_nobody_unless_all_were_down() {
         Reconciliation::Agree,
         "it went on, and may have deleted, after the other was down"
     );
-    // One of them took over the past of somebody who had been up.
+    // One side adopted the history of a member that kept running.
     assert_ne!(both(1, &mine, 2, &up_since(&other, 10)).0, Reconciliation::Agree);
 }
 
@@ -233,7 +233,8 @@ fn who_pulls_tells_nobody_but_its_source_what_it_knows() {
         a.handle_new(MemberId(id));
     }
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    // A page with old entries has come, its source's HISTORY has not: 3, of the other side, must not agree with an empty table.
+    // Old entries have arrived, but the source's HISTORY has not. Member 3, from the other side of a
+    // partition, must not be cleared against the empty history.
     a.handle_accepted(Stamp::at(Wall(START * 1_000)));
     let other = told(1, 0, &[(1, LATE), (3, LATE)]);
     let (verdict, answer) = a.handle_history(at(LATE), MemberId(3), other.clone(), &r);
@@ -324,7 +325,7 @@ fn a_restarted_member_judges_its_absence_by_the_stored_table() {
         a.restore(stored, &roster(1, &[]));
         let r = roster(1, &[2]);
         a.handle_new(MemberId(2));
-        // 11 was the id of my last run.
+        // Member 11 is this member's previous instance.
         a.handle_history(at(LATE), MemberId(2), told(2, 0, &[(2, LATE), (3, LATE), (11, LATE - 60)]), &r).0
     };
     let line = |id, secs| (MemberId(id), second(secs));
@@ -413,7 +414,7 @@ fn who_has_been_here_for_long_takes_over_no_past_unasked() {
     assert!(!a.has_old_history(at(LATE + 1)), "a rejoin begins anew");
 }
 
-/// When a member was last synchronised with each of the others, by id; the plain model of a [`HistorySummary`].
+/// A simple reference model of a [`HistorySummary`]. `synced` is indexed by member ID.
 #[derive(Clone, Copy)]
 struct Side {
     id: usize,
@@ -445,7 +446,8 @@ impl Side {
     }
 }
 
-/// The row of the table in `docs/protocol/deletes.md` that applies, and whether `a` wins a conflict.
+/// Returns the applicable row of the decision table in `docs/protocol/deletes.md`, and whether `a` would win
+/// a conflict.
 fn decide(a: &Side, b: &Side) -> (usize, bool) {
     let half = u64::from(HALF);
     let is_recent = |t: Option<u64>| t.is_some_and(|t| t + half >= LATE);
@@ -499,7 +501,7 @@ fn every_row_of_the_table_of_decisions_matches_a_plain_model() {
     assert!(rows.iter().flatten().all(|&count| count > 50), "each row in both directions: {rows:?}");
 }
 
-/// The states of a [`Takeover`] as loose facts.
+/// A reference model of [`Takeover`], with independent flags instead of states.
 #[derive(Default)]
 struct Facts {
     source: Option<MemberId>,

@@ -1,12 +1,12 @@
-//! An allocator that counts, for tests that guard costs without a clock.
+//! A counting allocator, so that tests can check costs without measuring time.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 thread_local! {
-    /// Bytes that this thread has allocated, less those that it has freed.
+    /// Net bytes allocated by this thread.
     pub static BYTES: Cell<isize> = const { Cell::new(0) };
-    /// Allocations of this thread.
+    /// Number of allocations by this thread.
     static CALLS: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -15,12 +15,12 @@ struct Counted;
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;
 
-// SAFETY: the allocator of the system does everything.
+// SAFETY: every call is forwarded to the system allocator.
 unsafe impl GlobalAlloc for Counted {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         CALLS.set(CALLS.get() + 1);
         BYTES.set(BYTES.get() + layout.size() as isize);
-        // SAFETY: the caller's promises are those that the system's allocator needs.
+        // SAFETY: the caller upholds the same contract that `System` requires.
         unsafe { System.alloc(layout) }
     }
 
@@ -31,7 +31,7 @@ unsafe impl GlobalAlloc for Counted {
     }
 }
 
-/// How many allocations and reallocations this work makes.
+/// Counts the allocations and reallocations that `work` makes.
 pub fn allocations(work: impl FnOnce()) -> usize {
     let before = CALLS.get();
     work();
