@@ -15,6 +15,9 @@ use crate::time::{Mono, Now};
 /// distinguished.
 pub(super) const REQUEST_BIT: u32 = 1 << 31;
 
+/// Interval between periodic contacts, with 10% jitter (`J4`).
+const CONTACT_PERIOD: Duration = Duration::from_secs(5);
+
 /// How long a request is tracked, so that late responses still count.
 const REQUEST_TTL: Duration = Duration::from_secs(10);
 
@@ -144,8 +147,8 @@ impl Contacts {
     }
 
     /// Starts the contact timer at a random phase.
-    pub(super) fn start(&mut self, now: Mono, period: Duration, silence_max: Duration, rng: &mut Rng) {
-        self.period_ends_at = now + rng.up_to(period);
+    pub(super) fn start(&mut self, now: Mono, silence_max: Duration, rng: &mut Rng) {
+        self.period_ends_at = now + rng.up_to(CONTACT_PERIOD);
         self.silence_next = now + silence_max;
         // Stagger members that declared the same peers dead together, so that they do not all contact them in
         // one period.
@@ -239,8 +242,7 @@ impl Detector {
     }
 
     pub(super) fn start_contacts(&mut self, now: Mono, rng: &mut Rng) {
-        let (period, silence_max) = (self.config.contact_period, self.silence_max());
-        self.contacts.start(now, period, silence_max, rng);
+        self.contacts.start(now, self.silence_max(), rng);
     }
 
     /// When to contact a random member if nothing arrives until then.
@@ -254,7 +256,7 @@ impl Detector {
     /// How far a periodic contact may shift to share a wakeup with a heartbeat, since a wakeup costs more
     /// than a datagram. By default, half the time between two heartbeats.
     fn contact_slack(&self) -> Duration {
-        (self.config.beat_period / 4).min(self.config.contact_period / 10)
+        (self.config.beat_period / 4).min(CONTACT_PERIOD / 10)
     }
 
     pub(super) fn contacts_deadline(&self) -> Mono {
@@ -277,7 +279,7 @@ impl Detector {
             self.probe_living(now, id, roster);
         }
         if now + self.contact_slack() >= self.contacts.period_ends_at {
-            self.contacts.period_ends_at = now + rng.jitter(self.config.contact_period, 0.1);
+            self.contacts.period_ends_at = now + rng.jitter(CONTACT_PERIOD, 0.1);
             self.actions.push_back(DetectorAction::ContactDue);
         }
         if now >= self.contacts.knock_at {

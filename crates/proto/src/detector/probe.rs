@@ -37,6 +37,11 @@ const SEARCH_MAX: usize = 256;
 
 /// Shortest probe round.
 const ROUND_MIN: Duration = Duration::from_millis(100);
+/// Longest probe round.
+const ROUND_MAX: Duration = Duration::from_millis(250);
+
+/// After this long without a response from any member, silent peers are marked as dead locally (`D14`).
+pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running probe of a member (`D5`).
 #[derive(Debug, Default)]
@@ -109,10 +114,9 @@ impl Detector {
     /// Duration of one probe round. Based on the target's round-trip time, falling back to the slowest edge
     /// and then to `rtt_initial`.
     pub(super) fn round_of(&self, id: Option<MemberId>) -> Duration {
-        let max = self.config.probe_round_max;
         let own = id.and_then(|id| self.edges.rtt_of(id));
         let rtt = own.or_else(|| self.edges.rtt_largest());
-        rtt.map_or(self.rtt_initial, |r| r.round()).clamp(ROUND_MIN.min(max), max)
+        rtt.map_or(self.rtt_initial, |r| r.round()).clamp(ROUND_MIN, ROUND_MAX)
     }
 
     /// Duration of all rounds of a probe of `id`.
@@ -273,7 +277,7 @@ impl Detector {
             self.metrics.isolated += 1;
             let asking_since = self.answered_at.max(probe.first_began_at);
             self.unanswered = Some((unanswered_since.unwrap_or(asking_since), now));
-            if now - asking_since >= self.config.alone_after {
+            if now - asking_since >= ISOLATION_TIMEOUT {
                 self.declare_alone(now, id);
                 return;
             }

@@ -14,7 +14,9 @@ use crate::wire::Message;
 /// Special hop count that marks a RECORD as a rejection: the joining member's name is taken (`J2`).
 pub const HOP_REFUSED: u8 = 254;
 /// Number of attempts to reach the owner of a name.
-pub(super) const QUESTIONS: u32 = 4;
+const QUESTIONS: u32 = 4;
+/// Maximum time between these attempts.
+const ATTEMPT_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// Minimum time between probes triggered by unsolicited rejections.
 const OWNER_QUERY_INTERVAL: Duration = Duration::from_secs(10);
@@ -54,7 +56,9 @@ pub(super) struct NameProbes {
 }
 
 impl NameProbes {
-    pub(super) fn new(question_gap: Duration) -> NameProbes {
+    pub(super) fn new(join_timeout: Duration) -> NameProbes {
+        // Leave most of the join timeout for the handshake and the pulls.
+        let question_gap = ATTEMPT_INTERVAL_MAX.min(join_timeout / (QUESTIONS + 6));
         NameProbes { question_gap, rival: None, admissions: Vec::new(), owner_queried_at: None }
     }
 

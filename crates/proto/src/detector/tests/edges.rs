@@ -549,7 +549,7 @@ fn rtt_sets_the_round_and_the_recent_maximum_is_forgotten() {
     let mut stranger = w.now;
     stranger.mono = stranger.mono + MS(80);
     w.d.edges.rtt_sample(partner, MS(1_000));
-    assert_eq!(w.d.probe_time(partner), MS(1_250), "at most probe_round_max");
+    assert_eq!(w.d.probe_time(partner), MS(1_250), "each round takes at most 250 ms");
     assert_eq!(w.d.probe_time(id(1_000)), MS(1_250), "the largest of any edge stands in");
     w.d.rtt_max.add(stranger.mono, MS(80));
     assert_eq!(w.d.rtt_max_recent(), MS(80));
