@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
+
 use crate::member::MemberId;
 use crate::record::Tree;
 use crate::time::Mono;
@@ -16,9 +18,8 @@ pub(super) const PAGES_PER_PULL: usize = 8;
 const DATAGRAM_LIVING_MAX: f64 = 200.0;
 /// Step of the linear backoff between PULL retries.
 const RETRY_STEP: Duration = Duration::from_millis(200);
-/// Initial timeout for a source's response to HELLO. It doubles with each retry, up to eight times this
-/// value.
-const ADMISSION_TIMEOUT: Duration = Duration::from_millis(100);
+/// Timeout for a source's response to HELLO, by attempt.
+const ADMISSION_BACKOFF: Backoff = Backoff::with_doublings(Duration::from_millis(100), 3);
 /// Maximum attempts per source.
 pub(super) const TRIES_MAX: u32 = 4;
 /// Maximum out-of-order pages tracked.
@@ -127,7 +128,7 @@ impl Pull {
             } else if self.source.admitted {
                 RETRY_STEP * (1 + self.tries)
             } else {
-                ADMISSION_TIMEOUT * (1 << self.tries_total.min(3))
+                ADMISSION_BACKOFF.delay(self.tries_total)
             };
     }
 
