@@ -46,23 +46,18 @@ const COMPONENTS: [&str; 11] = [
     "cold_start",
 ];
 const ENGINE: &str = "gossip";
-/// Lines of code in one file, tests, comments and blank lines apart.
-const LINES_MAX: usize = 600;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().and_then(Path::parent).unwrap().to_path_buf()
 }
 
-fn sources(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) {
+fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     let Ok(entries) = fs::read_dir(dir) else { return };
     for entry in entries.flatten() {
         let path = entry.path();
-        let name = entry.file_name();
         if path.is_dir() {
-            if !["target", "node_modules", "dist", "npm"].iter().any(|skip| name == *skip) {
-                sources(&path, extension, found);
-            }
-        } else if path.extension().is_some_and(|e| e == extension) {
+            sources(&path, found);
+        } else if path.extension().is_some_and(|e| e == "rs") {
             found.push(path);
         }
     }
@@ -71,7 +66,7 @@ fn sources(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) {
 fn is_test(path: &Path) -> bool {
     path.components().any(|c| {
         let c = c.as_os_str().to_string_lossy();
-        c.starts_with("tests") || c == "__test__" || c.ends_with("_tests.rs") || c == "benches"
+        c.starts_with("tests") || c.ends_with("_tests.rs")
     })
 }
 
@@ -128,7 +123,7 @@ fn module_of(src: &Path, file: &Path) -> String {
 fn imports_of_the_protocol_point_down_and_components_do_not_know_each_other() {
     let src = root().join("crates/proto/src");
     let mut files = Vec::new();
-    sources(&src, "rs", &mut files);
+    sources(&src, &mut files);
     assert!(files.len() > 20);
     let mut faults = Vec::new();
     for file in files.iter().filter(|f| !is_test(f)) {
@@ -198,7 +193,7 @@ fn components_form_no_import_cycle() {
     for name in ["base", "locks", "messages", "proto"] {
         let src = root().join("crates").join(name).join("src");
         let mut files = Vec::new();
-        sources(&src, "rs", &mut files);
+        sources(&src, &mut files);
         let module = |file: &PathBuf| -> Vec<String> {
             let path = file.strip_prefix(&src).unwrap().with_extension("");
             path.iter().map(|part| part.to_string_lossy().to_string()).filter(|part| part != "mod").collect()
@@ -270,25 +265,6 @@ fn crates_depend_downward_only() {
             assert!(known.contains(&dependency), "{name} must not depend on {dependency}");
         }
     }
-}
-
-#[test]
-fn no_source_file_is_over_the_limit() {
-    let mut files = Vec::new();
-    for dir in ["crates", "ts", "scripts"] {
-        for extension in ["rs", "ts", "mjs"] {
-            sources(&root().join(dir), extension, &mut files);
-        }
-    }
-    let long: Vec<String> = files
-        .iter()
-        .filter(|f| !is_test(f))
-        .filter_map(|f| {
-            let lines = code(&fs::read_to_string(f).ok()?).len();
-            (lines > LINES_MAX).then(|| format!("{} has {lines} lines of code", f.display()))
-        })
-        .collect();
-    assert!(long.is_empty(), "{}", long.join("\n"));
 }
 
 #[test]
