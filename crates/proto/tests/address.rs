@@ -142,7 +142,7 @@ impl World {
 const LONG: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_first_member_learns_its_address_from_whoever_joins() {
+fn first_member_learns_its_address_from_joining_peers() {
     let mut world = World::new();
     world.add(&["172.20.0.2", "10.9.0.1"], None, true);
     world.run(LONG);
@@ -165,7 +165,7 @@ fn a_member_that_joins_learns_its_address_from_the_seed() {
 }
 
 #[test]
-fn members_of_two_networks_reach_the_one_between_them_whatever_it_tells() {
+fn peers_on_two_networks_both_reach_a_dual_homed_member() {
     let mut world = World::new();
     world.add(&["10.1.0.1", "10.2.0.1"], None, false);
     world.add(&["10.1.0.2"], Some("10.1.0.1"), true);

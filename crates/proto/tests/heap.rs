@@ -23,7 +23,7 @@ fn heap<T>(make: impl FnOnce() -> T) -> (T, isize) {
 }
 
 #[test]
-fn a_tree_holds_no_more_than_its_elements_need() {
+fn merkle_tree_memory_grows_and_shrinks_with_its_elements() {
     let scatter = |n: u64| (n.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 48) as u16;
     let (mut tree, empty) = heap(MerkleTree::new);
     assert_eq!(empty, 0);
@@ -34,7 +34,7 @@ fn a_tree_holds_no_more_than_its_elements_need() {
 }
 
 #[test]
-fn slow_the_store_needs_at_most_sixty_bytes_beside_each_key_and_value() {
+fn slow_store_overhead_is_at_most_60_bytes_per_entry() {
     const KEYS: usize = 200_000;
     let mut rng = Rng::from_number(1);
     let now = |ms: u64| Now { mono: Mono(ms * 1_000_000), wall: Wall(1_700_000_000_000 + ms) };

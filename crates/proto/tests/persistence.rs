@@ -125,7 +125,7 @@ fn value(gossip: &Gossip, now: Now, key: &str) -> Option<String> {
 }
 
 #[test]
-fn nothing_is_saved_unless_asked_for() {
+fn nothing_is_saved_unless_persistence_is_enabled() {
     let identity =
         Identity { name: "a".into(), generation_stored: None, address: address(1), tags: Tags::new() };
     let mut gossip = Gossip::new(Config::lan(), identity, [1; 32], at(0)).unwrap();
@@ -135,7 +135,7 @@ fn nothing_is_saved_unless_asked_for() {
 }
 
 #[test]
-fn writes_share_batches_and_count_as_saved_only_once_they_are() {
+fn writes_are_batched_and_count_as_saved_only_when_confirmed() {
     let mut gossip = start(at(0), &Disk::default());
     let (first, ..) = drain(&mut gossip, at(100));
     assert!(
@@ -176,7 +176,7 @@ fn writes_share_batches_and_count_as_saved_only_once_they_are() {
 }
 
 #[test]
-fn a_slow_disk_gets_bounded_batches_the_oldest_first() {
+fn backlog_is_saved_in_bounded_batches_oldest_first() {
     let mut gossip = start(at(0), &Disk::default());
     let keys = 2 * ROWS_MAX + 10;
     for n in 0..keys {
@@ -196,7 +196,7 @@ fn a_slow_disk_gets_bounded_batches_the_oldest_first() {
 }
 
 #[test]
-fn a_restart_brings_back_what_was_saved() {
+fn restart_restores_the_saved_state() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     for n in 0..200 {
@@ -250,7 +250,7 @@ fn the_clock_and_the_generation_never_go_back() {
 }
 
 #[test]
-fn a_wall_clock_that_was_wrong_when_something_was_saved_does_not_outlast_the_run() {
+fn wall_clock_jump_during_a_save_does_not_affect_later_stamps() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     set(&mut gossip, at(0), "k", "v");
@@ -276,7 +276,7 @@ fn a_generation_saved_by_a_clock_far_ahead_is_ignored() {
 }
 
 #[test]
-fn what_is_purged_is_removed_from_the_disk() {
+fn purged_tombstones_are_removed_from_disk() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     set(&mut gossip, at(0), "k", "v");
@@ -299,7 +299,7 @@ fn what_is_purged_is_removed_from_the_disk() {
 }
 
 #[test]
-fn members_are_remembered_and_knocked_at_without_seeds() {
+fn saved_peers_are_contacted_after_a_restart_without_seeds() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     let other = |n: u8| Member {
@@ -357,7 +357,7 @@ fn members_are_remembered_and_knocked_at_without_seeds() {
 }
 
 #[test]
-fn the_last_batches_of_a_member_hold_what_was_on_its_way() {
+fn persist_rest_saves_pending_writes_after_a_leave() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     let own = gossip.persist_own(at(0));
@@ -377,7 +377,7 @@ fn the_last_batches_of_a_member_hold_what_was_on_its_way() {
 }
 
 #[test]
-fn rows_that_lie_are_not_believed() {
+fn row_with_a_wrong_key_hash_is_discarded() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     set(&mut gossip, at(0), "k", "v");

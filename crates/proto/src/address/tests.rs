@@ -73,7 +73,7 @@ impl Case {
 }
 
 #[test]
-fn nothing_is_asked_where_the_user_said_the_address() {
+fn configured_address_disables_queries() {
     let (mut own, mut rng) = (OwnAddress::default(), Rng::from_seed([7; 32]));
     assert_eq!(own.next_query(at(0), address("10.9.0.9:7946"), false, &mut rng), None);
     assert_eq!(own.handle_answer(at(0), 1, address("10.9.0.1:7946"), address("10.0.0.1:1"), true), None);
@@ -81,7 +81,7 @@ fn nothing_is_asked_where_the_user_said_the_address() {
 }
 
 #[test]
-fn alone_the_first_answer_replaces_a_guess_and_the_next_does_not() {
+fn first_response_from_a_single_peer_replaces_a_guessed_address() {
     let mut case = Case::new();
     let (asked, me) = (case.nonce(false), case.me);
     let (cluster, other) = (address("10.9.0.1:7946"), address("203.0.113.7:7946"));
@@ -97,7 +97,7 @@ fn alone_the_first_answer_replaces_a_guess_and_the_next_does_not() {
 }
 
 #[test]
-fn who_is_reached_at_its_address_keeps_it() {
+fn confirmed_address_is_kept() {
     let mut case = Case::new();
     let (asked, me) = (case.nonce(false), case.me);
     assert_eq!(case.own.handle_answer(at(1), asked, me, me, true), None);
@@ -105,7 +105,7 @@ fn who_is_reached_at_its_address_keeps_it() {
 }
 
 #[test]
-fn loopback_and_nonsense_are_never_advertised_to_others() {
+fn loopback_and_invalid_addresses_are_never_adopted() {
     let mut case = Case::new();
     for to in
         ["127.0.0.1:7946", "0.0.0.0:7946", "[::1]:7946", "224.0.0.1:7946", "203.0.113.7:0", "10.9.0.1:99"]
@@ -121,7 +121,7 @@ fn loopback_and_nonsense_are_never_advertised_to_others() {
 }
 
 #[test]
-fn one_liar_moves_nobody_and_most_members_do() {
+fn changing_the_address_needs_a_majority_of_votes() {
     let mut case = Case::new();
     let (here, there) = (["172.20.0.2:7946"], ["10.9.0.1:7946"]);
     let lie = ["198.51.100.6:666"];
@@ -134,7 +134,7 @@ fn one_liar_moves_nobody_and_most_members_do() {
 }
 
 #[test]
-fn another_answer_outside_a_round_only_brings_a_round_forward() {
+fn differing_response_outside_a_round_only_schedules_a_round() {
     let mut case = Case::new();
     case.round(&[&["172.20.0.2:7946"]]);
     let (asked, me) = (case.nonce(false), case.me);
@@ -145,7 +145,7 @@ fn another_answer_outside_a_round_only_brings_a_round_forward() {
 }
 
 #[test]
-fn an_address_is_given_up_only_when_it_has_gone() {
+fn address_changes_only_when_its_interface_disappears() {
     let mut case = Case::new();
     let me = case.me;
     let mut look = |proposed: &str, interfaces: &[&str], alone| {
@@ -158,7 +158,7 @@ fn an_address_is_given_up_only_when_it_has_gone() {
 }
 
 #[test]
-fn a_seed_decides_while_nobody_has_confirmed_anything() {
+fn lone_unconfirmed_member_uses_the_route_to_its_seed() {
     let mut case = Case::new();
     let by_seed = Local { by_seed: true, ..local("10.9.0.1:7946", &INTERFACES) };
     let me = case.me;
@@ -168,7 +168,7 @@ fn a_seed_decides_while_nobody_has_confirmed_anything() {
 }
 
 #[test]
-fn a_newcomer_of_an_older_version_finds_the_interface_of_its_network() {
+fn joining_peer_of_an_older_release_selects_the_interface_in_its_subnet() {
     let mut case = Case::new();
     let me = case.me;
     let mut from = |ip: &str| {
@@ -181,7 +181,7 @@ fn a_newcomer_of_an_older_version_finds_the_interface_of_its_network() {
 }
 
 #[test]
-fn interfaces_that_the_user_named_are_the_only_ones() {
+fn address_outside_the_configured_interfaces_is_never_adopted() {
     let mut own = OwnAddress::default();
     let (me, mut rng) = (address("172.20.0.2:7946"), Rng::from_seed([7; 32]));
     let only = Local { only: true, ..local("172.20.0.2:7946", &["172.20.0.2/16"]) };
@@ -239,7 +239,7 @@ mod ways {
     const QUESTIONS_OF_A_CHECK: usize = 4;
 
     #[test]
-    fn the_record_counts_as_long_as_it_works() {
+    fn observed_address_is_used_only_if_the_advertised_one_is_silent() {
         for (recorded_answers, seen_answers) in [(true, true), (true, false), (false, false)] {
             let (ways, recorded, _) = checked(recorded_answers, seen_answers);
             assert_eq!(ways.address_of(M, recorded), recorded);
@@ -253,7 +253,7 @@ mod ways {
     }
 
     #[test]
-    fn what_answered_is_used_at_once_and_looked_at_again() {
+    fn proven_address_is_used_until_the_advertised_one_responds() {
         let (mut ways, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
         let (recorded, seen) = (address("10.0.0.1:7946"), address("172.16.0.1:5001"));
         ways.handle_source(at(0), M, recorded, seen, true, &mut rng);
@@ -272,7 +272,7 @@ mod ways {
     }
 
     #[test]
-    fn the_table_has_a_maximum() {
+    fn observed_addresses_are_bounded() {
         let (mut ways, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
         for id in 1..=2 * OBSERVED_MAX as u64 {
             ways.handle_source(

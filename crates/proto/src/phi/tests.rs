@@ -60,7 +60,7 @@ const NORMAL: [(f64, f64); 31] = [
 ];
 
 #[test]
-fn the_normal_tail_holds_every_row_of_the_reference() {
+fn normal_tail_matches_the_reference_values() {
     for (y, want) in NORMAL {
         let relative = if want == 8.02009 { 1e-6 } else { 1e-12 };
         close(normal_tail(y), want, relative, &format!("y = {y}"));
@@ -154,7 +154,7 @@ fn phi_of_samples_matches_the_reference() {
 }
 
 #[test]
-fn thresholds_become_the_timeouts_of_the_reference() {
+fn timeouts_match_the_reference_values() {
     for (level, normal, pekko, exponential) in
         [(8.0, 5.612, 5.226, 18.42), (12.0, 7.034, 6.292, 27.63), (16.0, 8.222, 7.120, 36.84)]
     {
@@ -206,7 +206,7 @@ fn the_logistic_tail_is_pekkos_formula() {
 }
 
 #[test]
-fn phi_is_finite_whatever_comes() {
+fn phi_and_timeout_are_finite_for_any_input() {
     let values = [
         0.0,
         -0.0,
@@ -298,7 +298,7 @@ proptest! {
     }
 
     #[test]
-    fn the_window_agrees_with_a_recount(
+    fn window_statistics_match_a_full_recomputation(
         capacity in 1usize..20, samples in proptest::collection::vec(0u64..10_000_000, 0..60)
     ) {
         let mut window = ArrivalWindow::new(capacity);
@@ -315,7 +315,7 @@ proptest! {
 }
 
 #[test]
-fn the_history_is_pekkos() {
+fn window_statistics_match_pekko() {
     let mut window = ArrivalWindow::new(20);
     assert!(window.is_empty() && window.mean_ms() == 0.0 && window.std_dev_ms() == 0.0);
     assert_eq!(window.timeout(Threshold::new(Model::Normal, 8.0), ms(1)), None);
@@ -476,7 +476,7 @@ fn pekko_phi_of_two_heartbeats() {
 }
 
 #[test]
-fn pekko_available_after_a_series_dead_when_it_ends() {
+fn pekko_unavailable_while_heartbeats_stop_and_available_when_they_resume() {
     let mut fd =
         scripted(PhiOptions { threshold: 3.0, ..pekko() }, &[0, 1000, 100, 100, 7000, 100, 1000, 100, 100]);
     fd.beat(3);
@@ -563,7 +563,7 @@ fn cassandra_arrival_window() {
 }
 
 #[test]
-fn the_detector_keeps_the_promises_of_the_api() {
+fn detector_applies_defaults_and_rejects_invalid_input() {
     let mut fd = detector(PhiOptions::default());
     assert_eq!(fd.phi(1e9), Ok(0.0));
     fd.heartbeat(1000.0).unwrap();

@@ -73,7 +73,7 @@ fn naive_owner(ring: &HashRing, hash: u64) -> Option<String> {
 }
 
 #[test]
-fn slow_shares_deviate_by_one_over_the_root_of_the_points() {
+fn slow_shares_deviate_by_one_over_sqrt_of_virtual_nodes() {
     for (virtual_nodes, names, rings) in [(16u32, 100usize, 60), (100, 100, 60), (256, 100, 40)] {
         let mut deviations = vec![];
         for seed in 0..rings {
@@ -92,7 +92,7 @@ fn slow_shares_deviate_by_one_over_the_root_of_the_points() {
 }
 
 #[test]
-fn slow_a_join_moves_its_share_and_nothing_between_others() {
+fn slow_adding_a_name_moves_only_its_share_of_keys() {
     let keys: Vec<u64> = (0..20_000u32).map(|key| key_hash(&key.to_le_bytes())).collect();
     for names in [10usize, 50] {
         let (mut moved, mut between) = (0usize, 0usize);
@@ -121,7 +121,7 @@ fn slow_a_join_moves_its_share_and_nothing_between_others() {
 }
 
 #[test]
-fn weights_are_shares_and_a_change_moves_little() {
+fn shares_follow_weights_and_a_weight_increase_only_gains_keys() {
     let mut ring = ring(400, (0..20).map(|name| name.to_string()));
     ring.add(RingMember { weight: 4.0, ..RingMember::new("heavy") }).unwrap();
     ring.add(RingMember { weight: 0.25, ..RingMember::new("light") }).unwrap();
@@ -193,7 +193,7 @@ fn owners_spread_over_zones() {
 }
 
 #[test]
-fn the_version_is_that_of_the_contents() {
+fn version_depends_only_on_contents_and_options() {
     let forward = ring(100, (0..50).map(|name| name.to_string()));
     let backward = ring(100, (0..50).rev().map(|name| name.to_string()));
     let mut detour = ring(100, (10..60).map(|name| name.to_string()));
@@ -228,7 +228,7 @@ fn the_version_is_that_of_the_contents() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_changes_nothing() {
+fn invalid_input_is_rejected_and_leaves_the_ring_unchanged() {
     let mut ring = ring(100, ["a".to_owned()]);
     let version = ring.version();
     for weight in [0.0, -1.0, f64::NAN, f64::INFINITY] {
@@ -250,7 +250,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn key_hashes_are_those_of_the_reference() {
+fn key_hash_matches_the_reference_implementation() {
     // Expected values from the Python package mmh3 5, with `hash_bytes(x64arch=False)`.
     assert_eq!(key_hash(b""), 0x0000_0000_0000_0000);
     assert_eq!(key_hash(b"a"), 0xa794_933c_5556_b01b);
@@ -263,7 +263,7 @@ fn key_hashes_are_those_of_the_reference() {
 }
 
 #[test]
-fn one_change_adds_and_removes() {
+fn batched_change_equals_separate_changes() {
     let mut one = ring(100, (0..20).map(|name| name.to_string()));
     let mut other = one.clone();
     let heavy = RingMember { weight: 2.0, ..RingMember::new("7") };
@@ -286,7 +286,7 @@ proptest! {
 
     /// After any sequence of changes, lookups match the brute-force reference and a freshly built ring.
     #[test]
-    fn the_ring_agrees_with_its_definition(
+    fn lookups_match_the_brute_force_reference(
         steps in proptest::collection::vec((0..12u8, 0..4u8), 1..40), hashes in proptest::collection::vec(any::<u64>(), 20)
     ) {
         let options = RingOptions { virtual_nodes: 7, zone_aware: false };

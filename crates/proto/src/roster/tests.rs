@@ -55,7 +55,7 @@ fn a_higher_generation_replaces_the_slot_and_retires_the_old_id() {
 }
 
 #[test]
-fn the_live_part_merges_by_incarnation_then_state_and_dead_is_never_merged() {
+fn merge_live_orders_by_incarnation_then_liveness_and_ignores_dead() {
     let mut r = roster();
     r.merge(NOW, &member("a", 5, 50, 3, Liveness::Alive));
     let id = MemberId(50);
@@ -73,7 +73,7 @@ fn the_live_part_merges_by_incarnation_then_state_and_dead_is_never_merged() {
 }
 
 #[test]
-fn the_root_counts_the_living_only_and_does_not_depend_on_order() {
+fn root_covers_only_live_members_and_ignores_merge_order() {
     let (mut a, mut b) = (roster(), roster());
     let members: Vec<Member> =
         (0..20).map(|i| member(&format!("m{i}"), 5, 100 + i, i, Liveness::Alive)).collect();
@@ -92,7 +92,7 @@ fn the_root_counts_the_living_only_and_does_not_depend_on_order() {
 }
 
 #[test]
-fn generations_and_incarnations_from_far_ahead_are_refused() {
+fn merge_rejects_far_future_generations_incarnation_jumps_and_bad_ids() {
     let mut r = roster();
     let day = NOW.wall.0 + 86_400_000;
     assert_eq!(
@@ -109,7 +109,7 @@ fn generations_and_incarnations_from_far_ahead_are_refused() {
 }
 
 #[test]
-fn a_full_table_forgets_the_gone_first_and_then_refuses() {
+fn full_table_evicts_a_dead_member_or_rejects_the_new_one() {
     let mut r = roster();
     for i in 0..63 {
         assert_eq!(r.merge(NOW, &member(&format!("m{i}"), 5, 100 + i, 0, Liveness::Alive)), Merged::New);
@@ -125,7 +125,7 @@ fn a_full_table_forgets_the_gone_first_and_then_refuses() {
 }
 
 #[test]
-fn my_name_under_a_winning_id_is_told_and_changes_nothing() {
+fn newer_instance_with_own_name_is_reported_but_not_merged() {
     let mut r = roster();
     assert_eq!(r.merge(NOW, &member("me", 9, 77, 0, Liveness::Alive)), Merged::MyName);
     assert_eq!(r.my_id(), MemberId(1));
@@ -136,7 +136,7 @@ fn my_name_under_a_winning_id_is_told_and_changes_nothing() {
 }
 
 #[test]
-fn picks_are_distinct_living_and_never_oneself() {
+fn picks_are_distinct_live_peers() {
     let mut r = roster();
     for i in 0..40 {
         r.merge(NOW, &member(&format!("m{i}"), 5, 100 + i, 0, Liveness::Alive));
@@ -158,7 +158,7 @@ fn picks_are_distinct_living_and_never_oneself() {
 }
 
 #[test]
-fn rumor_ids_find_the_record_they_name_and_follow_revisions() {
+fn find_rumor_matches_only_the_latest_revision() {
     let mut r = roster();
     r.merge(NOW, &member("a", 5, 50, 0, Liveness::Alive));
     r.index_rumors();

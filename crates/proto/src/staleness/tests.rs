@@ -57,7 +57,7 @@ fn both(a: u64, mine: &HistorySummary, b: u64, theirs: &HistorySummary) -> (Reco
 const LATE: u64 = 200_000;
 
 #[test]
-fn what_both_heard_of_a_member_may_differ_by_half_a_lifetime() {
+fn sync_times_of_a_common_peer_conflict_beyond_half_the_grace_period() {
     let near = u64::from(HALF);
     let mine = told(2, 0, &[(1, LATE), (3, LATE)]);
     let other = told(2, 0, &[(2, LATE), (3, LATE - near)]);
@@ -68,14 +68,14 @@ fn what_both_heard_of_a_member_may_differ_by_half_a_lifetime() {
 }
 
 #[test]
-fn the_side_with_fewer_living_members_loses() {
+fn side_with_fewer_live_members_loses() {
     let mine = told(3, 0, &[(9, LATE), (8, LATE), (7, LATE), (1, 10)]);
     let other = told(2, 0, &[(1, LATE), (2, LATE), (9, 10)]);
     assert_eq!(both(9, &mine, 1, &other), (Reconciliation::Win, Reconciliation::Lose));
 }
 
 #[test]
-fn of_equal_sides_the_one_with_the_smallest_id_wins_whoever_meets() {
+fn tie_goes_to_the_side_with_the_smallest_id_for_any_pair() {
     let mine = |me| told(2, 0, &[(me, LATE), (1, LATE), (5, LATE), (2, 10), (3, 10)]);
     let other = |me| told(2, 0, &[(me, LATE), (2, LATE), (3, LATE), (1, 10), (5, 10)]);
     for (a, b) in [(1, 2), (1, 3), (5, 2), (5, 3)] {
@@ -84,7 +84,7 @@ fn of_equal_sides_the_one_with_the_smallest_id_wins_whoever_meets() {
 }
 
 #[test]
-fn strangers_with_a_long_past_on_both_sides_conflict_and_only_they() {
+fn unrelated_histories_conflict_only_if_both_are_old() {
     let (old, young) = (0, LATE - 100);
     let mine = told(1, old, &[(1, LATE)]);
     assert_eq!(both(1, &mine, 2, &told(1, old, &[(2, LATE)])), (Reconciliation::Win, Reconciliation::Lose));
@@ -97,7 +97,7 @@ fn strangers_with_a_long_past_on_both_sides_conflict_and_only_they() {
 }
 
 #[test]
-fn whom_both_lost_long_ago_joins_nobody_unless_all_were_down() {
+fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
     let mine = told(1, 0, &[(1, LATE), (9, 1_000)]);
     let other = told(1, 0, &[(2, LATE), (9, 1_500)]);
     let (a, b) = both(1, &mine, 2, &other);
@@ -117,14 +117,14 @@ fn whom_both_lost_long_ago_joins_nobody_unless_all_were_down() {
 }
 
 #[test]
-fn told_survives_the_wire() {
+fn summary_round_trips_through_the_wire_format() {
     let mine = HistorySummary { up: second(9), ..told(3, 7, &[(1, LATE), (2, 5)]) };
     let Message::History { living, table } = mine.message(MemberId(1)) else { panic!("no HISTORY") };
     assert_eq!(HistorySummary::from_wire(MemberId(1), living, &table), mine);
 }
 
 #[test]
-fn of_the_living_one_match_speaks_for_all_of_the_lost_none_does() {
+fn match_advances_all_live_peers_but_no_dead_or_returned_ones() {
     let mut a = staleness();
     let mut r = roster(1, &[2, 3, 4]);
     assert_eq!(a.last_synced(at(500), MemberId(1), &r), Some(second(500)), "self is always now");
@@ -141,7 +141,7 @@ fn of_the_living_one_match_speaks_for_all_of_the_lost_none_does() {
 }
 
 #[test]
-fn a_late_answer_of_a_lost_member_does_not_make_it_unheard_of() {
+fn late_match_with_a_dead_peer_keeps_its_sync_time() {
     let mut a = staleness();
     let mut r = roster(1, &[2, 3]);
     r.set_liveness(at(100).mono, MemberId(3), Liveness::Dead);
@@ -152,7 +152,7 @@ fn a_late_answer_of_a_lost_member_does_not_make_it_unheard_of() {
 }
 
 #[test]
-fn heard_stops_before_the_silence_that_ended_in_death() {
+fn sync_time_of_a_dead_peer_predates_its_silence() {
     let mut a = staleness();
     let mut r = roster(1, &[2, 3]);
     a.handle_match(at(1_000), MemberId(2), second(1_000), &r);
@@ -164,7 +164,7 @@ fn heard_stops_before_the_silence_that_ended_in_death() {
 }
 
 #[test]
-fn entries_move_with_whom_was_heard_lately_and_with_strangers_only_after_heard() {
+fn old_entries_need_a_recent_match_or_a_history_exchange() {
     let mut a = staleness();
     let mut r = roster(1, &[2]);
     assert!(a.may_exchange_old(at(10), MemberId(2), &r));
@@ -187,7 +187,7 @@ fn entries_move_with_whom_was_heard_lately_and_with_strangers_only_after_heard()
 }
 
 #[test]
-fn heard_is_answered_and_an_answer_never() {
+fn history_request_is_answered_but_a_response_is_not() {
     let (mut a, mut b) = (staleness(), staleness());
     let (ra, rb) = (roster(1, &[2]), roster(2, &[1]));
     let pending_requests = a.next_request(at(5), MemberId(2), &ra);
@@ -203,7 +203,7 @@ fn heard_is_answered_and_an_answer_never() {
 }
 
 #[test]
-fn a_newcomer_that_joined_empty_takes_over_what_its_source_heard() {
+fn empty_joining_member_adopts_the_history_of_its_source() {
     let mut a = Staleness::new(&Config::lan(), at(99_998));
     let mut r = roster(1, &[]);
     for id in [2, 3] {
@@ -225,7 +225,7 @@ fn a_newcomer_that_joined_empty_takes_over_what_its_source_heard() {
 }
 
 #[test]
-fn who_pulls_tells_nobody_but_its_source_what_it_knows() {
+fn pulling_member_exchanges_history_only_with_its_source() {
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     let mut r = roster(1, &[]);
     for id in [2, 3] {
@@ -253,7 +253,7 @@ fn who_pulls_tells_nobody_but_its_source_what_it_knows() {
 }
 
 #[test]
-fn a_history_that_comes_during_a_takeover_is_handled_after_it_unless_that_takes_long() {
+fn history_received_during_a_takeover_is_postponed_for_up_to_5_s() {
     let r = roster(1, &[2, 3]);
     for (after, is_handled) in [(1, true), (6, false)] {
         let mut a = Staleness::new(&Config::lan(), at(LATE));
@@ -269,7 +269,7 @@ fn a_history_that_comes_during_a_takeover_is_handled_after_it_unless_that_takes_
 }
 
 #[test]
-fn a_postponed_history_is_not_taken_for_that_of_a_new_source() {
+fn postponed_history_is_dropped_when_its_sender_becomes_the_source() {
     let (mut a, r) = (Staleness::new(&Config::lan(), at(LATE)), roster(1, &[2, 3]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_history(at(LATE), MemberId(3), told(1, 0, &[(3, LATE)]), &r);
@@ -278,7 +278,7 @@ fn a_postponed_history_is_not_taken_for_that_of_a_new_source() {
 }
 
 #[test]
-fn who_has_lost_a_conflict_waits_for_the_history_of_a_winner_that_gives_no_entries() {
+fn conflict_loser_awaits_the_history_of_a_winner_without_entries() {
     let (mut a, r) = (staleness(), roster(1, &[2, 3]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_joined();
@@ -287,7 +287,7 @@ fn who_has_lost_a_conflict_waits_for_the_history_of_a_winner_that_gives_no_entri
 }
 
 #[test]
-fn a_question_just_after_an_answer_is_answered_once() {
+fn request_right_after_a_response_is_answered() {
     let (mut a, r) = (staleness(), roster(1, &[2]));
     assert!(a.next_request(at(1), MemberId(2), &r).is_some());
     let answers =
@@ -296,7 +296,7 @@ fn a_question_just_after_an_answer_is_answered_once() {
 }
 
 #[test]
-fn a_source_without_a_table_holds_nobody_up() {
+fn takeover_finishes_without_history_if_the_source_is_gone_or_silent() {
     let r = roster(1, &[2]);
     let pulled = || {
         let mut a = Staleness::new(&Config::lan(), at(LATE));
@@ -334,7 +334,7 @@ fn a_restarted_member_judges_its_absence_by_the_stored_table() {
 }
 
 #[test]
-fn old_begins_at_half_a_lifetime() {
+fn entries_become_old_at_half_the_grace_period() {
     let a = staleness();
     let now = at(LATE);
     let edge = Stamp::at(Wall((START + LATE - u64::from(HALF)) * 1_000 + 999));
@@ -343,7 +343,7 @@ fn old_begins_at_half_a_lifetime() {
 }
 
 #[test]
-fn switched_off_everybody_is_near() {
+fn disabled_check_allows_old_entries_with_any_peer() {
     let mut config = Config::lan();
     config.anti_entropy.stale_check = false;
     let mut a = Staleness::new(&config, at(0));
@@ -356,7 +356,7 @@ fn switched_off_everybody_is_near() {
 }
 
 #[test]
-fn who_took_over_a_past_heard_its_source_just_now_and_the_others_when_the_source_did() {
+fn takeover_adopts_the_sync_times_of_the_source() {
     let r = roster(1, &[2, 3]);
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
@@ -369,7 +369,7 @@ fn who_took_over_a_past_heard_its_source_just_now_and_the_others_when_the_source
 }
 
 #[test]
-fn a_pull_that_hangs_leaves_no_newcomer() {
+fn stalled_pull_stops_accepting_old_entries() {
     let mut a = staleness();
     let r = roster(1, &[2]);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
@@ -382,7 +382,7 @@ fn a_pull_that_hangs_leaves_no_newcomer() {
 }
 
 #[test]
-fn who_was_away_itself_takes_one_match_for_one_member_only() {
+fn match_after_a_long_absence_advances_only_that_peer() {
     let mut a = staleness();
     let r = roster(1, &[2, 3]);
     a.handle_match(at(100), MemberId(2), second(97), &r);
@@ -392,7 +392,7 @@ fn who_was_away_itself_takes_one_match_for_one_member_only() {
 }
 
 #[test]
-fn who_holds_nothing_old_takes_over_its_source_and_forgets_what_its_disk_told() {
+fn takeover_without_old_entries_discards_the_restored_table() {
     let r = roster(1, &[2, 3]);
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     a.restore(&[(MemberId(3), second(LATE - 20))], &r);
@@ -402,7 +402,7 @@ fn who_holds_nothing_old_takes_over_its_source_and_forgets_what_its_disk_told() 
 }
 
 #[test]
-fn who_has_been_here_for_long_takes_over_no_past_unasked() {
+fn history_is_old_after_half_the_grace_period_until_a_rejoin() {
     let a = Staleness::new(&Config::lan(), at(100));
     assert!(!a.has_old_history(at(100 + u64::from(HALF))));
     assert!(
@@ -481,7 +481,7 @@ fn decide(a: &Side, b: &Side) -> (usize, bool) {
 }
 
 #[test]
-fn every_row_of_the_table_of_decisions_matches_a_plain_model() {
+fn compare_matches_the_reference_model_for_every_row() {
     let (mut rng, mut rows) = (Rng::from_number(1), [[0; 2]; 4]);
     for _ in 0..50_000 {
         let a = 1 + rng.below(6);
@@ -519,7 +519,7 @@ impl Facts {
 }
 
 #[test]
-fn a_takeover_goes_through_its_states_as_a_plain_model_does() {
+fn takeover_matches_the_reference_model() {
     let mut rng = Rng::from_number(1);
     let (mut takeover, mut facts) =
         (Takeover::new(second(100)), Facts { trusts_pages: true, ..Facts::default() });

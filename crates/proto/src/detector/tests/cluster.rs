@@ -312,7 +312,7 @@ fn crashes(n: u64, loss: f64, count: usize, seed: u64) -> Vec<(Duration, Duratio
 }
 
 #[test]
-fn an_idle_cluster_sends_two_and_a_half_datagrams_a_second_and_accuses_nobody() {
+fn idle_member_sends_under_2_5_datagrams_per_second_and_suspects_no_peer() {
     for n in [20, 100] {
         let mut cluster = Cluster::new(n, 0.0, n);
         cluster.run(MS(10_000));
@@ -326,7 +326,7 @@ fn an_idle_cluster_sends_two_and_a_half_datagrams_a_second_and_accuses_nobody() 
 }
 
 #[test]
-fn each_pair_has_one_edge_while_few_live() {
+fn small_cluster_has_exactly_one_edge_per_pair() {
     for n in [2u64, 3, 5, 8] {
         let mut cluster = Cluster::new(n, 0.0, n);
         cluster.run(MS(10_000));
@@ -344,7 +344,7 @@ fn each_pair_has_one_edge_while_few_live() {
 /// Simulates 200 crashes per cluster size and loss rate: ten per cluster of 100 members, two per cluster
 /// of 10.
 #[test]
-fn slow_crashes_are_known_to_all_within_the_acceptance_times() {
+fn slow_all_members_detect_crashes_within_the_target_times() {
     for (n, loss, first_ms, last_ms, p99_ms) in [
         (10, 0.0, 1_600, 5_800, 7_000),
         (10, 0.3, 1_600, 6_000, 8_000),
@@ -364,7 +364,7 @@ fn slow_crashes_are_known_to_all_within_the_acceptance_times() {
 }
 
 #[test]
-fn slow_loss_alone_kills_nobody() {
+fn slow_packet_loss_causes_no_false_deaths() {
     for loss in [0.2, 0.3] {
         let mut cluster = Cluster::new(50, loss, 5);
         cluster.run(MS(720_000));

@@ -4,7 +4,7 @@ use super::*;
 use crate::detector::edges::chooses;
 
 #[test]
-fn d1_k_random_partners_are_chosen_and_their_first_beats_leave_at_once() {
+fn d1_start_chooses_partners_and_sends_first_beats_immediately() {
     let w = World::started(100);
     assert_eq!(w.partners().len(), 2);
     for p in w.partners() {
@@ -13,7 +13,7 @@ fn d1_k_random_partners_are_chosen_and_their_first_beats_leave_at_once() {
 }
 
 #[test]
-fn d1_while_few_live_every_pair_is_one_edge() {
+fn d1_small_cluster_is_fully_connected() {
     for (a, b) in (1..=9).flat_map(|a| (1..=9).map(move |b| (a, b))).filter(|(a, b)| a != b) {
         assert_ne!(chooses(id(a), id(b)), chooses(id(b), id(a)), "{a} {b}");
     }
@@ -30,7 +30,7 @@ fn d1_while_few_live_every_pair_is_one_edge() {
 }
 
 #[test]
-fn d1_a_partner_that_dies_leaves_or_is_retired_is_replaced_at_once() {
+fn d1_partner_is_replaced_when_it_dies_leaves_or_restarts() {
     for how in 0..3 {
         let mut w = World::started(50);
         let lost = w.partners().pop_first().unwrap();
@@ -48,7 +48,7 @@ fn d1_a_partner_that_dies_leaves_or_is_retired_is_replaced_at_once() {
 }
 
 #[test]
-fn d1_all_partners_are_chosen_anew_when_the_living_have_doubled() {
+fn d1_partners_are_chosen_again_when_the_cluster_doubles() {
     let mut w = World::started(20);
     let before = w.partners();
     (21..40).for_each(|n| w.join(n));
@@ -65,7 +65,7 @@ fn d1_all_partners_are_chosen_anew_when_the_living_have_doubled() {
 }
 
 #[test]
-fn d1_answers_only_through_relays_twice_running_replace_the_partner() {
+fn d1_partner_is_replaced_after_two_consecutive_relayed_responses() {
     let mut w = World::started(50);
     w.run(MS(5_000));
     let victim = w.partners().pop_first().unwrap();
@@ -88,7 +88,7 @@ fn d1_answers_only_through_relays_twice_running_replace_the_partner() {
 }
 
 #[test]
-fn d1_observe_adds_a_lasting_edge_that_follows_the_name() {
+fn d1_observe_adds_a_permanent_edge_that_survives_a_restart() {
     let mut w = World::started(50);
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
     w.d.observe(w.now, other, &w.roster).unwrap();
@@ -110,7 +110,7 @@ fn d1_observe_adds_a_lasting_edge_that_follows_the_name() {
 }
 
 #[test]
-fn d2_beats_go_in_turn_one_each_h_over_partners_with_two_percent_jitter() {
+fn d2_beats_rotate_among_partners_with_two_percent_jitter() {
     let mut w = World::started(100);
     w.run(MS(100_000));
     let beats = w.logged(0, |a| matches!(a, DetectorAction::Beat { once: false, .. }));
@@ -129,7 +129,7 @@ fn d2_beats_go_in_turn_one_each_h_over_partners_with_two_percent_jitter() {
 }
 
 #[test]
-fn d2_more_edges_than_partners_share_the_same_two_moments() {
+fn d2_extra_edges_share_the_wakeups_of_the_partners() {
     for observed in [0, 4] {
         let mut w = World::started(8);
         for n in 0..observed {
@@ -152,7 +152,7 @@ fn d2_more_edges_than_partners_share_the_same_two_moments() {
 }
 
 #[test]
-fn d3_an_interval_is_no_sample_when_other_groups_have_shortened_it() {
+fn d3_interval_shortened_by_regrouping_is_not_sampled() {
     let mut w = World::started(8);
     for round in 0..60u64 {
         w.run(MS(7_000 + 171 * (round % 11)));
@@ -171,7 +171,7 @@ fn d3_an_interval_is_no_sample_when_other_groups_have_shortened_it() {
 }
 
 #[test]
-fn d2_no_partner_waits_over_h_when_edges_come_and_go() {
+fn d2_heartbeat_interval_stays_bounded_when_edges_change() {
     let mut w = World::new(40, |c| c.detector.partners = 4);
     w.start();
     let mut last: BTreeMap<MemberId, Mono> = BTreeMap::new();
@@ -194,7 +194,7 @@ fn d2_no_partner_waits_over_h_when_edges_come_and_go() {
 }
 
 #[test]
-fn d2_a_first_beat_without_its_ack_within_p_starts_a_probe() {
+fn d2_unacknowledged_first_beat_starts_a_probe() {
     let mut w = World::new(50, |_| {});
     w.down = (2..=50).map(id).collect();
     w.start();
@@ -207,7 +207,7 @@ fn d2_a_first_beat_without_its_ack_within_p_starts_a_probe() {
 }
 
 #[test]
-fn d2_a_contact_to_a_living_member_must_be_acknowledged_within_p() {
+fn d2_unacknowledged_contact_starts_a_probe_only_of_a_live_member() {
     let mut w = World::started(50);
     w.run(MS(3_000));
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
@@ -237,7 +237,7 @@ fn d2_a_contact_to_a_living_member_must_be_acknowledged_within_p() {
 }
 
 #[test]
-fn d3_samples_are_intervals_over_steps_and_nothing_else() {
+fn d3_only_regular_heartbeat_intervals_are_sampled() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
     let samples = |w: &World| w.d.edges.watched_record(id(x)).unwrap().samples();
@@ -276,7 +276,7 @@ fn d3_samples_are_intervals_over_steps_and_nothing_else() {
 }
 
 #[test]
-fn d3_a_lost_beat_within_the_limit_is_a_sample_of_half_its_interval() {
+fn d3_interval_with_one_lost_beat_is_sampled_at_half_its_length() {
     let mut w = World::new(50, |c| c.detector.model = crate::phi::Model::Exponential);
     w.start();
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
@@ -290,7 +290,7 @@ fn d3_a_lost_beat_within_the_limit_is_a_sample_of_half_its_interval() {
 }
 
 #[test]
-fn d3_an_edge_chosen_anew_starts_above_its_old_numbers() {
+fn d3_recreated_edge_starts_above_its_old_sequence_numbers() {
     let mut w = World::started(10);
     w.run(MS(60_000));
     let p = w.partners().pop_first().unwrap();
@@ -310,7 +310,7 @@ fn d3_an_edge_chosen_anew_starts_above_its_old_numbers() {
 }
 
 #[test]
-fn d3_a_record_goes_with_the_member_and_when_it_does_not_beat_me() {
+fn d3_monitoring_stops_when_the_peer_dies_or_drops_the_edge() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
     w.beat(x, 1);
@@ -327,7 +327,7 @@ fn d3_a_record_goes_with_the_member_and_when_it_does_not_beat_me() {
 }
 
 #[test]
-fn d3_at_most_64_choosers_have_a_record() {
+fn d3_at_most_64_incoming_edges_are_monitored() {
     let mut w = World::started(100);
     let kept = (2..=100).filter(|&n| w.beat(n, 1)).count();
     assert_eq!(kept, WATCHED_MAX);
@@ -337,7 +337,7 @@ fn d3_at_most_64_choosers_have_a_record() {
 }
 
 #[test]
-fn d3_the_ack_of_a_ping_says_whether_i_beat_the_asker() {
+fn d3_ping_ack_reports_whether_the_prober_is_a_partner() {
     let mut w = World::started(50);
     let partner = w.partners().pop_first().unwrap();
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
@@ -356,7 +356,7 @@ fn d3_the_ack_of_a_ping_says_whether_i_beat_the_asker() {
 }
 
 #[test]
-fn d4_silence_over_the_limit_starts_a_probe_and_its_end_counts_as_an_arrival() {
+fn d4_overdue_heartbeat_starts_a_probe_and_a_response_resets_the_timer() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
     w.beat(x, 1);
@@ -370,7 +370,7 @@ fn d4_silence_over_the_limit_starts_a_probe_and_its_end_counts_as_an_arrival() {
 }
 
 #[test]
-fn d14_and_d15_silence_from_all_leads_to_contacts_then_to_the_flag() {
+fn d15_total_silence_triggers_contacts_and_then_the_deaf_flag() {
     let mut w = World::started(50);
     w.run(MS(10_000));
     w.down = (2..=50).map(id).collect();
@@ -390,7 +390,7 @@ fn d14_and_d15_silence_from_all_leads_to_contacts_then_to_the_flag() {
 }
 
 #[test]
-fn d15_the_deaf_flag_makes_a_partner_probe_and_no_deaf_beat_ends_that() {
+fn d15_deaf_flag_starts_a_probe_that_deaf_beats_do_not_cancel() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
     w.down.insert(id(x));
@@ -407,7 +407,7 @@ fn d15_the_deaf_flag_makes_a_partner_probe_and_no_deaf_beat_ends_that() {
 }
 
 #[test]
-fn j4_contact_periods_and_targets() {
+fn j4_contacts_are_periodic_and_include_a_share_of_dead_members() {
     let mut w = World::started(20);
     w.run(MS(500_000));
     let due: Vec<Mono> =
@@ -439,7 +439,7 @@ fn j4_contact_periods_and_targets() {
 }
 
 #[test]
-fn j4_while_few_live_a_member_that_never_sent_a_heartbeat_is_contacted() {
+fn j4_small_cluster_contacts_a_member_that_never_sent_a_heartbeat() {
     let mut w = World::started(5);
     assert_eq!(w.partners(), BTreeSet::from([id(3), id(5)]));
     w.beat(4, 1);
@@ -449,7 +449,7 @@ fn j4_while_few_live_a_member_that_never_sent_a_heartbeat_is_contacted() {
 }
 
 #[test]
-fn j4_who_sees_a_revival_knocks_at_one_more_dead_member_within_a_second() {
+fn j4_revival_triggers_one_contact_to_a_dead_member_within_a_second() {
     let mut w = World::started(20);
     w.run(MS(10_000));
     (2..=4).for_each(|n| {
@@ -475,7 +475,7 @@ fn j4_who_sees_a_revival_knocks_at_one_more_dead_member_within_a_second() {
 }
 
 #[test]
-fn contacts_that_wait_are_sent_in_time_and_the_oldest_go_when_full() {
+fn scheduled_contacts_are_sent_on_time_and_overflow_drops_the_oldest() {
     let mut w = World::started(100);
     w.run(MS(1));
     let from = w.log.len();
@@ -490,7 +490,7 @@ fn contacts_that_wait_are_sent_in_time_and_the_oldest_go_when_full() {
 }
 
 #[test]
-fn phi_of_users() {
+fn phi_depends_on_liveness_and_monitoring() {
     let mut w = World::started(50);
     w.run(MS(30_000));
     let partner = w.partners().pop_first().unwrap();
@@ -511,7 +511,7 @@ fn phi_of_users() {
 }
 
 #[test]
-fn acks_are_matched_once_and_edge_and_request_told_apart() {
+fn ack_matches_only_its_own_request_and_only_once() {
     let mut w = World::new(50, |_| {});
     w.down = (2..=50).map(id).collect();
     w.start();
@@ -534,7 +534,7 @@ fn acks_are_matched_once_and_edge_and_request_told_apart() {
 }
 
 #[test]
-fn rtt_sets_the_round_and_the_recent_maximum_is_forgotten() {
+fn probe_time_follows_the_rtt_and_the_recent_maximum_expires() {
     let mut w = World::new(50, |c| {
         c.rtt_initial = MS(180);
         c.detector.beat_period = Duration::from_secs(1);
@@ -558,7 +558,7 @@ fn rtt_sets_the_round_and_the_recent_maximum_is_forgotten() {
 }
 
 #[test]
-fn after_a_stall_beats_keep_their_turn_and_their_pace_is_not_sampled() {
+fn beats_after_a_pause_keep_their_spacing_and_skip_one_sample() {
     let mut w = World::started(50);
     w.run(MS(20_000));
     w.stall(MS(8_000));
@@ -573,7 +573,7 @@ fn after_a_stall_beats_keep_their_turn_and_their_pace_is_not_sampled() {
 }
 
 #[test]
-fn stop_ends_beats_and_contacts_and_answers_go_on() {
+fn stop_halts_beats_and_contacts_but_pings_are_still_answered() {
     let mut w = World::started(50);
     w.run(MS(3_000));
     w.d.stop();

@@ -32,7 +32,7 @@ fn d16_two_witnesses_leave_one_round_to_refute() {
 }
 
 #[test]
-fn d16_one_witness_is_an_accuser_like_any_other() {
+fn d16_single_witness_counts_as_an_ordinary_accuser() {
     let (mut w, x) = quiet(100);
     witnessed(&mut w, x, &[7]);
     w.suspect(x, 0, &[8]);
@@ -42,7 +42,7 @@ fn d16_one_witness_is_an_accuser_like_any_other() {
 }
 
 #[test]
-fn d16_witnesses_take_the_places_of_other_accusers() {
+fn d16_witnesses_replace_ordinary_accusers() {
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     assert_eq!(witnessed(&mut w, x, &[7]), News::MoreAccusers, "it knows more now");
@@ -59,7 +59,7 @@ fn d16_one_witness_is_enough_for_two_members() {
 }
 
 #[test]
-fn d16_who_sees_all_others_end_needs_no_other_witness() {
+fn d16_one_witness_suffices_if_it_saw_all_other_members_exit() {
     let (mut w, x) = quiet(4);
     let others: Vec<u64> = (2..=4).filter(|other| *other != x).collect();
     w.down.extend(others.iter().map(|other| id(*other)));
@@ -73,7 +73,7 @@ fn d16_who_sees_all_others_end_needs_no_other_witness() {
 }
 
 #[test]
-fn d16_an_open_line_speaks_for_the_accused() {
+fn d16_open_connection_extends_the_time_to_refute() {
     let (mut w, x) = quiet(100);
     w.d.handle_line(w.now, id(x), true);
     witnessed(&mut w, x, &[7, 8]);
@@ -89,7 +89,7 @@ fn d16_an_open_line_speaks_for_the_accused() {
 }
 
 #[test]
-fn d16_a_living_member_refutes() {
+fn d16_live_member_can_refute_two_witnesses() {
     let (mut w, x) = quiet(100);
     witnessed(&mut w, x, &[7, 8]);
     w.run(MS(50));
@@ -99,7 +99,7 @@ fn d16_a_living_member_refutes() {
 }
 
 #[test]
-fn d16_every_pair_has_a_line_and_later_some_random_ones() {
+fn d16_small_cluster_connects_all_pairs_and_large_cluster_a_stable_sample() {
     let partners = |w: &mut World| w.d.line_partners(&w.roster, &[]);
     let mut w = World::started(8);
     let mine = partners(&mut w);
@@ -119,7 +119,7 @@ fn d16_every_pair_has_a_line_and_later_some_random_ones() {
 }
 
 #[test]
-fn d16_members_that_came_later_get_as_many_lines_as_the_first() {
+fn d16_connections_are_spread_evenly_regardless_of_join_order() {
     let chosen_of = |count| (1_001..=1_100).flat_map(move |me| preferred(id(me), (1..=count).map(id), 8));
     let to_later = chosen_of(100).filter(|p| p.0 > 50).count();
     assert!((340..=460).contains(&to_later), "{to_later} of 800");
@@ -129,7 +129,7 @@ fn d16_members_that_came_later_get_as_many_lines_as_the_first() {
 }
 
 #[test]
-fn d16_some_look_after_one_witness_and_nobody_after_two() {
+fn d16_ports_are_checked_only_while_there_is_one_witness() {
     let asked = |witnesses: &[u64]| {
         let (mut w, x) = quiet(20);
         witnessed(&mut w, x, witnesses);
@@ -148,7 +148,7 @@ fn d16_some_look_after_one_witness_and_nobody_after_two() {
 }
 
 #[test]
-fn d16_a_reported_end_counts_as_all_witnesses_and_the_mark_is_no_phi() {
+fn d16_reported_exit_counts_as_enough_witnesses() {
     let (mut w, x) = quiet(100);
     witnessed(&mut w, x, &[7]);
     assert_eq!(w.d.phi(w.now, id(x), &w.roster), Some(f64::INFINITY));

@@ -16,7 +16,7 @@ fn probing(n: u64, change: impl FnOnce(&mut Config)) -> (World, MemberId) {
 }
 
 #[test]
-fn d5_five_rounds_of_pings_and_from_the_second_three_fresh_relays() {
+fn d5_probe_has_five_rounds_with_three_new_relays_from_the_second() {
     let (mut w, x) = probing(100, |_| {});
     w.run(MS(499));
     let began = w.log[0].0;
@@ -36,7 +36,7 @@ fn d5_five_rounds_of_pings_and_from_the_second_three_fresh_relays() {
 }
 
 #[test]
-fn d5_an_answer_direct_or_relayed_a_beat_or_a_newer_incarnation_ends_it() {
+fn d5_probe_stops_on_an_ack_a_beat_or_a_newer_incarnation() {
     for how in 0..4 {
         let (mut w, x) = probing(100, |_| {});
         w.run(MS(150));
@@ -61,7 +61,7 @@ fn d5_an_answer_direct_or_relayed_a_beat_or_a_newer_incarnation_ends_it() {
 }
 
 #[test]
-fn d5_the_beat_of_a_suspect_ends_nothing_and_its_pings_carry_the_accusation() {
+fn d5_probe_of_a_suspect_carries_the_claim_and_ignores_beats() {
     let mut w = World::started(100);
     w.run(MS(10_000));
     let x = (2..=100).find(|&p| !w.partners().contains(&id(p))).unwrap();
@@ -87,7 +87,7 @@ fn d5_the_beat_of_a_suspect_ends_nothing_and_its_pings_carry_the_accusation() {
 }
 
 #[test]
-fn d6a_a_subject_that_is_gone_is_not_accused() {
+fn d6a_target_that_left_is_not_suspected() {
     let (mut w, x) = probing(100, |_| {});
     w.run(MS(450));
     w.set(x, Liveness::Left);
@@ -97,7 +97,7 @@ fn d6a_a_subject_that_is_gone_is_not_accused() {
 }
 
 #[test]
-fn d6b_without_any_answer_i_am_isolated_and_accuse_nobody() {
+fn d6b_isolated_member_backs_off_and_suspects_no_peer() {
     let (mut w, x) = probing(100, |_| {});
     w.down = (2..=100).map(id).collect();
     let attempts = |w: &World| {
@@ -124,7 +124,7 @@ fn d6b_without_any_answer_i_am_isolated_and_accuse_nobody() {
 }
 
 #[test]
-fn d6c_others_answer_but_no_relay_does_three_repetitions_stretched() {
+fn d6c_probe_without_receipts_is_retried_three_times_with_longer_rounds() {
     let (mut w, x) = probing(100, |_| {});
     w.receipts_lost = true;
     let took = w.run_until(|a| is_accuse(a, x));
@@ -138,7 +138,7 @@ fn d6c_others_answer_but_no_relay_does_three_repetitions_stretched() {
 }
 
 #[test]
-fn d6d_with_nobody_to_relay_i_accuse() {
+fn d6d_target_is_suspected_when_no_relay_exists() {
     let mut w = World::started(2);
     w.run(MS(10_000));
     w.down.insert(id(2));
@@ -151,7 +151,7 @@ fn d6d_with_nobody_to_relay_i_accuse() {
 }
 
 #[test]
-fn d7_the_accusation_carries_the_phi_of_the_edge() {
+fn d7_accusation_carries_the_measured_phi() {
     let mut w = World::started(50);
     w.run(MS(60_000));
     let p = w.partners().pop_first().unwrap();
@@ -191,7 +191,7 @@ fn relays_serve_known_members_only() {
 }
 
 #[test]
-fn a_relay_passes_on_the_answer_of_the_member_that_was_meant_and_of_no_other() {
+fn relay_forwards_only_the_ack_of_the_intended_target() {
     // Member 7 has taken over the address of dead member 9, so it receives and answers PINGs meant for 9.
     let mut w = World::started(20);
     w.d.handle_ping_via(w.now, id(5), 77, id(9), &w.roster);
@@ -246,7 +246,7 @@ fn receipts_count_only_from_relays_that_were_asked() {
 }
 
 #[test]
-fn beyond_1024_probes_wait_in_order_and_the_oldest_are_dropped() {
+fn probes_beyond_1024_are_queued_and_overflow_drops_the_oldest() {
     let mut w = World::new(2_200, |_| {});
     w.start();
     w.run(MS(10));

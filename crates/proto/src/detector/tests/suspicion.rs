@@ -12,7 +12,7 @@ fn quiet(n: u64) -> (World, u64) {
 }
 
 #[test]
-fn d8_news_more_accusers_and_old() {
+fn d8_handle_suspicion_reports_new_suspicions_and_new_accusers() {
     let (mut w, x) = quiet(100);
     assert_eq!(w.suspect(x, 3, &[7]), News::New);
     assert_eq!(w.d.claim_of(id(x)).unwrap().incarnation, Incarnation(3));
@@ -31,7 +31,7 @@ fn d8_news_more_accusers_and_old() {
 }
 
 #[test]
-fn d8_who_has_a_record_checks_and_of_the_others_three_in_n() {
+fn d8_monitors_always_probe_a_suspect_and_others_with_probability_3_in_n() {
     let (mut w, x) = quiet(100);
     w.beat(x, 1);
     w.suspect(x, 0, &[7]);
@@ -48,7 +48,7 @@ fn d8_who_has_a_record_checks_and_of_the_others_three_in_n() {
 }
 
 #[test]
-fn d8_my_own_accusation_starts_no_probe() {
+fn d8_own_accusation_starts_no_probe() {
     let (mut w, x) = quiet(100);
     w.beat(x, 1);
     w.suspect(x, 0, &[1]);
@@ -56,7 +56,7 @@ fn d8_my_own_accusation_starts_no_probe() {
 }
 
 #[test]
-fn d9_patience_is_short_with_c_accusers_or_a_dead_claim_and_double_below() {
+fn d9_timeout_doubles_without_a_second_accuser_or_dead_claim() {
     let declared = |w: &mut World, x: u64| w.run_until(|a| *a == DetectorAction::Declare { id: id(x) });
     let within = |took: Duration, ms: u64| assert!(took >= MS(ms - 5) && took <= MS(ms + 10), "{took:?}");
     let (mut w, x) = quiet(1_000);
@@ -86,7 +86,7 @@ fn d9_patience_is_short_with_c_accusers_or_a_dead_claim_and_double_below() {
 }
 
 #[test]
-fn d9_the_claim_of_one_accuser_is_spread_once_more_when_half_of_the_patience_is_over() {
+fn d9_claim_with_one_accuser_is_gossiped_again_at_half_the_timeout() {
     let reminders = |w: &World| w.logged(0, |a| matches!(a, DetectorAction::Remind { .. }));
     let (mut w, x) = quiet(1_000);
     let began = w.now.mono;
@@ -111,7 +111,7 @@ fn d9_the_claim_of_one_accuser_is_spread_once_more_when_half_of_the_patience_is_
 }
 
 #[test]
-fn d9_an_ack_does_not_end_a_suspicion_a_newer_incarnation_does() {
+fn d9_suspicion_is_cancelled_by_a_newer_incarnation_but_not_by_an_ack() {
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     w.down.clear();
@@ -135,7 +135,7 @@ fn d9_an_ack_does_not_end_a_suspicion_a_newer_incarnation_does() {
 }
 
 #[test]
-fn d10_four_questions_within_the_last_probe_time() {
+fn d10_four_final_pings_are_sent_in_the_last_probe_time() {
     let (mut w, x) = quiet(1_000);
     let began = w.now.mono;
     w.suspect(x, 0, &[7, 8]);
@@ -153,7 +153,7 @@ fn d10_four_questions_within_the_last_probe_time() {
 }
 
 #[test]
-fn d10_who_may_be_deaf_asks_again_and_buries_nobody() {
+fn d10_isolated_member_repeats_final_pings_and_declares_no_death() {
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     w.run(MS(3_000));
@@ -178,7 +178,7 @@ fn d10_who_may_be_deaf_asks_again_and_buries_nobody() {
 }
 
 #[test]
-fn d10_who_hears_nobody_asks_few_of_many_suspects_at_a_time() {
+fn d10_isolated_member_limits_concurrent_final_pings() {
     let (mut w, _) = quiet(100);
     for n in 20..=70 {
         w.suspect(n, 0, &[7, 8]);
@@ -195,7 +195,7 @@ fn d10_who_hears_nobody_asks_few_of_many_suspects_at_a_time() {
 }
 
 #[test]
-fn d10_after_a_stall_the_questions_are_asked_before_the_verdict() {
+fn d10_final_pings_precede_the_death_even_after_a_pause() {
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     w.stall(MS(30_000));
@@ -207,7 +207,7 @@ fn d10_after_a_stall_the_questions_are_asked_before_the_verdict() {
 }
 
 #[test]
-fn d11_a_death_replaces_the_partner_and_sweeps_at_most_four_contacts() {
+fn d11_death_replaces_the_partner_and_schedules_at_most_four_contacts() {
     let mut w = World::started(100);
     w.run(MS(10_000));
     let p = w.partners().pop_first().unwrap();
@@ -229,7 +229,7 @@ fn d11_a_death_replaces_the_partner_and_sweeps_at_most_four_contacts() {
 }
 
 #[test]
-fn d12_a_dead_claim_about_a_living_member_only_asks_it() {
+fn d12_dead_claim_about_a_live_member_only_starts_a_probe() {
     let (mut w, x) = quiet(100);
     w.refute(x, 5);
     assert_eq!(w.report_dead(x, 4, 9), DeathNews::Ignored);
@@ -251,7 +251,7 @@ fn d12_a_dead_claim_about_a_living_member_only_asks_it() {
 }
 
 #[test]
-fn c_is_one_while_two_live_also_when_the_third_dies_meanwhile() {
+fn one_accuser_suffices_once_the_cluster_shrinks_to_two() {
     let mut w = World::new(3, |_| {});
     w.start();
     w.run(MS(10_000));
