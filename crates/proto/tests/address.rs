@@ -34,7 +34,7 @@ struct World {
     sent: u64,
 }
 
-fn near(a: IpAddr, b: IpAddr) -> bool {
+fn same_subnet(a: IpAddr, b: IpAddr) -> bool {
     Interface { ip: a, prefix: 24 }.reaches(b)
 }
 
@@ -81,7 +81,7 @@ impl World {
                     self.hosts[host].wait = until;
                     return;
                 }
-                Output::Transmit { to } => self.carry(host, to, &bytes),
+                Output::Transmit { to } => self.deliver(host, to, &bytes),
                 Output::Event(Event::AddressChosen { address, .. }) => self.hosts[host].chosen.push(address),
                 Output::Open { stream, .. } => {
                     let now = self.clock();
@@ -94,28 +94,28 @@ impl World {
 
     /// Delivers a datagram if both machines share a subnet, using the sender's address in that subnet as the
     /// source.
-    fn carry(&mut self, host: usize, to: SocketAddr, bytes: &[u8]) {
-        let source = self.hosts[host].ips.iter().copied().find(|&ip| near(ip, to.ip()));
+    fn deliver(&mut self, host: usize, to: SocketAddr, bytes: &[u8]) {
+        let source = self.hosts[host].ips.iter().copied().find(|&ip| same_subnet(ip, to.ip()));
         let receiver = self.hosts.iter().position(|h| h.ips.contains(&to.ip()));
         if let (Some(source), Some(receiver)) = (source, receiver) {
             self.sent += 1;
-            let parcel = (receiver, SocketAddr::new(source, PORT), bytes.to_vec());
-            self.queue.insert((self.now + MS, self.sent), parcel);
+            let datagram = (receiver, SocketAddr::new(source, PORT), bytes.to_vec());
+            self.queue.insert((self.now + MS, self.sent), datagram);
         }
     }
 
     fn run(&mut self, time: Duration) {
         let end = self.now + time.as_nanos() as u64;
         loop {
-            let parcel = self.queue.first_key_value().map(|((at, _), _)| *at);
+            let datagram = self.queue.first_key_value().map(|((at, _), _)| *at);
             let timer = self.hosts.iter().map(|h| h.wait.0).min().unwrap();
-            let next = parcel.unwrap_or(u64::MAX).min(timer);
+            let next = datagram.unwrap_or(u64::MAX).min(timer);
             if next > end {
                 self.now = end;
                 return;
             }
             self.now = self.now.max(next);
-            if parcel == Some(next) {
+            if datagram == Some(next) {
                 let (_, (to, from, bytes)) = self.queue.pop_first().unwrap();
                 let now = self.clock();
                 self.hosts[to].gossip.handle_datagram(now, from, &bytes);

@@ -28,7 +28,7 @@ fn address(n: u8) -> SocketAddr {
 #[derive(Default)]
 struct Disk {
     own: Option<Own>,
-    heard: Vec<(MemberId, Second)>,
+    history: Vec<(MemberId, Second)>,
     members: BTreeMap<Arc<str>, Acquaintance>,
     entries: BTreeMap<u64, Arc<Entry>>,
 }
@@ -38,7 +38,7 @@ impl Disk {
         for write in &batch.writes {
             match write.clone() {
                 Write::Own(own) => self.own = Some(own),
-                Write::History(table) => self.heard = table,
+                Write::History(table) => self.history = table,
                 Write::Member(member) => drop(self.members.insert(member.name.clone(), member)),
                 Write::NoMember(name) => drop(self.members.remove(&name)),
                 Write::Entry { key_hash, entry } => drop(self.entries.insert(key_hash, entry)),
@@ -52,7 +52,7 @@ impl Disk {
             self.entries.iter().map(|(&key_hash, entry)| Write::Entry { key_hash, entry: entry.clone() });
         let members = self.members.values().cloned().map(Write::Member);
         let own = self.own.iter().cloned().map(Write::Own);
-        own.chain([Write::History(self.heard.clone())]).chain(members).chain(entries).collect()
+        own.chain([Write::History(self.history.clone())]).chain(members).chain(entries).collect()
     }
 }
 
@@ -93,7 +93,7 @@ fn drain(gossip: &mut Gossip, now: Now) -> (Vec<Batch>, Vec<Datagram>, Mono) {
 
 /// Flushes all pending writes to `disk`.
 fn save_all(gossip: &mut Gossip, now: Now, disk: &mut Disk) {
-    let asked = gossip.flush();
+    let requested = gossip.flush();
     loop {
         let (batches, ..) = drain(gossip, now);
         for batch in &batches {
@@ -104,7 +104,7 @@ fn save_all(gossip: &mut Gossip, now: Now, disk: &mut Disk) {
             break;
         }
     }
-    assert!(gossip.persisted() >= asked);
+    assert!(gossip.persisted() >= requested);
 }
 
 fn entries(batch: &Batch) -> Vec<(String, String)> {
@@ -156,17 +156,17 @@ fn writes_are_batched_and_count_as_saved_only_when_confirmed() {
         [[("k".into(), "1".into()), ("l".into(), "1".into())]]
     );
     // No second batch starts while one is in flight, even on `flush`. Repeated writes to a key are coalesced.
-    let asked = gossip.flush();
+    let requested = gossip.flush();
     for n in 2..9 {
         set(&mut gossip, later, "k", &n.to_string());
     }
     let next = gossip.flush();
     assert!(drain(&mut gossip, later).0.is_empty());
-    assert!(gossip.persisted() < asked);
+    assert!(gossip.persisted() < requested);
     gossip.handle_persisted(batches[0].seq + 1);
-    assert!(gossip.persisted() < asked, "another batch's number says nothing");
+    assert!(gossip.persisted() < requested, "another batch's number says nothing");
     gossip.handle_persisted(batches[0].seq);
-    assert!(gossip.persisted() >= asked && gossip.persisted() < next);
+    assert!(gossip.persisted() >= requested && gossip.persisted() < next);
     // A flush is pending, so the next batch starts without delay.
     let (batches, ..) = drain(&mut gossip, later);
     assert_eq!(batches.iter().map(entries).collect::<Vec<_>>(), [[("k".into(), "8".into())]]);
@@ -183,8 +183,8 @@ fn backlog_is_saved_in_bounded_batches_oldest_first() {
         set(&mut gossip, at(0), &format!("k{n:05}"), "v");
     }
     let (mut seen, mut sizes) = (Vec::new(), Vec::new());
-    let asked = gossip.flush();
-    while gossip.persisted() < asked {
+    let requested = gossip.flush();
+    while gossip.persisted() < requested {
         let (batches, ..) = drain(&mut gossip, at(0));
         assert_eq!(batches.len(), 1);
         sizes.push(entries(&batches[0]).len());
@@ -324,25 +324,25 @@ fn saved_peers_are_contacted_after_a_restart_without_seeds() {
     assert_eq!(names, ["\u{1}0000000000000001", "b2", "b3"]);
     assert_eq!(disk.members["b2"].address, address(2));
     let me = gossip.me().unwrap().id();
-    let heard: Vec<MemberId> = disk.heard.iter().map(|(id, _)| *id).collect();
-    assert!([MemberId(2), MemberId(3), me].iter().all(|id| heard.contains(id)), "{heard:?}");
+    let history: Vec<MemberId> = disk.history.iter().map(|(id, _)| *id).collect();
+    assert!([MemberId(2), MemberId(3), me].iter().all(|id| history.contains(id)), "{history:?}");
 
     let mut again = start(at(10_000), &disk);
     assert_eq!(again.living(), 1, "nobody is a member before it was heard");
-    let known = disk.heard.clone();
+    let known = disk.history.clone();
     save_all(&mut again, at(10_000), &mut disk);
-    assert!(known.iter().all(|line| disk.heard.contains(line)), "the next run goes on with what was heard");
+    assert!(known.iter().all(|row| disk.history.contains(row)), "the next run goes on with what was heard");
     again.join(at(10_000), Vec::new());
-    let mut asked = std::collections::BTreeSet::new();
+    let mut requested = std::collections::BTreeSet::new();
     // At least every five seconds, one of the two peers is contacted at random.
     for ms in (10_000..60_000).step_by(100) {
         again.handle_timeout(at(ms));
         let (batches, sent, _) = drain(&mut again, at(ms));
         batches.iter().for_each(|batch| again.handle_persisted(batch.seq));
         let hello = |m: &Message| matches!(m, Message::Hello { .. });
-        asked.extend(sent.into_iter().filter(|(_, m)| m.iter().any(hello)).map(|(to, _)| to));
+        requested.extend(sent.into_iter().filter(|(_, m)| m.iter().any(hello)).map(|(to, _)| to));
     }
-    assert_eq!(asked.into_iter().collect::<Vec<_>>(), [address(2), address(3)]);
+    assert_eq!(requested.into_iter().collect::<Vec<_>>(), [address(2), address(3)]);
     // Saved peers that never respond expire like dead members.
     let later = at(10_000 + 25 * 3_600_000);
     again.handle_timeout(later);

@@ -21,7 +21,7 @@ pub use observed::{OBSERVED_MAX, ObservedAddresses};
 /// Number of peers that vote on this member's address in each round.
 pub const VOTERS: usize = 5;
 /// Maximum queries awaiting responses. When full, the oldest is evicted.
-const QUESTIONS_MAX: usize = 64;
+const QUERIES_MAX: usize = 64;
 /// How long responses to a query are accepted.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a confirmed address cannot be overridden by a single peer.
@@ -33,7 +33,7 @@ const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Time between rounds when nothing changes.
 const ROUND_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum responses per second to queries from unknown senders (`J6`).
-const STRANGERS_PER_SECOND: u32 = 1_000;
+const UNKNOWN_SENDER_RATE: u32 = 1_000;
 
 /// The address of a local network interface.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -77,7 +77,7 @@ impl Local {
     }
 
     /// Whether this member may advertise `to`.
-    fn admits(&self, to: SocketAddr) -> bool {
+    fn may_advertise(&self, to: SocketAddr) -> bool {
         let ip = to.ip();
         if self.has(ip) {
             return to.port() == self.proposed.port();
@@ -96,7 +96,7 @@ pub struct AddressChoice {
 }
 
 /// A REACH query awaiting its responses.
-struct Question {
+struct Query {
     nonce: u64,
     queried_at: Mono,
     /// Whether the responses count as a vote in the current round.
@@ -109,14 +109,14 @@ struct Question {
 /// the configured address and sends no queries.
 pub struct OwnAddress {
     local: Option<Local>,
-    questions: Vec<Question>,
+    queries: Vec<Query>,
     /// When a peer last confirmed the current address.
     confirmed_at: Option<Mono>,
     round_ends_at: Mono,
     next_round: Mono,
     last_round_at: Option<Mono>,
     /// The current second, and the number of queries from unknown senders in it.
-    stranger_answers: (u64, u32),
+    unknown_sender_queries: (u64, u32),
 }
 
 impl Default for OwnAddress {
@@ -124,12 +124,12 @@ impl Default for OwnAddress {
     fn default() -> OwnAddress {
         OwnAddress {
             local: None,
-            questions: Vec::new(),
+            queries: Vec::new(),
             confirmed_at: None,
             round_ends_at: Mono::FAR,
             next_round: Mono::FAR,
             last_round_at: None,
-            stranger_answers: (0, 0),
+            unknown_sender_queries: (0, 0),
         }
     }
 }
@@ -181,11 +181,11 @@ impl OwnAddress {
     /// it as part of a round.
     pub fn next_query(&mut self, now: Mono, to: SocketAddr, votes: bool, rng: &mut Rng) -> Option<Message> {
         self.local.as_ref()?;
-        if self.questions.len() >= QUESTIONS_MAX {
-            self.questions.remove(0);
+        if self.queries.len() >= QUERIES_MAX {
+            self.queries.remove(0);
         }
         let nonce = rng.u64();
-        self.questions.push(Question { nonce, queried_at: now, votes, reached: Vec::new() });
+        self.queries.push(Query { nonce, queried_at: now, votes, reached: Vec::new() });
         Some(Message::Reach { asks: true, nonce, to })
     }
 
@@ -201,17 +201,17 @@ impl OwnAddress {
         alone: bool,
     ) -> Option<AddressChoice> {
         let confirmed = self.is_confirmed(now);
-        let question = self.questions.iter_mut().find(|q| q.nonce == nonce)?;
-        if now.since(question.queried_at) > ANSWER_TIMEOUT || question.reached.len() >= 2 {
+        let query = self.queries.iter_mut().find(|q| q.nonce == nonce)?;
+        if now.since(query.queried_at) > ANSWER_TIMEOUT || query.reached.len() >= 2 {
             return None;
         }
-        let votes = question.votes;
-        question.reached.push(to);
+        let votes = query.votes;
+        query.reached.push(to);
         if to == me {
             self.confirmed_at = Some(now);
             return None;
         }
-        if !self.local.as_ref()?.admits(to) || votes {
+        if !self.local.as_ref()?.may_advertise(to) || votes {
             return None;
         }
         if !alone {
@@ -250,11 +250,11 @@ impl OwnAddress {
     /// Counts a query from an unknown sender, and returns whether the rate limit allows a response.
     pub fn may_answer_stranger(&mut self, now: Mono) -> bool {
         let second = now.0 / 1_000_000_000;
-        if self.stranger_answers.0 != second {
-            self.stranger_answers = (second, 0);
+        if self.unknown_sender_queries.0 != second {
+            self.unknown_sender_queries = (second, 0);
         }
-        self.stranger_answers.1 += 1;
-        self.stranger_answers.1 <= STRANGERS_PER_SECOND
+        self.unknown_sender_queries.1 += 1;
+        self.unknown_sender_queries.1 <= UNKNOWN_SENDER_RATE
     }
 
     fn is_confirmed(&self, now: Mono) -> bool {
@@ -282,7 +282,7 @@ impl OwnAddress {
         if alone {
             return false;
         }
-        self.questions.retain(|q| !q.votes);
+        self.queries.retain(|q| !q.votes);
         self.last_round_at = Some(now);
         self.round_ends_at = now + ANSWER_TIMEOUT;
         true
@@ -296,10 +296,11 @@ impl OwnAddress {
         }
         self.round_ends_at = Mono::FAR;
         let local = self.local.as_ref()?;
-        let voted = self.questions.iter().filter(|q| q.votes && !q.reached.is_empty());
+        let voted = self.queries.iter().filter(|q| q.votes && !q.reached.is_empty());
         let votes: Vec<&[SocketAddr]> = voted.map(|q| &*q.reached).collect();
         let count = |address: SocketAddr| votes.iter().filter(|reached| reached.contains(&address)).count();
-        let others = votes.iter().flat_map(|reached| reached.iter()).filter(|&&a| a != me && local.admits(a));
+        let others =
+            votes.iter().flat_map(|reached| reached.iter()).filter(|&&a| a != me && local.may_advertise(a));
         let best = others.copied().max_by_key(|&address| count(address));
         let (mine, answered) = (count(me), votes.len());
         let choice =

@@ -20,24 +20,24 @@ const PINGS_MAX: u8 = 3;
 /// Interval between PINGs to the same address.
 const PING_INTERVAL: Duration = Duration::from_millis(400);
 /// Time until the next check if the advertised address responded.
-const RECORDED_TTL: Duration = Duration::from_secs(300);
+const ADVERTISED_TTL: Duration = Duration::from_secs(300);
 /// Time until the next check if only the observed address responded.
-const SEEN_TTL: Duration = Duration::from_secs(60);
+const OBSERVED_TTL: Duration = Duration::from_secs(60);
 /// Time until the next check if neither address responded.
 const SILENT_TTL: Duration = Duration::from_secs(10);
 
 /// A peer's two addresses, and which one is in use.
 struct ObservedAddress {
     /// The advertised address.
-    recorded: SocketAddr,
+    advertised: SocketAddr,
     /// The source address of its datagrams.
-    seen: SocketAddr,
-    /// Whether datagrams are sent to `seen`.
-    uses_seen: bool,
-    /// Sequence numbers of the PINGs to `recorded` and to `seen`.
+    source: SocketAddr,
+    /// Whether datagrams are sent to `source`.
+    uses_source: bool,
+    /// Sequence numbers of the PINGs to `advertised` and to `source`.
     seqs: [u32; 2],
-    /// Whether a PING to `seen` was answered.
-    seen_answers: bool,
+    /// Whether a PING to `source` was answered.
+    source_responds: bool,
     /// Steps remaining in the current check. If 0, the next check starts at `next_at`.
     steps_left: u8,
     next_at: Mono,
@@ -64,17 +64,18 @@ impl ObservedAddresses {
         &mut self,
         now: Mono,
         id: MemberId,
-        recorded: SocketAddr,
+        advertised: SocketAddr,
         from: SocketAddr,
         proved: bool,
         rng: &mut Rng,
     ) {
-        if recorded == from {
+        if advertised == from {
             self.0.remove(&id);
             return;
         }
-        if let Some(observed) = self.0.get_mut(&id).filter(|w| w.recorded == recorded && w.seen == from) {
-            observed.uses_seen |= proved && observed.steps_left > 0;
+        if let Some(observed) = self.0.get_mut(&id).filter(|w| w.advertised == advertised && w.source == from)
+        {
+            observed.uses_source |= proved && observed.steps_left > 0;
             return;
         }
         if self.0.len() >= OBSERVED_MAX && !self.0.contains_key(&id) {
@@ -82,11 +83,11 @@ impl ObservedAddresses {
         }
         let seqs = [rng.u32(), rng.u32()];
         let observed = ObservedAddress {
-            recorded,
-            seen: from,
-            uses_seen: proved,
+            advertised,
+            source: from,
+            uses_source: proved,
             seqs,
-            seen_answers: proved,
+            source_responds: proved,
             steps_left: PINGS_MAX + 1,
             next_at: now,
         };
@@ -94,21 +95,21 @@ impl ObservedAddresses {
     }
 
     /// The address to send datagrams to for member `id`.
-    pub fn address_of(&self, id: MemberId, recorded: SocketAddr) -> SocketAddr {
-        let observed = self.0.get(&id).filter(|w| w.uses_seen && w.recorded == recorded);
-        observed.map_or(recorded, |w| w.seen)
+    pub fn address_of(&self, id: MemberId, advertised: SocketAddr) -> SocketAddr {
+        let observed = self.0.get(&id).filter(|w| w.uses_source && w.advertised == advertised);
+        observed.map_or(advertised, |w| w.source)
     }
 
-    /// The address to send datagrams to for the member that advertises `recorded`.
-    pub fn address_for(&self, recorded: SocketAddr) -> SocketAddr {
-        let observed = self.0.values().find(|w| w.uses_seen && w.recorded == recorded);
-        observed.map_or(recorded, |w| w.seen)
+    /// The address to send datagrams to for the member that advertises `advertised`.
+    pub fn address_for(&self, advertised: SocketAddr) -> SocketAddr {
+        let observed = self.0.values().find(|w| w.uses_source && w.advertised == advertised);
+        observed.map_or(advertised, |w| w.source)
     }
 
-    /// The address to open a stream to for the member that advertises `recorded`. Keeps the advertised port,
-    /// because NAT's mapping of the UDP port does not apply to TCP.
-    pub fn stream_to(&self, recorded: SocketAddr) -> SocketAddr {
-        SocketAddr::new(self.address_for(recorded).ip(), recorded.port())
+    /// The address to open a stream to for the member that advertises `advertised`. Keeps the advertised
+    /// port, because NAT's mapping of the UDP port does not apply to TCP.
+    pub fn stream_to(&self, advertised: SocketAddr) -> SocketAddr {
+        SocketAddr::new(self.address_for(advertised).ip(), advertised.port())
     }
 
     /// Whether the check of both addresses of `id` has finished.
@@ -120,9 +121,9 @@ impl ObservedAddresses {
     pub fn handle_ack(&mut self, now: Mono, id: MemberId, seq: u32) -> bool {
         let Some(observed) = self.0.get_mut(&id).filter(|w| w.seqs.contains(&seq)) else { return false };
         if observed.seqs[0] == seq {
-            (observed.uses_seen, observed.steps_left, observed.next_at) = (false, 0, now + RECORDED_TTL);
+            (observed.uses_source, observed.steps_left, observed.next_at) = (false, 0, now + ADVERTISED_TTL);
         } else {
-            observed.seen_answers = true;
+            observed.source_responds = true;
         }
         true
     }
@@ -139,32 +140,32 @@ impl ObservedAddresses {
 
     /// Advances the checks that are due, and returns the PINGs to send with their destinations.
     pub fn handle_timeout(&mut self, now: Mono, rng: &mut Rng) -> Vec<(SocketAddr, Message)> {
-        let mut questions = Vec::new();
+        let mut queries = Vec::new();
         self.0.retain(|_, observed| {
             if observed.next_at > now {
                 return true;
             }
             match observed.steps_left {
-                0 if !observed.uses_seen => return false,
+                0 if !observed.uses_source => return false,
                 0 => {
                     observed.seqs = [rng.u32(), rng.u32()];
-                    (observed.steps_left, observed.seen_answers) = (PINGS_MAX + 1, false);
+                    (observed.steps_left, observed.source_responds) = (PINGS_MAX + 1, false);
                 }
                 1 => {
-                    observed.uses_seen = observed.seen_answers;
+                    observed.uses_source = observed.source_responds;
                     (observed.steps_left, observed.next_at) =
-                        (0, now + if observed.seen_answers { SEEN_TTL } else { SILENT_TTL });
+                        (0, now + if observed.source_responds { OBSERVED_TTL } else { SILENT_TTL });
                     return true;
                 }
                 _ => {}
             }
             observed.steps_left -= 1;
             observed.next_at = now + PING_INTERVAL;
-            for (seq, to) in observed.seqs.into_iter().zip([observed.recorded, observed.seen]) {
-                questions.push((to, Message::Ping { seq, origin: None }));
+            for (seq, to) in observed.seqs.into_iter().zip([observed.advertised, observed.source]) {
+                queries.push((to, Message::Ping { seq, origin: None }));
             }
             true
         });
-        questions
+        queries
     }
 }

@@ -193,14 +193,14 @@ fn address_outside_the_configured_interfaces_is_never_adopted() {
     assert_eq!(own.handle_answer(at(1), nonce, address("10.9.0.1:7946"), me, true), None);
 }
 
-mod ways {
+mod observed {
     use super::*;
     use crate::member::MemberId;
 
     const M: MemberId = MemberId(5);
 
-    fn seqs(questions: &[(SocketAddr, Message)], to: SocketAddr) -> u32 {
-        let seq = questions.iter().find_map(|(at, message)| match message {
+    fn seqs(queries: &[(SocketAddr, Message)], to: SocketAddr) -> u32 {
+        let seq = queries.iter().find_map(|(at, message)| match message {
             Message::Ping { seq, .. } if *at == to => Some(*seq),
             _ => None,
         });
@@ -209,73 +209,76 @@ mod ways {
 
     /// Runs a full check in which the given addresses respond. Returns the table, and the advertised and
     /// observed address.
-    fn checked(recorded_answers: bool, seen_answers: bool) -> (ObservedAddresses, SocketAddr, SocketAddr) {
-        let (mut ways, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
-        let (recorded, seen) = (address("10.0.0.1:1"), address("172.16.0.1:1"));
-        ways.handle_source(at(0), M, recorded, seen, false, &mut rng);
-        assert_eq!(ways.address_of(M, recorded), recorded, "a datagram from elsewhere moves nobody");
-        for _ in 0..=QUESTIONS_OF_A_CHECK {
-            if ways.is_known(M) {
+    fn checked(
+        advertised_responds: bool,
+        source_responds: bool,
+    ) -> (ObservedAddresses, SocketAddr, SocketAddr) {
+        let (mut observed, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
+        let (advertised, source) = (address("10.0.0.1:1"), address("172.16.0.1:1"));
+        observed.handle_source(at(0), M, advertised, source, false, &mut rng);
+        assert_eq!(observed.address_of(M, advertised), advertised, "a datagram from elsewhere moves nobody");
+        for _ in 0..=STEPS_PER_CHECK {
+            if observed.is_known(M) {
                 break;
             }
-            let now = ways.deadline();
-            let questions = ways.handle_timeout(now, &mut rng);
-            if questions.is_empty() {
+            let now = observed.deadline();
+            let queries = observed.handle_timeout(now, &mut rng);
+            if queries.is_empty() {
                 break;
             }
-            let of = |to| seqs(&questions, to);
-            if seen_answers {
-                assert!(ways.handle_ack(now, M, of(seen)));
+            let of = |to| seqs(&queries, to);
+            if source_responds {
+                assert!(observed.handle_ack(now, M, of(source)));
             }
-            if recorded_answers {
-                assert!(ways.handle_ack(now, M, of(recorded)));
+            if advertised_responds {
+                assert!(observed.handle_ack(now, M, of(advertised)));
             }
-            assert!(!ways.handle_ack(now, MemberId(6), of(seen)));
+            assert!(!observed.handle_ack(now, MemberId(6), of(source)));
         }
-        assert!(ways.is_known(M));
-        (ways, recorded, seen)
+        assert!(observed.is_known(M));
+        (observed, advertised, source)
     }
 
-    const QUESTIONS_OF_A_CHECK: usize = 4;
+    const STEPS_PER_CHECK: usize = 4;
 
     #[test]
     fn observed_address_is_used_only_if_the_advertised_one_is_silent() {
-        for (recorded_answers, seen_answers) in [(true, true), (true, false), (false, false)] {
-            let (ways, recorded, _) = checked(recorded_answers, seen_answers);
-            assert_eq!(ways.address_of(M, recorded), recorded);
+        for (advertised_responds, source_responds) in [(true, true), (true, false), (false, false)] {
+            let (observed, advertised, _) = checked(advertised_responds, source_responds);
+            assert_eq!(observed.address_of(M, advertised), advertised);
         }
-        let (mut ways, recorded, seen) = checked(false, true);
-        assert_eq!([ways.address_of(M, recorded), ways.address_for(recorded)], [seen, seen]);
+        let (mut observed, advertised, source) = checked(false, true);
+        assert_eq!([observed.address_of(M, advertised), observed.address_for(advertised)], [source, source]);
         let newer = address("10.0.0.2:1");
-        assert_eq!(ways.address_of(M, newer), newer, "a newer record is believed");
-        ways.handle_source(at(9), M, recorded, recorded, false, &mut Rng::from_seed([7; 32]));
-        assert!(ways.is_empty());
+        assert_eq!(observed.address_of(M, newer), newer, "a newer record is believed");
+        observed.handle_source(at(9), M, advertised, advertised, false, &mut Rng::from_seed([7; 32]));
+        assert!(observed.is_empty());
     }
 
     #[test]
     fn proven_address_is_used_until_the_advertised_one_responds() {
-        let (mut ways, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
-        let (recorded, seen) = (address("10.0.0.1:7946"), address("172.16.0.1:5001"));
-        ways.handle_source(at(0), M, recorded, seen, true, &mut rng);
+        let (mut observed, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
+        let (advertised, source) = (address("10.0.0.1:7946"), address("172.16.0.1:5001"));
+        observed.handle_source(at(0), M, advertised, source, true, &mut rng);
         assert_eq!(
-            [ways.address_of(M, recorded), ways.stream_to(recorded)],
-            [seen, address("172.16.0.1:7946")]
+            [observed.address_of(M, advertised), observed.stream_to(advertised)],
+            [source, address("172.16.0.1:7946")]
         );
-        let questions = ways.handle_timeout(at(0), &mut rng);
-        assert!(ways.handle_ack(at(1), M, seqs(&questions, recorded)));
-        assert_eq!(ways.address_of(M, recorded), recorded);
-        let later = ways.deadline();
+        let queries = observed.handle_timeout(at(0), &mut rng);
+        assert!(observed.handle_ack(at(1), M, seqs(&queries, advertised)));
+        assert_eq!(observed.address_of(M, advertised), advertised);
+        let later = observed.deadline();
         assert!(
-            ways.handle_timeout(later, &mut rng).is_empty() && ways.is_empty(),
+            observed.handle_timeout(later, &mut rng).is_empty() && observed.is_empty(),
             "the next datagram asks again"
         );
     }
 
     #[test]
     fn observed_addresses_are_bounded() {
-        let (mut ways, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
+        let (mut observed, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
         for id in 1..=2 * OBSERVED_MAX as u64 {
-            ways.handle_source(
+            observed.handle_source(
                 at(0),
                 MemberId(id),
                 address("10.0.0.1:1"),
@@ -284,8 +287,8 @@ mod ways {
                 &mut rng,
             );
         }
-        assert_eq!(ways.len(), OBSERVED_MAX);
-        ways.forget(MemberId(1));
-        assert_eq!(ways.len(), OBSERVED_MAX - 1);
+        assert_eq!(observed.len(), OBSERVED_MAX);
+        observed.forget(MemberId(1));
+        assert_eq!(observed.len(), OBSERVED_MAX - 1);
     }
 }

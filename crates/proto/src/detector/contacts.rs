@@ -29,15 +29,15 @@ const REQUESTS_MAX: usize = 32_768;
 pub(super) const CONTACTS_MAX: usize = 64;
 
 /// Maximum random contacts scheduled after a death (`D11`).
-pub(super) const SWEEP: usize = 4;
-/// Replaces [`SWEEP`] when fewer than half of a probe's relays responded (`D6`).
-pub(super) const SWEEP_WHEN_CUT: usize = 16;
+pub(super) const SWEEP_CONTACTS: usize = 4;
+/// Replaces [`SWEEP_CONTACTS`] when fewer than half of a probe's relays responded (`D6`).
+pub(super) const PARTITION_SWEEP_CONTACTS: usize = 16;
 
-const KNOCK_DELAY_MAX: Duration = Duration::from_millis(500);
+const REVIVAL_CONTACT_JITTER: Duration = Duration::from_millis(500);
 
 /// Minimum delay between a dead member's return and a contact to another dead member. After a partition
 /// heals, the refutations of the whole other side usually arrive within this time.
-const REVIVAL_KNOCK_DELAY: Duration = Duration::from_millis(500);
+const REVIVAL_CONTACT_DELAY: Duration = Duration::from_millis(500);
 
 const SWEEP_DELAY_MAX: Duration = Duration::from_millis(500);
 
@@ -98,21 +98,21 @@ impl Requests {
     /// Returns the target and send time of PING_VIA `seq` to `from`, without marking it as answered.
     pub(super) fn relay(&mut self, seq: u32, from: MemberId) -> Option<(MemberId, Mono)> {
         match self.find(seq, from) {
-            Some(Request { request_kind: RequestKind::Via(subject), at, .. }) => Some((*subject, *at)),
+            Some(Request { request_kind: RequestKind::Via(target), at, .. }) => Some((*target, *at)),
             _ => None,
         }
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Scheduled {
+struct ScheduledContact {
     at: Mono,
     /// `None` selects a random live member when the contact is due.
     id: Option<MemberId>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Awaited {
+struct PendingContact {
     due: Mono,
     id: MemberId,
     confirm: bool,
@@ -121,17 +121,17 @@ struct Awaited {
 /// Contacts that are scheduled or awaiting an ACK.
 #[derive(Debug)]
 pub(super) struct Contacts {
-    scheduled: Vec<Scheduled>,
-    awaited: Vec<Awaited>,
+    scheduled: Vec<ScheduledContact>,
+    awaited: Vec<PendingContact>,
     /// When the next periodic contact is due; `FAR` before `start`.
     period_ends_at: Mono,
     /// Earliest time for the next contact triggered by receiving nothing (`D15`).
     silence_next: Mono,
     /// When to contact a dead member because another one has returned; `FAR` if none has.
-    knock_at: Mono,
+    dead_contact_at: Mono,
     /// Accumulates the share of contacts owed to dead members. Each time it reaches 1, a dead member is
     /// contacted.
-    knock_share: f64,
+    dead_share: f64,
 }
 
 impl Contacts {
@@ -141,8 +141,8 @@ impl Contacts {
             awaited: Vec::new(),
             period_ends_at: Mono::FAR,
             silence_next: Mono::FAR,
-            knock_at: Mono::FAR,
-            knock_share: 0.0,
+            dead_contact_at: Mono::FAR,
+            dead_share: 0.0,
         }
     }
 
@@ -152,7 +152,7 @@ impl Contacts {
         self.silence_next = now + silence_max;
         // Stagger members that declared the same peers dead together, so that they do not all contact them in
         // one period.
-        self.knock_share = rng.unit();
+        self.dead_share = rng.unit();
     }
 
     pub(super) fn stop(&mut self) {
@@ -163,7 +163,7 @@ impl Contacts {
         if self.scheduled.len() >= CONTACTS_MAX {
             self.scheduled.remove(0);
         }
-        self.scheduled.push(Scheduled { at, id });
+        self.scheduled.push(ScheduledContact { at, id });
     }
 
     fn sweeps(&self) -> usize {
@@ -176,18 +176,18 @@ impl Contacts {
         {
             self.awaited.remove(oldest);
         }
-        self.awaited.push(Awaited { due, id, confirm });
+        self.awaited.push(PendingContact { due, id, confirm });
     }
 
     /// Stops waiting for ACKs from a member that has responded or is no longer live.
-    pub(super) fn settle(&mut self, id: MemberId) {
+    pub(super) fn stop_waiting_for(&mut self, id: MemberId) {
         self.awaited.retain(|a| a.id != id);
     }
 
     pub(super) fn deadline(&self) -> Mono {
         let scheduled = self.scheduled.iter().map(|s| s.at);
         let awaited = self.awaited.iter().map(|a| a.due);
-        scheduled.chain(awaited).chain([self.knock_at]).min().unwrap_or(Mono::FAR)
+        scheduled.chain(awaited).chain([self.dead_contact_at]).min().unwrap_or(Mono::FAR)
     }
 }
 
@@ -202,9 +202,9 @@ impl Detector {
         self.metrics.contacts += u64::from(!confirm);
     }
 
-    /// Schedules contacts to random members within the next 500 ms, until `most` are pending (`D11`).
-    pub(super) fn sweep(&mut self, now: Mono, most: usize, rng: &mut Rng) {
-        let sweep = if self.config.lacks(DetectorRule::Sweep) { 0 } else { most };
+    /// Schedules contacts to random members within the next 500 ms, until `count` are pending (`D11`).
+    pub(super) fn sweep(&mut self, now: Mono, count: usize, rng: &mut Rng) {
+        let sweep = if self.config.lacks(DetectorRule::Sweep) { 0 } else { count };
         for _ in self.contacts.sweeps()..sweep {
             self.contacts.schedule(now + rng.up_to(SWEEP_DELAY_MAX), None);
         }
@@ -213,8 +213,9 @@ impl Detector {
     /// Schedules a contact to a dead member after another one has returned. A partition may have healed, and
     /// hidden more live members (`J4`).
     pub fn handle_revival(&mut self, now: Now, rng: &mut Rng) {
-        if self.running && self.contacts.knock_at == Mono::FAR {
-            self.contacts.knock_at = now.mono + REVIVAL_KNOCK_DELAY + rng.up_to(KNOCK_DELAY_MAX);
+        if self.running && self.contacts.dead_contact_at == Mono::FAR {
+            self.contacts.dead_contact_at =
+                now.mono + REVIVAL_CONTACT_DELAY + rng.up_to(REVIVAL_CONTACT_JITTER);
         }
     }
 
@@ -282,8 +283,8 @@ impl Detector {
             self.contacts.period_ends_at = now + rng.jitter(CONTACT_PERIOD, 0.1);
             self.actions.push_back(DetectorAction::ContactDue);
         }
-        if now >= self.contacts.knock_at {
-            self.contacts.knock_at = Mono::FAR;
+        if now >= self.contacts.dead_contact_at {
+            self.contacts.dead_contact_at = Mono::FAR;
             if let Some(id) = roster.pick_dead(rng) {
                 self.send_once(now, id, false);
             }
@@ -311,15 +312,15 @@ impl Detector {
     /// The other contacts go to random live members. A fully connected cluster prefers members that have
     /// never sent a heartbeat, and needs no contact (`None`) if there are none and no member is dead.
     pub fn contact_target(&mut self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
-        let (dead, living) = (roster.dead(), roster.living());
-        let every_pair = living <= self.config.observe_all_up_to;
-        let unheard = if every_pair { self.pick_unheard(roster, rng) } else { None };
-        if dead == 0 && every_pair {
+        let (dead, live_count) = (roster.dead(), roster.living());
+        let is_full_mesh = live_count <= self.config.observe_all_up_to;
+        let unheard = if is_full_mesh { self.pick_unmonitored(roster, rng) } else { None };
+        if dead == 0 && is_full_mesh {
             return unheard;
         }
-        self.contacts.knock_share += (dead as f64 / (dead + living) as f64).min(0.5);
-        if living < 2 || self.contacts.knock_share >= 1.0 {
-            self.contacts.knock_share %= 1.0;
+        self.contacts.dead_share += (dead as f64 / (dead + live_count) as f64).min(0.5);
+        if live_count < 2 || self.contacts.dead_share >= 1.0 {
+            self.contacts.dead_share %= 1.0;
             return roster.pick_dead(rng);
         }
         unheard.or_else(|| roster.pick_living(rng, 1).pop())
@@ -327,9 +328,9 @@ impl Detector {
 
     /// Picks a live member that should send heartbeats to this member but does not. If it crashed before its
     /// first heartbeat, no member is monitoring it.
-    fn pick_unheard(&self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
+    fn pick_unmonitored(&self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
         let me = roster.my_id();
-        let unheard = roster.living_ids().filter(|&id| id != me && !self.edges.has_record(id));
+        let unheard = roster.living_ids().filter(|&id| id != me && !self.edges.is_monitored(id));
         let unheard: Vec<MemberId> = unheard.collect();
         unheard.get(rng.below(unheard.len())).copied()
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::contacts::REQUEST_BIT;
 use super::rtt::Rtt;
-use super::{Detector, DetectorAction, OBSERVED_MAX, TooMany};
+use super::{Detector, DetectorAction, OBSERVED_MAX, TooManyObserved};
 use crate::config;
 use crate::config::DetectorRule;
 use crate::member::MemberId;
@@ -19,7 +19,7 @@ use crate::time::{Mono, Now};
 const STEP_MAX: u32 = 256;
 
 /// Sequence number step that makes the receiver skip one interval sample.
-const RESTART: u32 = 512;
+const SKIP_SAMPLE_STEP: u32 = 512;
 
 /// Heartbeat sequence numbers never have [`REQUEST_BIT`] set.
 const SEQ_MASK: u32 = !REQUEST_BIT;
@@ -28,7 +28,7 @@ const SEQ_MASK: u32 = !REQUEST_BIT;
 const SEQ_HALF: u32 = 1 << 30;
 
 /// Number of recent BEATs per edge whose ACKs are still accepted.
-const SENT: usize = 4;
+const RECENT_BEATS: usize = 4;
 
 fn step(from: u32, to: u32) -> u32 {
     to.wrapping_sub(from) & SEQ_MASK
@@ -53,7 +53,7 @@ impl Arrivals {
         let h = config.beat_period;
         let window = ArrivalWindow::with_prior(config.window_size, h, h / 10);
         let threshold = Threshold::new(config.model, config.threshold);
-        let mut record = Arrivals {
+        let mut arrivals = Arrivals {
             last: now,
             probe_ended_at: now,
             seq: None,
@@ -63,8 +63,8 @@ impl Arrivals {
             probed: false,
             rtt: None,
         };
-        record.set_limit(config);
-        record
+        arrivals.set_limit(config);
+        arrivals
     }
 
     fn set_limit(&mut self, config: &config::Detector) {
@@ -117,12 +117,12 @@ pub(super) struct Edge {
     pub(super) id: MemberId,
     /// Whether `D1` selected this partner. False for an edge that exists only for `observe`.
     chosen: bool,
-    lasting: bool,
-    pub(super) record: Arrivals,
+    permanent: bool,
+    pub(super) arrivals: Arrivals,
     seq: u32,
-    /// Whether the next interval will be irregular, so that the next BEAT must step by [`RESTART`].
+    /// Whether the next interval will be irregular, so that the next BEAT must step by [`SKIP_SAMPLE_STEP`].
     restart: bool,
-    sent: [(u32, Mono); SENT],
+    sent: [(u32, Mono); RECENT_BEATS],
     /// Deadline for the ACK of the first BEAT; `None` once it has arrived.
     ack_by: Option<Mono>,
     /// Number of consecutive probes answered only through relays.
@@ -131,7 +131,7 @@ pub(super) struct Edge {
 
 impl Edge {
     fn next_seq(&mut self, now: Mono) -> u32 {
-        self.seq = self.seq.wrapping_add(if self.restart { RESTART } else { 1 }) & SEQ_MASK;
+        self.seq = self.seq.wrapping_add(if self.restart { SKIP_SAMPLE_STEP } else { 1 }) & SEQ_MASK;
         self.restart = false;
         self.sent.rotate_right(1);
         self.sent[0] = (self.seq, now);
@@ -164,8 +164,8 @@ pub(super) struct Edges {
     /// A sequence number at least as high as that of any removed edge.
     seq_base: u32,
     /// Number of live members when all partners were last chosen; 0 before the first choice.
-    living_at_choice: usize,
-    every_pair: bool,
+    size_at_last_choice: usize,
+    is_full_mesh: bool,
     /// A partner to replace, because it answered two consecutive probes only through relays.
     replace: Option<MemberId>,
 }
@@ -179,8 +179,8 @@ impl Edges {
             watched: BTreeMap::new(),
             observed: BTreeSet::new(),
             seq_base: rng.u32() & SEQ_MASK,
-            living_at_choice: 0,
-            every_pair: false,
+            size_at_last_choice: 0,
+            is_full_mesh: false,
             replace: None,
         }
     }
@@ -197,38 +197,38 @@ impl Edges {
         self.list.iter().map(|e| e.id)
     }
 
-    pub(super) fn has_record(&self, id: MemberId) -> bool {
+    pub(super) fn is_monitored(&self, id: MemberId) -> bool {
         self.get(id).is_some() || self.watched.contains_key(&id)
     }
 
     #[cfg(test)]
-    pub(super) fn watched_record(&self, id: MemberId) -> Option<&Arrivals> {
+    pub(super) fn incoming_arrivals(&self, id: MemberId) -> Option<&Arrivals> {
         self.watched.get(&id).map(|r| &**r)
     }
 
-    fn records(&self) -> impl Iterator<Item = (MemberId, &Arrivals)> {
-        let chosen = self.list.iter().map(|e| (e.id, &e.record));
+    fn all_arrivals(&self) -> impl Iterator<Item = (MemberId, &Arrivals)> {
+        let chosen = self.list.iter().map(|e| (e.id, &e.arrivals));
         chosen.chain(self.watched.iter().map(|(id, r)| (*id, &**r)))
     }
 
-    fn records_of(&mut self, id: MemberId) -> impl Iterator<Item = &mut Arrivals> {
-        let chosen = self.list.iter_mut().filter(move |e| e.id == id).map(|e| &mut e.record);
+    fn arrivals_of(&mut self, id: MemberId) -> impl Iterator<Item = &mut Arrivals> {
+        let chosen = self.list.iter_mut().filter(move |e| e.id == id).map(|e| &mut e.arrivals);
         chosen.chain(self.watched.get_mut(&id).map(|r| &mut **r))
     }
 
     /// Records that a probe of `id` has started.
-    pub(super) fn probe_began(&mut self, id: MemberId) {
-        self.records_of(id).for_each(|r| r.probed = true);
+    pub(super) fn record_probe_start(&mut self, id: MemberId) {
+        self.arrivals_of(id).for_each(|r| r.probed = true);
     }
 
     /// Restarts the silence timer of `id`, after a probe or suspicion has finished (`D4`).
     pub(super) fn probe_ended_at(&mut self, now: Mono, id: MemberId) {
-        self.records_of(id).for_each(|r| r.probe_ended_at = now);
+        self.arrivals_of(id).for_each(|r| r.probe_ended_at = now);
     }
 
     /// The phi of `id`. If there is both an outgoing and an incoming edge, returns the lower value.
     pub(super) fn phi(&self, now: Mono, id: MemberId, config: &config::Detector) -> Option<f64> {
-        let chosen = self.get(id).map(|e| e.record.phi(now, config));
+        let chosen = self.get(id).map(|e| e.arrivals.phi(now, config));
         let watched = self.watched.get(&id).map(|r| r.phi(now, config));
         match (chosen, watched) {
             (Some(a), Some(b)) => Some(a.min(b)),
@@ -237,21 +237,21 @@ impl Edges {
     }
 
     pub(super) fn rtt_of(&self, id: MemberId) -> Option<Rtt> {
-        let chosen = self.get(id).and_then(|e| e.record.rtt);
+        let chosen = self.get(id).and_then(|e| e.arrivals.rtt);
         chosen.or_else(|| self.watched.get(&id).and_then(|r| r.rtt))
     }
 
     /// The estimate of the edge with the largest smoothed round-trip time.
     pub(super) fn rtt_largest(&self) -> Option<Rtt> {
-        self.records().filter_map(|(_, r)| r.rtt).max_by_key(|r| r.srtt)
+        self.all_arrivals().filter_map(|(_, r)| r.rtt).max_by_key(|r| r.srtt)
     }
 
     pub(super) fn rtt_sample(&mut self, id: MemberId, sample: Duration) {
-        self.records_of(id).for_each(|r| Rtt::add(&mut r.rtt, sample));
+        self.arrivals_of(id).for_each(|r| Rtt::add(&mut r.rtt, sample));
     }
 
     /// Records a direct response, which shows that the link to the partner works.
-    pub(super) fn direct_answer(&mut self, id: MemberId) {
+    pub(super) fn record_direct_ack(&mut self, id: MemberId) {
         if let Some(edge) = self.get_mut(id) {
             edge.ack_by = None;
             edge.relayed = 0;
@@ -259,11 +259,11 @@ impl Edges {
     }
 
     /// Records that a partner answered a probe only through a relay. Two in a row get it replaced (`D1`).
-    pub(super) fn relayed_answer(&mut self, id: MemberId) {
-        let every_pair = self.every_pair;
+    pub(super) fn record_relayed_ack(&mut self, id: MemberId) {
+        let is_full_mesh = self.is_full_mesh;
         let Some(edge) = self.get_mut(id) else { return };
         edge.relayed = edge.relayed.saturating_add(1);
-        if edge.relayed >= 2 && edge.chosen && !every_pair {
+        if edge.relayed >= 2 && edge.chosen && !is_full_mesh {
             self.replace = Some(id);
         }
     }
@@ -294,14 +294,14 @@ impl Edges {
 
 /// Whether `me` initiates the edge to `other` in a fully connected cluster. The smaller ID initiates if the
 /// lowest bits of both are equal, and the larger one otherwise.
-pub(super) fn chooses(me: MemberId, other: MemberId) -> bool {
+pub(super) fn initiates_edge(me: MemberId, other: MemberId) -> bool {
     if (me.0 ^ other.0) & 1 == 0 { me < other } else { me > other }
 }
 
 impl Detector {
     pub(super) fn start_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         self.stop_edges();
-        self.edges.living_at_choice = 0;
+        self.edges.size_at_last_choice = 0;
         self.choose_edges(now, roster, rng);
     }
 
@@ -312,18 +312,18 @@ impl Detector {
     }
 
     /// Adds an edge at the back of the rotation, and sends its first BEAT immediately (`D2`).
-    fn add_edge(&mut self, now: Mono, id: MemberId, chosen: bool, lasting: bool) {
+    fn add_edge(&mut self, now: Mono, id: MemberId, chosen: bool, permanent: bool) {
         let edges = &mut self.edges;
         edges.restart_all();
-        edges.seq_base = edges.seq_base.wrapping_add(RESTART) & SEQ_MASK;
+        edges.seq_base = edges.seq_base.wrapping_add(SKIP_SAMPLE_STEP) & SEQ_MASK;
         let edge = Edge {
             id,
             chosen,
-            lasting,
-            record: Arrivals::new(now, &self.config),
+            permanent,
+            arrivals: Arrivals::new(now, &self.config),
             seq: edges.seq_base,
             restart: false,
-            sent: [(0, Mono::default()); SENT],
+            sent: [(0, Mono::default()); RECENT_BEATS],
             ack_by: None,
             relayed: 0,
         };
@@ -339,9 +339,9 @@ impl Detector {
     pub fn first_beat(&mut self, now: Mono, id: MemberId) {
         let ack_by = now + self.probe_time(id);
         let deaf = self.is_deaf(now);
-        let unasked = self.config.lacks(DetectorRule::FirstBeat);
+        let skip_deadline = self.config.lacks(DetectorRule::FirstBeat);
         let Some(edge) = self.edges.get_mut(id) else { return };
-        edge.ack_by = (!unasked).then_some(ack_by);
+        edge.ack_by = (!skip_deadline).then_some(ack_by);
         let seq = edge.next_seq(now);
         edge.restart = true;
         self.actions.push_back(DetectorAction::Beat { to: id, seq, once: false, deaf });
@@ -354,35 +354,35 @@ impl Detector {
         }
         let gone: Vec<MemberId> = self.edges.ids().filter(|&id| !roster.is_living(id)).collect();
         gone.into_iter().for_each(|id| self.edges.remove(id));
-        let living = roster.living();
+        let live_count = roster.living();
         let k = self.config.partners;
-        if living <= self.config.observe_all_up_to {
-            self.edges.every_pair = true;
-            self.edges.living_at_choice = living;
+        if live_count <= self.config.observe_all_up_to {
+            self.edges.is_full_mesh = true;
+            self.edges.size_at_last_choice = live_count;
             let me = roster.my_id();
             for edge in &mut self.edges.list {
-                edge.chosen = chooses(me, edge.id);
+                edge.chosen = initiates_edge(me, edge.id);
             }
-            for id in roster.living_ids().filter(|&id| id != me && chooses(me, id)) {
+            for id in roster.living_ids().filter(|&id| id != me && initiates_edge(me, id)) {
                 if self.edges.get(id).is_none() {
                     self.add_edge(now, id, true, false);
                 }
             }
         } else {
-            let first = self.edges.living_at_choice == 0;
-            let anew = living >= self.edges.living_at_choice.saturating_mul(2)
+            let first = self.edges.size_at_last_choice == 0;
+            let reshuffle = live_count >= self.edges.size_at_last_choice.saturating_mul(2)
                 && (first || !self.config.lacks(DetectorRule::NewChoice));
-            if anew {
-                self.edges.living_at_choice = living;
+            if reshuffle {
+                self.edges.size_at_last_choice = live_count;
             }
             let mut chosen: Vec<MemberId> =
                 self.edges.list.iter().filter(|e| e.chosen).map(|e| e.id).collect();
-            if anew || self.edges.every_pair {
-                self.edges.every_pair = false;
-                let picks = if anew {
-                    let lasting: Vec<MemberId> =
-                        self.edges.list.iter().filter(|e| e.lasting).map(|e| e.id).collect();
-                    roster.pick_alive(rng, k, &lasting)
+            if reshuffle || self.edges.is_full_mesh {
+                self.edges.is_full_mesh = false;
+                let picks = if reshuffle {
+                    let permanent: Vec<MemberId> =
+                        self.edges.list.iter().filter(|e| e.permanent).map(|e| e.id).collect();
+                    roster.pick_alive(rng, k, &permanent)
                 } else {
                     rng.distinct(k, chosen.len())
                         .into_iter()
@@ -407,7 +407,7 @@ impl Detector {
         let missing: Vec<MemberId> = self.edges.observed.iter().copied().collect();
         for id in missing {
             match self.edges.get_mut(id) {
-                Some(edge) => edge.lasting = true,
+                Some(edge) => edge.permanent = true,
                 None if roster.is_living(id) && id != roster.my_id() => self.add_edge(now, id, false, true),
                 None => {}
             }
@@ -417,7 +417,7 @@ impl Detector {
 
     fn drop_unwanted(&mut self) {
         let unwanted: Vec<MemberId> =
-            self.edges.list.iter().filter(|e| !e.chosen && !e.lasting).map(|e| e.id).collect();
+            self.edges.list.iter().filter(|e| !e.chosen && !e.permanent).map(|e| e.id).collect();
         unwanted.into_iter().for_each(|id| self.edges.remove(id));
     }
 
@@ -438,14 +438,14 @@ impl Detector {
     /// Adds a permanent edge to a member (`D1`). If the member restarts, the edge moves to the new instance.
     ///
     /// # Errors
-    /// [`TooMany`] if [`OBSERVED_MAX`] other members are already observed.
-    pub fn observe(&mut self, now: Now, id: MemberId, roster: &Roster) -> Result<(), TooMany> {
+    /// [`TooManyObserved`] if [`OBSERVED_MAX`] other members are already observed.
+    pub fn observe(&mut self, now: Now, id: MemberId, roster: &Roster) -> Result<(), TooManyObserved> {
         if !self.edges.observed.contains(&id) && self.edges.observed.len() >= OBSERVED_MAX {
-            return Err(TooMany);
+            return Err(TooManyObserved);
         }
         self.edges.observed.insert(id);
         match self.edges.get_mut(id) {
-            Some(edge) => edge.lasting = true,
+            Some(edge) => edge.permanent = true,
             None if self.running && roster.is_living(id) && id != roster.my_id() => {
                 self.add_edge(now.mono, id, false, true);
             }
@@ -458,7 +458,7 @@ impl Detector {
     pub fn unobserve(&mut self, id: MemberId) {
         self.edges.observed.remove(&id);
         if let Some(edge) = self.edges.get_mut(id) {
-            edge.lasting = false;
+            edge.permanent = false;
         }
         self.drop_unwanted();
     }
@@ -475,7 +475,7 @@ impl Detector {
 
     /// Records a heartbeat on an incoming edge. Returns false if the sender cannot be monitored, because it
     /// is not live or the table is full.
-    pub(super) fn feed_watched(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
+    pub(super) fn record_beat(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
         let watched = &mut self.edges.watched;
         if !watched.contains_key(&from) {
             if watched.len() >= crate::detector::WATCHED_MAX || !roster.is_living(from) {
@@ -483,8 +483,8 @@ impl Detector {
             }
             watched.insert(from, Box::new(Arrivals::new(now, &self.config)));
         }
-        if let Some(record) = watched.get_mut(&from) {
-            record.arrive(now, seq & SEQ_MASK, &self.config);
+        if let Some(arrivals) = watched.get_mut(&from) {
+            arrivals.arrive(now, seq & SEQ_MASK, &self.config);
         }
         true
     }
@@ -494,10 +494,10 @@ impl Detector {
     }
 
     /// Records the ACK of a periodic BEAT, and returns when that BEAT was sent.
-    pub(super) fn feed_edge(&mut self, now: Mono, from: MemberId, seq: u32) -> Option<Mono> {
+    pub(super) fn record_beat_ack(&mut self, now: Mono, from: MemberId, seq: u32) -> Option<Mono> {
         let edge = self.edges.get_mut(from)?;
         let at = edge.take_sent(seq)?;
-        edge.record.arrive(now, seq, &self.config);
+        edge.arrivals.arrive(now, seq, &self.config);
         Some(at)
     }
 
@@ -508,7 +508,7 @@ impl Detector {
         let acks = self.edges.list.iter().filter_map(|e| e.ack_by);
         let next = acks.fold(self.edges.next_beat, Mono::min);
         // `is_under_doubt` is the expensive check, so it runs only for a timer that would be the earliest.
-        let silences = self.edges.records().map(|(id, record)| (id, record.silent_at()));
+        let silences = self.edges.all_arrivals().map(|(id, arrivals)| (id, arrivals.silent_at()));
         silences.fold(next, |next, (id, at)| if at < next && !self.is_under_doubt(id) { at } else { next })
     }
 
@@ -523,7 +523,7 @@ impl Detector {
                 silent.push(edge.id);
             }
         }
-        silent.extend(self.edges.records().filter(|(_, r)| r.silent_at() <= now).map(|(id, _)| id));
+        silent.extend(self.edges.all_arrivals().filter(|(_, r)| r.silent_at() <= now).map(|(id, _)| id));
         for id in silent {
             if !self.is_under_doubt(id) {
                 self.probe_living(now, id, roster);

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::contacts::{RequestKind, SWEEP_WHEN_CUT};
+use super::contacts::{PARTITION_SWEEP_CONTACTS, RequestKind};
 use super::{Detector, DetectorAction, Evidence};
 use crate::config::DetectorRule;
 use crate::member::{Claim, Incarnation, MemberId};
@@ -18,7 +18,7 @@ use crate::wire::Message;
 pub(super) const PROBES_MAX: usize = 1_024;
 
 /// Maximum retries of a probe during which some members responded, but no relay did (`D6`).
-const LONELY_TRIES_MAX: u32 = 3;
+const NO_RELAY_RETRIES_MAX: u32 = 3;
 
 const ISOLATED_TRIES_MAX: u32 = 7;
 
@@ -31,8 +31,8 @@ const UNANSWERED_TTL: Duration = Duration::from_secs(15);
 
 /// Minimum time between searches for reachable members while no relay responds.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// Each search pings 1 / `SEARCH_PART` of the live members, and at most [`SEARCH_MAX`].
-const SEARCH_PART: usize = 8;
+/// Each search pings 1 / `SEARCH_DIVISOR` of the live members, and at most [`SEARCH_MAX`].
+const SEARCH_DIVISOR: usize = 8;
 const SEARCH_MAX: usize = 256;
 
 /// Shortest probe round.
@@ -63,7 +63,7 @@ struct Probe {
     /// Relays used in this attempt.
     relays: Vec<MemberId>,
     isolated_tries: u32,
-    lonely_tries: u32,
+    no_relay_retries: u32,
 }
 
 #[derive(Debug)]
@@ -99,8 +99,8 @@ impl Probes {
     }
 
     /// Counts the RECEIPT for a PING_VIA sent at `at`, unless it belongs to an earlier attempt.
-    pub(super) fn receipt(&mut self, subject: MemberId, at: Mono) {
-        if let Some(probe) = self.running.get_mut(&subject).filter(|p| p.began <= at) {
+    pub(super) fn receipt(&mut self, target: MemberId, at: Mono) {
+        if let Some(probe) = self.running.get_mut(&target).filter(|p| p.began <= at) {
             probe.receipts += 1;
         }
     }
@@ -170,7 +170,7 @@ impl Detector {
             return;
         }
         self.metrics.probes += 1;
-        self.edges.probe_began(id);
+        self.edges.record_probe_start(id);
         let probe = Probe { incarnation, report, first_began_at: now, ..Probe::default() };
         self.probes.running.insert(id, now, probe);
         self.begin_attempt(now, id);
@@ -197,7 +197,7 @@ impl Detector {
         probe.began = now;
         probe.answers = answers;
         probe.round = 1;
-        probe.length = length * (1 + probe.lonely_tries);
+        probe.length = length * (1 + probe.no_relay_retries);
         probe.receipts = 0;
         probe.relays.clear();
         let due = now + probe.length;
@@ -270,14 +270,14 @@ impl Detector {
             self.end_probe(now, id);
             return;
         };
-        let unseen =
+        let no_receipts =
             !probe.relays.is_empty() && probe.receipts == 0 && !self.config.lacks(DetectorRule::Receipts);
-        if unseen && answers == probe.answers {
+        if no_receipts && answers == probe.answers {
             // No member responded, so this member may be isolated.
             self.metrics.isolated += 1;
-            let asking_since = self.answered_at.max(probe.first_began_at);
-            self.unanswered = Some((unanswered_since.unwrap_or(asking_since), now));
-            if now - asking_since >= ISOLATION_TIMEOUT {
+            let pinging_since = self.answered_at.max(probe.first_began_at);
+            self.unanswered = Some((unanswered_since.unwrap_or(pinging_since), now));
+            if now - pinging_since >= ISOLATION_TIMEOUT {
                 self.declare_alone(now, id);
                 return;
             }
@@ -286,9 +286,9 @@ impl Detector {
             probe.round = 0;
             self.probes.running.set_due(id, due);
             self.search(now, roster, rng);
-        } else if unseen && probe.lonely_tries < LONELY_TRIES_MAX {
+        } else if no_receipts && probe.no_relay_retries < NO_RELAY_RETRIES_MAX {
             // Some members responded, but no relay did. Retry with longer rounds and other relays.
-            probe.lonely_tries += 1;
+            probe.no_relay_retries += 1;
             self.begin_attempt(now, id);
             self.search(now, roster, rng);
         } else {
@@ -298,14 +298,14 @@ impl Detector {
             self.end_probe(now, id);
             if relayed && receipts * 2 < relays {
                 // Most relays are silent too, so the failure probably affects more members.
-                self.sweep(now, SWEEP_WHEN_CUT, rng);
+                self.sweep(now, PARTITION_SWEEP_CONTACTS, rng);
             }
             if self.suspicions.accused_by(id, incarnation, roster.my_id()) {
                 return;
             }
             let phi = self.edges.phi(now, id, &self.config).unwrap_or(0.0);
             self.metrics.accusations += 1;
-            self.keep(id, || Evidence::Probe { phi, pings, relays, relayed });
+            self.record_verdict(id, || Evidence::Probe { phi, pings, relays, relayed });
             self.actions.push_back(DetectorAction::Accuse { id, phi });
         }
     }
@@ -322,7 +322,7 @@ impl Detector {
             return;
         }
         self.probes.search_from = now + SEARCH_INTERVAL;
-        let asked = (roster.living() / SEARCH_PART).clamp(1, SEARCH_MAX);
+        let asked = (roster.living() / SEARCH_DIVISOR).clamp(1, SEARCH_MAX);
         let others = roster.pick(rng, asked, |id| roster.is_alive(id) && !self.probes.running.contains(&id));
         for id in others {
             let seq = self.requests.push(now, id, RequestKind::Ping);
@@ -334,10 +334,10 @@ impl Detector {
     pub(super) fn declare_alone(&mut self, now: Mono, id: MemberId) {
         self.end_probe(now, id);
         self.suspicions.remove(id);
-        self.contacts.settle(id);
+        self.contacts.stop_waiting_for(id);
         self.alone.insert(id);
         self.metrics.deaths += 1;
-        self.keep(id, || Evidence::Alone);
+        self.record_verdict(id, || Evidence::Alone);
         self.actions.push_back(DetectorAction::DeclareAlone { id });
     }
 }

@@ -38,8 +38,8 @@ impl Rtt {
 /// Longest sample of the last 15 to 30 s.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecentMax {
-    now: Option<Duration>,
-    before: Option<Duration>,
+    current: Option<Duration>,
+    previous: Option<Duration>,
     since: Mono,
 }
 
@@ -47,15 +47,15 @@ impl RecentMax {
     pub(super) fn add(&mut self, now: Mono, sample: Duration) {
         let age = now - self.since;
         if age >= BUCKET_INTERVAL {
-            self.before = self.now.filter(|_| age < BUCKET_INTERVAL * 2);
-            self.now = None;
+            self.previous = self.current.filter(|_| age < BUCKET_INTERVAL * 2);
+            self.current = None;
             self.since = now;
         }
-        self.now = self.now.max(Some(sample.min(SAMPLE_MAX)));
+        self.current = self.current.max(Some(sample.min(SAMPLE_MAX)));
     }
 
     /// The longest recent sample, as of when the last one was added.
     pub(super) fn get(&self) -> Option<Duration> {
-        self.now.max(self.before)
+        self.current.max(self.previous)
     }
 }

@@ -54,6 +54,6 @@ impl Join {
 
     /// Whether this member has seeds, but none of them is a live member or this member itself.
     pub fn has_lost_seeds(&self, roster: &Roster) -> bool {
-        !self.seeds.names_me(roster.me().address()) && self.seeds.census(roster, false, &|_| false).0 == 0
+        !self.seeds.includes_me(roster.me().address()) && self.seeds.census(roster, false, &|_| false).0 == 0
     }
 }

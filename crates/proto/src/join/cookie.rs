@@ -61,16 +61,16 @@ impl Cookies {
 /// Allows 1,000 CHALLENGEs per second, and half of the bandwidth for CHALLENGEs and WELCOMEs together. The
 /// burst size is 100 ms of that rate, clamped between [`BURST_BYTES_MIN`] and [`BURST_BYTES`]. A joining
 /// member that gets no response retries.
-pub(super) struct AnswerLimit {
+pub(super) struct ResponseLimit {
     bytes: Bucket,
     challenges: Bucket,
 }
 
-impl AnswerLimit {
-    pub(super) fn new(bytes_per_second_max: u64, now: Mono) -> AnswerLimit {
+impl ResponseLimit {
+    pub(super) fn new(bytes_per_second_max: u64, now: Mono) -> ResponseLimit {
         let bytes_per_second = bytes_per_second_max as f64 / 2.0;
         let burst_bytes = (bytes_per_second / 10.0).clamp(BURST_BYTES_MIN, BURST_BYTES);
-        AnswerLimit {
+        ResponseLimit {
             bytes: Bucket::new(bytes_per_second, burst_bytes, now),
             challenges: Bucket::new(CHALLENGES_PER_SECOND, CHALLENGES_PER_SECOND / 4.0, now),
         }

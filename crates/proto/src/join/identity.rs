@@ -29,14 +29,14 @@ const ANNOUNCEMENTS: u32 = 3;
 
 /// Merges within this time of a member's start are not logged, because the cluster may simply still be
 /// forming.
-const BEGINNING: Duration = Duration::from_secs(60);
+const STARTUP_PERIOD: Duration = Duration::from_secs(60);
 
 /// If the member with the smallest ID announces no identity, the others generate one after one to two times
 /// this delay.
-const DRAW_ID_FALLBACK_DELAY: Duration = Duration::from_secs(60);
+const GENERATE_ID_FALLBACK_DELAY: Duration = Duration::from_secs(60);
 
 /// If a cluster has no identity, the member with the smallest ID generates one this long after joining.
-const DRAW_ID_DELAY: Duration = Duration::from_secs(5);
+const GENERATE_ID_DELAY: Duration = Duration::from_secs(5);
 
 /// This member's view of its cluster's identity.
 pub(super) struct Identity {
@@ -44,9 +44,9 @@ pub(super) struct Identity {
     /// clusters.
     ids: Vec<u64>,
     /// When to generate an identity if none is known by then.
-    draw_at: Mono,
+    generate_at: Mono,
     /// Whether to generate it even if another member has a smaller ID.
-    draws_anyway: bool,
+    generates_anyway: bool,
     /// When to send the next announcement of a new identity.
     announce_at: Mono,
     announcements_left: u32,
@@ -58,8 +58,8 @@ impl Identity {
     pub(super) fn new() -> Identity {
         Identity {
             ids: Vec::new(),
-            draw_at: Mono::FAR,
-            draws_anyway: false,
+            generate_at: Mono::FAR,
+            generates_anyway: false,
             announce_at: Mono::FAR,
             announcements_left: 0,
             other_clusters: Recent::new(OTHER_CLUSTERS_MAX, OTHER_CLUSTERS_TTL),
@@ -67,7 +67,7 @@ impl Identity {
     }
 
     pub(super) fn deadline(&self) -> Mono {
-        self.draw_at.min(self.announce_at)
+        self.generate_at.min(self.announce_at)
     }
 
     /// Adds identities, and returns whether the set changed. On overflow the smallest are kept, so that all
@@ -109,8 +109,8 @@ impl Join {
     pub fn cluster_for_hello(&self, to: SocketAddr, roster: &Roster) -> Message {
         let pending = self.pending.get(&to);
         let target = pending.map_or(to, |p| p.target);
-        let named = pending.is_some() && self.seeds.is_named(target);
-        let known = pending.is_some_and(|p| self.knows_answerer(to, p, roster));
+        let named = pending.is_some() && self.seeds.is_configured(target);
+        let known = pending.is_some_and(|p| self.knows_responder(to, p, roster));
         let name = self.name_at(to, roster).unwrap_or(0);
         Message::Cluster(Cluster { named, known, name, ids: self.identity.ids.clone(), ..Cluster::default() })
     }
@@ -122,7 +122,7 @@ impl Join {
     }
 
     /// Decides whether the joining member at `at` may enter this cluster, and if so adopts its identities.
-    pub(super) fn admits_newcomer(
+    pub(super) fn admits_joiner(
         &mut self,
         now: Mono,
         at: SocketAddr,
@@ -132,17 +132,17 @@ impl Join {
         let mine = roster.hasher().key_hash(roster.me().name().as_bytes());
         // Neither side has an identity yet, but each has met a member at the other's address.
         let both_new = theirs.ids.is_empty() && self.identity.ids.is_empty() && theirs.name != 0;
-        let fits = theirs.named
+        let is_allowed = theirs.named
             || theirs.known
             || theirs.name == mine
             || self.identity.shares_id_with(&theirs.ids)
             || both_new && self.name_at(at, roster).is_some();
-        if fits {
-            self.take_ids(now, &theirs.ids, Some(at));
+        if is_allowed {
+            self.adopt_ids(now, &theirs.ids, Some(at));
         } else {
             self.record_other_cluster(now, at);
         }
-        fits
+        is_allowed
     }
 
     /// Name hash of the member known at `at`, from the roster or the saved peers.
@@ -162,37 +162,37 @@ impl Join {
         roster: &Roster,
     ) -> bool {
         let Some(p) = self.pending.get(&at) else { return true };
-        let named = self.seeds.is_named(p.target);
-        let known = self.knows_answerer(at, p, roster);
+        let named = self.seeds.is_configured(p.target);
+        let known = self.knows_responder(at, p, roster);
         let by = roster.hasher().key_hash(by.name().as_bytes());
         let there = self.name_at(at, roster);
         let both_new = theirs.ids.is_empty() && self.identity.ids.is_empty() && there.is_some();
-        let fits =
+        let is_allowed =
             named || known || self.identity.shares_id_with(&theirs.ids) || there == Some(by) || both_new;
-        if fits {
-            self.take_ids(now, &theirs.ids, Some(at));
+        if is_allowed {
+            self.adopt_ids(now, &theirs.ids, Some(at));
         } else {
             self.record_other_cluster(now, at);
         }
-        fits
+        is_allowed
     }
 
     /// Adopts the identities in a CLUSTER message from a member of this cluster.
     pub fn handle_cluster(&mut self, now: Now, from: Option<SocketAddr>, theirs: &Cluster) {
         if !theirs.refused {
-            self.take_ids(now.mono, &theirs.ids, from);
+            self.adopt_ids(now.mono, &theirs.ids, from);
         }
     }
 
     /// Adopts identities reported by the member at `from`. Outside the initial join, new identities are
     /// announced to other members, since they usually mean that two clusters have merged.
-    fn take_ids(&mut self, now: Mono, ids: &[u64], from: Option<SocketAddr>) {
+    fn adopt_ids(&mut self, now: Mono, ids: &[u64], from: Option<SocketAddr>) {
         let had_none = self.identity.ids.is_empty();
         let joins = had_none && self.phase != Phase::Joined;
         if self.identity.add(ids) && !joins {
             self.identity.announce_at = now;
             self.identity.announcements_left = ANNOUNCEMENTS;
-            if !had_none && self.readiness.since + BEGINNING <= now {
+            if !had_none && self.readiness.since + STARTUP_PERIOD <= now {
                 self.actions.push_back(JoinAction::Merged { from });
             }
         }
@@ -220,7 +220,7 @@ impl Join {
 
     /// Whether the sender of the latest CHALLENGE for `hello` is known to belong to this cluster. Gossip may
     /// have introduced it since then.
-    fn knows_answerer(&self, at: SocketAddr, hello: &PendingHello, roster: &Roster) -> bool {
+    fn knows_responder(&self, at: SocketAddr, hello: &PendingHello, roster: &Roster) -> bool {
         hello.by.is_some_and(|by| self.knows(at, by, roster))
     }
 
@@ -236,23 +236,24 @@ impl Join {
     /// Called after joining. Schedules the generation of an identity if none is known yet.
     pub fn await_cluster_id(&mut self, now: Mono) {
         if self.identity.ids.is_empty() {
-            self.identity.draw_at = now + DRAW_ID_DELAY;
-            self.identity.draws_anyway = false;
+            self.identity.generate_at = now + GENERATE_ID_DELAY;
+            self.identity.generates_anyway = false;
         }
     }
 
     pub(super) fn handle_identity_timeout(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        if self.identity.draw_at <= now {
-            self.identity.draw_at = Mono::FAR;
+        if self.identity.generate_at <= now {
+            self.identity.generate_at = Mono::FAR;
             let me = roster.my_id();
             let smallest = || roster.living_ids().all(|id: MemberId| me <= id);
             if !self.identity.ids.is_empty() {
                 // An identity has arrived in the meantime.
-            } else if self.identity.draws_anyway || smallest() {
-                self.take_ids(now, &[rng.u64().max(1)], None);
+            } else if self.identity.generates_anyway || smallest() {
+                self.adopt_ids(now, &[rng.u64().max(1)], None);
             } else {
-                self.identity.draws_anyway = true;
-                self.identity.draw_at = now + DRAW_ID_FALLBACK_DELAY + rng.up_to(DRAW_ID_FALLBACK_DELAY);
+                self.identity.generates_anyway = true;
+                self.identity.generate_at =
+                    now + GENERATE_ID_FALLBACK_DELAY + rng.up_to(GENERATE_ID_FALLBACK_DELAY);
             }
         }
         if self.identity.announce_at <= now {

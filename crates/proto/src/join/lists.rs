@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::pull::{Pull, PullSource, TRIES_MAX};
 use super::ready::PULL_RETRY_INTERVAL;
-use super::{CONTACTS, HelloReason, Join, JoinAction, PEERS_MAX, Phase, PullProgress};
+use super::{HelloReason, Join, JoinAction, PARTNER_CONTACTS, PEERS_MAX, Phase, PullProgress};
 use crate::member::{Member, MemberId};
 use crate::record::Tree;
 use crate::rng::Rng;
@@ -24,7 +24,7 @@ const REFUSALS_MAX: u32 = 3;
 const SILENT_MAX: u32 = 3;
 /// Delays from receiving the member list to each contact with the heartbeat partners. The contacts reveal
 /// members that joined concurrently, and repeat because the partners may still be joining too.
-const CONTACTS_AFTER: [Duration; CONTACTS] = [
+const PARTNER_CONTACT_DELAYS: [Duration; PARTNER_CONTACTS] = [
     Duration::from_millis(100),
     Duration::from_millis(200),
     Duration::from_millis(400),
@@ -77,8 +77,8 @@ impl Join {
     /// `from`.
     pub fn pull_again(&mut self, now: Now, from: &Member, roster: &Roster) {
         self.pending.clear();
-        self.partner_contacts = [Mono::FAR; CONTACTS];
-        self.greet_at = Mono::FAR;
+        self.partner_contacts = [Mono::FAR; PARTNER_CONTACTS];
+        self.next_hello_at = Mono::FAR;
         self.metrics.renewals += 1;
         // Stale entries were dropped, so the state restored from disk is incomplete.
         self.holds_entries = false;
@@ -105,7 +105,7 @@ impl Join {
     }
 
     /// Handles admission by a candidate source. The first candidate to respond becomes the source.
-    pub(super) fn handle_let_in(&mut self, now: Mono, from: SocketAddr, by: &Member, roster: &Roster) {
+    pub(super) fn handle_admitted(&mut self, now: Mono, from: SocketAddr, by: &Member, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.is_spread = true;
         if pull.source.admitted {
@@ -131,20 +131,20 @@ impl Join {
             self.handle_no_list(now.mono, roster);
             return PullProgress::Ignored;
         }
-        let is_vouched = self.vouches(from);
-        let Some(pull) = self.pull.as_mut().filter(|p| p.is_mine(from, page)) else {
+        let is_from_synced = self.is_peer_synced(from);
+        let Some(pull) = self.pull.as_mut().filter(|p| p.accepts(from, page)) else {
             return PullProgress::Ignored;
         };
         self.metrics.pages_received += 1;
-        pull.is_doubtful |= !is_vouched;
-        let ask = pull.add_page(now.mono, page);
+        pull.has_unsynced_source |= !is_from_synced;
+        let request_more = pull.add_page(now.mono, page);
         if pull.complete {
             let (tree, source) = (pull.tree, pull.source);
             self.actions.push_back(JoinAction::PullDone { tree });
             self.finish_pull(now.mono, tree, source, roster);
             return PullProgress::Complete;
         }
-        if ask {
+        if request_more {
             self.send_pull(now.mono, roster);
         }
         PullProgress::More
@@ -182,11 +182,11 @@ impl Join {
     /// the entries to the end of the join.
     fn finish_pull(&mut self, now: Mono, tree: Tree, source: PullSource, roster: &Roster) {
         let pull = self.pull.take();
-        let (whole, is_spread) = pull.as_ref().map_or((false, false), |p| (p.complete, p.is_spread));
+        let (is_complete, is_spread) = pull.as_ref().map_or((false, false), |p| (p.complete, p.is_spread));
         match tree {
             Tree::Members => {
                 self.actions.push_back(JoinAction::StartDetector);
-                self.partner_contacts = CONTACTS_AFTER.map(|after| now + after);
+                self.partner_contacts = PARTNER_CONTACT_DELAYS.map(|after| now + after);
                 if self.holds_entries {
                     self.finish_join(now);
                     return;
@@ -198,8 +198,8 @@ impl Join {
             }
             Tree::Entries => {
                 self.finish_join(now);
-                if whole && !self.readiness.lacks_entries() && !self.lacks_room() {
-                    self.handle_pulled(source.id, pull.is_some_and(|p| !p.is_doubtful));
+                if is_complete && !self.readiness.lacks_entries() && !self.lacks_room() {
+                    self.handle_pulled(source.id, pull.is_some_and(|p| !p.has_unsynced_source));
                 }
             }
         }
@@ -262,14 +262,15 @@ impl Join {
         let silent = !pull.source.admitted;
         if pull.tries >= TRIES_MAX || silent {
             let fit = |id: MemberId| id != pull.source.id && !pull.tried.contains(&id);
-            let sure = self.welcomed_by.filter(|s| fit(s.id));
+            let fallback = self.welcomed_by.filter(|s| fit(s.id));
             let peer = self.peers.iter().find(|p| fit(p.0)).copied();
             let peer = peer.or_else(|| {
                 let id = *roster.pick(rng, 1, fit).first()?;
                 Some((id, roster.profile(id)?.address))
             });
             let peer = peer.map(|peer| PullSource::new(peer, false));
-            let next = if silent && pull.tries_total >= SILENT_MAX { sure.or(peer) } else { peer.or(sure) };
+            let next =
+                if silent && pull.tries_total >= SILENT_MAX { fallback.or(peer) } else { peer.or(fallback) };
             let same = PullSource { stream_failed: false, ..pull.source };
             let next = next.unwrap_or(same);
             pull.change_source(next);

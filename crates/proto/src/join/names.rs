@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{CONTACTS, Join, JoinAction, Phase};
+use super::{Join, JoinAction, PARTNER_CONTACTS, Phase};
 use crate::member::{Generation, Liveness, Member, MemberId};
 use crate::rng::Rng;
 use crate::roster::Roster;
@@ -14,7 +14,7 @@ use crate::wire::Message;
 /// Special hop count that marks a RECORD as a rejection: the joining member's name is taken (`J2`).
 pub const HOP_REFUSED: u8 = 254;
 /// Number of attempts to reach the owner of a name.
-const QUESTIONS: u32 = 4;
+const ATTEMPTS: u32 = 4;
 /// Maximum time between these attempts.
 const ATTEMPT_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
@@ -27,7 +27,7 @@ const ADMISSIONS_MAX: usize = 64;
 /// A series of attempts to reach one member.
 struct Probe {
     id: MemberId,
-    questions_left: u32,
+    attempts_left: u32,
     next_at: Mono,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Rival {
 
 /// A joining member that is waiting while the current owner of its name is probed.
 pub(super) struct Admission {
-    newcomer: Member,
+    joiner: Member,
     owner: Member,
     seq: u32,
     probe: Probe,
@@ -48,7 +48,7 @@ pub(super) struct Admission {
 /// The running probes of name owners.
 pub(super) struct NameProbes {
     /// Time between the attempts of a probe.
-    question_gap: Duration,
+    attempt_interval: Duration,
     rival: Option<Rival>,
     admissions: Vec<Admission>,
     /// When an unsolicited rejection last triggered a probe.
@@ -58,8 +58,8 @@ pub(super) struct NameProbes {
 impl NameProbes {
     pub(super) fn new(join_timeout: Duration) -> NameProbes {
         // Leave most of the join timeout for the handshake and the pulls.
-        let question_gap = ATTEMPT_INTERVAL_MAX.min(join_timeout / (QUESTIONS + 6));
-        NameProbes { question_gap, rival: None, admissions: Vec::new(), owner_queried_at: None }
+        let attempt_interval = ATTEMPT_INTERVAL_MAX.min(join_timeout / (ATTEMPTS + 6));
+        NameProbes { attempt_interval, rival: None, admissions: Vec::new(), owner_queried_at: None }
     }
 
     pub(super) fn deadline(&self) -> Mono {
@@ -81,31 +81,31 @@ pub(super) fn refusal(owner: &Member) -> Message {
 impl Join {
     /// Probes the owner of a joining member's name. A response causes a rejection, and silence causes
     /// [`JoinAction::Admit`].
-    pub(super) fn probe_owner(&mut self, now: Mono, newcomer: &Member, owner: Member, rng: &mut Rng) {
-        let known = self.names.admissions.iter().any(|a| a.newcomer.id() == newcomer.id());
+    pub(super) fn probe_owner(&mut self, now: Mono, joiner: &Member, owner: Member, rng: &mut Rng) {
+        let known = self.names.admissions.iter().any(|a| a.joiner.id() == joiner.id());
         if known || self.names.admissions.len() >= ADMISSIONS_MAX {
             return;
         }
-        let probe = Probe { id: owner.id(), questions_left: QUESTIONS, next_at: now };
-        let newcomer = newcomer.clone();
-        self.names.admissions.push(Admission { newcomer, owner, seq: rng.u32(), probe });
+        let probe = Probe { id: owner.id(), attempts_left: ATTEMPTS, next_at: now };
+        let joiner = joiner.clone();
+        self.names.admissions.push(Admission { joiner, owner, seq: rng.u32(), probe });
         self.query_owners(now);
     }
 
     fn query_owners(&mut self, now: Mono) {
-        let gap = self.names.question_gap;
+        let gap = self.names.attempt_interval;
         let mut silent = Vec::new();
         self.names.admissions.retain_mut(|a| {
             if a.probe.next_at > now {
                 return true;
             }
-            if a.probe.questions_left == 0 {
+            if a.probe.attempts_left == 0 {
                 // Announce the takeover immediately, so that other members need not probe the previous owner
                 // too.
-                silent.push(JoinAction::Admit { member: a.newcomer.clone(), spread: true });
+                silent.push(JoinAction::Admit { member: a.joiner.clone(), spread: true });
                 return false;
             }
-            a.probe.questions_left -= 1;
+            a.probe.attempts_left -= 1;
             a.probe.next_at = now + gap;
             let message = Message::Ping { seq: a.seq, origin: None };
             self.actions.push_back(JoinAction::SendTo { to: a.owner.address(), message });
@@ -115,14 +115,14 @@ impl Join {
     }
 
     fn query_rival(&mut self, now: Now, roster: &Roster) {
-        let gap = self.names.question_gap;
+        let gap = self.names.attempt_interval;
         let Some(rival) = self.names.rival.as_mut().filter(|o| o.probe.next_at <= now.mono) else { return };
-        if rival.probe.questions_left == 0 {
+        if rival.probe.attempts_left == 0 {
             let generation = rival.record.profile.generation;
             self.renew(now.mono, generation);
             return;
         }
-        rival.probe.questions_left -= 1;
+        rival.probe.attempts_left -= 1;
         rival.probe.next_at = now.mono + gap;
         let to = rival.record.address();
         let message = Message::Hello { cookie: 0, spread: false, member: roster.me() };
@@ -135,15 +135,15 @@ impl Join {
         self.query_rival(now, roster);
     }
 
-    /// Rejoins with a generation higher than `beaten`.
-    fn renew(&mut self, now: Mono, beaten: Generation) {
-        let generation = Generation(beaten.0.saturating_add(1).min(Generation::MAX.0));
+    /// Rejoins with a generation higher than `previous`.
+    fn renew(&mut self, now: Mono, previous: Generation) {
+        let generation = Generation(previous.0.saturating_add(1).min(Generation::MAX.0));
         self.names.rival = None;
         self.metrics.renewals += 1;
         self.actions.push_back(JoinAction::Renew { generation });
         self.pending.clear();
         self.pull = None;
-        self.partner_contacts = [Mono::FAR; CONTACTS];
+        self.partner_contacts = [Mono::FAR; PARTNER_CONTACTS];
         self.begin_hello(now);
     }
 
@@ -155,7 +155,7 @@ impl Join {
         self.names.admissions.clear();
         self.pending.clear();
         self.pull = None;
-        self.partner_contacts = [Mono::FAR; CONTACTS];
+        self.partner_contacts = [Mono::FAR; PARTNER_CONTACTS];
         self.actions.push_back(JoinAction::Conflict { other });
         self.end_join_call(false);
     }
@@ -177,7 +177,7 @@ impl Join {
         self.names.admissions = others;
         for a in mine {
             let message = refusal(&a.owner);
-            self.actions.push_back(JoinAction::SendTo { to: a.newcomer.address(), message });
+            self.actions.push_back(JoinAction::SendTo { to: a.joiner.address(), message });
         }
     }
 
@@ -200,7 +200,7 @@ impl Join {
             self.stop(record.clone());
         } else if older && asked {
             self.actions.push_back(JoinAction::SendTo { to: record.address(), message: refusal(&me) });
-        } else if !older && (asked || self.may_follow_unasked(now.mono)) {
+        } else if !older && (asked || self.may_probe_unsolicited(now.mono)) {
             self.handle_my_name(now, record, roster);
         }
     }
@@ -208,12 +208,12 @@ impl Join {
     /// Whether this member has neither been admitted nor become synced by bootstrapping.
     fn is_unadmitted(&self) -> bool {
         matches!(self.phase, Phase::Idle | Phase::Hello)
-            || self.phase == Phase::Founder && !self.readiness.ready
+            || self.phase == Phase::Bootstrapped && !self.readiness.ready
     }
 
     /// Rate limits probes triggered by unsolicited rejections, which an attacker could use to direct traffic
     /// at other addresses (`J6`).
-    fn may_follow_unasked(&mut self, now: Mono) -> bool {
+    fn may_probe_unsolicited(&mut self, now: Mono) -> bool {
         let is_due = self.names.owner_queried_at.is_none_or(|at| now.since(at) >= OWNER_QUERY_INTERVAL);
         if is_due {
             self.names.owner_queried_at = Some(now);
@@ -232,11 +232,11 @@ impl Join {
             self.renew(now.mono, record.profile.generation);
             return;
         }
-        let run = |m: &Member| (m.profile.generation, m.id());
-        if self.names.rival.as_ref().is_some_and(|o| run(&o.record) >= run(record)) {
+        let instance = |m: &Member| (m.profile.generation, m.id());
+        if self.names.rival.as_ref().is_some_and(|o| instance(&o.record) >= instance(record)) {
             return;
         }
-        let probe = Probe { id: record.id(), questions_left: QUESTIONS, next_at: now.mono };
+        let probe = Probe { id: record.id(), attempts_left: ATTEMPTS, next_at: now.mono };
         self.names.rival = Some(Rival { record: record.clone(), probe });
         self.query_rival(now, roster);
     }

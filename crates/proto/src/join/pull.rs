@@ -70,7 +70,7 @@ pub(super) struct Pull {
     pub(super) cursor: u64,
     pub(super) complete: bool,
     /// Whether any page came from an unsynced source.
-    pub(super) is_doubtful: bool,
+    pub(super) has_unsynced_source: bool,
     /// Number of records below `cursor`.
     records: usize,
     /// Number of pages received since the last PULL.
@@ -93,7 +93,7 @@ impl Pull {
             is_spread: false,
             cursor: 0,
             complete: false,
-            is_doubtful: false,
+            has_unsynced_source: false,
             records: 0,
             pages: 0,
             later_pages: BTreeMap::new(),
@@ -133,7 +133,7 @@ impl Pull {
     }
 
     /// Whether `page` is a valid part of this pull.
-    pub(super) fn is_mine(&self, from: MemberId, page: &Page) -> bool {
+    pub(super) fn accepts(&self, from: MemberId, page: &Page) -> bool {
         page.tree == self.tree
             && (from == self.source.id || self.tried.contains(&from))
             && (page.last || page.next > page.from)

@@ -31,7 +31,7 @@ impl Roster {
             if record.incarnation.0 > INCARNATION_JUMP_MAX {
                 return Merged::Refused(Refusal::IncarnationJump);
             }
-            if !self.make_room() {
+            if !self.ensure_free_slot() {
                 return Merged::Refused(Refusal::Full);
             }
             self.insert(now.mono, Member { liveness, ..record.clone() });
@@ -170,7 +170,7 @@ impl Roster {
 
     /// Ensures a free slot, evicting the member that has been dead or left the longest. Returns false if the
     /// table is full of live members.
-    fn make_room(&mut self) -> bool {
+    fn ensure_free_slot(&mut self) -> bool {
         if self.slots.len() - self.free_slots.len() < self.members_max {
             return true;
         }

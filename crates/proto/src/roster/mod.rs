@@ -29,7 +29,7 @@ pub fn place_of(id: MemberId) -> u32 {
 }
 
 /// Maximum ring positions that [`Roster::next_on_ring`] scans for a member that is not suspect.
-const RING_STEPS: usize = 64;
+const RING_SCAN_MAX: usize = 64;
 
 /// All members that this member knows, including itself.
 pub struct Roster {
@@ -43,7 +43,7 @@ pub struct Roster {
     by_name: HashTable<u32>,
     by_rumor: Option<BTreeMap<RumorId, u32>>,
     /// The ring: position and slot of each live member, in ascending order.
-    living: Vec<(u32, u32)>,
+    ring: Vec<(u32, u32)>,
     /// Members that are dead or have left, with the time of that change.
     gone: BTreeMap<MemberId, Mono>,
     /// The entries of `gone` in expiry order.
@@ -95,7 +95,7 @@ impl Roster {
             by_id: HashTable::new(),
             by_name: HashTable::new(),
             by_rumor: None,
-            living: Vec::new(),
+            ring: Vec::new(),
             gone: BTreeMap::new(),
             gone_by_time: BTreeSet::new(),
             dead: 0,
@@ -194,7 +194,7 @@ impl Roster {
 
     /// Number of live (alive or suspect) members, including this one.
     pub fn living(&self) -> usize {
-        self.living.len()
+        self.ring.len()
     }
 
     /// Whether the number of live members has reached the limit, so that no more can join.
@@ -224,17 +224,17 @@ impl Roster {
 
     /// IDs of the live members, including this one, in no particular order.
     pub fn living_ids(&self) -> impl Iterator<Item = MemberId> + '_ {
-        self.living.iter().map(|&(_, s)| self.slots[s as usize].profile.id)
+        self.ring.iter().map(|&(_, s)| self.slots[s as usize].profile.id)
     }
 
     /// Profiles of the live members, in the same order as [`Roster::living_ids`].
     pub fn living_profiles(&self) -> impl Iterator<Item = &Profile> + '_ {
-        self.living.iter().map(|&(_, s)| &*self.slots[s as usize].profile)
+        self.ring.iter().map(|&(_, s)| &*self.slots[s as usize].profile)
     }
 
     /// The live member at a ring index, wrapping around. `None` if no member is live.
     pub fn living_at(&self, index: usize) -> Option<MemberId> {
-        let (_, slot) = self.living.get(index.checked_rem(self.living.len())?)?;
+        let (_, slot) = self.ring.get(index.checked_rem(self.ring.len())?)?;
         Some(self.slots[*slot as usize].profile.id)
     }
 
@@ -243,13 +243,13 @@ impl Roster {
     /// # Errors
     /// If the member is not live, returns the index where it would be inserted.
     pub fn ring_index(&self, id: MemberId) -> Result<usize, usize> {
-        self.living.binary_search(&(place_of(id), self.find_slot(id).unwrap_or(0)))
+        self.ring.binary_search(&(place_of(id), self.find_slot(id).unwrap_or(0)))
     }
 
     /// Number of live members before ring position `place`, which is also the index of the first one at or
     /// after it.
     pub fn living_below(&self, place: u32) -> usize {
-        self.living.partition_point(|&(other, _)| other < place)
+        self.ring.partition_point(|&(other, _)| other < place)
     }
 
     /// This member's successor on the ring, skipping suspects if possible. `None` if no other member is live.
@@ -257,7 +257,7 @@ impl Roster {
         let after = place_of(self.me).checked_add(1).map_or(0, |place| self.living_below(place));
         let others =
             || (after..after + self.living()).filter_map(|at| self.living_at(at)).filter(|&id| id != self.me);
-        others().take(RING_STEPS).find(|id| self.is_alive(*id)).or_else(|| others().next())
+        others().take(RING_SCAN_MAX).find(|id| self.is_alive(*id)).or_else(|| others().next())
     }
 
     pub fn dead_ids(&self) -> impl Iterator<Item = MemberId> + '_ {
@@ -269,7 +269,7 @@ impl Roster {
     pub fn not_left(&self, with_dead: bool) -> Vec<Member> {
         let dead = self.dead_ids().take(if with_dead { self.dead } else { 0 });
         let others = dead.chain([self.me]).filter_map(|id| self.find_slot(id));
-        let mut slots: Vec<u32> = self.living.iter().map(|&(_, slot)| slot).chain(others).collect();
+        let mut slots: Vec<u32> = self.ring.iter().map(|&(_, slot)| slot).chain(others).collect();
         slots.sort_unstable();
         slots.dedup();
         slots.into_iter().map(|slot| self.member(slot)).collect()
@@ -287,7 +287,7 @@ impl Roster {
 
     /// Picks up to `count` distinct random live peers that satisfy `fit`.
     pub fn pick(&self, rng: &mut Rng, count: usize, fit: impl Fn(MemberId) -> bool) -> Vec<MemberId> {
-        let n = self.living.len();
+        let n = self.ring.len();
         let mut picked: Vec<MemberId> = Vec::with_capacity(count);
         if count == 0 || n == 0 {
             return picked;
@@ -295,7 +295,7 @@ impl Roster {
         let ok = |id: MemberId| id != self.me && fit(id);
         if n > 4 * (count + 2) {
             for _ in 0..8 * count {
-                let id = self.slots[self.living[rng.below(n)].1 as usize].profile.id;
+                let id = self.slots[self.ring[rng.below(n)].1 as usize].profile.id;
                 if !picked.contains(&id) && ok(id) {
                     picked.push(id);
                     if picked.len() == count {
@@ -305,7 +305,7 @@ impl Roster {
             }
         }
         for at in rng.distinct(n, n.min(4_096)) {
-            let id = self.slots[self.living[at].1 as usize].profile.id;
+            let id = self.slots[self.ring[at].1 as usize].profile.id;
             if picked.len() == count {
                 break;
             }
@@ -330,14 +330,14 @@ impl Roster {
     /// keeps gossip spreading after a mass failure.
     pub fn pick_hearers(&self, rng: &mut Rng, count: usize) -> Vec<MemberId> {
         let picked = self.pick_living(rng, count);
-        let (mut hearers, suspects): (Vec<_>, Vec<_>) = picked.into_iter().partition(|id| self.is_alive(*id));
+        let (mut targets, suspects): (Vec<_>, Vec<_>) = picked.into_iter().partition(|id| self.is_alive(*id));
         if let Some(first) = suspects.first() {
-            hearers.extend(self.pick_alive(rng, suspects.len() - 1, &hearers));
-            hearers.push(*first);
-            hearers.extend(&suspects[1..]);
-            hearers.truncate(count);
+            targets.extend(self.pick_alive(rng, suspects.len() - 1, &targets));
+            targets.push(*first);
+            targets.extend(&suspects[1..]);
+            targets.truncate(count);
         }
-        hearers
+        targets
     }
 
     /// A random dead member.
@@ -431,8 +431,8 @@ impl Roster {
         self.slots[slot as usize].liveness = liveness;
         if liveness.is_living() {
             let key = self.ring_key(slot);
-            let at = self.living.partition_point(|other| *other < key);
-            self.living.insert(at, key);
+            let at = self.ring.partition_point(|other| *other < key);
+            self.ring.insert(at, key);
             self.sum = self.sum.wrapping_add(self.element(slot));
             self.alive += usize::from(liveness == Liveness::Alive);
         } else {
@@ -446,10 +446,10 @@ impl Roster {
     /// Removes a slot from all lists and counters.
     fn remove_from_counts(&mut self, slot: u32) {
         let (liveness, id) = (self.slots[slot as usize].liveness, self.slots[slot as usize].profile.id);
-        if let Ok(at) = self.living.binary_search(&self.ring_key(slot)) {
+        if let Ok(at) = self.ring.binary_search(&self.ring_key(slot)) {
             self.sum = self.sum.wrapping_sub(self.element(slot));
             self.alive -= usize::from(liveness == Liveness::Alive);
-            self.living.remove(at);
+            self.ring.remove(at);
         } else if let Some(since) = self.gone.remove(&id) {
             self.gone_by_time.remove(&(since, id));
             self.dead -= usize::from(liveness == Liveness::Dead);
@@ -500,7 +500,7 @@ impl Roster {
     /// # Errors
     /// Describes the first inconsistency found.
     pub fn audit(&self) -> Result<(), String> {
-        let sum = self.living.iter().fold(0u128, |sum, &(_, s)| sum.wrapping_add(self.element(s)));
+        let sum = self.ring.iter().fold(0u128, |sum, &(_, s)| sum.wrapping_add(self.element(s)));
         if sum != self.sum {
             return Err("member sum differs from a rebuild".into());
         }
@@ -515,19 +515,19 @@ impl Roster {
             if self.find_slot(s.profile.id) != Some(slot) || self.find_name(&s.profile.name) != Some(slot) {
                 return Err(format!("{} is not indexed", s.profile.name));
             }
-            if s.liveness.is_living() != self.living.binary_search(&self.ring_key(slot)).is_ok()
+            if s.liveness.is_living() != self.ring.binary_search(&self.ring_key(slot)).is_ok()
                 || s.liveness.is_living() == self.gone.contains_key(&s.profile.id)
             {
                 return Err(format!("{} counts in the wrong list", s.profile.name));
             }
         }
-        if !self.living.is_sorted() {
+        if !self.ring.is_sorted() {
             return Err("the ring is out of order".into());
         }
-        if count != self.living.len() + self.gone.len() || alive != self.alive {
+        if count != self.ring.len() + self.gone.len() || alive != self.alive {
             return Err(format!(
                 "{count} slots, {} living, {} gone, {alive} alive",
-                self.living.len(),
+                self.ring.len(),
                 self.gone.len()
             ));
         }

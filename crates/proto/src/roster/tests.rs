@@ -28,7 +28,7 @@ fn roster() -> Roster {
 /// Builds the full Merkle tree of the members, as anti-entropy does.
 fn tree(roster: &Roster) -> MerkleTree {
     let mut tree = MerkleTree::new();
-    for &(_, slot) in &roster.living {
+    for &(_, slot) in &roster.ring {
         let key_hash = roster.hasher.key_hash(roster.slots[slot as usize].profile.name.as_bytes());
         tree.add(RecordHasher::bucket(key_hash), roster.element(slot));
     }

@@ -38,11 +38,11 @@ pub enum Reconciliation {
 
 impl HistorySummary {
     /// Decodes the rows of a HISTORY message.
-    pub fn from_wire(from: MemberId, living: u16, lines: &[(MemberId, Second)]) -> HistorySummary {
-        let mut own = lines.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
+    pub fn from_wire(from: MemberId, living: u16, rows: &[(MemberId, Second)]) -> HistorySummary {
+        let mut own = rows.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
         let (began, up) = (own.next().unwrap_or_default(), own.next().unwrap_or_default());
         let mut table = BTreeMap::new();
-        for &(id, t) in lines {
+        for &(id, t) in rows {
             let known = table.entry(id).or_insert_with(|| t);
             *known = t.max(*known);
         }
@@ -56,10 +56,10 @@ impl HistorySummary {
     }
 
     pub(super) fn message(&self, me: MemberId) -> Message {
-        let lines = self.table.iter().map(|(id, t)| (*id, *t));
+        let rows = self.table.iter().map(|(id, t)| (*id, *t));
         // Repeat `began` in the last row. Without it, some earlier releases fall back to older rules for
         // deciding a conflict.
-        let table = [(me, self.began), (me, self.up)].into_iter().chain(lines).chain([(me, self.began)]);
+        let table = [(me, self.began), (me, self.up)].into_iter().chain(rows).chain([(me, self.began)]);
         Message::History { living: self.living, table: table.collect() }
     }
 }
@@ -78,25 +78,29 @@ pub fn compare(
     let common: Vec<(Second, Second)> =
         mine.table.iter().filter_map(|(id, &t)| Some((t, *theirs.table.get(id)?))).collect();
     let were_apart = common.iter().any(|(a, b)| a.0.abs_diff(b.0) > old_secs);
-    let share_a_recent_one = common.iter().any(|(a, b)| *a.min(b) >= before);
+    let share_recent_peer = common.iter().any(|(a, b)| *a.min(b) >= before);
     // If both were down at the same time, neither can have deleted a key that the other missed.
     let were_down_together =
         mine.up.min(theirs.up) >= before && common.iter().all(|(a, b)| a.0.abs_diff(b.0) <= old_secs / 4);
-    let are_strangers = common.is_empty() || (!share_a_recent_one && !were_down_together);
+    let are_unrelated = common.is_empty() || (!share_recent_peer && !were_down_together);
     let both_are_old = mine.began < before && theirs.began < before;
-    let is_conflict = were_apart || (are_strangers && both_are_old);
+    let is_conflict = were_apart || (are_unrelated && both_are_old);
     if !is_conflict {
         return Reconciliation::Agree;
     }
     // The side that sees more live members wins. Ties go to the side that kept running while the other was
     // down, and then to the side with the smallest ID among the members that only one side has seen recently.
-    let went_on = |of: Second, other: Second| of.0.saturating_sub(other.0) > old_secs / 4;
+    let kept_running = |of: Second, other: Second| of.0.saturating_sub(other.0) > old_secs / 4;
     let newest = common.iter().fold((Second(0), Second(0)), |(a, b), (x, y)| (a.max(*x), b.max(*y)));
-    let lately = |of: &HistorySummary, id: &MemberId| of.table.get(id).is_some_and(|t| *t >= before);
+    let saw_recently = |of: &HistorySummary, id: &MemberId| of.table.get(id).is_some_and(|t| *t >= before);
     let smallest = |of: &HistorySummary, other: &HistorySummary| {
-        of.table.keys().find(|id| lately(of, id) && !lately(other, id)).copied().unwrap_or(MemberId(u64::MAX))
+        of.table
+            .keys()
+            .find(|id| saw_recently(of, id) && !saw_recently(other, id))
+            .copied()
+            .unwrap_or(MemberId(u64::MAX))
     };
-    let own = (mine.living, went_on(newest.0, newest.1), smallest(theirs, mine), peer);
-    let other = (theirs.living, went_on(newest.1, newest.0), smallest(mine, theirs), me);
+    let own = (mine.living, kept_running(newest.0, newest.1), smallest(theirs, mine), peer);
+    let other = (theirs.living, kept_running(newest.1, newest.0), smallest(mine, theirs), me);
     if own > other { Reconciliation::Win } else { Reconciliation::Lose }
 }

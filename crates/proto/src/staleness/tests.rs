@@ -43,7 +43,7 @@ fn staleness() -> Staleness {
     Staleness::new(&Config::lan(), at(0))
 }
 
-fn told(living: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
+fn summary(living: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
     let table = table.iter().map(|&(id, t)| (MemberId(id), second(t))).collect();
     HistorySummary { living, began: second(began), up: second(began), table }
 }
@@ -59,25 +59,25 @@ const LATE: u64 = 200_000;
 #[test]
 fn sync_times_of_a_common_peer_conflict_beyond_half_the_grace_period() {
     let near = u64::from(HALF);
-    let mine = told(2, 0, &[(1, LATE), (3, LATE)]);
-    let other = told(2, 0, &[(2, LATE), (3, LATE - near)]);
+    let mine = summary(2, 0, &[(1, LATE), (3, LATE)]);
+    let other = summary(2, 0, &[(2, LATE), (3, LATE - near)]);
     assert_eq!(both(1, &mine, 2, &other), (Reconciliation::Agree, Reconciliation::Agree));
-    let other = told(2, 0, &[(2, LATE), (3, LATE - near - 1)]);
+    let other = summary(2, 0, &[(2, LATE), (3, LATE - near - 1)]);
     let (a, b) = both(1, &mine, 2, &other);
     assert!(a != Reconciliation::Agree && b != Reconciliation::Agree && a != b);
 }
 
 #[test]
 fn side_with_fewer_live_members_loses() {
-    let mine = told(3, 0, &[(9, LATE), (8, LATE), (7, LATE), (1, 10)]);
-    let other = told(2, 0, &[(1, LATE), (2, LATE), (9, 10)]);
+    let mine = summary(3, 0, &[(9, LATE), (8, LATE), (7, LATE), (1, 10)]);
+    let other = summary(2, 0, &[(1, LATE), (2, LATE), (9, 10)]);
     assert_eq!(both(9, &mine, 1, &other), (Reconciliation::Win, Reconciliation::Lose));
 }
 
 #[test]
 fn tie_goes_to_the_side_with_the_smallest_id_for_any_pair() {
-    let mine = |me| told(2, 0, &[(me, LATE), (1, LATE), (5, LATE), (2, 10), (3, 10)]);
-    let other = |me| told(2, 0, &[(me, LATE), (2, LATE), (3, LATE), (1, 10), (5, 10)]);
+    let mine = |me| summary(2, 0, &[(me, LATE), (1, LATE), (5, LATE), (2, 10), (3, 10)]);
+    let other = |me| summary(2, 0, &[(me, LATE), (2, LATE), (3, LATE), (1, 10), (5, 10)]);
     for (a, b) in [(1, 2), (1, 3), (5, 2), (5, 3)] {
         assert_eq!(both(a, &mine(a), b, &other(b)), (Reconciliation::Win, Reconciliation::Lose), "{a} {b}");
     }
@@ -86,26 +86,29 @@ fn tie_goes_to_the_side_with_the_smallest_id_for_any_pair() {
 #[test]
 fn unrelated_histories_conflict_only_if_both_are_old() {
     let (old, young) = (0, LATE - 100);
-    let mine = told(1, old, &[(1, LATE)]);
-    assert_eq!(both(1, &mine, 2, &told(1, old, &[(2, LATE)])), (Reconciliation::Win, Reconciliation::Lose));
+    let mine = summary(1, old, &[(1, LATE)]);
     assert_eq!(
-        both(1, &mine, 2, &told(5, young, &[(2, LATE)])),
+        both(1, &mine, 2, &summary(1, old, &[(2, LATE)])),
+        (Reconciliation::Win, Reconciliation::Lose)
+    );
+    assert_eq!(
+        both(1, &mine, 2, &summary(5, young, &[(2, LATE)])),
         (Reconciliation::Agree, Reconciliation::Agree)
     );
-    let acquainted = told(1, old, &[(1, LATE), (2, LATE)]);
-    assert_eq!(both(1, &mine, 2, &acquainted), (Reconciliation::Agree, Reconciliation::Agree));
+    let related = summary(1, old, &[(1, LATE), (2, LATE)]);
+    assert_eq!(both(1, &mine, 2, &related), (Reconciliation::Agree, Reconciliation::Agree));
 }
 
 #[test]
 fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
-    let mine = told(1, 0, &[(1, LATE), (9, 1_000)]);
-    let other = told(1, 0, &[(2, LATE), (9, 1_500)]);
+    let mine = summary(1, 0, &[(1, LATE), (9, 1_000)]);
+    let other = summary(1, 0, &[(2, LATE), (9, 1_500)]);
     let (a, b) = both(1, &mine, 2, &other);
     assert!(a != Reconciliation::Agree && b != Reconciliation::Agree && a != b);
-    let up_since = |told: &HistorySummary, secs| HistorySummary { up: second(secs), ..told.clone() };
+    let up_since = |summary: &HistorySummary, secs| HistorySummary { up: second(secs), ..summary.clone() };
     let (mine, other) = (up_since(&mine, LATE - 60), up_since(&other, LATE - 60));
     assert_eq!(both(1, &mine, 2, &other), (Reconciliation::Agree, Reconciliation::Agree));
-    let later = told(1, 0, &[(2, LATE), (9, 1_000 + u64::from(HALF) / 4 + 1)]);
+    let later = summary(1, 0, &[(2, LATE), (9, 1_000 + u64::from(HALF) / 4 + 1)]);
     let later = up_since(&later, LATE - 60);
     assert_ne!(
         both(1, &mine, 2, &later).0,
@@ -118,7 +121,7 @@ fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
 
 #[test]
 fn summary_round_trips_through_the_wire_format() {
-    let mine = HistorySummary { up: second(9), ..told(3, 7, &[(1, LATE), (2, 5)]) };
+    let mine = HistorySummary { up: second(9), ..summary(3, 7, &[(1, LATE), (2, 5)]) };
     let Message::History { living, table } = mine.message(MemberId(1)) else { panic!("no HISTORY") };
     assert_eq!(HistorySummary::from_wire(MemberId(1), living, &table), mine);
 }
@@ -175,7 +178,7 @@ fn old_entries_need_a_recent_match_or_a_history_exchange() {
     assert!(!a.may_exchange_old(at(20), MemberId(3), &r));
     assert!(a.next_request(at(20), MemberId(3), &r).is_some());
     assert!(a.next_request(at(21), MemberId(3), &r).is_none(), "one at a time");
-    let (verdict, answer) = a.handle_history(at(22), MemberId(3), told(1, 15, &[(3, 22)]), &r);
+    let (verdict, answer) = a.handle_history(at(22), MemberId(3), summary(1, 15, &[(3, 22)]), &r);
     assert_eq!((verdict, answer), (Reconciliation::Agree, None));
     assert!(a.may_exchange_old(at(22), MemberId(3), &r));
     assert!(
@@ -190,12 +193,12 @@ fn old_entries_need_a_recent_match_or_a_history_exchange() {
 fn history_request_is_answered_but_a_response_is_not() {
     let (mut a, mut b) = (staleness(), staleness());
     let (ra, rb) = (roster(1, &[2]), roster(2, &[1]));
-    let pending_requests = a.next_request(at(5), MemberId(2), &ra);
+    let request = a.next_request(at(5), MemberId(2), &ra);
     let take = |m: Option<Message>, from: u64| match m {
         Some(Message::History { living, table }) => HistorySummary::from_wire(MemberId(from), living, &table),
         other => panic!("no HISTORY: {other:?}"),
     };
-    let (_, answer) = b.handle_history(at(5), MemberId(1), take(pending_requests, 1), &rb);
+    let (_, answer) = b.handle_history(at(5), MemberId(1), take(request, 1), &rb);
     let answer = take(answer, 2);
     assert_eq!(a.handle_history(at(5), MemberId(2), answer.clone(), &ra).1, None);
     assert_eq!(b.handle_history(at(6), MemberId(1), answer.clone(), &rb).1, None, "nor one that comes late");
@@ -215,7 +218,7 @@ fn empty_joining_member_adopts_the_history_of_its_source() {
         a.accepts_old(at(99_999), MemberId(2), true, &r)
             && !a.accepts_old(at(99_999), MemberId(2), false, &r)
     );
-    let source = told(3, 0, &[(2, 100_000), (3, 99_990), (7, 50_000)]);
+    let source = summary(3, 0, &[(2, 100_000), (3, 99_990), (7, 50_000)]);
     assert_eq!(a.handle_history(at(100_000), MemberId(2), source, &r).0, Reconciliation::Agree);
     assert!(a.may_exchange_old(at(100_001), MemberId(3), &r));
     assert_eq!(a.last_synced(at(100_001), MemberId(7), &r), Some(second(50_000)));
@@ -236,7 +239,7 @@ fn pulling_member_exchanges_history_only_with_its_source() {
     // Old entries have arrived, but the source's HISTORY has not. Member 3, from the other side of a
     // partition, must not be cleared against the empty history.
     a.handle_accepted(Stamp::at(Wall(START * 1_000)));
-    let other = told(1, 0, &[(1, LATE), (3, LATE)]);
+    let other = summary(1, 0, &[(1, LATE), (3, LATE)]);
     let (verdict, answer) = a.handle_history(at(LATE), MemberId(3), other.clone(), &r);
     assert_eq!((verdict, answer), (Reconciliation::Later, None));
     assert!(!a.may_exchange_old(at(LATE), MemberId(3), &r));
@@ -246,7 +249,7 @@ fn pulling_member_exchanges_history_only_with_its_source() {
         MemberId(2),
         "a short PULL is complete before its HISTORY comes"
     );
-    let source = told(2, 0, &[(2, LATE), (3, 0), (4, LATE), (5, LATE)]);
+    let source = summary(2, 0, &[(2, LATE), (3, 0), (4, LATE), (5, LATE)]);
     assert_eq!(a.handle_history(at(LATE), MemberId(2), source, &r).0, Reconciliation::Agree);
     assert_eq!(a.history_partner(MemberId(3)), MemberId(3));
     assert_ne!(a.handle_history(at(LATE + 5), MemberId(3), other, &r).0, Reconciliation::Agree);
@@ -258,7 +261,7 @@ fn history_received_during_a_takeover_is_postponed_for_up_to_5_s() {
     for (after, is_handled) in [(1, true), (6, false)] {
         let mut a = Staleness::new(&Config::lan(), at(LATE));
         a.handle_pull(at(LATE), MemberId(2), false, &r);
-        a.handle_history(at(LATE), MemberId(3), told(1, 0, &[(3, LATE)]), &r);
+        a.handle_history(at(LATE), MemberId(3), summary(1, 0, &[(3, LATE)]), &r);
         a.handle_joined();
         assert!(a.take_postponed(at(LATE), &r).is_none());
         a.handle_no_entries(at(LATE), MemberId(2));
@@ -272,7 +275,7 @@ fn history_received_during_a_takeover_is_postponed_for_up_to_5_s() {
 fn postponed_history_is_dropped_when_its_sender_becomes_the_source() {
     let (mut a, r) = (Staleness::new(&Config::lan(), at(LATE)), roster(1, &[2, 3]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    a.handle_history(at(LATE), MemberId(3), told(1, 0, &[(3, LATE)]), &r);
+    a.handle_history(at(LATE), MemberId(3), summary(1, 0, &[(3, LATE)]), &r);
     a.handle_source(MemberId(3));
     assert!(a.take_postponed(at(LATE), &r).is_none());
 }
@@ -290,8 +293,8 @@ fn conflict_loser_awaits_the_history_of_a_winner_without_entries() {
 fn request_right_after_a_response_is_answered() {
     let (mut a, r) = (staleness(), roster(1, &[2]));
     assert!(a.next_request(at(1), MemberId(2), &r).is_some());
-    let answers =
-        [(); 2].map(|()| a.handle_history(at(1), MemberId(2), told(2, 0, &[(1, 1), (2, 1)]), &r).1.is_some());
+    let answers = [(); 2]
+        .map(|()| a.handle_history(at(1), MemberId(2), summary(2, 0, &[(1, 1), (2, 1)]), &r).1.is_some());
     assert_eq!(answers, [false, true]);
 }
 
@@ -326,11 +329,11 @@ fn a_restarted_member_judges_its_absence_by_the_stored_table() {
         let r = roster(1, &[2]);
         a.handle_new(MemberId(2));
         // Member 11 is this member's previous instance.
-        a.handle_history(at(LATE), MemberId(2), told(2, 0, &[(2, LATE), (3, LATE), (11, LATE - 60)]), &r).0
+        a.handle_history(at(LATE), MemberId(2), summary(2, 0, &[(2, LATE), (3, LATE), (11, LATE - 60)]), &r).0
     };
-    let line = |id, secs| (MemberId(id), second(secs));
-    assert_eq!(met(&[line(2, 100), line(11, 100)]), Reconciliation::Lose);
-    assert_eq!(met(&[line(2, LATE - 100), line(11, LATE - 60)]), Reconciliation::Agree);
+    let row = |id, secs| (MemberId(id), second(secs));
+    assert_eq!(met(&[row(2, 100), row(11, 100)]), Reconciliation::Lose);
+    assert_eq!(met(&[row(2, LATE - 100), row(11, LATE - 60)]), Reconciliation::Agree);
 }
 
 #[test]
@@ -360,7 +363,7 @@ fn takeover_adopts_the_sync_times_of_the_source() {
     let r = roster(1, &[2, 3]);
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    a.handle_history(at(LATE), MemberId(2), told(1, 0, &[(2, LATE), (3, 5_000)]), &r);
+    a.handle_history(at(LATE), MemberId(2), summary(1, 0, &[(2, LATE), (3, 5_000)]), &r);
     a.handle_joined();
     let last_synced = |id| a.last_synced(at(LATE + 1), MemberId(id), &r);
     assert_eq!((last_synced(2), last_synced(3)), (Some(second(LATE)), Some(second(5_000))));
@@ -374,7 +377,7 @@ fn stalled_pull_stops_accepting_old_entries() {
     let r = roster(1, &[2]);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_accepted(Stamp::at(Wall((START + LATE - 100) * 1_000)));
-    let other = told(3, 0, &[(2, LATE + u64::from(DAY)), (3, LATE + u64::from(DAY))]);
+    let other = summary(3, 0, &[(2, LATE + u64::from(DAY)), (3, LATE + u64::from(DAY))]);
     let later = at(LATE + u64::from(DAY));
     assert!(a.accepts_old(at(LATE + u64::from(HALF) / 2), MemberId(2), true, &r));
     assert!(!a.accepts_old(later, MemberId(2), true, &r), "what it held has outlived its tombstones");
@@ -397,7 +400,7 @@ fn takeover_without_old_entries_discards_the_restored_table() {
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     a.restore(&[(MemberId(3), second(LATE - 20))], &r);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    a.handle_history(at(LATE), MemberId(2), told(1, 0, &[(2, LATE), (3, 7_000)]), &r);
+    a.handle_history(at(LATE), MemberId(2), summary(1, 0, &[(2, LATE), (3, 7_000)]), &r);
     assert_eq!(a.last_synced(at(LATE), MemberId(3), &r), Some(second(7_000)));
 }
 
@@ -442,7 +445,7 @@ impl Side {
 
     fn summary(&self) -> HistorySummary {
         let table = (1..7).filter_map(|id| Some((id as u64, self.synced[id]?))).collect::<Vec<_>>();
-        HistorySummary { up: second(self.up), ..told(self.living, self.began, &table) }
+        HistorySummary { up: second(self.up), ..summary(self.living, self.began, &table) }
     }
 }
 
@@ -453,7 +456,7 @@ fn decide(a: &Side, b: &Side) -> (usize, bool) {
     let is_recent = |t: Option<u64>| t.is_some_and(|t| t + half >= LATE);
     let known_to_both = || (1..7).filter_map(|id| Some((a.synced[id]?, b.synced[id]?)));
     let are_old = a.began + half < LATE && b.began + half < LATE;
-    let share_a_recent_one = (1..7).any(|id| is_recent(a.synced[id]) && is_recent(b.synced[id]));
+    let share_recent_peer = (1..7).any(|id| is_recent(a.synced[id]) && is_recent(b.synced[id]));
     let were_down_together = is_recent(Some(a.up))
         && is_recent(Some(b.up))
         && known_to_both().all(|(x, y)| x.abs_diff(y) <= half / 4);
@@ -461,16 +464,16 @@ fn decide(a: &Side, b: &Side) -> (usize, bool) {
         0
     } else if are_old && known_to_both().next().is_none() {
         1
-    } else if are_old && !share_a_recent_one && !were_down_together {
+    } else if are_old && !share_recent_peer && !were_down_together {
         2
     } else {
         3
     };
     let seen_only_by_one = |id: &usize| is_recent(a.synced[*id]) != is_recent(b.synced[*id]);
     let newest = |of: &Side, with: &Side| (1..7).filter_map(|id| with.synced[id].and(of.synced[id])).max();
-    let went_on =
+    let kept_running =
         |of, other| newest(of, other).unwrap_or(0).saturating_sub(newest(other, of).unwrap_or(0)) > half / 4;
-    let wins = match (a.living, went_on(a, b)).cmp(&(b.living, went_on(b, a))) {
+    let wins = match (a.living, kept_running(a, b)).cmp(&(b.living, kept_running(b, a))) {
         std::cmp::Ordering::Equal => match (1..7).find(seen_only_by_one) {
             Some(id) => is_recent(a.synced[id]),
             None => a.id < b.id,
@@ -503,14 +506,14 @@ fn compare_matches_the_reference_model_for_every_row() {
 
 /// A reference model of [`Takeover`], with independent flags instead of states.
 #[derive(Default)]
-struct Facts {
+struct TakeoverModel {
     source: Option<MemberId>,
     pulls: bool,
     trusts_pages: bool,
     awaits_table: bool,
 }
 
-impl Facts {
+impl TakeoverModel {
     fn settle(&mut self) {
         if !self.pulls && !self.awaits_table {
             self.source = None;
@@ -521,41 +524,46 @@ impl Facts {
 #[test]
 fn takeover_matches_the_reference_model() {
     let mut rng = Rng::from_number(1);
-    let (mut takeover, mut facts) =
-        (Takeover::new(second(100)), Facts { trusts_pages: true, ..Facts::default() });
+    let (mut takeover, mut model) =
+        (Takeover::new(second(100)), TakeoverModel { trusts_pages: true, ..TakeoverModel::default() });
     for step in 0..10_000 {
         let id = MemberId(1 + rng.below(3) as u64);
         match rng.below(6) {
             0 => {
                 let is_old = rng.chance(0.5);
                 takeover.begin(id, is_old, second(100));
-                facts = Facts { source: Some(id), pulls: true, trusts_pages: !is_old, awaits_table: !is_old };
+                model = TakeoverModel {
+                    source: Some(id),
+                    pulls: true,
+                    trusts_pages: !is_old,
+                    awaits_table: !is_old,
+                };
             }
             1 => {
                 takeover.change_source(id);
-                (facts.source, facts.pulls) = (Some(id), true);
+                (model.source, model.pulls) = (Some(id), true);
             }
             2 => {
                 takeover.handle_complete();
-                (facts.pulls, facts.trusts_pages) = (false, false);
-                facts.settle();
+                (model.pulls, model.trusts_pages) = (false, false);
+                model.settle();
             }
-            3 if facts.awaits_table => {
+            3 if model.awaits_table => {
                 takeover.handle_table();
-                facts.awaits_table = false;
-                facts.settle();
+                model.awaits_table = false;
+                model.settle();
             }
             _ => {
                 takeover.handle_lost(id);
-                if facts.source == Some(id) {
-                    facts.awaits_table &= facts.pulls;
-                    facts.settle();
+                if model.source == Some(id) {
+                    model.awaits_table &= model.pulls;
+                    model.settle();
                 }
             }
         }
-        assert_eq!(takeover.source(), facts.source, "step {step}");
-        assert_eq!(takeover.trusts_pages(second(100)), facts.trusts_pages, "step {step}");
-        assert_eq!(takeover.awaits_table(second(100)), facts.awaits_table, "step {step}");
+        assert_eq!(takeover.source(), model.source, "step {step}");
+        assert_eq!(takeover.trusts_pages(second(100)), model.trusts_pages, "step {step}");
+        assert_eq!(takeover.awaits_table(second(100)), model.awaits_table, "step {step}");
         assert!(!takeover.trusts_pages(second(101)) && !takeover.awaits_table(second(101)));
     }
 }

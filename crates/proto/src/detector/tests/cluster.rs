@@ -101,7 +101,7 @@ impl Cluster {
         Some(out)
     }
 
-    fn hear_claim(&mut self, me: MemberId, claim: &Claim) {
+    fn receive_claim(&mut self, me: MemberId, claim: &Claim) {
         if claim.id == me {
             let alive = self.with(me, |m, now, _| {
                 let mine = m.roster.me().incarnation;
@@ -150,7 +150,7 @@ impl Cluster {
 
     fn take(&mut self, from: MemberId, me: MemberId, wire: Wire) {
         match wire {
-            Wire::Rumor(claim) => self.hear_claim(me, &claim),
+            Wire::Rumor(claim) => self.receive_claim(me, &claim),
             Wire::Beat(beat) => {
                 let watched = self.with(me, |m, now, _| {
                     m.d.handle_sender_alive(now, from);
@@ -163,7 +163,7 @@ impl Cluster {
                 }
             }
             Wire::Message(Message::Claims(claims)) => {
-                claims.iter().for_each(|c| self.hear_claim(me, c));
+                claims.iter().for_each(|c| self.receive_claim(me, c));
             }
             Wire::Message(message) => {
                 self.with(me, |m, now, _| {
@@ -203,7 +203,7 @@ impl Cluster {
                         accusers: vec![Accuser::new(me, phi)],
                     });
                     if let Some(claim) = claim {
-                        self.hear_claim(me, &claim);
+                        self.receive_claim(me, &claim);
                         self.post(me, id, Wire::Message(Message::Claims(vec![claim])));
                     }
                 }
@@ -300,13 +300,14 @@ fn crashes(n: u64, loss: f64, count: usize, seed: u64) -> Vec<(Duration, Duratio
         let at = cluster.rng.below(cluster.members.values().filter(|m| m.up).count());
         let victim = cluster.crash(at);
         cluster.run(MS(16_000));
-        let accused = cluster.accusations[accusations..].iter().find(|(_, who)| *who == victim);
-        let dead: Vec<_> = cluster.deaths[deaths..].iter().filter(|(_, _, who)| *who == victim).collect();
+        let accused = cluster.accusations[accusations..].iter().find(|(_, member_id)| *member_id == victim);
+        let dead: Vec<_> =
+            cluster.deaths[deaths..].iter().filter(|(_, _, member_id)| *member_id == victim).collect();
         let know: BTreeSet<MemberId> = dead.iter().map(|(_, by, _)| *by).collect();
         assert!(cluster.members.iter().all(|(id, m)| !m.up || know.contains(id)), "all living members know");
         times.push((accused.unwrap().0 - began, dead.iter().map(|(at, _, _)| *at).max().unwrap() - began));
     }
-    let wrong = cluster.deaths.iter().filter(|(_, _, who)| cluster.members[who].up).count();
+    let wrong = cluster.deaths.iter().filter(|(_, _, member_id)| cluster.members[member_id].up).count();
     assert_eq!(wrong, 0, "false deaths");
     times
 }

@@ -1,7 +1,7 @@
 //! Heartbeats (`D1` to `D4`, `D15`), contacts and phi.
 
 use super::*;
-use crate::detector::edges::chooses;
+use crate::detector::edges::initiates_edge;
 
 #[test]
 fn d1_start_chooses_partners_and_sends_first_beats_immediately() {
@@ -15,9 +15,9 @@ fn d1_start_chooses_partners_and_sends_first_beats_immediately() {
 #[test]
 fn d1_small_cluster_is_fully_connected() {
     for (a, b) in (1..=9).flat_map(|a| (1..=9).map(move |b| (a, b))).filter(|(a, b)| a != b) {
-        assert_ne!(chooses(id(a), id(b)), chooses(id(b), id(a)), "{a} {b}");
+        assert_ne!(initiates_edge(id(a), id(b)), initiates_edge(id(b), id(a)), "{a} {b}");
     }
-    assert!(chooses(id(1), id(3)) && chooses(id(2), id(1)) && !chooses(id(1), id(2)));
+    assert!(initiates_edge(id(1), id(3)) && initiates_edge(id(2), id(1)) && !initiates_edge(id(1), id(2)));
     let mut w = World::started(8);
     assert_eq!(w.partners(), BTreeSet::from([id(3), id(5), id(7)]));
     // A ninth member exceeds `observe_all_up_to`, so only the configured number of partners remains.
@@ -105,7 +105,7 @@ fn d1_observe_adds_a_permanent_edge_that_survives_a_restart() {
     for n in 0..OBSERVED_MAX as u64 {
         w.d.observe(w.now, id(3 + n), &w.roster).unwrap();
     }
-    assert_eq!(w.d.observe(w.now, id(110), &w.roster), Err(TooMany));
+    assert_eq!(w.d.observe(w.now, id(110), &w.roster), Err(TooManyObserved));
     assert_eq!(w.d.observe(w.now, id(3), &w.roster), Ok(()));
 }
 
@@ -156,14 +156,14 @@ fn d3_interval_shortened_by_regrouping_is_not_sampled() {
     let mut w = World::started(8);
     for round in 0..60u64 {
         w.run(MS(7_000 + 171 * (round % 11)));
-        let whom = id([3, 5, 7][round as usize % 3]);
-        w.set(whom, if round % 6 < 3 { Liveness::Dead } else { Liveness::Alive });
+        let peer = id([3, 5, 7][round as usize % 3]);
+        w.set(peer, if round % 6 < 3 { Liveness::Dead } else { Liveness::Alive });
     }
     let mut samples = 0;
-    for whom in [3, 5, 7] {
-        for pair in w.beats_to(0, id(whom)).windows(2) {
+    for peer in [3, 5, 7] {
+        for pair in w.beats_to(0, id(peer)).windows(2) {
             let (gap, step) = (pair[1].0 - pair[0].0, pair[1].1.wrapping_sub(pair[0].1));
-            assert!(step != 1 || gap >= MS(1_800), "{whom}: {gap:?}");
+            assert!(step != 1 || gap >= MS(1_800), "{peer}: {gap:?}");
             samples += usize::from(step == 1);
         }
     }
@@ -213,12 +213,12 @@ fn d2_unacknowledged_contact_starts_a_probe_only_of_a_live_member() {
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
     for confirm in [false, true] {
         for answers in [true, false] {
-            for living in [true, false] {
+            for is_live in [true, false] {
                 w.down.clear();
                 if !answers {
                     w.down.insert(other);
                 }
-                w.set(other, if living { Liveness::Alive } else { Liveness::Dead });
+                w.set(other, if is_live { Liveness::Alive } else { Liveness::Dead });
                 let from = w.log.len();
                 if confirm {
                     w.d.confirm(w.now, other)
@@ -228,7 +228,11 @@ fn d2_unacknowledged_contact_starts_a_probe_only_of_a_live_member() {
                 w.drain();
                 w.run(MS(520));
                 let probed = !w.logged(from, |a| is_ping(a, other)).is_empty();
-                assert_eq!(probed, living && !answers, "confirm {confirm} answers {answers} living {living}");
+                assert_eq!(
+                    probed,
+                    is_live && !answers,
+                    "confirm {confirm} answers {answers} living {is_live}"
+                );
                 w.down.clear();
                 w.run(MS(3_000));
             }
@@ -240,7 +244,7 @@ fn d2_unacknowledged_contact_starts_a_probe_only_of_a_live_member() {
 fn d3_only_regular_heartbeat_intervals_are_sampled() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
-    let samples = |w: &World| w.d.edges.watched_record(id(x)).unwrap().samples();
+    let samples = |w: &World| w.d.edges.incoming_arrivals(id(x)).unwrap().samples();
     assert!(w.beat(x, 10));
     assert_eq!(samples(&w), 2, "two prior samples; the first beat is none");
     w.run(MS(2_000));
@@ -259,20 +263,20 @@ fn d3_only_regular_heartbeat_intervals_are_sampled() {
         w.beat(x, seq);
     }
     assert_eq!(samples(&w), 64, "window");
-    let limit = w.d.edges.watched_record(id(x)).unwrap().limit;
+    let limit = w.d.edges.incoming_arrivals(id(x)).unwrap().limit;
     // The mean is 2 s and the deviation at its minimum, so the limit is 2 s + 5.612 x 0.1 s.
     assert!(limit >= MS(2_560) && limit <= MS(2_563), "{limit:?}");
     // A heartbeat that is two seconds late has triggered a probe, so its interval is not sampled.
     w.run(MS(4_000));
     w.beat(x, 700);
-    assert_eq!(w.d.edges.watched_record(id(x)).unwrap().limit, limit);
+    assert_eq!(w.d.edges.incoming_arrivals(id(x)).unwrap().limit, limit);
     // After this member pauses, queued heartbeats arrive in a burst. Neither the pause nor the burst is
     // sampled.
     w.stall(MS(8_000));
     for seq in 702..706 {
         w.beat(x, seq);
     }
-    assert_eq!(w.d.edges.watched_record(id(x)).unwrap().limit, limit);
+    assert_eq!(w.d.edges.incoming_arrivals(id(x)).unwrap().limit, limit);
 }
 
 #[test]
@@ -283,10 +287,10 @@ fn d3_interval_with_one_lost_beat_is_sampled_at_half_its_length() {
     w.beat(x, 10);
     w.run(MS(4_000));
     w.beat(x, 12);
-    let record = w.d.edges.watched_record(id(x)).unwrap();
-    assert_eq!(record.samples(), 3);
+    let arrivals = w.d.edges.incoming_arrivals(id(x)).unwrap();
+    assert_eq!(arrivals.samples(), 3);
     let expected = 2_000.0 * 8.0 * core::f64::consts::LN_10;
-    assert!((record.limit.as_secs_f64() * 1e3 - expected).abs() < 1.0, "{:?}", record.limit);
+    assert!((arrivals.limit.as_secs_f64() * 1e3 - expected).abs() < 1.0, "{:?}", arrivals.limit);
 }
 
 #[test]
@@ -320,7 +324,7 @@ fn d3_monitoring_stops_when_the_peer_dies_or_drops_the_edge() {
     assert!(w.beat(x, 3));
     w.watched = false;
     w.run(MS(4_000));
-    assert!(w.d.edges.watched_record(id(x)).is_none());
+    assert!(w.d.edges.incoming_arrivals(id(x)).is_none());
     let from = w.log.len();
     w.run(MS(10_000));
     assert!(w.logged(from, |a| is_ping(a, id(x))).is_empty());
@@ -342,9 +346,9 @@ fn d3_ping_ack_reports_whether_the_prober_is_a_partner() {
     let partner = w.partners().pop_first().unwrap();
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
     w.beat(other.0, 1);
-    for (asker, expected) in [(partner, true), (other, false)] {
-        for origin in [None, Some(asker)] {
-            let from = if origin.is_some() { id(50) } else { asker };
+    for (prober, expected) in [(partner, true), (other, false)] {
+        for origin in [None, Some(prober)] {
+            let from = if origin.is_some() { id(50) } else { prober };
             w.log.clear();
             w.d.handle_ping(w.now, from, 9, origin, &w.roster);
             w.drain();
@@ -360,7 +364,7 @@ fn d4_overdue_heartbeat_starts_a_probe_and_a_response_resets_the_timer() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
     w.beat(x, 1);
-    let limit = w.d.edges.watched_record(id(x)).unwrap().limit;
+    let limit = w.d.edges.incoming_arrivals(id(x)).unwrap().limit;
     assert!(limit > MS(3_100) && limit < MS(3_130), "two prior samples of deviation .1 h: {limit:?}");
     let took = w.run_until(|a| is_ping(a, id(x)));
     assert!(took >= limit && took <= limit + MS(2));
@@ -456,22 +460,22 @@ fn j4_revival_triggers_one_contact_to_a_dead_member_within_a_second() {
         w.down.insert(id(n));
         w.set(id(n), Liveness::Dead);
     });
-    let knocks = |w: &World, from: usize| {
+    let dead_contacts = |w: &World, from: usize| {
         w.contacts(from).iter().filter(|(_, to, _)| !w.roster.is_living(*to)).count()
     };
     w.set(id(2), Liveness::Alive);
     let from = w.log.len();
     (0..3).for_each(|_| w.d.handle_revival(w.now, &mut w.rng));
     w.run(MS(490));
-    assert_eq!(knocks(&w, from), 0, "most come back by claims meanwhile");
+    assert_eq!(dead_contacts(&w, from), 0, "most come back by claims meanwhile");
     w.run(MS(520));
-    assert_eq!(knocks(&w, from), 1);
+    assert_eq!(dead_contacts(&w, from), 1);
     // Without dead members, a revival triggers no contact.
     (3..=4).for_each(|n| w.set(id(n), Liveness::Alive));
     w.d.handle_revival(w.now, &mut w.rng);
     let from = w.log.len();
     w.run(MS(1_000));
-    assert_eq!(knocks(&w, from), 0);
+    assert_eq!(dead_contacts(&w, from), 0);
 }
 
 #[test]
@@ -546,12 +550,12 @@ fn probe_time_follows_the_rtt_and_the_recent_maximum_expires() {
     assert_eq!(w.d.rtt_max_recent(), RTT);
     assert_eq!(w.d.probe_time(id(2)), MS(500), "2 srtt + 4 rttvar, at least 100 ms");
     let partner = w.partners().pop_first().unwrap();
-    let mut stranger = w.now;
-    stranger.mono = stranger.mono + MS(80);
+    let mut later = w.now;
+    later.mono = later.mono + MS(80);
     w.d.edges.rtt_sample(partner, MS(1_000));
     assert_eq!(w.d.probe_time(partner), MS(1_250), "each round takes at most 250 ms");
     assert_eq!(w.d.probe_time(id(1_000)), MS(1_250), "the largest of any edge stands in");
-    w.d.rtt_max.add(stranger.mono, MS(80));
+    w.d.rtt_max.add(later.mono, MS(80));
     assert_eq!(w.d.rtt_max_recent(), MS(80));
     w.run(MS(31_000));
     assert_eq!(w.d.rtt_max_recent(), RTT);

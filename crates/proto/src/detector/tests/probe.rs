@@ -8,11 +8,11 @@ fn probing(n: u64, change: impl FnOnce(&mut Config)) -> (World, MemberId) {
     let mut w = World::new(n, change);
     w.start();
     w.run(MS(10_000));
-    let subject = (2..=n).map(id).find(|p| !w.partners().contains(p)).unwrap_or(id(2));
-    w.down.insert(subject);
+    let target = (2..=n).map(id).find(|p| !w.partners().contains(p)).unwrap_or(id(2));
+    w.down.insert(target);
     w.log.clear();
-    w.report_dead(subject.0, 0, n);
-    (w, subject)
+    w.report_dead(target.0, 0, n);
+    (w, target)
 }
 
 #[test]
@@ -222,8 +222,8 @@ fn receipts_count_only_from_relays_that_were_asked() {
             _ => None,
         })
         .unwrap();
-    let stranger = (2..100).map(id).find(|p| *p != to).unwrap();
-    w.d.handle_receipt(w.now, stranger, seq);
+    let not_a_relay = (2..100).map(id).find(|p| *p != to).unwrap();
+    w.d.handle_receipt(w.now, not_a_relay, seq);
     w.d.handle_receipt(w.now, to, seq ^ 1);
     w.run(MS(400));
     assert_eq!(w.d.metrics.isolated, 1);

@@ -73,7 +73,7 @@ fn d9_timeout_doubles_without_a_second_accuser_or_dead_claim() {
     let (mut w, x) = quiet(1_000);
     w.suspect(x, 0, &[7]);
     w.run(MS(1_000));
-    assert_eq!(w.report_dead(x, 0, 9), DeathNews::CountsAsAll);
+    assert_eq!(w.report_dead(x, 0, 9), DeathReportOutcome::Corroborated);
     within(declared(&mut w, x), 3_000);
     // The second accuser arrives after the short timeout has passed. All final pings are still sent.
     let (mut w, x) = quiet(1_000);
@@ -81,8 +81,8 @@ fn d9_timeout_doubles_without_a_second_accuser_or_dead_claim() {
     w.run(MS(6_000));
     w.suspect(x, 0, &[8]);
     within(declared(&mut w, x), 500);
-    let questions = w.logged(0, |a| is_claims(a, id(x))).len();
-    assert_eq!(questions, 4);
+    let final_pings = w.logged(0, |a| is_claims(a, id(x))).len();
+    assert_eq!(final_pings, 4);
 }
 
 #[test]
@@ -92,9 +92,9 @@ fn d9_claim_with_one_accuser_is_gossiped_again_at_half_the_timeout() {
     let began = w.now.mono;
     w.suspect(x, 0, &[7]);
     w.run(MS(9_000));
-    let told = reminders(&w);
-    assert_eq!(told.len(), 1);
-    assert_eq!(told[0].0 - began, MS(4_000));
+    let sent = reminders(&w);
+    assert_eq!(sent.len(), 1);
+    assert_eq!(sent[0].0 - began, MS(4_000));
     // A second accuser or a dead claim cancels the reminder.
     let (mut w, x) = quiet(1_000);
     w.suspect(x, 0, &[7]);
@@ -232,9 +232,9 @@ fn d11_death_replaces_the_partner_and_schedules_at_most_four_contacts() {
 fn d12_dead_claim_about_a_live_member_only_starts_a_probe() {
     let (mut w, x) = quiet(100);
     w.refute(x, 5);
-    assert_eq!(w.report_dead(x, 4, 9), DeathNews::Ignored);
+    assert_eq!(w.report_dead(x, 4, 9), DeathReportOutcome::Ignored);
     assert!(w.logged(0, |a| is_ping(a, id(x))).is_empty());
-    assert_eq!(w.report_dead(x, 5, 9), DeathNews::Probing);
+    assert_eq!(w.report_dead(x, 5, 9), DeathReportOutcome::Probing);
     let sent: Vec<DetectorAction> = w.log.iter().map(|(_, a)| a.clone()).collect();
     let Some(DetectorAction::Send { message: Message::Claims(claims), .. }) = sent.first() else { panic!() };
     assert_eq!((claims[0].liveness, claims[0].accusers[0].id), (Liveness::Dead, id(9)));
@@ -246,8 +246,8 @@ fn d12_dead_claim_about_a_live_member_only_starts_a_probe() {
     // A dead claim for a newer incarnation than the suspicion's starts a probe instead of counting as an
     // accuser.
     w.suspect(x, 6, &[7]);
-    assert_eq!(w.report_dead(x, 7, 9), DeathNews::Probing);
-    assert_eq!(w.report_dead(x, 6, 9), DeathNews::CountsAsAll);
+    assert_eq!(w.report_dead(x, 7, 9), DeathReportOutcome::Probing);
+    assert_eq!(w.report_dead(x, 6, 9), DeathReportOutcome::Corroborated);
 }
 
 #[test]

@@ -12,7 +12,7 @@
 //! waiting member may therefore accept traffic before it is synced, once it knows that no process runs at its
 //! seeds ([`Join::may_serve`]).
 
-mod others;
+mod peers;
 mod sources;
 
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, Second, Stamp, Wall};
 use crate::wire::Compared;
-use others::Others;
+use peers::Peers;
 
 /// Interval at which a joined but unsynced member pulls the entries again, while comparisons do not make it
 /// synced.
@@ -52,7 +52,7 @@ const WITHHOLD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For this many seconds after starting, a member compares its current entries instead of a settled snapshot.
 /// By then gossip delivers all new writes to it, so anti-entropy on older snapshots covers everything else.
-const PRESENT_SECS: u32 = 2;
+const FRESH_SECS: u32 = 2;
 
 /// How this member found that its entries match a peer's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,12 +93,12 @@ pub(super) struct Readiness {
     incomplete_at: Now,
     /// Newest timestamp among the entries received before becoming synced. Their earlier versions may have
     /// been skipped, so snapshots older than this are unreliable.
-    whole_from: Second,
+    complete_from: Second,
     /// When the join finished, with or without the entries.
     pub(super) joined_at: Mono,
     /// Earliest time to pull the entries from a synced peer found after joining.
     pub(super) pull_ready_at: Mono,
-    others: Others,
+    peers: Peers,
     /// Bytes per second that one member may spend on responses to comparisons.
     answer_rate: f64,
     /// Whether a pulled entry was dropped because the store was full. Cleared by the next match.
@@ -119,10 +119,10 @@ impl Readiness {
             unjoinable_until: Mono(0),
             refused_until: Second(0),
             incomplete_at: now,
-            whole_from: Second(0),
+            complete_from: Second(0),
             joined_at: Mono(0),
             pull_ready_at: Mono(0),
-            others: Others::default(),
+            peers: Peers::default(),
             answer_rate: bytes_per_second_max as f64 * ANSWER_SHARE,
             lacks_room: false,
         }
@@ -130,7 +130,7 @@ impl Readiness {
 
     /// The earliest snapshot second at which a match proves that the state is complete. Follows the wall
     /// clock if that is set back.
-    fn present(&self, now: Now) -> Second {
+    fn fresh_from(&self, now: Now) -> Second {
         let passed_ms = now.mono.since(self.incomplete_at.mono).as_millis() as u64;
         self.incomplete_at.wall.min(Wall(now.wall.0.saturating_sub(passed_ms))).second()
     }
@@ -155,7 +155,7 @@ impl Readiness {
 impl Join {
     /// Whether this member has joined or bootstrapped a cluster.
     pub(super) fn is_settled(&self) -> bool {
-        matches!(self.phase, Phase::Founder | Phase::Joined)
+        matches!(self.phase, Phase::Bootstrapped | Phase::Joined)
     }
 
     /// Whether this member is synced: it is in the cluster and has the full state.
@@ -165,8 +165,8 @@ impl Join {
 
     /// Whether this member is synced, or has matched a peer in a cluster that has no synced member yet.
     pub fn has_compared(&self) -> bool {
-        let others = &self.readiness.others;
-        self.is_ready() || self.compares() && others.has_matched && !others.knows_source()
+        let peers = &self.readiness.peers;
+        self.is_ready() || self.awaits_match() && peers.has_matched && !peers.knows_source()
     }
 
     /// Whether this member is synced, or has all the entries that its clock and store capacity allow.
@@ -178,14 +178,14 @@ impl Join {
     /// Whether this member is ready for traffic: it is synced, or no process has been running at its seeds
     /// for [`SEEDS_TIMEOUT`]. Locks, claims and other users of the state still wait for [`Join::is_ready`].
     pub fn may_serve(&self) -> bool {
-        self.is_ready() || self.readiness.serves && self.phase == Phase::Founder
+        self.is_ready() || self.readiness.serves && self.phase == Phase::Bootstrapped
     }
 
     /// Checks whether a process may be running at any seed. `is_vacant` returns whether both ports of an
     /// address refuse traffic.
     pub fn record_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
         let readiness = &mut self.readiness;
-        if self.phase != Phase::Founder || self.awaits_seeds || readiness.ready || readiness.serves {
+        if self.phase != Phase::Bootstrapped || self.awaits_seeds || readiness.ready || readiness.serves {
             return;
         }
         if !self.seeds.are_vacant(roster.me().address(), is_vacant) {
@@ -206,7 +206,7 @@ impl Join {
 
     /// Updates the timers after a seed lookup.
     pub(super) fn record_seeds(&mut self, now: Mono, roster: &Roster) {
-        if self.seeds.names_me(roster.me().address()) {
+        if self.seeds.includes_me(roster.me().address()) {
             self.become_seed(now);
         }
         let since = self.readiness.unlisted_since.min(now);
@@ -236,15 +236,15 @@ impl Join {
     /// not, pulls the peer's entries: immediately if none were restored from disk, and otherwise once
     /// anti-entropy has taken too long.
     pub fn handle_compared(&mut self, now: Mono, with: MemberId, entries: Compared, roster: &Roster) {
-        if !self.compares() {
+        if !self.awaits_match() {
             return;
         }
         if entries == Compared::Differ {
-            self.readiness.others.differed_at = now;
+            self.readiness.peers.differed_at = now;
         }
         let is_due =
             self.phase == Phase::Joined && self.pull.is_none() && self.readiness.pull_ready_at <= now;
-        if is_due && self.readiness.others.is_ready(with) {
+        if is_due && self.readiness.peers.is_ready(with) {
             self.readiness.pull_ready_at = now + PULL_RETRY_INTERVAL;
             self.pull_entries(now, with, roster);
         }
@@ -256,12 +256,12 @@ impl Join {
             is_empty && self.phase == Phase::Joined && now < self.readiness.joined_at + WITHHOLD_TIMEOUT;
         !(self.is_joining()
             || self.lacks_room()
-            || self.readiness.others.awaits
+            || self.readiness.peers.awaits
             || is_new && !self.readiness.ready)
     }
 
     /// Whether this member needs only a matching comparison to become synced.
-    fn compares(&self) -> bool {
+    fn awaits_match(&self) -> bool {
         self.is_settled() && !self.readiness.ready && !self.readiness.lacks_entries() && !self.lacks_room()
     }
 
@@ -270,77 +270,79 @@ impl Join {
     /// An unsynced member must not use snapshots from before its start. It begins with its current state and
     /// ramps up to the configured age, because anti-entropy cannot start on entries that are still changing.
     pub fn settle_secs(&self, now: Now) -> u8 {
-        let passed = now.wall.second().0.saturating_sub(self.readiness.present(now).0 + PRESENT_SECS);
-        let is_young = self.compares() && self.needs_present && passed < u32::from(self.settle_secs);
+        let passed = now.wall.second().0.saturating_sub(self.readiness.fresh_from(now).0 + FRESH_SECS);
+        let is_young = self.awaits_match() && self.needs_fresh_match && passed < u32::from(self.settle_secs);
         if is_young { passed as u8 } else { self.settle_secs }
     }
 
     /// Records whether a peer is synced, as reported in a comparison or with a list.
     pub fn record_other(&mut self, id: MemberId, is_ready: bool) {
         if !self.readiness.ready {
-            self.readiness.others.record(id, is_ready);
+            self.readiness.peers.record(id, is_ready);
         }
     }
 
     /// Records whether a peer is synced, as reported in each of its datagrams.
     pub fn record_source(&mut self, id: MemberId, is_ready: bool, roster: &Roster) {
         if !self.readiness.ready {
-            self.readiness.others.sources.record(id, is_ready, roster);
+            self.readiness.peers.sources.record(id, is_ready, roster);
         }
     }
 
     /// Records that a peer has died, left or restarted.
     pub(super) fn record_source_gone(&mut self, id: MemberId) {
         if !self.readiness.ready {
-            self.readiness.others.sources.record_missing(id);
+            self.readiness.peers.sources.record_missing(id);
         }
     }
 
     /// Handles AWAITS, in which an unsynced peer lists the dead members whose state it is waiting for.
     pub fn handle_awaits(&mut self, now: Mono, members: &[MemberId], roster: &Roster) {
         for &id in members.iter().filter(|_| !self.readiness.ready) {
-            self.readiness.others.sources.record_awaited(now, id, roster);
+            self.readiness.peers.sources.record_awaited(now, id, roster);
         }
     }
 
     /// The dead members that may have more state than this one. Some of them may be known to have exited.
     pub fn dead_sources<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
-        self.readiness.others.sources.dead(roster)
+        self.readiness.peers.sources.dead(roster)
     }
 
     /// Sets whether one of [`Join::dead_sources`] may still be running. If so, only a synced peer can make
     /// this member synced.
     pub fn set_awaits(&mut self, awaits: bool) {
-        self.readiness.others.awaits = awaits;
+        self.readiness.peers.awaits = awaits;
     }
 
     /// Records the timestamp of an entry received from a peer.
     pub fn record_entry(&mut self, stamp: Stamp) {
         if !self.readiness.ready {
-            self.readiness.whole_from = self.readiness.whole_from.max(stamp.second());
+            self.readiness.complete_from = self.readiness.complete_from.max(stamp.second());
         }
     }
 
     /// Whether this member is synced, but may have skipped versions that belong in its snapshot of second
     /// `settled`.
     pub fn is_too_new(&self, now: Now, settled: Second) -> bool {
-        // Ignore a `whole_from` beyond this, which was recorded before the wall clock was set back.
+        // Ignore a `complete_from` beyond this, which was recorded before the wall clock was set back.
         let latest = now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32);
-        self.readiness.ready && settled < self.readiness.whole_from && self.readiness.whole_from <= latest
+        self.readiness.ready
+            && settled < self.readiness.complete_from
+            && self.readiness.complete_from <= latest
     }
 
     /// Whether `id` counts as synced: it last reported so, or has not reported either way.
-    pub(super) fn vouches(&self, id: MemberId) -> bool {
-        self.readiness.others.is_ready(id)
+    pub(super) fn is_peer_synced(&self, id: MemberId) -> bool {
+        self.readiness.peers.is_ready(id)
     }
 
-    /// Handles a completed pull of the entries, whose last source was `from`. `is_vouched` is whether all its
-    /// sources were synced.
-    pub(super) fn handle_pulled(&mut self, from: MemberId, is_vouched: bool) {
-        if is_vouched {
+    /// Handles a completed pull of the entries, whose last source was `from`. `is_from_synced` is whether all
+    /// its sources were synced.
+    pub(super) fn handle_pulled(&mut self, from: MemberId, is_from_synced: bool) {
+        if is_from_synced {
             self.become_ready();
-        } else if !self.vouches(from) {
-            self.readiness.others.record_equal(from, true);
+        } else if !self.is_peer_synced(from) {
+            self.readiness.peers.record_equal(from, true);
         }
     }
 
@@ -351,20 +353,20 @@ impl Join {
         }
         let counts = match how {
             // A synced peer's snapshot may be unreliable (`is_too_new`), which only its ACK reveals.
-            Matched::Beat => !(self.compares() && self.vouches(with)),
+            Matched::Beat => !(self.awaits_match() && self.is_peer_synced(with)),
             Matched::Ack => true,
-            Matched::Session => self.readiness.others.record_session(with),
+            Matched::Session => self.readiness.peers.record_session(with),
         };
         if !counts {
             return;
         }
-        let is_present = settled >= self.readiness.present(now) || !self.needs_present;
-        if is_present {
+        let is_fresh = settled >= self.readiness.fresh_from(now) || !self.needs_fresh_match;
+        if is_fresh {
             (self.readiness.refused_until, self.readiness.lacks_room) = (Second(0), false);
         }
-        if !self.readiness.others.is_ready(with) {
-            self.readiness.others.record_equal(with, is_present);
-        } else if is_present {
+        if !self.readiness.peers.is_ready(with) {
+            self.readiness.peers.record_equal(with, is_fresh);
+        } else if is_fresh {
             self.become_ready();
         }
     }
@@ -372,9 +374,9 @@ impl Join {
     /// When [`Join::take_comparisons`] is due. Never for a member that is alone, unless it has met peers
     /// before.
     pub fn compare_at(&self, roster: &Roster) -> Mono {
-        let others = &self.readiness.others;
-        if self.compares() && (roster.living() > 1 || others.has_matched || self.is_found_seed()) {
-            others.check_at
+        let peers = &self.readiness.peers;
+        if self.awaits_match() && (roster.living() > 1 || peers.has_matched || self.is_found_seed()) {
+            peers.check_at
         } else {
             Mono::FAR
         }
@@ -389,11 +391,11 @@ impl Join {
         roster: &Roster,
         rng: &mut Rng,
     ) -> Vec<MemberId> {
-        if self.readiness.others.suffice(now, has_met, roster) {
+        if self.readiness.peers.is_cold_start_complete(now, has_met, roster) {
             self.become_ready();
             return Vec::new();
         }
-        self.readiness.others.take_due(now, self.readiness.answer_rate, roster, rng)
+        self.readiness.peers.take_due(now, self.readiness.answer_rate, roster, rng)
     }
 
     /// Records that an entry was rejected for being ahead of the local clock. A joining member stays unsynced
@@ -429,7 +431,7 @@ impl Join {
     pub(super) fn become_ready(&mut self) {
         self.readiness.ready = true;
         self.readiness.lacks_room = false;
-        self.readiness.others = Others::default();
+        self.readiness.peers = Peers::default();
         if !std::mem::replace(&mut self.readiness.is_reported, true) {
             self.actions.push_back(JoinAction::Ready);
         }
@@ -438,14 +440,14 @@ impl Join {
     /// Whether this member is a seed that started alone and has since been found by a cluster with state. It
     /// must wait for that state, even if anti-entropy takes longer than [`SEEDS_TIMEOUT`].
     fn is_found_seed(&self) -> bool {
-        let is_found = self.readiness.comparable && self.readiness.others.knows_source();
-        self.phase == Phase::Founder && self.is_seed && is_found
+        let is_found = self.readiness.comparable && self.readiness.peers.knows_source();
+        self.phase == Phase::Bootstrapped && self.is_seed && is_found
     }
 
     /// When a bootstrapped member stops waiting for its seeds and becomes synced.
     pub(super) fn give_up_seeds_at(&self) -> Mono {
         let Readiness { ready, since, unlisted_since, unjoinable_until, .. } = self.readiness;
-        if ready || self.is_found_seed() || self.phase != Phase::Founder {
+        if ready || self.is_found_seed() || self.phase != Phase::Bootstrapped {
             return Mono::FAR;
         }
         let at = if self.is_seed { since + SEEDS_TIMEOUT } else { unlisted_since + UNLISTED_TIMEOUT };
@@ -453,13 +455,13 @@ impl Join {
     }
 
     /// Makes a bootstrapped member synced if it is its only seed, or has waited long enough for the others.
-    pub(super) fn check_founder_ready(&mut self, now: Mono, roster: &Roster) {
-        if self.phase != Phase::Founder || self.readiness.ready {
+    pub(super) fn check_bootstrap_ready(&mut self, now: Mono, roster: &Roster) {
+        if self.phase != Phase::Bootstrapped || self.readiness.ready {
             return;
         }
-        let nobody =
-            !self.awaits_seeds && roster.living() == 1 && self.seeds.name_only_me(roster.me().address());
-        if nobody || self.give_up_seeds_at() <= now {
+        let is_only_seed =
+            !self.awaits_seeds && roster.living() == 1 && self.seeds.include_only_me(roster.me().address());
+        if is_only_seed || self.give_up_seeds_at() <= now {
             self.become_ready();
         }
     }

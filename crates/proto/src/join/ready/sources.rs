@@ -15,7 +15,7 @@ const AWAITS_TTL: Duration = Duration::from_secs(10);
 
 /// The synced status that a member last reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Heard {
+enum Reported {
     Nothing,
     Unsynced,
     Synced,
@@ -23,7 +23,7 @@ enum Heard {
 
 #[derive(Default)]
 pub(super) struct Sources {
-    members: BTreeMap<MemberId, Heard>,
+    members: BTreeMap<MemberId, Reported>,
     /// Whether the cluster has had a synced member, from which any peer may have copied more than this
     /// member.
     pub(super) had_synced: bool,
@@ -34,7 +34,7 @@ pub(super) struct Sources {
 impl Sources {
     /// Records the synced status that a known member has reported.
     pub(super) fn record(&mut self, id: MemberId, is_synced: bool, roster: &Roster) {
-        self.members.insert(id, if is_synced { Heard::Synced } else { Heard::Unsynced });
+        self.members.insert(id, if is_synced { Reported::Synced } else { Reported::Unsynced });
         self.had_synced |= is_synced;
         if self.members.len() > 2 * (roster.living() + roster.dead() + roster.left()) {
             self.members.retain(|id, _| roster.liveness(*id).is_some());
@@ -43,7 +43,7 @@ impl Sources {
 
     /// Adds a member that has died, or that a peer is waiting for. Keeps any status that it reported earlier.
     pub(super) fn record_missing(&mut self, id: MemberId) {
-        self.members.entry(id).or_insert(Heard::Nothing);
+        self.members.entry(id).or_insert(Reported::Nothing);
     }
 
     /// Records that a peer is waiting for the state of `id`. That member may be unknown here, because pulled
@@ -59,12 +59,14 @@ impl Sources {
     /// The dead members that may have more state. Some of them may be known to have exited.
     pub(super) fn dead<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
         let may_have_more =
-            self.members.iter().filter(|(_, heard)| self.had_synced || **heard != Heard::Unsynced);
+            self.members.iter().filter(|(_, reported)| self.had_synced || **reported != Reported::Unsynced);
         may_have_more.map(|(id, _)| *id).filter(|id| roster.liveness(*id).is_some_and(|is| !is.is_living()))
     }
 
     /// Whether every live peer has reported that it is unsynced.
     pub(super) fn are_all_unsynced(&self, roster: &Roster) -> bool {
-        roster.living_ids().all(|id| id == roster.my_id() || self.members.get(&id) == Some(&Heard::Unsynced))
+        roster
+            .living_ids()
+            .all(|id| id == roster.my_id() || self.members.get(&id) == Some(&Reported::Unsynced))
     }
 }

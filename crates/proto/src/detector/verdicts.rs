@@ -39,26 +39,26 @@ pub enum Evidence {
 
 /// Details of the latest verdicts, or `None` if recording is disabled.
 #[derive(Debug, Default)]
-pub(super) struct EvidenceLog(Option<Vec<(MemberId, Evidence)>>);
+pub(super) struct VerdictLog(Option<Vec<(MemberId, Evidence)>>);
 
 impl Detector {
     /// Enables or disables the recording of verdict details.
     pub fn keep_evidence(&mut self, on: bool) {
-        self.evidence = EvidenceLog(on.then(Vec::new));
+        self.verdicts = VerdictLog(on.then(Vec::new));
     }
 
     /// Removes and returns the details of the latest verdict about `id`.
     pub fn take_evidence(&mut self, id: MemberId) -> Option<Evidence> {
-        let kept = self.evidence.0.as_mut()?;
-        let at = kept.iter().rposition(|(of, _)| *of == id)?;
-        Some(kept.swap_remove(at).1)
+        let queue = self.verdicts.0.as_mut()?;
+        let at = queue.iter().rposition(|(of, _)| *of == id)?;
+        Some(queue.swap_remove(at).1)
     }
 
-    pub(super) fn keep(&mut self, id: MemberId, evidence: impl FnOnce() -> Evidence) {
-        if let Some(kept) = &mut self.evidence.0
-            && kept.len() < VERDICTS_MAX
+    pub(super) fn record_verdict(&mut self, id: MemberId, info: impl FnOnce() -> Evidence) {
+        if let Some(queue) = &mut self.verdicts.0
+            && queue.len() < VERDICTS_MAX
         {
-            kept.push((id, evidence()));
+            queue.push((id, info()));
         }
     }
 }

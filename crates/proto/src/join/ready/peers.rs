@@ -30,7 +30,7 @@ const NO_DIFFERENCE_DELAY: Duration = Duration::from_secs(8);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub(super) struct Others {
+pub(super) struct Peers {
     pub(super) sources: Sources,
     /// Whether one of the dead `sources` may still be running.
     pub(super) awaits: bool,
@@ -49,11 +49,11 @@ pub(super) struct Others {
     /// The last time at which a member with more state may have been running.
     blocked_at: Mono,
     compare_at: Mono,
-    /// When to evaluate [`Others::suffice`] again.
+    /// When to evaluate [`Peers::is_cold_start_complete`] again.
     pub(super) check_at: Mono,
 }
 
-impl Others {
+impl Peers {
     pub(super) fn record(&mut self, id: MemberId, is_ready: bool) {
         if self.ready.insert(id, is_ready) != Some(is_ready) {
             self.sessions.remove(&id);
@@ -72,11 +72,11 @@ impl Others {
         *sessions >= SESSIONS
     }
 
-    /// Records a match with an unsynced peer. `is_present` is whether the compared snapshot is no older than
+    /// Records a match with an unsynced peer. `is_fresh` is whether the compared snapshot is no older than
     /// this member's start.
-    pub(super) fn record_equal(&mut self, id: MemberId, is_present: bool) {
+    pub(super) fn record_equal(&mut self, id: MemberId, is_fresh: bool) {
         self.has_matched = true;
-        if is_present && self.equal.insert(id) {
+        if is_fresh && self.equal.insert(id) {
             self.check_at = Mono(0);
         }
     }
@@ -87,18 +87,18 @@ impl Others {
         self.awaits || self.sources.had_synced
     }
 
-    fn ready_ones<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
+    fn synced_peers<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
         self.ready.iter().filter(|(id, is_ready)| **is_ready && roster.is_living(**id)).map(|(id, _)| *id)
     }
 
     /// Whether a cold start is complete: no peer is synced, and enough of them have matched. `has_met` is
     /// whether all members at the seeds have been found.
-    pub(super) fn suffice(&mut self, now: Mono, has_met: bool, roster: &Roster) -> bool {
+    pub(super) fn is_cold_start_complete(&mut self, now: Mono, has_met: bool, roster: &Roster) -> bool {
         let since = self.blocked_at.max(*self.since.get_or_insert(now));
         self.ready.retain(|id, _| roster.is_living(*id));
         self.sessions.retain(|id, _| roster.is_living(*id));
         self.equal.retain(|id| roster.is_living(*id));
-        if self.awaits || now < self.sources.awaited_until || self.ready_ones(roster).next().is_some() {
+        if self.awaits || now < self.sources.awaited_until || self.synced_peers(roster).next().is_some() {
             // The others may copy more, so their entries are compared again once no synced member is left.
             self.equal.clear();
             self.blocked_at = now;
@@ -131,7 +131,7 @@ impl Others {
                 };
         }
         self.check_at = self.compare_at;
-        let ready: Vec<MemberId> = self.ready_ones(roster).collect();
+        let ready: Vec<MemberId> = self.synced_peers(roster).collect();
         match ready.get(rng.below(ready.len())) {
             _ if !is_due => Vec::new(),
             Some(id) => vec![*id],

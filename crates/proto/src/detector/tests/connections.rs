@@ -1,7 +1,7 @@
 //! Liveness connections and witnessed exits (`D16`).
 
 use super::*;
-use crate::detector::lines::preferred;
+use crate::detector::connections::preferred;
 
 fn quiet(n: u64) -> (World, u64) {
     let mut w = World::started(n);
@@ -14,7 +14,7 @@ fn quiet(n: u64) -> (World, u64) {
 
 fn witnessed(w: &mut World, x: u64, witnesses: &[u64]) -> News {
     let accusers = witnesses.iter().map(|&a| Accuser::witness(id(a))).collect();
-    w.hear(&Claim { id: id(x), incarnation: Incarnation(0), liveness: Liveness::Suspect, accusers })
+    w.receive_claim(&Claim { id: id(x), incarnation: Incarnation(0), liveness: Liveness::Suspect, accusers })
 }
 
 fn declared(w: &mut World, x: u64) -> Duration {
@@ -105,7 +105,7 @@ fn d16_small_cluster_connects_all_pairs_and_large_cluster_a_stable_sample() {
     let mine = partners(&mut w);
     assert_eq!(
         mine,
-        (2..=8).map(id).filter(|&p| crate::detector::edges::chooses(id(1), p)).collect::<Vec<_>>()
+        (2..=8).map(id).filter(|&p| crate::detector::edges::initiates_edge(id(1), p)).collect::<Vec<_>>()
     );
     let mut w = World::started(100);
     let mine = partners(&mut w);
