@@ -1,6 +1,6 @@
-//! Members on several networks: which addresses they tell, and that they reach each other.
+//! Tests which addresses members on several networks advertise, and that they reach each other.
 
-// Outside of a test's own function these are as welcome as inside.
+// Clippy exempts only `#[test]` functions from these lints, not their helpers.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ fn at(ip: &str) -> SocketAddr {
     SocketAddr::new(ip.parse().unwrap(), PORT)
 }
 
-/// One machine: its addresses, each in a network of 24 bits.
+/// A machine whose addresses are each in a /24 subnet.
 struct Host {
     gossip: Gossip,
     ips: Vec<IpAddr>,
@@ -34,7 +34,7 @@ struct World {
     sent: u64,
 }
 
-fn near(a: IpAddr, b: IpAddr) -> bool {
+fn same_subnet(a: IpAddr, b: IpAddr) -> bool {
     Interface { ip: a, prefix: 24 }.reaches(b)
 }
 
@@ -47,7 +47,7 @@ impl World {
         Now { mono: Mono(self.now), wall: Wall(1_700_000_000_000 + self.now / MS) }
     }
 
-    /// A member that guesses the first of its addresses; `automatic`: it may learn better.
+    /// Adds a member that advertises the first of `ips`. With `automatic`, address discovery may change that.
     fn add(&mut self, ips: &[&str], seed: Option<&str>, automatic: bool) -> usize {
         let host = self.hosts.len();
         let address = at(ips[0]);
@@ -56,7 +56,7 @@ impl World {
         let mut gossip = Gossip::new(Config::lan(), identity, [host as u8 + 1; 32], self.clock()).unwrap();
         let ips: Vec<IpAddr> = ips.iter().map(|ip| ip.parse().unwrap()).collect();
         if automatic {
-            // The runtime leaves out loopback, too.
+            // Like the runtime, exclude loopback.
             let interfaces =
                 ips.iter().filter(|ip| !ip.is_loopback()).map(|&ip| Interface { ip, prefix: 24 }).collect();
             let (why, by_seed) = ("guessed".to_owned(), false);
@@ -81,7 +81,7 @@ impl World {
                     self.hosts[host].wait = until;
                     return;
                 }
-                Output::Transmit { to } => self.carry(host, to, &bytes),
+                Output::Transmit { to } => self.deliver(host, to, &bytes),
                 Output::Event(Event::AddressChosen { address, .. }) => self.hosts[host].chosen.push(address),
                 Output::Open { stream, .. } => {
                     let now = self.clock();
@@ -92,29 +92,30 @@ impl World {
         }
     }
 
-    /// Only machines with a network in common hear each other; the source is the sender's address in it.
-    fn carry(&mut self, host: usize, to: SocketAddr, bytes: &[u8]) {
-        let source = self.hosts[host].ips.iter().copied().find(|&ip| near(ip, to.ip()));
+    /// Delivers a datagram if both machines share a subnet, using the sender's address in that subnet as the
+    /// source.
+    fn deliver(&mut self, host: usize, to: SocketAddr, bytes: &[u8]) {
+        let source = self.hosts[host].ips.iter().copied().find(|&ip| same_subnet(ip, to.ip()));
         let receiver = self.hosts.iter().position(|h| h.ips.contains(&to.ip()));
         if let (Some(source), Some(receiver)) = (source, receiver) {
             self.sent += 1;
-            let parcel = (receiver, SocketAddr::new(source, PORT), bytes.to_vec());
-            self.queue.insert((self.now + MS, self.sent), parcel);
+            let datagram = (receiver, SocketAddr::new(source, PORT), bytes.to_vec());
+            self.queue.insert((self.now + MS, self.sent), datagram);
         }
     }
 
     fn run(&mut self, time: Duration) {
         let end = self.now + time.as_nanos() as u64;
         loop {
-            let parcel = self.queue.first_key_value().map(|((at, _), _)| *at);
+            let datagram = self.queue.first_key_value().map(|((at, _), _)| *at);
             let timer = self.hosts.iter().map(|h| h.wait.0).min().unwrap();
-            let next = parcel.unwrap_or(u64::MAX).min(timer);
+            let next = datagram.unwrap_or(u64::MAX).min(timer);
             if next > end {
                 self.now = end;
                 return;
             }
             self.now = self.now.max(next);
-            if parcel == Some(next) {
+            if datagram == Some(next) {
                 let (_, (to, from, bytes)) = self.queue.pop_first().unwrap();
                 let now = self.clock();
                 self.hosts[to].gossip.handle_datagram(now, from, &bytes);
@@ -141,7 +142,7 @@ impl World {
 const LONG: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_first_member_learns_its_address_from_whoever_joins() {
+fn first_member_learns_its_address_from_joining_peers() {
     let mut world = World::new();
     world.add(&["172.20.0.2", "10.9.0.1"], None, true);
     world.run(LONG);
@@ -164,7 +165,7 @@ fn a_member_that_joins_learns_its_address_from_the_seed() {
 }
 
 #[test]
-fn members_of_two_networks_reach_the_one_between_them_whatever_it_tells() {
+fn peers_on_two_networks_both_reach_a_dual_homed_member() {
     let mut world = World::new();
     world.add(&["10.1.0.1", "10.2.0.1"], None, false);
     world.add(&["10.1.0.2"], Some("10.1.0.1"), true);
@@ -177,7 +178,7 @@ fn members_of_two_networks_reach_the_one_between_them_whatever_it_tells() {
     assert_eq!(world.address(0), at("10.1.0.1"));
 }
 
-/// As on Windows, nothing that is sent from a loopback address arrives at an address of another interface.
+/// As on Windows, datagrams from a loopback address cannot reach another interface.
 #[test]
 fn a_member_on_all_interfaces_joins_a_seed_on_loopback() {
     for automatic in [true, false] {

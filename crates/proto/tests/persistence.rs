@@ -1,4 +1,4 @@
-//! What leaves for the disk, when it counts as saved, and what comes back at a start.
+//! Tests what the engine writes to disk, when a write counts as saved, and what a restart restores.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -28,7 +28,7 @@ fn address(n: u8) -> SocketAddr {
 #[derive(Default)]
 struct Disk {
     own: Option<Own>,
-    heard: Vec<(MemberId, Second)>,
+    history: Vec<(MemberId, Second)>,
     members: BTreeMap<Arc<str>, Acquaintance>,
     entries: BTreeMap<u64, Arc<Entry>>,
 }
@@ -38,7 +38,7 @@ impl Disk {
         for write in &batch.writes {
             match write.clone() {
                 Write::Own(own) => self.own = Some(own),
-                Write::History(table) => self.heard = table,
+                Write::History(table) => self.history = table,
                 Write::Member(member) => drop(self.members.insert(member.name.clone(), member)),
                 Write::NoMember(name) => drop(self.members.remove(&name)),
                 Write::Entry { key_hash, entry } => drop(self.entries.insert(key_hash, entry)),
@@ -52,11 +52,11 @@ impl Disk {
             self.entries.iter().map(|(&key_hash, entry)| Write::Entry { key_hash, entry: entry.clone() });
         let members = self.members.values().cloned().map(Write::Member);
         let own = self.own.iter().cloned().map(Write::Own);
-        own.chain([Write::History(self.heard.clone())]).chain(members).chain(entries).collect()
+        own.chain([Write::History(self.history.clone())]).chain(members).chain(entries).collect()
     }
 }
 
-/// A run of member `a` at this time, from a disk.
+/// Starts an instance of member `a` from `disk`.
 fn start(now: Now, disk: &Disk) -> Gossip {
     let identity = Identity {
         name: "a".into(),
@@ -72,10 +72,10 @@ fn start(now: Now, disk: &Disk) -> Gossip {
     gossip
 }
 
-/// Where it goes, and what it says.
+/// A datagram's destination and messages.
 type Datagram = (SocketAddr, Vec<Message>);
 
-/// Outputs until `Wait`: batches, addresses of datagrams with their messages, and when to come again.
+/// Polls outputs until `Wait`. Returns the batches to persist, the datagrams sent and the next deadline.
 fn drain(gossip: &mut Gossip, now: Now) -> (Vec<Batch>, Vec<Datagram>, Mono) {
     let (mut batches, mut sent, mut buf) = (Vec::new(), Vec::new(), Vec::new());
     loop {
@@ -91,9 +91,9 @@ fn drain(gossip: &mut Gossip, now: Now) -> (Vec<Batch>, Vec<Datagram>, Mono) {
     }
 }
 
-/// Saves everything there is at this time.
+/// Flushes all pending writes to `disk`.
 fn save_all(gossip: &mut Gossip, now: Now, disk: &mut Disk) {
-    let asked = gossip.flush();
+    let requested = gossip.flush();
     loop {
         let (batches, ..) = drain(gossip, now);
         for batch in &batches {
@@ -104,7 +104,7 @@ fn save_all(gossip: &mut Gossip, now: Now, disk: &mut Disk) {
             break;
         }
     }
-    assert!(gossip.persisted() >= asked);
+    assert!(gossip.persisted() >= requested);
 }
 
 fn entries(batch: &Batch) -> Vec<(String, String)> {
@@ -125,7 +125,7 @@ fn value(gossip: &Gossip, now: Now, key: &str) -> Option<String> {
 }
 
 #[test]
-fn nothing_is_saved_unless_asked_for() {
+fn nothing_is_saved_unless_persistence_is_enabled() {
     let identity =
         Identity { name: "a".into(), generation_stored: None, address: address(1), tags: Tags::new() };
     let mut gossip = Gossip::new(Config::lan(), identity, [1; 32], at(0)).unwrap();
@@ -135,7 +135,7 @@ fn nothing_is_saved_unless_asked_for() {
 }
 
 #[test]
-fn writes_share_batches_and_count_as_saved_only_once_they_are() {
+fn writes_are_batched_and_count_as_saved_only_when_confirmed() {
     let mut gossip = start(at(0), &Disk::default());
     let (first, ..) = drain(&mut gossip, at(100));
     assert!(
@@ -155,19 +155,19 @@ fn writes_share_batches_and_count_as_saved_only_once_they_are() {
         batches.iter().map(entries).collect::<Vec<_>>(),
         [[("k".into(), "1".into()), ("l".into(), "1".into())]]
     );
-    // While it is under way nothing else leaves, however much is asked for; each key waits once.
-    let asked = gossip.flush();
+    // No second batch starts while one is in flight, even on `flush`. Repeated writes to a key are coalesced.
+    let requested = gossip.flush();
     for n in 2..9 {
         set(&mut gossip, later, "k", &n.to_string());
     }
     let next = gossip.flush();
     assert!(drain(&mut gossip, later).0.is_empty());
-    assert!(gossip.persisted() < asked);
+    assert!(gossip.persisted() < requested);
     gossip.handle_persisted(batches[0].seq + 1);
-    assert!(gossip.persisted() < asked, "another batch's number says nothing");
+    assert!(gossip.persisted() < requested, "another batch's number says nothing");
     gossip.handle_persisted(batches[0].seq);
-    assert!(gossip.persisted() >= asked && gossip.persisted() < next);
-    // Somebody waits: the next leaves at once.
+    assert!(gossip.persisted() >= requested && gossip.persisted() < next);
+    // A flush is pending, so the next batch starts without delay.
     let (batches, ..) = drain(&mut gossip, later);
     assert_eq!(batches.iter().map(entries).collect::<Vec<_>>(), [[("k".into(), "8".into())]]);
     gossip.handle_persisted(batches[0].seq);
@@ -176,15 +176,15 @@ fn writes_share_batches_and_count_as_saved_only_once_they_are() {
 }
 
 #[test]
-fn a_slow_disk_gets_bounded_batches_the_oldest_first() {
+fn backlog_is_saved_in_bounded_batches_oldest_first() {
     let mut gossip = start(at(0), &Disk::default());
     let keys = 2 * ROWS_MAX + 10;
     for n in 0..keys {
         set(&mut gossip, at(0), &format!("k{n:05}"), "v");
     }
     let (mut seen, mut sizes) = (Vec::new(), Vec::new());
-    let asked = gossip.flush();
-    while gossip.persisted() < asked {
+    let requested = gossip.flush();
+    while gossip.persisted() < requested {
         let (batches, ..) = drain(&mut gossip, at(0));
         assert_eq!(batches.len(), 1);
         sizes.push(entries(&batches[0]).len());
@@ -196,7 +196,7 @@ fn a_slow_disk_gets_bounded_batches_the_oldest_first() {
 }
 
 #[test]
-fn a_restart_brings_back_what_was_saved() {
+fn restart_restores_the_saved_state() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     for n in 0..200 {
@@ -217,7 +217,7 @@ fn a_restart_brings_back_what_was_saved() {
     again.audit().unwrap();
     let me = again.me().unwrap();
     assert!(me.profile.generation > before.profile.generation);
-    // What ended meanwhile is saved as it is now; nothing else is written again.
+    // Only the entry that expired during the downtime is written again, as a tombstone.
     let (batches, ..) = drain(&mut again, at(10_200));
     let rows = batches
         .iter()
@@ -236,26 +236,26 @@ fn the_clock_and_the_generation_never_go_back() {
     let mut gossip = start(late, &disk);
     let first = gossip.set(late, b"k", Arc::from(&b"1"[..]), None).unwrap().version;
     save_all(&mut gossip, late, &mut disk);
-    // The same file, an hour earlier: what is held counts, and is not refused for its stamp.
+    // Restart with the clock an hour earlier. Stored entries are accepted despite their future stamps.
     let mut again = start(at(0), &disk);
     assert_eq!(value(&again, at(0), "k").as_deref(), Some("1"));
     let second = again.set(at(0), b"k", Arc::from(&b"2"[..]), None).unwrap().version;
     assert!(second > first);
     assert!(again.me().unwrap().profile.generation > gossip.me().unwrap().profile.generation);
     assert_eq!(again.me().unwrap().profile.generation, Generation(late.wall.0 + 1));
-    // Even if every key is gone: the clock is kept for itself.
+    // The clock is saved separately, so it survives even without any entries.
     disk.entries.clear();
     let mut third = start(at(0), &disk);
     assert!(third.set(at(0), b"k", Arc::from(&b"3"[..]), None).unwrap().version.stamp > first.stamp);
 }
 
 #[test]
-fn a_wall_clock_that_was_wrong_when_something_was_saved_does_not_outlast_the_run() {
+fn wall_clock_jump_during_a_save_does_not_affect_later_stamps() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     set(&mut gossip, at(0), "k", "v");
     save_all(&mut gossip, at(10), &mut disk);
-    // A day ahead for as long as it takes to save once; nothing is written.
+    // The clock jumps a day ahead for one save, during which no key is written.
     let wrong = at(86_400_000);
     let (batches, ..) = drain(&mut gossip, wrong);
     assert!(!batches.is_empty());
@@ -276,7 +276,7 @@ fn a_generation_saved_by_a_clock_far_ahead_is_ignored() {
 }
 
 #[test]
-fn what_is_purged_is_removed_from_the_disk() {
+fn purged_tombstones_are_removed_from_disk() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     set(&mut gossip, at(0), "k", "v");
@@ -287,7 +287,7 @@ fn what_is_purged_is_removed_from_the_disk() {
     gossip.handle_timeout(later);
     save_all(&mut gossip, later, &mut disk);
     assert!(disk.entries.is_empty());
-    // A disk that missed it loses it at the next start.
+    // A tombstone that outlived its grace period during downtime is removed at the next start.
     let mut old = Disk::default();
     let mut gossip = start(at(0), &old);
     set(&mut gossip, at(0), "k", "v");
@@ -299,7 +299,7 @@ fn what_is_purged_is_removed_from_the_disk() {
 }
 
 #[test]
-fn members_are_remembered_and_knocked_at_without_seeds() {
+fn saved_peers_are_contacted_after_a_restart_without_seeds() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     let other = |n: u8| Member {
@@ -319,31 +319,31 @@ fn members_are_remembered_and_knocked_at_without_seeds() {
         gossip.handle_timeout(at(ms));
         save_all(&mut gossip, at(ms), &mut disk);
     }
-    // The identity of the cluster is kept as a member with a name that none may have.
+    // The cluster identity is stored as a member row with a reserved name.
     let names: Vec<&str> = disk.members.keys().map(|name| &**name).collect();
     assert_eq!(names, ["\u{1}0000000000000001", "b2", "b3"]);
     assert_eq!(disk.members["b2"].address, address(2));
     let me = gossip.me().unwrap().id();
-    let heard: Vec<MemberId> = disk.heard.iter().map(|(id, _)| *id).collect();
-    assert!([MemberId(2), MemberId(3), me].iter().all(|id| heard.contains(id)), "{heard:?}");
+    let history: Vec<MemberId> = disk.history.iter().map(|(id, _)| *id).collect();
+    assert!([MemberId(2), MemberId(3), me].iter().all(|id| history.contains(id)), "{history:?}");
 
     let mut again = start(at(10_000), &disk);
     assert_eq!(again.living(), 1, "nobody is a member before it was heard");
-    let known = disk.heard.clone();
+    let known = disk.history.clone();
     save_all(&mut again, at(10_000), &mut disk);
-    assert!(known.iter().all(|line| disk.heard.contains(line)), "the next run goes on with what was heard");
+    assert!(known.iter().all(|row| disk.history.contains(row)), "the next run goes on with what was heard");
     again.join(at(10_000), Vec::new());
-    let mut asked = std::collections::BTreeSet::new();
-    // One of the two at random each time, after five seconds at most.
+    let mut requested = std::collections::BTreeSet::new();
+    // At least every five seconds, one of the two peers is contacted at random.
     for ms in (10_000..60_000).step_by(100) {
         again.handle_timeout(at(ms));
         let (batches, sent, _) = drain(&mut again, at(ms));
         batches.iter().for_each(|batch| again.handle_persisted(batch.seq));
         let hello = |m: &Message| matches!(m, Message::Hello { .. });
-        asked.extend(sent.into_iter().filter(|(_, m)| m.iter().any(hello)).map(|(to, _)| to));
+        requested.extend(sent.into_iter().filter(|(_, m)| m.iter().any(hello)).map(|(to, _)| to));
     }
-    assert_eq!(asked.into_iter().collect::<Vec<_>>(), [address(2), address(3)]);
-    // Who is never met again is forgotten as a dead member is.
+    assert_eq!(requested.into_iter().collect::<Vec<_>>(), [address(2), address(3)]);
+    // Saved peers that never respond expire like dead members.
     let later = at(10_000 + 25 * 3_600_000);
     again.handle_timeout(later);
     for batch in drain(&mut again, later).0 {
@@ -357,7 +357,7 @@ fn members_are_remembered_and_knocked_at_without_seeds() {
 }
 
 #[test]
-fn the_last_batches_of_a_member_hold_what_was_on_its_way() {
+fn persist_rest_saves_pending_writes_after_a_leave() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     let own = gossip.persist_own(at(0));
@@ -377,7 +377,7 @@ fn the_last_batches_of_a_member_hold_what_was_on_its_way() {
 }
 
 #[test]
-fn rows_that_lie_are_not_believed() {
+fn row_with_a_wrong_key_hash_is_discarded() {
     let mut disk = Disk::default();
     let mut gossip = start(at(0), &disk);
     set(&mut gossip, at(0), "k", "v");

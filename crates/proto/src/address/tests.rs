@@ -25,7 +25,7 @@ fn local(proposed: &str, interfaces: &[&str]) -> Local {
     }
 }
 
-/// A member with a cluster network and one that has the default route.
+/// A member with two interfaces: one on the cluster's network, and one with the default route.
 struct Case {
     own: OwnAddress,
     me: SocketAddr,
@@ -55,7 +55,8 @@ impl Case {
         }
     }
 
-    /// Each voter names where it reaches me; none: it does not answer.
+    /// Runs a round. Each vote lists the addresses at which one peer reaches this member; an empty vote means
+    /// no response.
     fn round(&mut self, votes: &[&[&str]]) -> Option<SocketAddr> {
         self.now = self.now + ROUND_INTERVAL;
         assert!(self.own.is_round_due(self.now, false));
@@ -72,7 +73,7 @@ impl Case {
 }
 
 #[test]
-fn nothing_is_asked_where_the_user_said_the_address() {
+fn configured_address_disables_queries() {
     let (mut own, mut rng) = (OwnAddress::default(), Rng::from_seed([7; 32]));
     assert_eq!(own.next_query(at(0), address("10.9.0.9:7946"), false, &mut rng), None);
     assert_eq!(own.handle_answer(at(0), 1, address("10.9.0.1:7946"), address("10.0.0.1:1"), true), None);
@@ -80,7 +81,7 @@ fn nothing_is_asked_where_the_user_said_the_address() {
 }
 
 #[test]
-fn alone_the_first_answer_replaces_a_guess_and_the_next_does_not() {
+fn first_response_from_a_single_peer_replaces_a_guessed_address() {
     let mut case = Case::new();
     let (asked, me) = (case.nonce(false), case.me);
     let (cluster, other) = (address("10.9.0.1:7946"), address("203.0.113.7:7946"));
@@ -96,7 +97,7 @@ fn alone_the_first_answer_replaces_a_guess_and_the_next_does_not() {
 }
 
 #[test]
-fn who_is_reached_at_its_address_keeps_it() {
+fn confirmed_address_is_kept() {
     let mut case = Case::new();
     let (asked, me) = (case.nonce(false), case.me);
     assert_eq!(case.own.handle_answer(at(1), asked, me, me, true), None);
@@ -104,7 +105,7 @@ fn who_is_reached_at_its_address_keeps_it() {
 }
 
 #[test]
-fn loopback_and_nonsense_are_never_advertised_to_others() {
+fn loopback_and_invalid_addresses_are_never_adopted() {
     let mut case = Case::new();
     for to in
         ["127.0.0.1:7946", "0.0.0.0:7946", "[::1]:7946", "224.0.0.1:7946", "203.0.113.7:0", "10.9.0.1:99"]
@@ -120,7 +121,7 @@ fn loopback_and_nonsense_are_never_advertised_to_others() {
 }
 
 #[test]
-fn one_liar_moves_nobody_and_most_members_do() {
+fn changing_the_address_needs_a_majority_of_votes() {
     let mut case = Case::new();
     let (here, there) = (["172.20.0.2:7946"], ["10.9.0.1:7946"]);
     let lie = ["198.51.100.6:666"];
@@ -133,7 +134,7 @@ fn one_liar_moves_nobody_and_most_members_do() {
 }
 
 #[test]
-fn another_answer_outside_a_round_only_brings_a_round_forward() {
+fn differing_response_outside_a_round_only_schedules_a_round() {
     let mut case = Case::new();
     case.round(&[&["172.20.0.2:7946"]]);
     let (asked, me) = (case.nonce(false), case.me);
@@ -144,7 +145,7 @@ fn another_answer_outside_a_round_only_brings_a_round_forward() {
 }
 
 #[test]
-fn an_address_is_given_up_only_when_it_has_gone() {
+fn address_changes_only_when_its_interface_disappears() {
     let mut case = Case::new();
     let me = case.me;
     let mut look = |proposed: &str, interfaces: &[&str], alone| {
@@ -157,7 +158,7 @@ fn an_address_is_given_up_only_when_it_has_gone() {
 }
 
 #[test]
-fn a_seed_decides_while_nobody_has_confirmed_anything() {
+fn lone_unconfirmed_member_uses_the_route_to_its_seed() {
     let mut case = Case::new();
     let by_seed = Local { by_seed: true, ..local("10.9.0.1:7946", &INTERFACES) };
     let me = case.me;
@@ -167,7 +168,7 @@ fn a_seed_decides_while_nobody_has_confirmed_anything() {
 }
 
 #[test]
-fn a_newcomer_of_an_older_version_finds_the_interface_of_its_network() {
+fn joining_peer_of_an_older_release_selects_the_interface_in_its_subnet() {
     let mut case = Case::new();
     let me = case.me;
     let mut from = |ip: &str| {
@@ -180,7 +181,7 @@ fn a_newcomer_of_an_older_version_finds_the_interface_of_its_network() {
 }
 
 #[test]
-fn interfaces_that_the_user_named_are_the_only_ones() {
+fn address_outside_the_configured_interfaces_is_never_adopted() {
     let mut own = OwnAddress::default();
     let (me, mut rng) = (address("172.20.0.2:7946"), Rng::from_seed([7; 32]));
     let only = Local { only: true, ..local("172.20.0.2:7946", &["172.20.0.2/16"]) };
@@ -192,88 +193,92 @@ fn interfaces_that_the_user_named_are_the_only_ones() {
     assert_eq!(own.handle_answer(at(1), nonce, address("10.9.0.1:7946"), me, true), None);
 }
 
-mod ways {
+mod observed {
     use super::*;
     use crate::member::MemberId;
 
     const M: MemberId = MemberId(5);
 
-    fn seqs(questions: &[(SocketAddr, Message)], to: SocketAddr) -> u32 {
-        let seq = questions.iter().find_map(|(at, message)| match message {
+    fn seqs(queries: &[(SocketAddr, Message)], to: SocketAddr) -> u32 {
+        let seq = queries.iter().find_map(|(at, message)| match message {
             Message::Ping { seq, .. } if *at == to => Some(*seq),
             _ => None,
         });
         seq.unwrap()
     }
 
-    /// What is used after a check in which these addresses answer.
-    fn checked(recorded_answers: bool, seen_answers: bool) -> (ObservedAddresses, SocketAddr, SocketAddr) {
-        let (mut ways, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
-        let (recorded, seen) = (address("10.0.0.1:1"), address("172.16.0.1:1"));
-        ways.handle_source(at(0), M, recorded, seen, false, &mut rng);
-        assert_eq!(ways.address_of(M, recorded), recorded, "a datagram from elsewhere moves nobody");
-        for _ in 0..=QUESTIONS_OF_A_CHECK {
-            if ways.is_known(M) {
+    /// Runs a full check in which the given addresses respond. Returns the table, and the advertised and
+    /// observed address.
+    fn checked(
+        advertised_responds: bool,
+        source_responds: bool,
+    ) -> (ObservedAddresses, SocketAddr, SocketAddr) {
+        let (mut observed, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
+        let (advertised, source) = (address("10.0.0.1:1"), address("172.16.0.1:1"));
+        observed.handle_source(at(0), M, advertised, source, false, &mut rng);
+        assert_eq!(observed.address_of(M, advertised), advertised, "a datagram from elsewhere moves nobody");
+        for _ in 0..=STEPS_PER_CHECK {
+            if observed.is_known(M) {
                 break;
             }
-            let now = ways.deadline();
-            let questions = ways.handle_timeout(now, &mut rng);
-            if questions.is_empty() {
+            let now = observed.deadline();
+            let queries = observed.handle_timeout(now, &mut rng);
+            if queries.is_empty() {
                 break;
             }
-            let of = |to| seqs(&questions, to);
-            if seen_answers {
-                assert!(ways.handle_ack(now, M, of(seen)));
+            let of = |to| seqs(&queries, to);
+            if source_responds {
+                assert!(observed.handle_ack(now, M, of(source)));
             }
-            if recorded_answers {
-                assert!(ways.handle_ack(now, M, of(recorded)));
+            if advertised_responds {
+                assert!(observed.handle_ack(now, M, of(advertised)));
             }
-            assert!(!ways.handle_ack(now, MemberId(6), of(seen)));
+            assert!(!observed.handle_ack(now, MemberId(6), of(source)));
         }
-        assert!(ways.is_known(M));
-        (ways, recorded, seen)
+        assert!(observed.is_known(M));
+        (observed, advertised, source)
     }
 
-    const QUESTIONS_OF_A_CHECK: usize = 4;
+    const STEPS_PER_CHECK: usize = 4;
 
     #[test]
-    fn the_record_counts_as_long_as_it_works() {
-        for (recorded_answers, seen_answers) in [(true, true), (true, false), (false, false)] {
-            let (ways, recorded, _) = checked(recorded_answers, seen_answers);
-            assert_eq!(ways.address_of(M, recorded), recorded);
+    fn observed_address_is_used_only_if_the_advertised_one_is_silent() {
+        for (advertised_responds, source_responds) in [(true, true), (true, false), (false, false)] {
+            let (observed, advertised, _) = checked(advertised_responds, source_responds);
+            assert_eq!(observed.address_of(M, advertised), advertised);
         }
-        let (mut ways, recorded, seen) = checked(false, true);
-        assert_eq!([ways.address_of(M, recorded), ways.address_for(recorded)], [seen, seen]);
+        let (mut observed, advertised, source) = checked(false, true);
+        assert_eq!([observed.address_of(M, advertised), observed.address_for(advertised)], [source, source]);
         let newer = address("10.0.0.2:1");
-        assert_eq!(ways.address_of(M, newer), newer, "a newer record is believed");
-        ways.handle_source(at(9), M, recorded, recorded, false, &mut Rng::from_seed([7; 32]));
-        assert!(ways.is_empty());
+        assert_eq!(observed.address_of(M, newer), newer, "a newer record is believed");
+        observed.handle_source(at(9), M, advertised, advertised, false, &mut Rng::from_seed([7; 32]));
+        assert!(observed.is_empty());
     }
 
     #[test]
-    fn what_answered_is_used_at_once_and_looked_at_again() {
-        let (mut ways, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
-        let (recorded, seen) = (address("10.0.0.1:7946"), address("172.16.0.1:5001"));
-        ways.handle_source(at(0), M, recorded, seen, true, &mut rng);
+    fn proven_address_is_used_until_the_advertised_one_responds() {
+        let (mut observed, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
+        let (advertised, source) = (address("10.0.0.1:7946"), address("172.16.0.1:5001"));
+        observed.handle_source(at(0), M, advertised, source, true, &mut rng);
         assert_eq!(
-            [ways.address_of(M, recorded), ways.stream_to(recorded)],
-            [seen, address("172.16.0.1:7946")]
+            [observed.address_of(M, advertised), observed.stream_to(advertised)],
+            [source, address("172.16.0.1:7946")]
         );
-        let questions = ways.handle_timeout(at(0), &mut rng);
-        assert!(ways.handle_ack(at(1), M, seqs(&questions, recorded)));
-        assert_eq!(ways.address_of(M, recorded), recorded);
-        let later = ways.deadline();
+        let queries = observed.handle_timeout(at(0), &mut rng);
+        assert!(observed.handle_ack(at(1), M, seqs(&queries, advertised)));
+        assert_eq!(observed.address_of(M, advertised), advertised);
+        let later = observed.deadline();
         assert!(
-            ways.handle_timeout(later, &mut rng).is_empty() && ways.is_empty(),
+            observed.handle_timeout(later, &mut rng).is_empty() && observed.is_empty(),
             "the next datagram asks again"
         );
     }
 
     #[test]
-    fn the_table_has_a_maximum() {
-        let (mut ways, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
+    fn observed_addresses_are_bounded() {
+        let (mut observed, mut rng) = (ObservedAddresses::default(), Rng::from_seed([7; 32]));
         for id in 1..=2 * OBSERVED_MAX as u64 {
-            ways.handle_source(
+            observed.handle_source(
                 at(0),
                 MemberId(id),
                 address("10.0.0.1:1"),
@@ -282,8 +287,8 @@ mod ways {
                 &mut rng,
             );
         }
-        assert_eq!(ways.len(), OBSERVED_MAX);
-        ways.forget(MemberId(1));
-        assert_eq!(ways.len(), OBSERVED_MAX - 1);
+        assert_eq!(observed.len(), OBSERVED_MAX);
+        observed.forget(MemberId(1));
+        assert_eq!(observed.len(), OBSERVED_MAX - 1);
     }
 }

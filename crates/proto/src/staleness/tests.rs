@@ -43,12 +43,12 @@ fn staleness() -> Staleness {
     Staleness::new(&Config::lan(), at(0))
 }
 
-fn told(living: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
+fn summary(living: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
     let table = table.iter().map(|&(id, t)| (MemberId(id), second(t))).collect();
     HistorySummary { living, began: second(began), up: second(began), table }
 }
 
-/// The verdicts of both ends.
+/// The verdicts that `a` and `b` each compute.
 fn both(a: u64, mine: &HistorySummary, b: u64, theirs: &HistorySummary) -> (Reconciliation, Reconciliation) {
     let (a, b) = (MemberId(a), MemberId(b));
     (compare(a, mine, b, theirs, HALF), compare(b, theirs, a, mine, HALF))
@@ -57,74 +57,77 @@ fn both(a: u64, mine: &HistorySummary, b: u64, theirs: &HistorySummary) -> (Reco
 const LATE: u64 = 200_000;
 
 #[test]
-fn what_both_heard_of_a_member_may_differ_by_half_a_lifetime() {
+fn sync_times_of_a_common_peer_conflict_beyond_half_the_grace_period() {
     let near = u64::from(HALF);
-    let mine = told(2, 0, &[(1, LATE), (3, LATE)]);
-    let other = told(2, 0, &[(2, LATE), (3, LATE - near)]);
+    let mine = summary(2, 0, &[(1, LATE), (3, LATE)]);
+    let other = summary(2, 0, &[(2, LATE), (3, LATE - near)]);
     assert_eq!(both(1, &mine, 2, &other), (Reconciliation::Agree, Reconciliation::Agree));
-    let other = told(2, 0, &[(2, LATE), (3, LATE - near - 1)]);
+    let other = summary(2, 0, &[(2, LATE), (3, LATE - near - 1)]);
     let (a, b) = both(1, &mine, 2, &other);
     assert!(a != Reconciliation::Agree && b != Reconciliation::Agree && a != b);
 }
 
 #[test]
-fn the_side_with_fewer_living_members_loses() {
-    let mine = told(3, 0, &[(9, LATE), (8, LATE), (7, LATE), (1, 10)]);
-    let other = told(2, 0, &[(1, LATE), (2, LATE), (9, 10)]);
+fn side_with_fewer_live_members_loses() {
+    let mine = summary(3, 0, &[(9, LATE), (8, LATE), (7, LATE), (1, 10)]);
+    let other = summary(2, 0, &[(1, LATE), (2, LATE), (9, 10)]);
     assert_eq!(both(9, &mine, 1, &other), (Reconciliation::Win, Reconciliation::Lose));
 }
 
 #[test]
-fn of_equal_sides_the_one_with_the_smallest_id_wins_whoever_meets() {
-    let mine = |me| told(2, 0, &[(me, LATE), (1, LATE), (5, LATE), (2, 10), (3, 10)]);
-    let other = |me| told(2, 0, &[(me, LATE), (2, LATE), (3, LATE), (1, 10), (5, 10)]);
+fn tie_goes_to_the_side_with_the_smallest_id_for_any_pair() {
+    let mine = |me| summary(2, 0, &[(me, LATE), (1, LATE), (5, LATE), (2, 10), (3, 10)]);
+    let other = |me| summary(2, 0, &[(me, LATE), (2, LATE), (3, LATE), (1, 10), (5, 10)]);
     for (a, b) in [(1, 2), (1, 3), (5, 2), (5, 3)] {
         assert_eq!(both(a, &mine(a), b, &other(b)), (Reconciliation::Win, Reconciliation::Lose), "{a} {b}");
     }
 }
 
 #[test]
-fn strangers_with_a_long_past_on_both_sides_conflict_and_only_they() {
+fn unrelated_histories_conflict_only_if_both_are_old() {
     let (old, young) = (0, LATE - 100);
-    let mine = told(1, old, &[(1, LATE)]);
-    assert_eq!(both(1, &mine, 2, &told(1, old, &[(2, LATE)])), (Reconciliation::Win, Reconciliation::Lose));
+    let mine = summary(1, old, &[(1, LATE)]);
     assert_eq!(
-        both(1, &mine, 2, &told(5, young, &[(2, LATE)])),
+        both(1, &mine, 2, &summary(1, old, &[(2, LATE)])),
+        (Reconciliation::Win, Reconciliation::Lose)
+    );
+    assert_eq!(
+        both(1, &mine, 2, &summary(5, young, &[(2, LATE)])),
         (Reconciliation::Agree, Reconciliation::Agree)
     );
-    let acquainted = told(1, old, &[(1, LATE), (2, LATE)]);
-    assert_eq!(both(1, &mine, 2, &acquainted), (Reconciliation::Agree, Reconciliation::Agree));
+    let related = summary(1, old, &[(1, LATE), (2, LATE)]);
+    assert_eq!(both(1, &mine, 2, &related), (Reconciliation::Agree, Reconciliation::Agree));
 }
 
 #[test]
-fn whom_both_lost_long_ago_joins_nobody_unless_all_were_down() {
-    let mine = told(1, 0, &[(1, LATE), (9, 1_000)]);
-    let other = told(1, 0, &[(2, LATE), (9, 1_500)]);
+fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
+    let mine = summary(1, 0, &[(1, LATE), (9, 1_000)]);
+    let other = summary(1, 0, &[(2, LATE), (9, 1_500)]);
     let (a, b) = both(1, &mine, 2, &other);
     assert!(a != Reconciliation::Agree && b != Reconciliation::Agree && a != b);
-    let up_since = |told: &HistorySummary, secs| HistorySummary { up: second(secs), ..told.clone() };
+    let up_since = |summary: &HistorySummary, secs| HistorySummary { up: second(secs), ..summary.clone() };
     let (mine, other) = (up_since(&mine, LATE - 60), up_since(&other, LATE - 60));
     assert_eq!(both(1, &mine, 2, &other), (Reconciliation::Agree, Reconciliation::Agree));
-    let later = told(1, 0, &[(2, LATE), (9, 1_000 + u64::from(HALF) / 4 + 1)]);
+    let later = summary(1, 0, &[(2, LATE), (9, 1_000 + u64::from(HALF) / 4 + 1)]);
     let later = up_since(&later, LATE - 60);
     assert_ne!(
         both(1, &mine, 2, &later).0,
         Reconciliation::Agree,
         "it went on, and may have deleted, after the other was down"
     );
-    // One of them took over the past of somebody who had been up.
+    // One side adopted the history of a member that kept running.
     assert_ne!(both(1, &mine, 2, &up_since(&other, 10)).0, Reconciliation::Agree);
 }
 
 #[test]
-fn told_survives_the_wire() {
-    let mine = HistorySummary { up: second(9), ..told(3, 7, &[(1, LATE), (2, 5)]) };
+fn summary_round_trips_through_the_wire_format() {
+    let mine = HistorySummary { up: second(9), ..summary(3, 7, &[(1, LATE), (2, 5)]) };
     let Message::History { living, table } = mine.message(MemberId(1)) else { panic!("no HISTORY") };
     assert_eq!(HistorySummary::from_wire(MemberId(1), living, &table), mine);
 }
 
 #[test]
-fn of_the_living_one_match_speaks_for_all_of_the_lost_none_does() {
+fn match_advances_all_live_peers_but_no_dead_or_returned_ones() {
     let mut a = staleness();
     let mut r = roster(1, &[2, 3, 4]);
     assert_eq!(a.last_synced(at(500), MemberId(1), &r), Some(second(500)), "self is always now");
@@ -141,7 +144,7 @@ fn of_the_living_one_match_speaks_for_all_of_the_lost_none_does() {
 }
 
 #[test]
-fn a_late_answer_of_a_lost_member_does_not_make_it_unheard_of() {
+fn late_match_with_a_dead_peer_keeps_its_sync_time() {
     let mut a = staleness();
     let mut r = roster(1, &[2, 3]);
     r.set_liveness(at(100).mono, MemberId(3), Liveness::Dead);
@@ -152,7 +155,7 @@ fn a_late_answer_of_a_lost_member_does_not_make_it_unheard_of() {
 }
 
 #[test]
-fn heard_stops_before_the_silence_that_ended_in_death() {
+fn sync_time_of_a_dead_peer_predates_its_silence() {
     let mut a = staleness();
     let mut r = roster(1, &[2, 3]);
     a.handle_match(at(1_000), MemberId(2), second(1_000), &r);
@@ -164,7 +167,7 @@ fn heard_stops_before_the_silence_that_ended_in_death() {
 }
 
 #[test]
-fn entries_move_with_whom_was_heard_lately_and_with_strangers_only_after_heard() {
+fn old_entries_need_a_recent_match_or_a_history_exchange() {
     let mut a = staleness();
     let mut r = roster(1, &[2]);
     assert!(a.may_exchange_old(at(10), MemberId(2), &r));
@@ -175,7 +178,7 @@ fn entries_move_with_whom_was_heard_lately_and_with_strangers_only_after_heard()
     assert!(!a.may_exchange_old(at(20), MemberId(3), &r));
     assert!(a.next_request(at(20), MemberId(3), &r).is_some());
     assert!(a.next_request(at(21), MemberId(3), &r).is_none(), "one at a time");
-    let (verdict, answer) = a.handle_history(at(22), MemberId(3), told(1, 15, &[(3, 22)]), &r);
+    let (verdict, answer) = a.handle_history(at(22), MemberId(3), summary(1, 15, &[(3, 22)]), &r);
     assert_eq!((verdict, answer), (Reconciliation::Agree, None));
     assert!(a.may_exchange_old(at(22), MemberId(3), &r));
     assert!(
@@ -187,15 +190,15 @@ fn entries_move_with_whom_was_heard_lately_and_with_strangers_only_after_heard()
 }
 
 #[test]
-fn heard_is_answered_and_an_answer_never() {
+fn history_request_is_answered_but_a_response_is_not() {
     let (mut a, mut b) = (staleness(), staleness());
     let (ra, rb) = (roster(1, &[2]), roster(2, &[1]));
-    let pending_requests = a.next_request(at(5), MemberId(2), &ra);
+    let request = a.next_request(at(5), MemberId(2), &ra);
     let take = |m: Option<Message>, from: u64| match m {
         Some(Message::History { living, table }) => HistorySummary::from_wire(MemberId(from), living, &table),
         other => panic!("no HISTORY: {other:?}"),
     };
-    let (_, answer) = b.handle_history(at(5), MemberId(1), take(pending_requests, 1), &rb);
+    let (_, answer) = b.handle_history(at(5), MemberId(1), take(request, 1), &rb);
     let answer = take(answer, 2);
     assert_eq!(a.handle_history(at(5), MemberId(2), answer.clone(), &ra).1, None);
     assert_eq!(b.handle_history(at(6), MemberId(1), answer.clone(), &rb).1, None, "nor one that comes late");
@@ -203,7 +206,7 @@ fn heard_is_answered_and_an_answer_never() {
 }
 
 #[test]
-fn a_newcomer_that_joined_empty_takes_over_what_its_source_heard() {
+fn empty_joining_member_adopts_the_history_of_its_source() {
     let mut a = Staleness::new(&Config::lan(), at(99_998));
     let mut r = roster(1, &[]);
     for id in [2, 3] {
@@ -215,7 +218,7 @@ fn a_newcomer_that_joined_empty_takes_over_what_its_source_heard() {
         a.accepts_old(at(99_999), MemberId(2), true, &r)
             && !a.accepts_old(at(99_999), MemberId(2), false, &r)
     );
-    let source = told(3, 0, &[(2, 100_000), (3, 99_990), (7, 50_000)]);
+    let source = summary(3, 0, &[(2, 100_000), (3, 99_990), (7, 50_000)]);
     assert_eq!(a.handle_history(at(100_000), MemberId(2), source, &r).0, Reconciliation::Agree);
     assert!(a.may_exchange_old(at(100_001), MemberId(3), &r));
     assert_eq!(a.last_synced(at(100_001), MemberId(7), &r), Some(second(50_000)));
@@ -225,7 +228,7 @@ fn a_newcomer_that_joined_empty_takes_over_what_its_source_heard() {
 }
 
 #[test]
-fn who_pulls_tells_nobody_but_its_source_what_it_knows() {
+fn pulling_member_exchanges_history_only_with_its_source() {
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     let mut r = roster(1, &[]);
     for id in [2, 3] {
@@ -233,9 +236,10 @@ fn who_pulls_tells_nobody_but_its_source_what_it_knows() {
         a.handle_new(MemberId(id));
     }
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    // A page with old entries has come, its source's HISTORY has not: 3, of the other side, must not agree with an empty table.
+    // Old entries have arrived, but the source's HISTORY has not. Member 3, from the other side of a
+    // partition, must not be cleared against the empty history.
     a.handle_accepted(Stamp::at(Wall(START * 1_000)));
-    let other = told(1, 0, &[(1, LATE), (3, LATE)]);
+    let other = summary(1, 0, &[(1, LATE), (3, LATE)]);
     let (verdict, answer) = a.handle_history(at(LATE), MemberId(3), other.clone(), &r);
     assert_eq!((verdict, answer), (Reconciliation::Later, None));
     assert!(!a.may_exchange_old(at(LATE), MemberId(3), &r));
@@ -245,19 +249,19 @@ fn who_pulls_tells_nobody_but_its_source_what_it_knows() {
         MemberId(2),
         "a short PULL is complete before its HISTORY comes"
     );
-    let source = told(2, 0, &[(2, LATE), (3, 0), (4, LATE), (5, LATE)]);
+    let source = summary(2, 0, &[(2, LATE), (3, 0), (4, LATE), (5, LATE)]);
     assert_eq!(a.handle_history(at(LATE), MemberId(2), source, &r).0, Reconciliation::Agree);
     assert_eq!(a.history_partner(MemberId(3)), MemberId(3));
     assert_ne!(a.handle_history(at(LATE + 5), MemberId(3), other, &r).0, Reconciliation::Agree);
 }
 
 #[test]
-fn a_history_that_comes_during_a_takeover_is_handled_after_it_unless_that_takes_long() {
+fn history_received_during_a_takeover_is_postponed_for_up_to_5_s() {
     let r = roster(1, &[2, 3]);
     for (after, is_handled) in [(1, true), (6, false)] {
         let mut a = Staleness::new(&Config::lan(), at(LATE));
         a.handle_pull(at(LATE), MemberId(2), false, &r);
-        a.handle_history(at(LATE), MemberId(3), told(1, 0, &[(3, LATE)]), &r);
+        a.handle_history(at(LATE), MemberId(3), summary(1, 0, &[(3, LATE)]), &r);
         a.handle_joined();
         assert!(a.take_postponed(at(LATE), &r).is_none());
         a.handle_no_entries(at(LATE), MemberId(2));
@@ -268,16 +272,16 @@ fn a_history_that_comes_during_a_takeover_is_handled_after_it_unless_that_takes_
 }
 
 #[test]
-fn a_postponed_history_is_not_taken_for_that_of_a_new_source() {
+fn postponed_history_is_dropped_when_its_sender_becomes_the_source() {
     let (mut a, r) = (Staleness::new(&Config::lan(), at(LATE)), roster(1, &[2, 3]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    a.handle_history(at(LATE), MemberId(3), told(1, 0, &[(3, LATE)]), &r);
+    a.handle_history(at(LATE), MemberId(3), summary(1, 0, &[(3, LATE)]), &r);
     a.handle_source(MemberId(3));
     assert!(a.take_postponed(at(LATE), &r).is_none());
 }
 
 #[test]
-fn who_has_lost_a_conflict_waits_for_the_history_of_a_winner_that_gives_no_entries() {
+fn conflict_loser_awaits_the_history_of_a_winner_without_entries() {
     let (mut a, r) = (staleness(), roster(1, &[2, 3]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_joined();
@@ -286,16 +290,16 @@ fn who_has_lost_a_conflict_waits_for_the_history_of_a_winner_that_gives_no_entri
 }
 
 #[test]
-fn a_question_just_after_an_answer_is_answered_once() {
+fn request_right_after_a_response_is_answered() {
     let (mut a, r) = (staleness(), roster(1, &[2]));
     assert!(a.next_request(at(1), MemberId(2), &r).is_some());
-    let answers =
-        [(); 2].map(|()| a.handle_history(at(1), MemberId(2), told(2, 0, &[(1, 1), (2, 1)]), &r).1.is_some());
+    let answers = [(); 2]
+        .map(|()| a.handle_history(at(1), MemberId(2), summary(2, 0, &[(1, 1), (2, 1)]), &r).1.is_some());
     assert_eq!(answers, [false, true]);
 }
 
 #[test]
-fn a_source_without_a_table_holds_nobody_up() {
+fn takeover_finishes_without_history_if_the_source_is_gone_or_silent() {
     let r = roster(1, &[2]);
     let pulled = || {
         let mut a = Staleness::new(&Config::lan(), at(LATE));
@@ -324,16 +328,16 @@ fn a_restarted_member_judges_its_absence_by_the_stored_table() {
         a.restore(stored, &roster(1, &[]));
         let r = roster(1, &[2]);
         a.handle_new(MemberId(2));
-        // 11 was the id of my last run.
-        a.handle_history(at(LATE), MemberId(2), told(2, 0, &[(2, LATE), (3, LATE), (11, LATE - 60)]), &r).0
+        // Member 11 is this member's previous instance.
+        a.handle_history(at(LATE), MemberId(2), summary(2, 0, &[(2, LATE), (3, LATE), (11, LATE - 60)]), &r).0
     };
-    let line = |id, secs| (MemberId(id), second(secs));
-    assert_eq!(met(&[line(2, 100), line(11, 100)]), Reconciliation::Lose);
-    assert_eq!(met(&[line(2, LATE - 100), line(11, LATE - 60)]), Reconciliation::Agree);
+    let row = |id, secs| (MemberId(id), second(secs));
+    assert_eq!(met(&[row(2, 100), row(11, 100)]), Reconciliation::Lose);
+    assert_eq!(met(&[row(2, LATE - 100), row(11, LATE - 60)]), Reconciliation::Agree);
 }
 
 #[test]
-fn old_begins_at_half_a_lifetime() {
+fn entries_become_old_at_half_the_grace_period() {
     let a = staleness();
     let now = at(LATE);
     let edge = Stamp::at(Wall((START + LATE - u64::from(HALF)) * 1_000 + 999));
@@ -342,7 +346,7 @@ fn old_begins_at_half_a_lifetime() {
 }
 
 #[test]
-fn switched_off_everybody_is_near() {
+fn disabled_check_allows_old_entries_with_any_peer() {
     let mut config = Config::lan();
     config.anti_entropy.stale_check = false;
     let mut a = Staleness::new(&config, at(0));
@@ -355,11 +359,11 @@ fn switched_off_everybody_is_near() {
 }
 
 #[test]
-fn who_took_over_a_past_heard_its_source_just_now_and_the_others_when_the_source_did() {
+fn takeover_adopts_the_sync_times_of_the_source() {
     let r = roster(1, &[2, 3]);
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    a.handle_history(at(LATE), MemberId(2), told(1, 0, &[(2, LATE), (3, 5_000)]), &r);
+    a.handle_history(at(LATE), MemberId(2), summary(1, 0, &[(2, LATE), (3, 5_000)]), &r);
     a.handle_joined();
     let last_synced = |id| a.last_synced(at(LATE + 1), MemberId(id), &r);
     assert_eq!((last_synced(2), last_synced(3)), (Some(second(LATE)), Some(second(5_000))));
@@ -368,12 +372,12 @@ fn who_took_over_a_past_heard_its_source_just_now_and_the_others_when_the_source
 }
 
 #[test]
-fn a_pull_that_hangs_leaves_no_newcomer() {
+fn stalled_pull_stops_accepting_old_entries() {
     let mut a = staleness();
     let r = roster(1, &[2]);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_accepted(Stamp::at(Wall((START + LATE - 100) * 1_000)));
-    let other = told(3, 0, &[(2, LATE + u64::from(DAY)), (3, LATE + u64::from(DAY))]);
+    let other = summary(3, 0, &[(2, LATE + u64::from(DAY)), (3, LATE + u64::from(DAY))]);
     let later = at(LATE + u64::from(DAY));
     assert!(a.accepts_old(at(LATE + u64::from(HALF) / 2), MemberId(2), true, &r));
     assert!(!a.accepts_old(later, MemberId(2), true, &r), "what it held has outlived its tombstones");
@@ -381,7 +385,7 @@ fn a_pull_that_hangs_leaves_no_newcomer() {
 }
 
 #[test]
-fn who_was_away_itself_takes_one_match_for_one_member_only() {
+fn match_after_a_long_absence_advances_only_that_peer() {
     let mut a = staleness();
     let r = roster(1, &[2, 3]);
     a.handle_match(at(100), MemberId(2), second(97), &r);
@@ -391,17 +395,17 @@ fn who_was_away_itself_takes_one_match_for_one_member_only() {
 }
 
 #[test]
-fn who_holds_nothing_old_takes_over_its_source_and_forgets_what_its_disk_told() {
+fn takeover_without_old_entries_discards_the_restored_table() {
     let r = roster(1, &[2, 3]);
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     a.restore(&[(MemberId(3), second(LATE - 20))], &r);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    a.handle_history(at(LATE), MemberId(2), told(1, 0, &[(2, LATE), (3, 7_000)]), &r);
+    a.handle_history(at(LATE), MemberId(2), summary(1, 0, &[(2, LATE), (3, 7_000)]), &r);
     assert_eq!(a.last_synced(at(LATE), MemberId(3), &r), Some(second(7_000)));
 }
 
 #[test]
-fn who_has_been_here_for_long_takes_over_no_past_unasked() {
+fn history_is_old_after_half_the_grace_period_until_a_rejoin() {
     let a = Staleness::new(&Config::lan(), at(100));
     assert!(!a.has_old_history(at(100 + u64::from(HALF))));
     assert!(
@@ -413,7 +417,7 @@ fn who_has_been_here_for_long_takes_over_no_past_unasked() {
     assert!(!a.has_old_history(at(LATE + 1)), "a rejoin begins anew");
 }
 
-/// When a member was last synchronised with each of the others, by id; the plain model of a [`HistorySummary`].
+/// A simple reference model of a [`HistorySummary`]. `synced` is indexed by member ID.
 #[derive(Clone, Copy)]
 struct Side {
     id: usize,
@@ -441,17 +445,18 @@ impl Side {
 
     fn summary(&self) -> HistorySummary {
         let table = (1..7).filter_map(|id| Some((id as u64, self.synced[id]?))).collect::<Vec<_>>();
-        HistorySummary { up: second(self.up), ..told(self.living, self.began, &table) }
+        HistorySummary { up: second(self.up), ..summary(self.living, self.began, &table) }
     }
 }
 
-/// The row of the table in `docs/protocol/deletes.md` that applies, and whether `a` wins a conflict.
+/// Returns the applicable row of the decision table in `docs/protocol/deletes.md`, and whether `a` would win
+/// a conflict.
 fn decide(a: &Side, b: &Side) -> (usize, bool) {
     let half = u64::from(HALF);
     let is_recent = |t: Option<u64>| t.is_some_and(|t| t + half >= LATE);
     let known_to_both = || (1..7).filter_map(|id| Some((a.synced[id]?, b.synced[id]?)));
     let are_old = a.began + half < LATE && b.began + half < LATE;
-    let share_a_recent_one = (1..7).any(|id| is_recent(a.synced[id]) && is_recent(b.synced[id]));
+    let share_recent_peer = (1..7).any(|id| is_recent(a.synced[id]) && is_recent(b.synced[id]));
     let were_down_together = is_recent(Some(a.up))
         && is_recent(Some(b.up))
         && known_to_both().all(|(x, y)| x.abs_diff(y) <= half / 4);
@@ -459,16 +464,16 @@ fn decide(a: &Side, b: &Side) -> (usize, bool) {
         0
     } else if are_old && known_to_both().next().is_none() {
         1
-    } else if are_old && !share_a_recent_one && !were_down_together {
+    } else if are_old && !share_recent_peer && !were_down_together {
         2
     } else {
         3
     };
     let seen_only_by_one = |id: &usize| is_recent(a.synced[*id]) != is_recent(b.synced[*id]);
     let newest = |of: &Side, with: &Side| (1..7).filter_map(|id| with.synced[id].and(of.synced[id])).max();
-    let went_on =
+    let kept_running =
         |of, other| newest(of, other).unwrap_or(0).saturating_sub(newest(other, of).unwrap_or(0)) > half / 4;
-    let wins = match (a.living, went_on(a, b)).cmp(&(b.living, went_on(b, a))) {
+    let wins = match (a.living, kept_running(a, b)).cmp(&(b.living, kept_running(b, a))) {
         std::cmp::Ordering::Equal => match (1..7).find(seen_only_by_one) {
             Some(id) => is_recent(a.synced[id]),
             None => a.id < b.id,
@@ -479,7 +484,7 @@ fn decide(a: &Side, b: &Side) -> (usize, bool) {
 }
 
 #[test]
-fn every_row_of_the_table_of_decisions_matches_a_plain_model() {
+fn compare_matches_the_reference_model_for_every_row() {
     let (mut rng, mut rows) = (Rng::from_number(1), [[0; 2]; 4]);
     for _ in 0..50_000 {
         let a = 1 + rng.below(6);
@@ -499,16 +504,16 @@ fn every_row_of_the_table_of_decisions_matches_a_plain_model() {
     assert!(rows.iter().flatten().all(|&count| count > 50), "each row in both directions: {rows:?}");
 }
 
-/// The states of a [`Takeover`] as loose facts.
+/// A reference model of [`Takeover`], with independent flags instead of states.
 #[derive(Default)]
-struct Facts {
+struct TakeoverModel {
     source: Option<MemberId>,
     pulls: bool,
     trusts_pages: bool,
     awaits_table: bool,
 }
 
-impl Facts {
+impl TakeoverModel {
     fn settle(&mut self) {
         if !self.pulls && !self.awaits_table {
             self.source = None;
@@ -517,43 +522,48 @@ impl Facts {
 }
 
 #[test]
-fn a_takeover_goes_through_its_states_as_a_plain_model_does() {
+fn takeover_matches_the_reference_model() {
     let mut rng = Rng::from_number(1);
-    let (mut takeover, mut facts) =
-        (Takeover::new(second(100)), Facts { trusts_pages: true, ..Facts::default() });
+    let (mut takeover, mut model) =
+        (Takeover::new(second(100)), TakeoverModel { trusts_pages: true, ..TakeoverModel::default() });
     for step in 0..10_000 {
         let id = MemberId(1 + rng.below(3) as u64);
         match rng.below(6) {
             0 => {
                 let is_old = rng.chance(0.5);
                 takeover.begin(id, is_old, second(100));
-                facts = Facts { source: Some(id), pulls: true, trusts_pages: !is_old, awaits_table: !is_old };
+                model = TakeoverModel {
+                    source: Some(id),
+                    pulls: true,
+                    trusts_pages: !is_old,
+                    awaits_table: !is_old,
+                };
             }
             1 => {
                 takeover.change_source(id);
-                (facts.source, facts.pulls) = (Some(id), true);
+                (model.source, model.pulls) = (Some(id), true);
             }
             2 => {
                 takeover.handle_complete();
-                (facts.pulls, facts.trusts_pages) = (false, false);
-                facts.settle();
+                (model.pulls, model.trusts_pages) = (false, false);
+                model.settle();
             }
-            3 if facts.awaits_table => {
+            3 if model.awaits_table => {
                 takeover.handle_table();
-                facts.awaits_table = false;
-                facts.settle();
+                model.awaits_table = false;
+                model.settle();
             }
             _ => {
                 takeover.handle_lost(id);
-                if facts.source == Some(id) {
-                    facts.awaits_table &= facts.pulls;
-                    facts.settle();
+                if model.source == Some(id) {
+                    model.awaits_table &= model.pulls;
+                    model.settle();
                 }
             }
         }
-        assert_eq!(takeover.source(), facts.source, "step {step}");
-        assert_eq!(takeover.trusts_pages(second(100)), facts.trusts_pages, "step {step}");
-        assert_eq!(takeover.awaits_table(second(100)), facts.awaits_table, "step {step}");
+        assert_eq!(takeover.source(), model.source, "step {step}");
+        assert_eq!(takeover.trusts_pages(second(100)), model.trusts_pages, "step {step}");
+        assert_eq!(takeover.awaits_table(second(100)), model.awaits_table, "step {step}");
         assert!(!takeover.trusts_pages(second(101)) && !takeover.awaits_table(second(101)));
     }
 }

@@ -1,5 +1,5 @@
-//! Many detectors on a lossy network with an idealised rumor: each claim reaches every other member 20 to 220 ms later.
-//! It shows that the rules work together; the simulator of the whole protocol measures them.
+//! Runs many detectors on a lossy network with idealised gossip: each claim reaches all members after 20 to
+//! 220 ms. These tests check that the rules work together; `crates/sim` measures the whole protocol.
 
 use super::*;
 
@@ -35,7 +35,7 @@ impl Cluster {
         let config = Config::lan();
         let mut rng = Rng::from_number(seed);
         let now = Now { mono: Mono(1_000_000_000), wall: Wall(1_700_000_000_000) };
-        // Random ids, because their lowest bits decide who chooses an edge.
+        // Use random IDs, because their lowest bits decide which member initiates an edge.
         let ids: Vec<u64> = (0..n).map(|_| rng.u64() | 1 << 40).collect();
         let mut members = BTreeMap::new();
         for (at, &me) in ids.iter().enumerate() {
@@ -63,7 +63,7 @@ impl Cluster {
         };
         let all: Vec<MemberId> = cluster.members.keys().copied().collect();
         for &id in &all {
-            // The members start at random times within two seconds, so that their heartbeats are not in phase.
+            // Stagger the starts over two seconds, so that heartbeats are not in phase.
             let step = cluster.rng.up_to(MS(2_000));
             if let Some(peer) = cluster.members.get_mut(&id) {
                 peer.starts = now.mono + step;
@@ -101,7 +101,7 @@ impl Cluster {
         Some(out)
     }
 
-    fn hear_claim(&mut self, me: MemberId, claim: &Claim) {
+    fn receive_claim(&mut self, me: MemberId, claim: &Claim) {
         if claim.id == me {
             let alive = self.with(me, |m, now, _| {
                 let mine = m.roster.me().incarnation;
@@ -140,7 +140,7 @@ impl Cluster {
                 _ => None,
             }
         });
-        // Only a member that accuses somebody itself spreads the claim, because the idealised rumor reaches all.
+        // Only accusers gossip the claim, because idealised gossip needs no forwarding.
         if let Some(Some(hot)) = hot
             && hot.accusers.iter().any(|a| a.id == me)
         {
@@ -150,7 +150,7 @@ impl Cluster {
 
     fn take(&mut self, from: MemberId, me: MemberId, wire: Wire) {
         match wire {
-            Wire::Rumor(claim) => self.hear_claim(me, &claim),
+            Wire::Rumor(claim) => self.receive_claim(me, &claim),
             Wire::Beat(beat) => {
                 let watched = self.with(me, |m, now, _| {
                     m.d.handle_sender_alive(now, from);
@@ -163,7 +163,7 @@ impl Cluster {
                 }
             }
             Wire::Message(Message::Claims(claims)) => {
-                claims.iter().for_each(|c| self.hear_claim(me, c));
+                claims.iter().for_each(|c| self.receive_claim(me, c));
             }
             Wire::Message(message) => {
                 self.with(me, |m, now, _| {
@@ -203,7 +203,7 @@ impl Cluster {
                         accusers: vec![Accuser::new(me, phi)],
                     });
                     if let Some(claim) = claim {
-                        self.hear_claim(me, &claim);
+                        self.receive_claim(me, &claim);
                         self.post(me, id, Wire::Message(Message::Claims(vec![claim])));
                     }
                 }
@@ -286,7 +286,8 @@ impl Cluster {
     }
 }
 
-/// Times of the first accusation and of the last death in a view, for crashes in one cluster; no other member dies.
+/// Crashes `count` members in turn. Returns for each the time until the first accusation, and until all
+/// members consider it dead. Asserts that there are no false deaths.
 fn crashes(n: u64, loss: f64, count: usize, seed: u64) -> Vec<(Duration, Duration)> {
     let mut cluster = Cluster::new(n, loss, seed);
     cluster.run(MS(60_000));
@@ -299,19 +300,20 @@ fn crashes(n: u64, loss: f64, count: usize, seed: u64) -> Vec<(Duration, Duratio
         let at = cluster.rng.below(cluster.members.values().filter(|m| m.up).count());
         let victim = cluster.crash(at);
         cluster.run(MS(16_000));
-        let accused = cluster.accusations[accusations..].iter().find(|(_, who)| *who == victim);
-        let dead: Vec<_> = cluster.deaths[deaths..].iter().filter(|(_, _, who)| *who == victim).collect();
+        let accused = cluster.accusations[accusations..].iter().find(|(_, member_id)| *member_id == victim);
+        let dead: Vec<_> =
+            cluster.deaths[deaths..].iter().filter(|(_, _, member_id)| *member_id == victim).collect();
         let know: BTreeSet<MemberId> = dead.iter().map(|(_, by, _)| *by).collect();
         assert!(cluster.members.iter().all(|(id, m)| !m.up || know.contains(id)), "all living members know");
         times.push((accused.unwrap().0 - began, dead.iter().map(|(at, _, _)| *at).max().unwrap() - began));
     }
-    let wrong = cluster.deaths.iter().filter(|(_, _, who)| cluster.members[who].up).count();
+    let wrong = cluster.deaths.iter().filter(|(_, _, member_id)| cluster.members[member_id].up).count();
     assert_eq!(wrong, 0, "false deaths");
     times
 }
 
 #[test]
-fn an_idle_cluster_sends_two_and_a_half_datagrams_a_second_and_accuses_nobody() {
+fn idle_member_sends_under_2_5_datagrams_per_second_and_suspects_no_peer() {
     for n in [20, 100] {
         let mut cluster = Cluster::new(n, 0.0, n);
         cluster.run(MS(10_000));
@@ -325,7 +327,7 @@ fn an_idle_cluster_sends_two_and_a_half_datagrams_a_second_and_accuses_nobody() 
 }
 
 #[test]
-fn each_pair_has_one_edge_while_few_live() {
+fn small_cluster_has_exactly_one_edge_per_pair() {
     for n in [2u64, 3, 5, 8] {
         let mut cluster = Cluster::new(n, 0.0, n);
         cluster.run(MS(10_000));
@@ -340,9 +342,10 @@ fn each_pair_has_one_edge_while_few_live() {
     }
 }
 
-/// 200 crashes for each size and loss: ten in each cluster of 100 members, two in each of 10.
+/// Simulates 200 crashes per cluster size and loss rate: ten per cluster of 100 members, two per cluster
+/// of 10.
 #[test]
-fn slow_crashes_are_known_to_all_within_the_acceptance_times() {
+fn slow_all_members_detect_crashes_within_the_target_times() {
     for (n, loss, first_ms, last_ms, p99_ms) in [
         (10, 0.0, 1_600, 5_800, 7_000),
         (10, 0.3, 1_600, 6_000, 8_000),
@@ -362,7 +365,7 @@ fn slow_crashes_are_known_to_all_within_the_acceptance_times() {
 }
 
 #[test]
-fn slow_loss_alone_kills_nobody() {
+fn slow_packet_loss_causes_no_false_deaths() {
     for loss in [0.2, 0.3] {
         let mut cluster = Cluster::new(50, loss, 5);
         cluster.run(MS(720_000));

@@ -1,10 +1,10 @@
-//! D1-D4, D15, contacts, phi.
+//! Heartbeats (`D1` to `D4`, `D15`), contacts and phi.
 
 use super::*;
-use crate::detector::edges::chooses;
+use crate::detector::edges::initiates_edge;
 
 #[test]
-fn d1_k_random_partners_are_chosen_and_their_first_beats_leave_at_once() {
+fn d1_start_chooses_partners_and_sends_first_beats_immediately() {
     let w = World::started(100);
     assert_eq!(w.partners().len(), 2);
     for p in w.partners() {
@@ -13,14 +13,14 @@ fn d1_k_random_partners_are_chosen_and_their_first_beats_leave_at_once() {
 }
 
 #[test]
-fn d1_while_few_live_every_pair_is_one_edge() {
+fn d1_small_cluster_is_fully_connected() {
     for (a, b) in (1..=9).flat_map(|a| (1..=9).map(move |b| (a, b))).filter(|(a, b)| a != b) {
-        assert_ne!(chooses(id(a), id(b)), chooses(id(b), id(a)), "{a} {b}");
+        assert_ne!(initiates_edge(id(a), id(b)), initiates_edge(id(b), id(a)), "{a} {b}");
     }
-    assert!(chooses(id(1), id(3)) && chooses(id(2), id(1)) && !chooses(id(1), id(2)));
+    assert!(initiates_edge(id(1), id(3)) && initiates_edge(id(2), id(1)) && !initiates_edge(id(1), id(2)));
     let mut w = World::started(8);
     assert_eq!(w.partners(), BTreeSet::from([id(3), id(5), id(7)]));
-    // With a ninth member not every pair is an edge any more: only as many partners as configured stay.
+    // A ninth member exceeds `observe_all_up_to`, so only the configured number of partners remains.
     w.join(9);
     assert_eq!(w.partners().len(), 2);
     // When the ninth member dies, every pair is an edge again.
@@ -30,7 +30,7 @@ fn d1_while_few_live_every_pair_is_one_edge() {
 }
 
 #[test]
-fn d1_a_partner_that_dies_leaves_or_is_retired_is_replaced_at_once() {
+fn d1_partner_is_replaced_when_it_dies_leaves_or_restarts() {
     for how in 0..3 {
         let mut w = World::started(50);
         let lost = w.partners().pop_first().unwrap();
@@ -48,7 +48,7 @@ fn d1_a_partner_that_dies_leaves_or_is_retired_is_replaced_at_once() {
 }
 
 #[test]
-fn d1_all_partners_are_chosen_anew_when_the_living_have_doubled() {
+fn d1_partners_are_chosen_again_when_the_cluster_doubles() {
     let mut w = World::started(20);
     let before = w.partners();
     (21..40).for_each(|n| w.join(n));
@@ -65,7 +65,7 @@ fn d1_all_partners_are_chosen_anew_when_the_living_have_doubled() {
 }
 
 #[test]
-fn d1_answers_only_through_relays_twice_running_replace_the_partner() {
+fn d1_partner_is_replaced_after_two_consecutive_relayed_responses() {
     let mut w = World::started(50);
     w.run(MS(5_000));
     let victim = w.partners().pop_first().unwrap();
@@ -73,7 +73,7 @@ fn d1_answers_only_through_relays_twice_running_replace_the_partner() {
     w.run_until(|a| is_via(a, victim));
     w.run(MS(20));
     assert!(w.partners().contains(&victim), "once is not enough");
-    // A direct answer in between starts the count anew.
+    // A direct response resets the count.
     w.cut.remove(&victim);
     w.run(MS(4_000));
     w.cut.insert(victim);
@@ -88,7 +88,7 @@ fn d1_answers_only_through_relays_twice_running_replace_the_partner() {
 }
 
 #[test]
-fn d1_observe_adds_a_lasting_edge_that_follows_the_name() {
+fn d1_observe_adds_a_permanent_edge_that_survives_a_restart() {
     let mut w = World::started(50);
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
     w.d.observe(w.now, other, &w.roster).unwrap();
@@ -105,12 +105,12 @@ fn d1_observe_adds_a_lasting_edge_that_follows_the_name() {
     for n in 0..OBSERVED_MAX as u64 {
         w.d.observe(w.now, id(3 + n), &w.roster).unwrap();
     }
-    assert_eq!(w.d.observe(w.now, id(110), &w.roster), Err(TooMany));
+    assert_eq!(w.d.observe(w.now, id(110), &w.roster), Err(TooManyObserved));
     assert_eq!(w.d.observe(w.now, id(3), &w.roster), Ok(()));
 }
 
 #[test]
-fn d2_beats_go_in_turn_one_each_h_over_partners_with_two_percent_jitter() {
+fn d2_beats_rotate_among_partners_with_two_percent_jitter() {
     let mut w = World::started(100);
     w.run(MS(100_000));
     let beats = w.logged(0, |a| matches!(a, DetectorAction::Beat { once: false, .. }));
@@ -129,7 +129,7 @@ fn d2_beats_go_in_turn_one_each_h_over_partners_with_two_percent_jitter() {
 }
 
 #[test]
-fn d2_more_edges_than_partners_share_the_same_two_moments() {
+fn d2_extra_edges_share_the_wakeups_of_the_partners() {
     for observed in [0, 4] {
         let mut w = World::started(8);
         for n in 0..observed {
@@ -152,18 +152,18 @@ fn d2_more_edges_than_partners_share_the_same_two_moments() {
 }
 
 #[test]
-fn d3_an_interval_is_no_sample_when_other_groups_have_shortened_it() {
+fn d3_interval_shortened_by_regrouping_is_not_sampled() {
     let mut w = World::started(8);
     for round in 0..60u64 {
         w.run(MS(7_000 + 171 * (round % 11)));
-        let whom = id([3, 5, 7][round as usize % 3]);
-        w.set(whom, if round % 6 < 3 { Liveness::Dead } else { Liveness::Alive });
+        let peer = id([3, 5, 7][round as usize % 3]);
+        w.set(peer, if round % 6 < 3 { Liveness::Dead } else { Liveness::Alive });
     }
     let mut samples = 0;
-    for whom in [3, 5, 7] {
-        for pair in w.beats_to(0, id(whom)).windows(2) {
+    for peer in [3, 5, 7] {
+        for pair in w.beats_to(0, id(peer)).windows(2) {
             let (gap, step) = (pair[1].0 - pair[0].0, pair[1].1.wrapping_sub(pair[0].1));
-            assert!(step != 1 || gap >= MS(1_800), "{whom}: {gap:?}");
+            assert!(step != 1 || gap >= MS(1_800), "{peer}: {gap:?}");
             samples += usize::from(step == 1);
         }
     }
@@ -171,7 +171,7 @@ fn d3_an_interval_is_no_sample_when_other_groups_have_shortened_it() {
 }
 
 #[test]
-fn d2_no_partner_waits_over_h_when_edges_come_and_go() {
+fn d2_heartbeat_interval_stays_bounded_when_edges_change() {
     let mut w = World::new(40, |c| c.detector.partners = 4);
     w.start();
     let mut last: BTreeMap<MemberId, Mono> = BTreeMap::new();
@@ -194,7 +194,7 @@ fn d2_no_partner_waits_over_h_when_edges_come_and_go() {
 }
 
 #[test]
-fn d2_a_first_beat_without_its_ack_within_p_starts_a_probe() {
+fn d2_unacknowledged_first_beat_starts_a_probe() {
     let mut w = World::new(50, |_| {});
     w.down = (2..=50).map(id).collect();
     w.start();
@@ -207,18 +207,18 @@ fn d2_a_first_beat_without_its_ack_within_p_starts_a_probe() {
 }
 
 #[test]
-fn d2_a_contact_to_a_living_member_must_be_acknowledged_within_p() {
+fn d2_unacknowledged_contact_starts_a_probe_only_of_a_live_member() {
     let mut w = World::started(50);
     w.run(MS(3_000));
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
     for confirm in [false, true] {
         for answers in [true, false] {
-            for living in [true, false] {
+            for is_live in [true, false] {
                 w.down.clear();
                 if !answers {
                     w.down.insert(other);
                 }
-                w.set(other, if living { Liveness::Alive } else { Liveness::Dead });
+                w.set(other, if is_live { Liveness::Alive } else { Liveness::Dead });
                 let from = w.log.len();
                 if confirm {
                     w.d.confirm(w.now, other)
@@ -228,7 +228,11 @@ fn d2_a_contact_to_a_living_member_must_be_acknowledged_within_p() {
                 w.drain();
                 w.run(MS(520));
                 let probed = !w.logged(from, |a| is_ping(a, other)).is_empty();
-                assert_eq!(probed, living && !answers, "confirm {confirm} answers {answers} living {living}");
+                assert_eq!(
+                    probed,
+                    is_live && !answers,
+                    "confirm {confirm} answers {answers} living {is_live}"
+                );
                 w.down.clear();
                 w.run(MS(3_000));
             }
@@ -237,10 +241,10 @@ fn d2_a_contact_to_a_living_member_must_be_acknowledged_within_p() {
 }
 
 #[test]
-fn d3_samples_are_intervals_over_steps_and_nothing_else() {
+fn d3_only_regular_heartbeat_intervals_are_sampled() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
-    let samples = |w: &World| w.d.edges.watched_record(id(x)).unwrap().samples();
+    let samples = |w: &World| w.d.edges.incoming_arrivals(id(x)).unwrap().samples();
     assert!(w.beat(x, 10));
     assert_eq!(samples(&w), 2, "two prior samples; the first beat is none");
     w.run(MS(2_000));
@@ -259,37 +263,38 @@ fn d3_samples_are_intervals_over_steps_and_nothing_else() {
         w.beat(x, seq);
     }
     assert_eq!(samples(&w), 64, "window");
-    let limit = w.d.edges.watched_record(id(x)).unwrap().limit;
+    let limit = w.d.edges.incoming_arrivals(id(x)).unwrap().limit;
     // The mean is 2 s and the deviation at its minimum, so the limit is 2 s + 5.612 x 0.1 s.
     assert!(limit >= MS(2_560) && limit <= MS(2_563), "{limit:?}");
-    // A beat that comes two seconds late ends a probed silence.
+    // A heartbeat that is two seconds late has triggered a probe, so its interval is not sampled.
     w.run(MS(4_000));
     w.beat(x, 700);
-    assert_eq!(w.d.edges.watched_record(id(x)).unwrap().limit, limit);
-    // After a stall of this member the delayed heartbeats come at once: neither the pause nor the burst are samples.
+    assert_eq!(w.d.edges.incoming_arrivals(id(x)).unwrap().limit, limit);
+    // After this member pauses, queued heartbeats arrive in a burst. Neither the pause nor the burst is
+    // sampled.
     w.stall(MS(8_000));
     for seq in 702..706 {
         w.beat(x, seq);
     }
-    assert_eq!(w.d.edges.watched_record(id(x)).unwrap().limit, limit);
+    assert_eq!(w.d.edges.incoming_arrivals(id(x)).unwrap().limit, limit);
 }
 
 #[test]
-fn d3_a_lost_beat_within_the_limit_is_a_sample_of_half_its_interval() {
+fn d3_interval_with_one_lost_beat_is_sampled_at_half_its_length() {
     let mut w = World::new(50, |c| c.detector.model = crate::phi::Model::Exponential);
     w.start();
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
     w.beat(x, 10);
     w.run(MS(4_000));
     w.beat(x, 12);
-    let record = w.d.edges.watched_record(id(x)).unwrap();
-    assert_eq!(record.samples(), 3);
+    let arrivals = w.d.edges.incoming_arrivals(id(x)).unwrap();
+    assert_eq!(arrivals.samples(), 3);
     let expected = 2_000.0 * 8.0 * core::f64::consts::LN_10;
-    assert!((record.limit.as_secs_f64() * 1e3 - expected).abs() < 1.0, "{:?}", record.limit);
+    assert!((arrivals.limit.as_secs_f64() * 1e3 - expected).abs() < 1.0, "{:?}", arrivals.limit);
 }
 
 #[test]
-fn d3_an_edge_chosen_anew_starts_above_its_old_numbers() {
+fn d3_recreated_edge_starts_above_its_old_sequence_numbers() {
     let mut w = World::started(10);
     w.run(MS(60_000));
     let p = w.partners().pop_first().unwrap();
@@ -309,7 +314,7 @@ fn d3_an_edge_chosen_anew_starts_above_its_old_numbers() {
 }
 
 #[test]
-fn d3_a_record_goes_with_the_member_and_when_it_does_not_beat_me() {
+fn d3_monitoring_stops_when_the_peer_dies_or_drops_the_edge() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
     w.beat(x, 1);
@@ -319,14 +324,14 @@ fn d3_a_record_goes_with_the_member_and_when_it_does_not_beat_me() {
     assert!(w.beat(x, 3));
     w.watched = false;
     w.run(MS(4_000));
-    assert!(w.d.edges.watched_record(id(x)).is_none());
+    assert!(w.d.edges.incoming_arrivals(id(x)).is_none());
     let from = w.log.len();
     w.run(MS(10_000));
     assert!(w.logged(from, |a| is_ping(a, id(x))).is_empty());
 }
 
 #[test]
-fn d3_at_most_64_choosers_have_a_record() {
+fn d3_at_most_64_incoming_edges_are_monitored() {
     let mut w = World::started(100);
     let kept = (2..=100).filter(|&n| w.beat(n, 1)).count();
     assert_eq!(kept, WATCHED_MAX);
@@ -336,14 +341,14 @@ fn d3_at_most_64_choosers_have_a_record() {
 }
 
 #[test]
-fn d3_the_ack_of_a_ping_says_whether_i_beat_the_asker() {
+fn d3_ping_ack_reports_whether_the_prober_is_a_partner() {
     let mut w = World::started(50);
     let partner = w.partners().pop_first().unwrap();
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
     w.beat(other.0, 1);
-    for (asker, expected) in [(partner, true), (other, false)] {
-        for origin in [None, Some(asker)] {
-            let from = if origin.is_some() { id(50) } else { asker };
+    for (prober, expected) in [(partner, true), (other, false)] {
+        for origin in [None, Some(prober)] {
+            let from = if origin.is_some() { id(50) } else { prober };
             w.log.clear();
             w.d.handle_ping(w.now, from, 9, origin, &w.roster);
             w.drain();
@@ -355,27 +360,28 @@ fn d3_the_ack_of_a_ping_says_whether_i_beat_the_asker() {
 }
 
 #[test]
-fn d4_silence_over_the_limit_starts_a_probe_and_its_end_counts_as_an_arrival() {
+fn d4_overdue_heartbeat_starts_a_probe_and_a_response_resets_the_timer() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
     w.beat(x, 1);
-    let limit = w.d.edges.watched_record(id(x)).unwrap().limit;
+    let limit = w.d.edges.incoming_arrivals(id(x)).unwrap().limit;
     assert!(limit > MS(3_100) && limit < MS(3_130), "two prior samples of deviation .1 h: {limit:?}");
     let took = w.run_until(|a| is_ping(a, id(x)));
     assert!(took >= limit && took <= limit + MS(2));
-    // The member answers the probe. The next one follows one silence limit after the answer.
+    // The member responds, so the next probe starts one silence limit later.
     let took = w.run_until(|a| is_ping(a, id(x)));
     assert!(took >= limit && took <= limit + MS(5), "{took:?}");
 }
 
 #[test]
-fn d14_and_d15_silence_from_all_leads_to_contacts_then_to_the_flag() {
+fn d15_total_silence_triggers_contacts_and_then_the_deaf_flag() {
     let mut w = World::started(50);
     w.run(MS(10_000));
     w.down = (2..=50).map(id).collect();
     let from = w.log.len();
     let deaf_at = w.run_until(|a| matches!(a, DetectorAction::Beat { deaf: true, .. }));
-    // Twice (h + P) after the last datagram, which came within the last second before.
+    // The flag is set 2 x (heartbeat interval + probe time) after the last datagram, which is under a second
+    // old.
     assert!(deaf_at >= MS(4_000) && deaf_at <= MS(6_100), "{deaf_at:?}");
     let first = w.contacts(from)[0].0;
     let heard = w.d.last_received_at;
@@ -388,7 +394,7 @@ fn d14_and_d15_silence_from_all_leads_to_contacts_then_to_the_flag() {
 }
 
 #[test]
-fn d15_the_deaf_flag_makes_a_partner_probe_and_no_deaf_beat_ends_that() {
+fn d15_deaf_flag_starts_a_probe_that_deaf_beats_do_not_cancel() {
     let mut w = World::started(50);
     let x = (2..50).find(|&p| !w.partners().contains(&id(p))).unwrap();
     w.down.insert(id(x));
@@ -398,14 +404,14 @@ fn d15_the_deaf_flag_makes_a_partner_probe_and_no_deaf_beat_ends_that() {
     w.beat_with(x, 2, false, true);
     w.run(MS(500));
     assert!(!w.logged(0, |a| is_accuse(a, id(x))).is_empty());
-    // The `deaf` flag of a member that is not watched has no effect.
+    // The `deaf` flag of an unmonitored member is ignored.
     let y = (2..50).find(|&p| p != x && !w.partners().contains(&id(p))).unwrap();
     w.beat_with(y, 1 << 31, true, true);
     assert!(w.logged(0, |a| is_ping(a, id(y))).is_empty());
 }
 
 #[test]
-fn j4_contact_periods_and_targets() {
+fn j4_contacts_are_periodic_and_include_a_share_of_dead_members() {
     let mut w = World::started(20);
     w.run(MS(500_000));
     let due: Vec<Mono> =
@@ -437,7 +443,7 @@ fn j4_contact_periods_and_targets() {
 }
 
 #[test]
-fn j4_while_few_live_a_member_that_never_sent_a_heartbeat_is_contacted() {
+fn j4_small_cluster_contacts_a_member_that_never_sent_a_heartbeat() {
     let mut w = World::started(5);
     assert_eq!(w.partners(), BTreeSet::from([id(3), id(5)]));
     w.beat(4, 1);
@@ -447,33 +453,33 @@ fn j4_while_few_live_a_member_that_never_sent_a_heartbeat_is_contacted() {
 }
 
 #[test]
-fn j4_who_sees_a_revival_knocks_at_one_more_dead_member_within_a_second() {
+fn j4_revival_triggers_one_contact_to_a_dead_member_within_a_second() {
     let mut w = World::started(20);
     w.run(MS(10_000));
     (2..=4).for_each(|n| {
         w.down.insert(id(n));
         w.set(id(n), Liveness::Dead);
     });
-    let knocks = |w: &World, from: usize| {
+    let dead_contacts = |w: &World, from: usize| {
         w.contacts(from).iter().filter(|(_, to, _)| !w.roster.is_living(*to)).count()
     };
     w.set(id(2), Liveness::Alive);
     let from = w.log.len();
     (0..3).for_each(|_| w.d.handle_revival(w.now, &mut w.rng));
     w.run(MS(490));
-    assert_eq!(knocks(&w, from), 0, "most come back by claims meanwhile");
+    assert_eq!(dead_contacts(&w, from), 0, "most come back by claims meanwhile");
     w.run(MS(520));
-    assert_eq!(knocks(&w, from), 1);
-    // Nobody is dead any more: nothing is sent.
+    assert_eq!(dead_contacts(&w, from), 1);
+    // Without dead members, a revival triggers no contact.
     (3..=4).for_each(|n| w.set(id(n), Liveness::Alive));
     w.d.handle_revival(w.now, &mut w.rng);
     let from = w.log.len();
     w.run(MS(1_000));
-    assert_eq!(knocks(&w, from), 0);
+    assert_eq!(dead_contacts(&w, from), 0);
 }
 
 #[test]
-fn contacts_that_wait_are_sent_in_time_and_the_oldest_go_when_full() {
+fn scheduled_contacts_are_sent_on_time_and_overflow_drops_the_oldest() {
     let mut w = World::started(100);
     w.run(MS(1));
     let from = w.log.len();
@@ -488,7 +494,7 @@ fn contacts_that_wait_are_sent_in_time_and_the_oldest_go_when_full() {
 }
 
 #[test]
-fn phi_of_users() {
+fn phi_depends_on_liveness_and_monitoring() {
     let mut w = World::started(50);
     w.run(MS(30_000));
     let partner = w.partners().pop_first().unwrap();
@@ -509,7 +515,7 @@ fn phi_of_users() {
 }
 
 #[test]
-fn acks_are_matched_once_and_edge_and_request_told_apart() {
+fn ack_matches_only_its_own_request_and_only_once() {
     let mut w = World::new(50, |_| {});
     w.down = (2..=50).map(id).collect();
     w.start();
@@ -532,7 +538,7 @@ fn acks_are_matched_once_and_edge_and_request_told_apart() {
 }
 
 #[test]
-fn rtt_sets_the_round_and_the_recent_maximum_is_forgotten() {
+fn probe_time_follows_the_rtt_and_the_recent_maximum_expires() {
     let mut w = World::new(50, |c| {
         c.rtt_initial = MS(180);
         c.detector.beat_period = Duration::from_secs(1);
@@ -544,19 +550,19 @@ fn rtt_sets_the_round_and_the_recent_maximum_is_forgotten() {
     assert_eq!(w.d.rtt_max_recent(), RTT);
     assert_eq!(w.d.probe_time(id(2)), MS(500), "2 srtt + 4 rttvar, at least 100 ms");
     let partner = w.partners().pop_first().unwrap();
-    let mut stranger = w.now;
-    stranger.mono = stranger.mono + MS(80);
+    let mut later = w.now;
+    later.mono = later.mono + MS(80);
     w.d.edges.rtt_sample(partner, MS(1_000));
-    assert_eq!(w.d.probe_time(partner), MS(1_250), "at most probe_round_max");
+    assert_eq!(w.d.probe_time(partner), MS(1_250), "each round takes at most 250 ms");
     assert_eq!(w.d.probe_time(id(1_000)), MS(1_250), "the largest of any edge stands in");
-    w.d.rtt_max.add(stranger.mono, MS(80));
+    w.d.rtt_max.add(later.mono, MS(80));
     assert_eq!(w.d.rtt_max_recent(), MS(80));
     w.run(MS(31_000));
     assert_eq!(w.d.rtt_max_recent(), RTT);
 }
 
 #[test]
-fn after_a_stall_beats_keep_their_turn_and_their_pace_is_not_sampled() {
+fn beats_after_a_pause_keep_their_spacing_and_skip_one_sample() {
     let mut w = World::started(50);
     w.run(MS(20_000));
     w.stall(MS(8_000));
@@ -571,7 +577,7 @@ fn after_a_stall_beats_keep_their_turn_and_their_pace_is_not_sampled() {
 }
 
 #[test]
-fn stop_ends_beats_and_contacts_and_answers_go_on() {
+fn stop_halts_beats_and_contacts_but_pings_are_still_answered() {
     let mut w = World::started(50);
     w.run(MS(3_000));
     w.d.stop();

@@ -1,4 +1,4 @@
-//! D8-D12.
+//! Suspicion, its timeout and death reports (`D8` to `D12`).
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn quiet(n: u64) -> (World, u64) {
 }
 
 #[test]
-fn d8_news_more_accusers_and_old() {
+fn d8_handle_suspicion_reports_new_suspicions_and_new_accusers() {
     let (mut w, x) = quiet(100);
     assert_eq!(w.suspect(x, 3, &[7]), News::New);
     assert_eq!(w.d.claim_of(id(x)).unwrap().incarnation, Incarnation(3));
@@ -31,7 +31,7 @@ fn d8_news_more_accusers_and_old() {
 }
 
 #[test]
-fn d8_who_has_a_record_checks_and_of_the_others_three_in_n() {
+fn d8_monitors_always_probe_a_suspect_and_others_with_probability_3_in_n() {
     let (mut w, x) = quiet(100);
     w.beat(x, 1);
     w.suspect(x, 0, &[7]);
@@ -48,7 +48,7 @@ fn d8_who_has_a_record_checks_and_of_the_others_three_in_n() {
 }
 
 #[test]
-fn d8_my_own_accusation_starts_no_probe() {
+fn d8_own_accusation_starts_no_probe() {
     let (mut w, x) = quiet(100);
     w.beat(x, 1);
     w.suspect(x, 0, &[1]);
@@ -56,7 +56,7 @@ fn d8_my_own_accusation_starts_no_probe() {
 }
 
 #[test]
-fn d9_patience_is_short_with_c_accusers_or_a_dead_claim_and_double_below() {
+fn d9_timeout_doubles_without_a_second_accuser_or_dead_claim() {
     let declared = |w: &mut World, x: u64| w.run_until(|a| *a == DetectorAction::Declare { id: id(x) });
     let within = |took: Duration, ms: u64| assert!(took >= MS(ms - 5) && took <= MS(ms + 10), "{took:?}");
     let (mut w, x) = quiet(1_000);
@@ -73,29 +73,29 @@ fn d9_patience_is_short_with_c_accusers_or_a_dead_claim_and_double_below() {
     let (mut w, x) = quiet(1_000);
     w.suspect(x, 0, &[7]);
     w.run(MS(1_000));
-    assert_eq!(w.report_dead(x, 0, 9), DeathNews::CountsAsAll);
+    assert_eq!(w.report_dead(x, 0, 9), DeathReportOutcome::Corroborated);
     within(declared(&mut w, x), 3_000);
-    // The patience becomes short when it is already over: all last questions are asked nevertheless.
+    // The second accuser arrives after the short timeout has passed. All final pings are still sent.
     let (mut w, x) = quiet(1_000);
     w.suspect(x, 0, &[7]);
     w.run(MS(6_000));
     w.suspect(x, 0, &[8]);
     within(declared(&mut w, x), 500);
-    let questions = w.logged(0, |a| is_claims(a, id(x))).len();
-    assert_eq!(questions, 4);
+    let final_pings = w.logged(0, |a| is_claims(a, id(x))).len();
+    assert_eq!(final_pings, 4);
 }
 
 #[test]
-fn d9_the_claim_of_one_accuser_is_spread_once_more_when_half_of_the_patience_is_over() {
+fn d9_claim_with_one_accuser_is_gossiped_again_at_half_the_timeout() {
     let reminders = |w: &World| w.logged(0, |a| matches!(a, DetectorAction::Remind { .. }));
     let (mut w, x) = quiet(1_000);
     let began = w.now.mono;
     w.suspect(x, 0, &[7]);
     w.run(MS(9_000));
-    let told = reminders(&w);
-    assert_eq!(told.len(), 1);
-    assert_eq!(told[0].0 - began, MS(4_000));
-    // There is no reminder with a second accuser, nor with a dead claim.
+    let sent = reminders(&w);
+    assert_eq!(sent.len(), 1);
+    assert_eq!(sent[0].0 - began, MS(4_000));
+    // A second accuser or a dead claim cancels the reminder.
     let (mut w, x) = quiet(1_000);
     w.suspect(x, 0, &[7]);
     w.run(MS(3_000));
@@ -111,7 +111,7 @@ fn d9_the_claim_of_one_accuser_is_spread_once_more_when_half_of_the_patience_is_
 }
 
 #[test]
-fn d9_an_ack_does_not_end_a_suspicion_a_newer_incarnation_does() {
+fn d9_suspicion_is_cancelled_by_a_newer_incarnation_but_not_by_an_ack() {
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     w.down.clear();
@@ -123,7 +123,7 @@ fn d9_an_ack_does_not_end_a_suspicion_a_newer_incarnation_does() {
     assert!(w.d.claim_of(id(x)).is_none());
     w.run(MS(10_000));
     assert_eq!((w.d.metrics.deaths, w.d.metrics.refutations), (0, 1));
-    // A suspicion also ends when a new run takes the name, and when the member leaves.
+    // A restart or a leave also cancels the suspicion.
     w.suspect(x, 1, &[7, 8]);
     w.restart(x, 5_000);
     assert!(w.d.suspicions().is_empty());
@@ -135,7 +135,7 @@ fn d9_an_ack_does_not_end_a_suspicion_a_newer_incarnation_does() {
 }
 
 #[test]
-fn d10_four_questions_within_the_last_probe_time() {
+fn d10_four_final_pings_are_sent_in_the_last_probe_time() {
     let (mut w, x) = quiet(1_000);
     let began = w.now.mono;
     w.suspect(x, 0, &[7, 8]);
@@ -147,13 +147,13 @@ fn d10_four_questions_within_the_last_probe_time() {
         let DetectorAction::Send { message: Message::Claims(claims), .. } = action else { panic!() };
         assert_eq!(claims[0].accusers.iter().map(|a| a.id).collect::<Vec<_>>(), [id(1)]);
     }
-    // A PING to another member goes with each question until any member has answered something.
+    // Each final ping also pings another member, until any member responds.
     let pings = w.logged(0, |a| matches!(a, DetectorAction::Send { message: Message::Ping { .. }, .. }));
     assert_eq!(pings.len(), 1);
 }
 
 #[test]
-fn d10_who_may_be_deaf_asks_again_and_buries_nobody() {
+fn d10_isolated_member_repeats_final_pings_and_declares_no_death() {
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     w.run(MS(3_000));
@@ -166,7 +166,7 @@ fn d10_who_may_be_deaf_asks_again_and_buries_nobody() {
     world.down = BTreeSet::from([id(x)]);
     let took = world.run_until(|a| *a == DetectorAction::Declare { id: id(x) });
     assert!(took <= MS(1_100), "as soon as somebody answers: {took:?}");
-    // D14: if nobody answers for a minute, the suspect is dead for this member alone.
+    // D14: after a minute without responses, the suspect is marked as dead locally.
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     w.down = (2..=100).map(id).collect();
@@ -178,7 +178,7 @@ fn d10_who_may_be_deaf_asks_again_and_buries_nobody() {
 }
 
 #[test]
-fn d10_who_hears_nobody_asks_few_of_many_suspects_at_a_time() {
+fn d10_isolated_member_limits_concurrent_final_pings() {
     let (mut w, _) = quiet(100);
     for n in 20..=70 {
         w.suspect(n, 0, &[7, 8]);
@@ -195,7 +195,7 @@ fn d10_who_hears_nobody_asks_few_of_many_suspects_at_a_time() {
 }
 
 #[test]
-fn d10_after_a_stall_the_questions_are_asked_before_the_verdict() {
+fn d10_final_pings_precede_the_death_even_after_a_pause() {
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     w.stall(MS(30_000));
@@ -207,7 +207,7 @@ fn d10_after_a_stall_the_questions_are_asked_before_the_verdict() {
 }
 
 #[test]
-fn d11_a_death_replaces_the_partner_and_sweeps_at_most_four_contacts() {
+fn d11_death_replaces_the_partner_and_schedules_at_most_four_contacts() {
     let mut w = World::started(100);
     w.run(MS(10_000));
     let p = w.partners().pop_first().unwrap();
@@ -229,12 +229,12 @@ fn d11_a_death_replaces_the_partner_and_sweeps_at_most_four_contacts() {
 }
 
 #[test]
-fn d12_a_dead_claim_about_a_living_member_only_asks_it() {
+fn d12_dead_claim_about_a_live_member_only_starts_a_probe() {
     let (mut w, x) = quiet(100);
     w.refute(x, 5);
-    assert_eq!(w.report_dead(x, 4, 9), DeathNews::Ignored);
+    assert_eq!(w.report_dead(x, 4, 9), DeathReportOutcome::Ignored);
     assert!(w.logged(0, |a| is_ping(a, id(x))).is_empty());
-    assert_eq!(w.report_dead(x, 5, 9), DeathNews::Probing);
+    assert_eq!(w.report_dead(x, 5, 9), DeathReportOutcome::Probing);
     let sent: Vec<DetectorAction> = w.log.iter().map(|(_, a)| a.clone()).collect();
     let Some(DetectorAction::Send { message: Message::Claims(claims), .. }) = sent.first() else { panic!() };
     assert_eq!((claims[0].liveness, claims[0].accusers[0].id), (Liveness::Dead, id(9)));
@@ -243,14 +243,15 @@ fn d12_a_dead_claim_about_a_living_member_only_asks_it() {
     w.down.clear();
     w.run(MS(200));
     assert_eq!(w.d.metrics.suspicions, 0);
-    // A dead claim at another incarnation than the suspicion starts a probe, and does not count as accusers.
+    // A dead claim for a newer incarnation than the suspicion's starts a probe instead of counting as an
+    // accuser.
     w.suspect(x, 6, &[7]);
-    assert_eq!(w.report_dead(x, 7, 9), DeathNews::Probing);
-    assert_eq!(w.report_dead(x, 6, 9), DeathNews::CountsAsAll);
+    assert_eq!(w.report_dead(x, 7, 9), DeathReportOutcome::Probing);
+    assert_eq!(w.report_dead(x, 6, 9), DeathReportOutcome::Corroborated);
 }
 
 #[test]
-fn c_is_one_while_two_live_also_when_the_third_dies_meanwhile() {
+fn one_accuser_suffices_once_the_cluster_shrinks_to_two() {
     let mut w = World::new(3, |_| {});
     w.start();
     w.run(MS(10_000));

@@ -1,0 +1,64 @@
+//! Records why a member was suspected or declared dead, for log messages. Disabled unless a logger reads it.
+
+use std::time::Duration;
+
+use super::Detector;
+use crate::member::{Accuser, MemberId};
+
+/// Maximum verdicts queued for the logger, which normally takes each one immediately.
+const VERDICTS_MAX: usize = 1_024;
+
+/// The observations behind a suspicion or death.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Evidence {
+    /// This member suspects the peer because a probe failed.
+    Probe {
+        /// Phi when the probe finished, or 0 if the peer is not monitored.
+        phi: f64,
+        /// Number of unanswered direct pings.
+        pings: u32,
+        /// Number of PING_VIA requests sent to relays.
+        relays: usize,
+        /// Whether any relay confirmed a request.
+        relayed: bool,
+    },
+    /// The peer was declared dead, and the death is gossiped.
+    Death {
+        /// The accusers, with the phi that each measured.
+        accusers: Vec<Accuser>,
+        /// Time since the first accusation.
+        suspected_for: Duration,
+        /// Number of unanswered final pings (`D10`).
+        questions: u32,
+        /// Whether another member had already reported the death.
+        reported: bool,
+    },
+    /// This member is isolated, and marked the peer as dead only locally (`D14`).
+    Alone,
+}
+
+/// Details of the latest verdicts, or `None` if recording is disabled.
+#[derive(Debug, Default)]
+pub(super) struct VerdictLog(Option<Vec<(MemberId, Evidence)>>);
+
+impl Detector {
+    /// Enables or disables the recording of verdict details.
+    pub fn keep_evidence(&mut self, on: bool) {
+        self.verdicts = VerdictLog(on.then(Vec::new));
+    }
+
+    /// Removes and returns the details of the latest verdict about `id`.
+    pub fn take_evidence(&mut self, id: MemberId) -> Option<Evidence> {
+        let queue = self.verdicts.0.as_mut()?;
+        let at = queue.iter().rposition(|(of, _)| *of == id)?;
+        Some(queue.swap_remove(at).1)
+    }
+
+    pub(super) fn record_verdict(&mut self, id: MemberId, info: impl FnOnce() -> Evidence) {
+        if let Some(queue) = &mut self.verdicts.0
+            && queue.len() < VERDICTS_MAX
+        {
+            queue.push((id, info()));
+        }
+    }
+}
