@@ -1,4 +1,4 @@
-//! The net effect of some changes on the sums of a Merkle tree.
+//! The net effect of a set of changes on the sums of a Merkle tree.
 
 use super::tree::{FANOUT, LEVEL_MAX, node_exists};
 
@@ -6,7 +6,7 @@ use super::tree::{FANOUT, LEVEL_MAX, node_exists};
 const GROUP_LEVEL: u8 = 2;
 /// The number of groups, and of buckets in each.
 const WIDTH: usize = 256;
-/// Most changes in a list. A longer list would take more memory than a sum for each bucket of a group.
+/// Maximum changes in a group's list. A longer list would take more memory than one sum per bucket.
 const LISTED_MAX: usize = if cfg!(test) { 4 } else { 128 };
 
 /// A bucket and the amount added to it. The amount is split so that a change takes 24 bytes instead of 32.
@@ -51,9 +51,11 @@ impl Group {
     }
 }
 
-/// What some changes added to each node of a tree. Subtracting it from the tree's sums gives the sums from before the changes.
+/// The amount that a set of changes added to each node of a tree. Subtracting it from the tree's sums gives
+/// the sums before those changes.
 ///
-/// However many changes there are, it takes at most 1.1 MB, and [`Delta::add_children`] reads at most 256 sums.
+/// Regardless of the number of changes, it takes at most 1.1 MB, and [`Delta::add_children`] reads at most
+/// 256 sums.
 #[derive(Clone, Debug, Default)]
 pub struct Delta {
     /// The changes while they are too few for `groups`.
@@ -83,7 +85,7 @@ impl Delta {
         self.group_bytes += group.heap_bytes();
     }
 
-    /// Adds to `sums` what the changes added to each child of a node. Does nothing for a bucket, or a node that does not exist.
+    /// Adds the delta of each of a node's children to `sums`. Does nothing for a bucket or an invalid node.
     pub fn add_children(&self, level: u8, index: u16, sums: &mut [u128; FANOUT]) {
         if level >= LEVEL_MAX || !node_exists(level, index) {
             return;

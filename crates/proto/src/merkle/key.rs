@@ -1,9 +1,10 @@
 //! The keyed hashes of a cluster.
 
-/// The key of all hashes that members compare: of elements, names and nodes.
+/// The keys for all hashes that members compare: those of elements, names and nodes.
 ///
-/// Derived from the cluster's label alone, so that a change of the cluster's secret keys changes no hash. Each use has a key of
-/// its own: an element never equals a node or a name. The hash is BLAKE3 keyed; inputs up to 64 bytes cost one block.
+/// They are derived only from the cluster label, so rotating the encryption keys changes no hash. Each use
+/// has its own key, for domain separation. The hash is keyed BLAKE3, which processes up to 64 bytes in one
+/// block.
 #[derive(Clone)]
 pub struct HashKey {
     element: [u8; 32],
@@ -24,7 +25,7 @@ impl HashKey {
         }
     }
 
-    /// The element that stands for a record in a tree: the hash of its 64-byte digest input.
+    /// Hashes a record's 64-byte summary into the element that represents it in a tree.
     #[must_use]
     pub fn element(&self, block: &[u8; 64]) -> u128 {
         first_u128(&keyed_hash(&self.element, block))
@@ -42,13 +43,13 @@ impl HashKey {
         (name_hash >> 48) as u16
     }
 
-    /// A 256-bit hash of input of any length. It stands in the 64 bytes of [`Self::element`] for input that is too long for them.
+    /// Hashes input of any length to 256 bits, for input that is too long for the block of [`Self::element`].
     #[must_use]
     pub fn long(&self, bytes: &[u8]) -> [u8; 32] {
         *keyed_hash(&self.long, bytes).as_bytes()
     }
 
-    /// The digest of a node with this sum, as it is sent. It costs the hash of one block.
+    /// The wire digest of a node with this sum. Costs one BLAKE3 block.
     #[must_use]
     pub fn node(&self, salt: u32, level: u8, index: u16, sum: u128) -> u32 {
         let mut block = [0u8; 23];
@@ -59,8 +60,10 @@ impl HashKey {
         first_u64(&keyed_hash(&self.node, &block)) as u32
     }
 
-    /// The root that a BEAT carries: [`Self::node`] of level 0. `total` is [`super::MerkleTree::total`], for entries without the
-    /// changes after the second that the BEAT names. The salt is that second for entries, and 0 for members.
+    /// The root that a BEAT carries: [`Self::node`] at level 0, over [`super::MerkleTree::total`].
+    ///
+    /// For entries, `salt` is the second that the BEAT names, and `total` excludes later changes. For
+    /// members, `salt` is 0.
     #[must_use]
     pub fn root(&self, salt: u32, total: u128) -> u32 {
         self.node(salt, 0, 0, total)

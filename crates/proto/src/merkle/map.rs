@@ -2,29 +2,30 @@
 
 use std::sync::OnceLock;
 
-/// Entries a leaf holds before it splits.
+/// Maximum entries in a leaf before it splits.
 const LEAF_MAX: usize = 16;
-/// Nibbles in a key's hash: a leaf this deep no longer splits.
+/// The number of nibbles in a key hash. A leaf at this depth cannot split.
 const DEPTH_MAX: usize = 64;
 
-/// A map from byte strings to hashes of byte strings with a 32-byte root: equal maps have equal roots whatever the order of
-/// their changes, and different maps different roots, as far as BLAKE3 is collision-resistant (no key, any content).
+/// A map from byte strings to value hashes, with a 32-byte Merkle root. Equal maps have equal roots
+/// regardless of insertion order. Different maps have different roots, assuming that unkeyed BLAKE3 is
+/// collision-resistant.
 ///
-/// It is a 16-ary trie over the hash of the key. A subtree of at most 16 entries is one leaf, so its shape follows from its
-/// content alone. Hashes are computed when asked for and kept until something below changes: a change costs the path, about
-/// log16(n) nodes. Values are not stored, only their hashes.
+/// The map is a 16-ary trie over the key hashes. A subtree of up to 16 entries is one leaf, so the shape
+/// depends only on the content. Digests are computed lazily and cached, and a change invalidates about
+/// log16(n) of them. The values themselves are not stored.
 #[derive(Clone, Debug, Default)]
 pub struct MerkleMap {
     root: Node,
     len: usize,
 }
 
-/// What [`MerkleMap::diff`] found and what it cost.
+/// The result of [`MerkleMap::diff`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Diff {
-    /// Keys held by one side only, or with different values, in byte order.
+    /// The keys that only one map has, or whose values differ, in byte order.
     pub keys: Vec<Vec<u8>>,
-    /// Pairs of node digests compared: a walk over differing nodes, not the whole tree.
+    /// The number of digest pairs compared. Equal subtrees are skipped.
     pub compared: usize,
 }
 
@@ -64,27 +65,27 @@ impl MerkleMap {
         Self::default()
     }
 
-    /// Sets a key's value; false if it had this value already.
+    /// Sets a key's value. Returns `false` if it already had this value.
     pub fn set(&mut self, key: &[u8], value: &[u8]) -> bool {
         let change = self.root.set(key, &hash(key), &hash(value), 0);
         self.len += usize::from(change == Change::Added);
         change != Change::None
     }
 
-    /// Removes a key; false if it was not there.
+    /// Removes a key. Returns `false` if it was absent.
     pub fn delete(&mut self, key: &[u8]) -> bool {
         let removed = self.root.delete(&hash(key), 0);
         self.len -= usize::from(removed);
         removed
     }
 
-    /// Whether the key is there.
+    /// Whether the map contains the key.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.root.contains(&hash(key))
     }
 
-    /// Removes everything.
+    /// Removes all keys.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
@@ -95,7 +96,7 @@ impl MerkleMap {
         self.len
     }
 
-    /// Whether there is no key.
+    /// Whether the map has no keys.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -128,14 +129,15 @@ fn hash(bytes: &[u8]) -> [u8; 32] {
     *blake3::hash(bytes).as_bytes()
 }
 
-/// The child of a node at `depth` on the way to a key.
+/// The index of the child that leads to this key, in a node at `depth`.
 fn slot(key_hash: &[u8; 32], depth: usize) -> usize {
     let byte = key_hash.get(depth / 2).copied().unwrap_or(0);
     usize::from(if depth.is_multiple_of(2) { byte >> 4 } else { byte & 15 })
 }
 
-/// The place of a key among the sorted entries of a leaf at `depth`, or where it would be. Key hashes are spread evenly, so the
-/// next byte of a hash gives its place to within one or two. A binary search would have to load four distant entries instead.
+/// Searches the sorted entries of a leaf at `depth`, with the same result as `binary_search`. Key hashes are
+/// uniform, so the next byte predicts the index to within one or two. A binary search would load four distant
+/// entries instead.
 fn find(entries: &[Entry], key_hash: &[u8; 32], depth: usize) -> Result<usize, usize> {
     let next = slot(key_hash, depth) * 16 + slot(key_hash, depth + 1);
     let mut place = next * entries.len() / 256;
@@ -151,10 +153,13 @@ fn find(entries: &[Entry], key_hash: &[u8; 32], depth: usize) -> Result<usize, u
     }
 }
 
-/// The digest of a node. A first byte tells leaves from inner nodes, and all hashes have the same length, so that different nodes never
-/// give the same input. There are at most two hashes for each of 16 entries: a leaf so deep that it no longer splits holds a single key.
+/// The digest of a node. The `kind` byte separates leaves from inner nodes, and all hashes have the same
+/// length, so different nodes never produce the same input.
+///
+/// The input has at most two hashes for each of 16 entries, because a leaf at the maximum depth holds a
+/// single key.
 fn digest_of<'a>(kind: u8, hashes: impl Iterator<Item = &'a [u8; 32]>) -> [u8; 32] {
-    // One call with the whole input is far quicker than a hasher that gets it in pieces.
+    // Hashing the whole input in one call is much faster than hashing it incrementally.
     let mut input = [kind; 1 + 64 * LEAF_MAX];
     let mut length = 1;
     for (place, hash) in input.get_mut(1..).unwrap_or_default().as_chunks_mut().0.iter_mut().zip(hashes) {
@@ -169,7 +174,7 @@ impl Node {
         Self { digest: OnceLock::new(), content: Content::Leaf(entries) }
     }
 
-    /// The node of these entries at this depth, which are in order of key hash.
+    /// Builds the subtree at `depth` from entries that are sorted by key hash.
     fn of(entries: Vec<Entry>, depth: usize) -> Self {
         if entries.len() <= LEAF_MAX || depth >= DEPTH_MAX {
             return Self::leaf(entries);
@@ -300,7 +305,7 @@ impl Node {
             ours.iter().zip(theirs.iter()).for_each(|(a, b)| a.diff(b, diff));
             return;
         }
-        // One side is a leaf: what both hold in this range, in order of key hash.
+        // At least one side is a leaf, so compare the entries of both in key hash order.
         let mut ours = Vec::with_capacity(self.count());
         let mut theirs = Vec::with_capacity(other.count());
         self.visit(&mut ours);

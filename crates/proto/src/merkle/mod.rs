@@ -1,16 +1,24 @@
-//! Hash trees: what two replicas compare to find the records that differ. Knows hashes, not records.
+//! Merkle trees, which two replicas compare to find the records that differ. This module handles only hashes.
 //!
-//! [`MerkleTree`] is the tree of the protocol (`S1`-`S4`): 2^16 buckets by keyed hash of the record's name, each the sum of
-//! the keyed hashes of its elements, under 16-ary levels of sums. [`MerkleMap`] is the stand-alone map with a
-//! collision-resistant root that the TypeScript layer offers as `MerkleTree`.
+//! [`MerkleTree`] is the tree used by anti-entropy (`S1`-`S4`). Records fall into 2^16 buckets by the keyed
+//! hash of their name. A bucket is the sum of its records' keyed hashes, and each inner node is the sum of
+//! its 16 children.
+//!
+//! [`MerkleMap`] is a standalone map with a collision-resistant root. The TypeScript API exposes it as
+//! `MerkleTree`.
 //!
 //! # Why sums are safe here
-//! A sum of hashes modulo 2^128 is not collision-resistant by itself: who knows the hash function can search for sets of equal
-//! sum (Wagner's generalized birthday attack). Here every element hash is keyed with the cluster's [`HashKey`]; outsiders are
-//! kept out by the seal and members are honest (crash-tolerant, not Byzantine), so nobody searches, and two different sets
-//! have equal sums with probability 2^-128. In return an update costs one hash and a few additions, nothing is hashed lazily,
-//! and a past state is the present one minus what changed since. On the wire a node is a u32 of its sum, keyed and salted per
-//! session: a miss of 2^-32 is found under the next salt, so an equal digest never hides a difference for good.
+//!
+//! A sum of hashes modulo 2^128 is not collision-resistant: an attacker who knows the hash function can
+//! search for sets with equal sums (Wagner's generalized birthday attack). Here, element hashes are keyed
+//! with the cluster's [`HashKey`], authentication keeps outsiders out, and members are trusted (crash faults,
+//! not Byzantine ones). Two different sets therefore have equal sums with probability 2^-128.
+//!
+//! In return, an update costs one hash and a few additions, nothing is hashed lazily, and a past state is the
+//! current one minus the later changes.
+//!
+//! On the wire, a node is a 32-bit keyed digest of its sum, salted per session. A digest collision
+//! (probability 2^-32) hides a difference only until the next session.
 
 mod delta;
 mod key;

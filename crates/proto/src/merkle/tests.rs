@@ -20,7 +20,7 @@ fn tree(elements: impl IntoIterator<Item = (u16, u128)>) -> MerkleTree {
     tree
 }
 
-/// Compares each sum of a tree with one that is computed from the elements alone.
+/// Checks every sum in the tree against a recomputation from the elements.
 fn check<'a>(tree: &MerkleTree, elements: impl Iterator<Item = &'a (u16, u128)>) {
     let mut sums: Vec<Vec<u128>> = (0..=LEVEL_MAX).map(|level| vec![0; 1 << (4 * level)]).collect();
     for (bucket, element) in elements {
@@ -115,7 +115,7 @@ fn levels_follow_the_number_of_elements_and_sums_do_not_change() {
             check(&tree, elements[..*n].iter());
         }
     }
-    // When elements are removed, a level loses its array only below a quarter of its nodes, so that a few changes do not allocate it again.
+    // A level frees its array only below a quarter of its size, so that a few changes do not reallocate it.
     let mut seen = vec![];
     for (count, (bucket, element)) in elements.iter().enumerate().rev() {
         tree.remove(*bucket, *element);

@@ -5,20 +5,20 @@ use std::ops::RangeInclusive;
 
 use super::key::HashKey;
 
-/// Buckets, the nodes of the deepest level.
+/// The number of buckets, which are the tree's leaves.
 pub const BUCKETS: usize = 1 << 16;
-/// Children of a node.
+/// Children per node.
 pub const FANOUT: usize = 16;
 /// The deepest level; level `l` has 16^l nodes, level 0 is the total.
 pub const LEVEL_MAX: u8 = 4;
 
-/// Whether a tree has this node: `level <= 4` and `index < 16^level`. Check it for nodes named by a peer.
+/// Whether `level <= 4` and `index < 16^level`. Use it to validate a node that a peer names.
 #[must_use]
 pub fn node_exists(level: u8, index: u16) -> bool {
     level <= LEVEL_MAX && usize::from(index) < nodes(level)
 }
 
-/// The buckets under a node. A node that does not exist (see [`node_exists`]) is taken as the one it wraps around to.
+/// The buckets under a node. An index that is out of range (see [`node_exists`]) wraps around.
 #[must_use]
 pub fn bucket_range(level: u8, index: u16) -> RangeInclusive<u16> {
     let level = level.min(LEVEL_MAX);
@@ -27,8 +27,8 @@ pub fn bucket_range(level: u8, index: u16) -> RangeInclusive<u16> {
     first as u16..=(first + width - 1) as u16
 }
 
-/// The level at which a walk over `n` records lists records instead of going deeper (`S4`): 0 for n <= 220, else the
-/// smallest with at most 16 records a node, at most 4.
+/// The level at which a session stops descending a tree of `n` records, and lists them instead (`S4`). This
+/// is 0 for `n <= 220`, and otherwise the first level with at most 16 records per node, up to 4.
 #[must_use]
 pub fn list_level(n: usize) -> u8 {
     if n <= 220 {
@@ -37,7 +37,8 @@ pub fn list_level(n: usize) -> u8 {
     (0..LEVEL_MAX).find(|level| n <= FANOUT * nodes(*level)).unwrap_or(LEVEL_MAX)
 }
 
-/// Which children differ between two answers to the same question: bit `i` for child `i`, the bitmap of DIFF.
+/// Compares two members' digests of a node's children. Returns the bitmap for DIFF: bit `i` is set if child
+/// `i` differs.
 #[must_use]
 pub fn differing(ours: &[u32; FANOUT], theirs: &[u32; FANOUT]) -> u16 {
     ours.iter().zip(theirs).enumerate().fold(0, |bits, (i, (a, b))| bits | (u16::from(a != b) << i))
@@ -110,17 +111,19 @@ impl Bottom {
     }
 }
 
-/// Wrapping 128-bit sums of elements in 2^16 buckets under 16-ary levels (`S4`). See the module on why sums.
+/// A 16-ary tree of wrapping 128-bit sums over 2^16 buckets (`S4`). The module docs explain why sums are
+/// safe.
 ///
-/// Adding or removing costs one addition per level. Memory follows the number of elements N: level `l` gets an array once
-/// N > 16^l and loses it below a quarter of that; below 65,537 elements the buckets are a sorted map of those in use. At
-/// 10^6 elements the whole tree takes 1.1 MB. Every sum can be asked for at any N and is the same for the same elements,
-/// whatever came before.
+/// An update costs one addition per level. Memory grows with the number of elements N: level `l` gets an
+/// array once N > 16^l, and frees it below a quarter of that. Up to 65,536 elements, the buckets are a sparse
+/// map. A million elements take 1.1 MB.
+///
+/// Every node's sum is available at any size, and depends only on the current elements.
 #[derive(Clone, Debug)]
 pub struct MerkleTree {
     len: usize,
     total: u128,
-    /// Arrays of levels 1, 2, 3 (one behind the other), as many as N asks for.
+    /// The sums of levels 1 to 3, for as many levels as the tree's size requires.
     middle: Vec<Vec<u128>>,
     bottom: Bottom,
 }
@@ -146,7 +149,7 @@ impl MerkleTree {
         }
     }
 
-    /// Removes an element that was added to this bucket before. The tree cannot check that it was.
+    /// Removes an element. The caller must have added it to this bucket, which the tree cannot check.
     pub fn remove(&mut self, bucket: u16, element: u128) {
         self.len = self.len.saturating_sub(1);
         self.change(bucket, element.wrapping_neg());
@@ -155,12 +158,12 @@ impl MerkleTree {
         }
     }
 
-    /// Replaces an element of a bucket by another: one pass instead of two.
+    /// Replaces an element of a bucket in one pass, instead of a `remove` and an `add`.
     pub fn replace(&mut self, bucket: u16, old: u128, new: u128) {
         self.change(bucket, new.wrapping_sub(old));
     }
 
-    /// Any word from the sum of a bucket if the tree is large, for prefetching.
+    /// Reads a bucket's sum to prefetch it, if the tree is large. The returned value has no meaning.
     pub(crate) fn peek(&self, bucket: u16) -> u32 {
         match &self.bottom {
             Bottom::Dense(sums) => sums.get(usize::from(bucket)).map_or(0, |sum| *sum as u32),
@@ -174,7 +177,7 @@ impl MerkleTree {
         self.len
     }
 
-    /// Whether there is no element.
+    /// Whether the tree has no elements.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -218,9 +221,11 @@ impl MerkleTree {
         }
     }
 
-    /// The 16 digests of a node's children, as WALK and DIFF carry them, or `None` for a node that does not exist or is a
-    /// bucket. `undo(level, index)` is subtracted from a child's sum: the net effect of all changes after the second as of which
-    /// the trees are compared (see [`Delta`](super::Delta)).
+    /// The 16 digests of a node's children, as sent in WALK and DIFF. Returns `None` for a bucket or an
+    /// invalid node.
+    ///
+    /// `undo(level, index)` is subtracted from each child's sum. It returns the net effect of the changes
+    /// after the compared second (see [`Delta`](super::Delta)).
     #[must_use]
     pub fn digests(
         &self,
@@ -261,7 +266,7 @@ impl MerkleTree {
         }
     }
 
-    /// Gives the deepest array back.
+    /// Frees the deepest level's array.
     fn shrink(&mut self) {
         if self.levels() < LEVEL_MAX {
             self.middle.pop();

@@ -1,7 +1,8 @@
-//! Decides what is saved on disk, and when. The host writes one batch at a time; changes are gathered meanwhile.
+//! Decides what is saved to disk, and when. The runtime writes one batch at a time, and changes accumulate
+//! meanwhile.
 //!
-//! A write waits at most [`BATCH_DELAY`] for others to share its batch, and not at all while a caller waits for it to be saved. If the
-//! disk is slower than the writes, each key waits once and is saved with its newest value.
+//! A change waits up to [`BATCH_DELAY`] for others to share its batch, or not at all if a caller is waiting
+//! for it to be saved. If the disk cannot keep up, each key is queued once and saved with its newest value.
 
 pub mod rows;
 pub(crate) mod votes;
@@ -17,47 +18,47 @@ use crate::member::{Generation, Incarnation, Liveness, MemberId};
 use crate::roster::Roster;
 use crate::time::{Mono, Now, Second, Stamp};
 
-/// How long writes are gathered when nobody waits for them to be saved.
+/// How long changes accumulate before a batch is written, unless a caller is waiting for them.
 pub const BATCH_DELAY: Duration = Duration::from_millis(100);
-/// Most entries in a batch.
+/// Maximum entries per batch.
 pub const ROWS_MAX: usize = 4_096;
-/// Most bytes of entries in a batch, approximately. A single entry may be longer.
+/// Approximate maximum size of the entries in a batch. A single entry may exceed it.
 pub const BYTES_MAX: usize = 1 << 20;
-/// Changes of members are saved after this time.
+/// Delay before changes to the member list are saved.
 const SAVE_MEMBERS_DELAY: Duration = Duration::from_secs(2);
-/// The times at which other members were last synchronised are saved this often, and more often if tombstones live for less than a few
-/// hours. After a restart a member learns from them how long it was away (`S7`).
+/// How often the peers' last synchronized times are saved. The interval is shorter if the grace period is
+/// under a few hours. After a restart, these times show how long the member was absent (`S7`).
 const HISTORY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Name of the row that holds an identity of the cluster.
+/// The name of the row that stores a cluster identity.
 fn cluster_row(id: u64) -> Arc<str> {
     format!("\u{1}{id:016x}").into()
 }
 
-/// The row of another member that is on disk.
+/// Describes a peer's row on disk.
 struct SavedMember {
     id: MemberId,
     revision: u64,
-    /// Whether this run has met the member, and has not only read its row.
+    /// Whether this process has seen the peer in its roster, as opposed to only loading its row.
     met: bool,
 }
 
-/// Knows which rows are on disk or being written. Does nothing before [`Persistence::start`].
+/// Tracks which rows are on disk or being written. Inactive until [`Persistence::start`].
 #[derive(Default)]
 pub struct Persistence {
     on: bool,
     seq: u64,
-    /// The number of the batch that is being written, and how many changes of entries are on disk once it is.
+    /// The batch being written: its sequence number, and the value of `saved` once it completes.
     under_way: Option<(u64, u64)>,
-    /// How many changes of entries are on disk.
+    /// The number of entry changes that are on disk.
     saved: u64,
-    /// A caller waits until this many changes of entries are on disk.
+    /// The value of `saved` that a caller is waiting for.
     awaited: u64,
-    /// A vote waits to be saved, and others wait for it.
+    /// Whether an unsaved vote is holding up other members.
     urgent: bool,
-    /// Since when changes of entries wait to be saved.
+    /// When the oldest unsaved entry change was recorded.
     waiting_since: Option<Mono>,
-    /// Since when changes of members wait to be saved.
+    /// When the oldest unsaved member change was recorded.
     members_since: Option<Mono>,
     /// The state of the roster ([`Roster::changes`]) that is on disk or being written.
     roster_changes: Option<u64>,
@@ -83,31 +84,31 @@ impl Persistence {
         }
     }
 
-    /// Starts to save. The first batch comes soon, with the row of this member.
+    /// Enables saving, and schedules the first batch, which contains this member's own row.
     pub fn start(&mut self, now: Now) {
         self.on = true;
         self.started = now.mono;
         self.waiting_since = Some(now.mono);
     }
 
-    /// Whether this member saves anything.
+    /// Whether saving is enabled.
     pub fn is_on(&self) -> bool {
         self.on
     }
 
-    /// Records that the disk has a row of this member. Returns false if there are too many.
+    /// Registers a peer's row that was loaded from disk. Returns `false` if the member limit is reached.
     pub fn restore(&mut self, member: &Acquaintance) -> bool {
         if self.members.len() >= self.members_max && !self.members.contains_key(&member.name) {
             return false;
         }
-        // Revision 0, so that the row is written again when the member is met.
+        // Revision 0 forces the row to be rewritten once the peer is seen.
         let saved = SavedMember { id: member.id, revision: 0, met: false };
         self.members.insert(member.name.clone(), saved);
         true
     }
 
-    /// The identity of the cluster that this row holds, or None if it is the row of a member. Identities are saved as members with names
-    /// that no member may have, so that older versions can read the file.
+    /// Returns the cluster identity stored in this row, or `None` if the row describes a peer. Identities are
+    /// saved as member rows with invalid names, so that older releases can read the file.
     pub fn restore_cluster(&mut self, row: &Acquaintance) -> Option<u64> {
         let id = row.id.0;
         if *row.name != *cluster_row(id) {
@@ -120,7 +121,7 @@ impl Persistence {
         Some(id)
     }
 
-    /// Adds the rows by which the identities on disk become `ids`.
+    /// Appends the writes that change the saved cluster identities to `ids`.
     pub fn save_clusters(&mut self, ids: &[u64], own: SocketAddr, writes: &mut Vec<Write>) {
         let gone = self.clusters.iter().filter(|id| !ids.contains(id));
         writes.extend(gone.map(|&id| Write::NoMember(cluster_row(id))));
@@ -132,7 +133,8 @@ impl Persistence {
                 id: MemberId(id),
                 incarnation: Incarnation(0),
                 liveness: Liveness::Left,
-                // Older versions take the row for that of a member. With their own address in it they look for nobody.
+                // Older releases treat this row as a peer's. Our own address keeps them from contacting
+                // another host.
                 address: own,
             })
         }));
@@ -141,22 +143,23 @@ impl Persistence {
         self.members_since = None;
     }
 
-    /// Records that a caller waits until the first `changes_made` changes of entries are on disk.
+    /// Records that a caller is waiting for the first `changes_made` entry changes to reach the disk.
     pub fn await_saved(&mut self, changes_made: u64) {
         self.awaited = self.awaited.max(changes_made);
     }
 
-    /// Records whether a vote waits to be saved.
+    /// Sets whether a vote is waiting to be saved.
     pub fn await_votes(&mut self, wait: bool) {
         self.urgent = wait;
     }
 
-    /// How many changes of entries are on disk.
+    /// The number of entry changes that are on disk.
     pub fn saved(&self) -> u64 {
         self.saved
     }
 
-    /// Records whether anything waits to be saved. Of `changes_made` changes of entries, `taken` are in a batch already.
+    /// Starts the batch timers if anything is unsaved. `changes_made` counts all entry changes, and `taken`
+    /// those that are already in a batch.
     pub fn record_changes(
         &mut self,
         now: Mono,
@@ -189,8 +192,8 @@ impl Persistence {
         entries.min(members).min(self.history_at + self.history_every)
     }
 
-    /// Begins a batch with the row of this member and, if it is time, the changed rows of others and the times at which they were last
-    /// synchronised.
+    /// Starts a batch with this member's own row. If due, also adds the changed peer rows and the peers' last
+    /// synchronized times.
     pub fn begin_batch(
         &mut self,
         now: Now,
@@ -218,7 +221,8 @@ impl Persistence {
         writes
     }
 
-    /// Adds the rows of members that have changed, and removes those of members that are no longer remembered.
+    /// Appends the rows of peers that have changed, and removes the rows of peers that the roster has
+    /// forgotten.
     fn add_changed_members(&mut self, now: Mono, roster: &Roster, writes: &mut Vec<Write>) {
         let me = roster.my_id();
         for member in roster.iter().filter(|m| m.id() != me) {
@@ -238,7 +242,7 @@ impl Persistence {
                 address: profile.address,
             }));
         }
-        // The row of a member that this run has not met is kept for as long as a dead member is remembered.
+        // Keep the row of a peer that this process has not seen for as long as a dead member is remembered.
         let patient = now < self.started + self.forget_after;
         self.members.retain(|name, saved| {
             let keep = if saved.met {
@@ -253,8 +257,8 @@ impl Persistence {
         });
     }
 
-    /// Completes a batch, which the host then writes. `changes_made` changes of entries were made so far, and the first `taken` of them are in
-    /// this batch or earlier ones.
+    /// Completes a batch for the runtime to write. `changes_made` counts all entry changes, and `taken` those
+    /// in this batch or earlier ones.
     pub fn finish_batch(&mut self, writes: Vec<Write>, changes_made: u64, taken: u64) -> Batch {
         self.seq += 1;
         self.under_way = Some((self.seq, taken));
@@ -264,7 +268,8 @@ impl Persistence {
         Batch { seq: self.seq, writes }
     }
 
-    /// Records that the batch `seq` is on disk and would survive a loss of power. Returns false if no such batch is being written.
+    /// Records that the batch `seq` is durable, even across a power loss. Returns `false` if that batch is
+    /// not being written.
     pub fn handle_persisted(&mut self, seq: u64) -> bool {
         let Some((_, taken)) = self.under_way.take_if(|(under_way, _)| *under_way == seq) else {
             return false;

@@ -1,5 +1,5 @@
-//! The rows that a member saves: one for itself, one for each other member that it has met, one for each key of users, and one with the
-//! times at which others were last synchronised. Broadcasts and queries are not saved.
+//! The rows that a member saves: its own identity, each known peer, each state key, and the peers' last
+//! synchronized times. Broadcasts and queries are not saved.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,18 +13,19 @@ use crate::time::{Second, Stamp, Wall};
 
 /// First character of the name of a saved voter's row (`U12`). A digit and the voter's name follow.
 pub(crate) const VOTER: char = '\u{3}';
-/// First character of the name of a former ID's row. The ID follows, so that merged directories keep the IDs of both.
+/// First character of the name of a former ID's row. The ID follows, so that merged directories keep the IDs
+/// of both.
 pub(crate) const FORMER_ID: char = '\u{4}';
 
-/// What a member must know of itself after a restart.
+/// This member's own identity, which it needs after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Own {
     pub name: Arc<str>,
-    /// The run that wrote this row. The next run takes a larger one, whatever the clock says.
+    /// The generation of the process that wrote this row. The next process takes a larger one, regardless of
+    /// the clock.
     pub generation: Generation,
-    /// Id of the run.
+    /// ID of the process instance.
     pub id: MemberId,
-    /// Incarnation within the run.
     pub incarnation: Incarnation,
     /// The latest stamp of the hybrid clock that was issued or seen when this row was written.
     pub clock: Stamp,
@@ -32,30 +33,29 @@ pub struct Own {
     pub seen: Wall,
 }
 
-/// Another member, saved in order to find it again after a restart (`J4`).
+/// A peer that is saved so that it can be contacted after a restart (`J4`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acquaintance {
     pub name: Arc<str>,
-    /// The run of the member that was met.
+    /// Generation of the peer's last known process instance.
     pub generation: Generation,
-    /// Id of the run.
+    /// ID of that process instance.
     pub id: MemberId,
-    /// Incarnation within the run.
     pub incarnation: Incarnation,
-    /// Whether the member was believed to be alive, suspect, dead or gone.
+    /// The peer's status when the row was saved.
     pub liveness: Liveness,
-    /// The address in its record.
+    /// The address from the peer's member record.
     pub address: SocketAddr,
 }
 
-/// A row that is written or removed. At a start the rows are read back as the same variants.
+/// A row to write or remove. At startup, rows are loaded as the same variants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Write {
-    /// The row of this member.
+    /// This member's own row.
     Own(Own),
-    /// When each member was last synchronised with this one (`S7`).
+    /// Each peer's last synchronized time (`S7`).
     History(Vec<(MemberId, Second)>),
-    /// Another member.
+    /// A peer's row.
     Member(Acquaintance),
     /// Removes the row of the member with this name.
     NoMember(Arc<str>),
@@ -66,28 +66,30 @@ pub enum Write {
 }
 
 impl Write {
-    /// The name of the row, if this writes or removes a part of a vote (`L22`) or of the saved voters (`U12`).
+    /// The name of the row, if this writes or removes a part of a vote (`L22`) or of the saved voters
+    /// (`U12`).
     pub fn vote_name(&self) -> Option<&Arc<str>> {
         let (Write::Member(Acquaintance { name, .. }) | Write::NoMember(name)) = self else { return None };
         name.starts_with([super::votes::MARK, VOTER, FORMER_ID]).then_some(name)
     }
 
-    /// Whether this saves a vote in a group of voters. Every start also saves an empty vote, whose group is 0.
+    /// Whether this saves a vote in a group of voters. Every start also saves an empty vote, whose group
+    /// is 0.
     pub fn is_cast_vote(&self) -> bool {
         matches!(self, Write::Member(row) if super::votes::is_vote(row) && row.incarnation.0 != 0)
     }
 }
 
-/// Rows to be written together: after a crash all of them are on disk or none.
+/// Rows that are written atomically: after a crash, either all or none are on disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Batch {
-    /// The number by which the host reports that the batch is on the disk.
+    /// Sequence number, which the runtime reports back once the batch is durable.
     pub seq: u64,
-    /// The rows; each at most once.
+    /// The rows, without duplicates.
     pub writes: Vec<Write>,
 }
 
-// How the values of rows are saved.
+// The on-disk encoding of row values.
 layout! {
     struct Own {
         generation: Generation as Long,
@@ -107,7 +109,7 @@ layout! {
     };
 }
 
-/// A number in eight bytes, which messages shorten.
+/// Encodes a number in a fixed eight bytes, unlike the shorter encoding in messages.
 struct Long;
 
 macro_rules! long {
@@ -125,7 +127,7 @@ macro_rules! long {
 
 long! { Generation Incarnation }
 
-/// The key of the row, which is not in its value. It is read as an empty text.
+/// Skips a field that is stored as the row's key instead of in its value. Decodes as an empty string.
 struct Key;
 
 impl Form<'_, Arc<str>> for Key {
@@ -135,7 +137,8 @@ impl Form<'_, Arc<str>> for Key {
     }
 }
 
-/// An entry: `version: Version, (tombstone, ?ttl_ms), [ttl_ms]: u64, key: bytes as U16, value: bytes as Rest`.
+/// Encodes an entry as `version: Version, (tombstone, ?ttl_ms), [ttl_ms]: u64, key: bytes as U16, value:
+/// bytes as Rest`.
 pub struct Saved;
 
 impl Form<'_, Entry> for Saved {

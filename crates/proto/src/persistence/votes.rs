@@ -1,8 +1,9 @@
-//! The rows in which a storage directory keeps the votes of its runs (`L22`). They are saved as members with names that no member may have, so
-//! that older versions can read the file.
+//! Saves the lock votes of each process that has used a storage directory (`L22`). Votes are stored as member
+//! rows with invalid names, so that older releases can read the file.
 //!
-//! A run has one row with its [`LastVote`], and further rows with its encoded [`VotedTerms`], 16 bytes in each. Older versions neither write nor
-//! read the further rows. All rows of a vote are in one batch, so they are saved together.
+//! Each process has one row for its [`LastVote`], and extra rows with 16 bytes each of its encoded
+//! [`VotedTerms`]. Older releases ignore the extra rows. All rows of a vote are in one batch, so they are
+//! saved atomically.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,10 +19,12 @@ use crate::member::{Generation, Incarnation, Liveness, MemberId};
 pub(super) const MARK: char = '\u{2}';
 /// Bytes of the terms in one row.
 const PART_BYTES: usize = 16;
-/// Most rows for the terms of one run: two terms of five voters, each with the term of another group, and a ballot.
+/// Maximum rows for one process's terms: two terms of five voters, each with another group's term, and a
+/// ballot.
 const PARTS_MAX: usize = 20;
 
-/// `folder` is part of the name, so that a copy of a folder does not speak for the process that uses the original.
+/// The name of a vote's row. It includes `folder`, so that a copied directory cannot vote on behalf of the
+/// process that uses the original.
 fn name(id: MemberId, folder: u64) -> Arc<str> {
     format!("{MARK}{:016x}{folder:016x}", id.0).into()
 }
@@ -41,7 +44,7 @@ pub fn write(row: VoteRow, folder: u64, own: SocketAddr) -> Vec<Write> {
     };
     let row = |name, first, second, liveness| {
         let (generation, incarnation) = (Generation(first), Incarnation(second));
-        // Older versions take the row for that of a member. With their own address in it they look for nobody.
+        // Older releases treat this row as a peer's. Our own address keeps them from contacting another host.
         Write::Member(Acquaintance { name, generation, id: vote.id, incarnation, liveness, address: own })
     };
     let liveness = if vote.accepted { Liveness::Suspect } else { Liveness::Left };
@@ -61,7 +64,7 @@ pub fn is_vote(row: &Acquaintance) -> bool {
     row.name.starts_with(MARK)
 }
 
-/// Collects the rows of votes at a start, which come in any order.
+/// Reassembles votes from the rows loaded at startup, which arrive in any order.
 #[derive(Default)]
 pub struct Restored {
     votes: Vec<LastVote>,
@@ -91,7 +94,8 @@ impl Restored {
         rows.votes.iter().map(|vote| SavedVote { vote: *vote, terms: rows.terms(vote) }).collect()
     }
 
-    /// Decodes the terms of a vote. Rows of a longer, earlier vote of the same run may follow them.
+    /// Decodes the terms of a vote. Leftover rows of an earlier, longer vote by the same process may follow
+    /// them.
     fn terms(&self, vote: &LastVote) -> Option<VotedTerms> {
         let parts = (0..PARTS_MAX).map_while(|part| self.parts.get(&(vote.id, part)));
         let bytes: Vec<u8> = parts.flat_map(|bits| bits.to_le_bytes()).collect();
@@ -114,7 +118,7 @@ mod tests {
         "127.0.0.1:7946".parse().unwrap()
     }
 
-    /// A vote in term 7. `is_largest`: it has accepted a proposal, and both terms are as long as terms can be.
+    /// A vote in term 7. With `is_largest`, it has accepted a proposal and both terms have the maximum size.
     fn saved(is_largest: bool) -> SavedVote {
         let voters = (1..=5).map(MemberId).collect();
         let mut current = Term { group: 6, number: 7, keeper: ID, voters, base: 99, heir: None };

@@ -1,4 +1,5 @@
-//! Batches (`T15`-`T18`): a member that writes a lot sends its entries in batches over streams, along a binary tree.
+//! Batches (`T15`-`T18`): a member with a high write rate sends its entries in batches, over streams that
+//! form a binary tree.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::from_fn;
@@ -18,44 +19,47 @@ use crate::roster::{Roster, place_of};
 use crate::time::{Mono, Stamp};
 use crate::wire::{BATCH_BYTES_MAX, Span, append_to_batch, decode_batch, record_message_bytes};
 
-/// Bytes of own entries a second from which a member makes batches. A burst of one full batch reaches it too.
+/// The local write rate at which batching starts. A burst of one full batch also reaches it.
 const BUSY_BYTES_PER_SECOND: f64 = 240_000.0;
-/// Least time between two batches that are not full.
+/// Minimum delay before a batch that is not full.
 const INTERVAL: Duration = Duration::from_millis(10);
-/// Most bytes of batches that are kept for all members together. When full, the oldest batch is left to anti-entropy.
+/// Maximum bytes of batches queued, across all peers. When full, the oldest batch is left to anti-entropy.
 pub(super) const KEPT_BYTES_MAX: usize = 64 << 20;
-/// Writes are backlogged while this many bytes have been kept since the oldest own batch of which no copy has left.
+/// Writes are backlogged once this many bytes are queued behind the oldest unsent local batch.
 const BACKLOG_BYTES: u64 = KEPT_BYTES_MAX as u64 / 2;
-/// Bytes that a batch counts beside its entries, so that the number of small batches is limited too.
+/// Bytes counted for each batch in addition to its entries, so that the number of small batches is limited
+/// too.
 const BATCH_OVERHEAD: usize = 512;
-/// A batch that has waited this long is left to anti-entropy, which is repairing its entries by then.
+/// A batch is dropped after this long in the queue, because anti-entropy is repairing its entries by then.
 const KEPT_FOR: Duration = Duration::from_secs(10);
-/// Most links. Further members get entries by datagram.
+/// Maximum links. Further peers get their entries by datagram.
 pub(super) const LINKS_MAX: usize = 128;
-/// How many members at the start of a span are tried to find one that can forward a batch.
+/// How many members at the start of a span are considered as the forwarder of a batch.
 const CANDIDATES: usize = 3;
-/// A batch is split into datagrams only while fewer copies of records than this are queued.
+/// Batches are split into datagrams only while fewer than this many record copies are queued.
 const DATAGRAM_COPIES_MAX: usize = 2_048;
 
-/// The batches that this member has made or forwards.
+/// The batches that this member has created or is forwarding.
 #[derive(Default)]
 pub(super) struct Batches {
-    /// Bytes of own entries that have left the queue, in batches or datagrams.
+    /// The local write rate in bytes, counted as entries are dequeued into batches or datagrams.
     pub written: Rate,
-    /// When the next batch that is not full may be made.
+    /// The earliest time for the next batch that is not full.
     next_at: Mono,
-    /// Whether all living members take batches, and the [`Roster::changes`] at which that was checked.
+    /// Caches whether all live members support batches, with the [`Roster::changes`] at which that was
+    /// checked.
     supported: Option<(u64, bool)>,
     last_number: u64,
-    /// All batches, oldest first. One that nothing else refers to is done.
+    /// All queued batches, oldest first. A batch with no other references is finished.
     kept: VecDeque<Arc<Batch>>,
     pub kept_bytes: usize,
-    /// Bytes of all batches that were ever kept.
+    /// The total size of all batches ever queued.
     total_bytes: u64,
-    /// Own batches of which no copy has left, by number: since when, and `total_bytes` at that time.
+    /// The local batches not yet sent to any peer, by number, as (oldest write time, `total_bytes` at
+    /// creation).
     unsent: BTreeMap<u64, (Mono, u64)>,
     to_route: VecDeque<Delivery>,
-    /// Deliveries for members that no stream reaches.
+    /// Deliveries for peers that cannot be reached by stream.
     by_datagram: VecDeque<Delivery>,
     pub links: BTreeMap<MemberId, Link>,
 }
@@ -65,7 +69,7 @@ impl Batches {
         self.kept.is_empty()
     }
 
-    /// When the oldest own entry of which no copy has left was written.
+    /// The write time of the oldest local entry that has not been sent to any peer.
     pub fn oldest_unsent(&self) -> Option<Mono> {
         self.unsent.values().next().map(|(since, _)| *since)
     }
@@ -90,7 +94,8 @@ impl Batches {
         }
     }
 
-    /// Whether this member can spread batches: all members take them, and a stream reaches one of the next members on the ring.
+    /// Whether batching is possible: all members support it, and one of the next members on the ring is
+    /// reachable by stream.
     fn are_possible(&mut self, now: Mono, roster: &Roster) -> bool {
         if self.supported.is_none_or(|(changes, _)| changes != roster.changes()) {
             let all = roster.living_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
@@ -105,7 +110,7 @@ impl Batches {
         is_reached && self.supported.is_some_and(|(_, all)| all)
     }
 
-    /// Whether this member writes enough for batches, with `queued` more bytes, and can spread them.
+    /// Whether batching is possible, and the write rate justifies it after counting `queued` more bytes.
     fn are_wanted(&mut self, now: Mono, queued: usize, roster: &Roster) -> bool {
         self.written.per_second_with(now, queued) >= BUSY_BYTES_PER_SECOND && self.are_possible(now, roster)
     }
@@ -116,7 +121,7 @@ impl Batches {
         }
     }
 
-    /// `T16`: splits the span into halves, and queues the batch for the first member of each.
+    /// Splits the span into halves, and queues the batch for the first member of each (`T16`).
     fn route(&mut self, now: Mono, roster: &Roster, delivery: &Delivery) {
         let members = members_of(roster, delivery.span);
         let middle = members.start + members.len() / 2;
@@ -128,7 +133,8 @@ impl Batches {
             (members.start..middle, Span { first, last: second.wrapping_sub(1) }),
             (middle..members.end, Span { first: second, last }),
         ];
-        // The first half has no places if two members share the first one. Its span would mean the whole ring.
+        // If two members share the first place, the first half is empty. Skip it, because its span would mean
+        // the whole ring.
         for (members, span) in halves.into_iter().skip(usize::from(second == first)) {
             let candidates = members.take(CANDIDATES).filter_map(|index| roster.living_at(index));
             let candidates: Vec<MemberId> = candidates.filter(|id| *id != roster.my_id()).collect();
@@ -150,7 +156,8 @@ impl Batches {
                 self.by_datagram.push_back(Delivery { span, ..half.clone() });
                 continue;
             }
-            // A member that shares its place with the first one of the next half lies beyond `last`. Its span would wrap around the ring.
+            // A member that shares its place with the start of the next half lies beyond `last`. It gets no
+            // span, which would wrap around the ring.
             let has_rest = place.wrapping_sub(half.span.first) < last.wrapping_sub(half.span.first);
             let span = (index == head && has_rest).then(|| Span { first: place.wrapping_add(1), last });
             let copy = BatchCopy { batch: half.batch.clone(), span, may_bypass: half.may_bypass };
@@ -158,8 +165,8 @@ impl Batches {
         }
     }
 
-    /// Forgets batches that are done, too old or over the limit. Returns how many entries were dropped, and how many of them were own
-    /// entries that no member got.
+    /// Drops the batches that are finished, too old or over the limit. Returns the number of undelivered
+    /// entries dropped, and how many of them were local writes that no peer received.
     fn trim(&mut self, now: Mono) -> (usize, usize) {
         let (mut dropped, mut unsent, mut through) = (0, 0, None);
         while let Some(batch) = self.kept.front() {
@@ -199,14 +206,15 @@ fn all_others(roster: &Roster) -> Span {
     Span { first: place.wrapping_add(1), last: place.wrapping_sub(1) }
 }
 
-/// The ring indexes of the living members of a span.
+/// The ring indexes of the live members in a span.
 fn members_of(roster: &Roster, span: Span) -> Range<usize> {
     let (first, count) = tree::living_members(roster, span);
     first..first + count
 }
 
 impl Relay {
-    /// Whether an own entry that is too large for a datagram is to leave in a batch. If not, the caller spreads it as a rumor (`R6`).
+    /// Whether a local entry that is too large for a datagram should be sent in a batch. If not, the caller
+    /// gossips it as a rumor (`R6`).
     pub fn batches_large(&mut self, now: Mono, record: &Record, roster: &Roster) -> bool {
         let bytes = record_message_bytes(record);
         if bytes > BATCH_BYTES_MAX {
@@ -219,7 +227,8 @@ impl Relay {
         is_wanted
     }
 
-    /// Makes batches of the own entries that are queued, as far as they fill whole ones. To be called after [`Relay::put_entry`].
+    /// Packs the queued local writes into as many full batches as possible. Call this after
+    /// [`Relay::put_entry`].
     pub fn make_full_batches(&mut self, now: Mono, roster: &Roster) {
         while self.own_entries.queued_bytes() >= BATCH_BYTES_MAX && self.batches.are_possible(now, roster) {
             self.make_batch(now, roster);
@@ -244,14 +253,15 @@ impl Relay {
         self.trim_batches(now);
     }
 
-    /// Whether own batches are close to being dropped unsent. A fast writer gets there long before one of them has waited for a second.
+    /// Whether local batches are close to being dropped unsent. A fast writer reaches this point long before
+    /// a batch has waited a second.
     pub fn is_nearly_full(&self) -> bool {
         let oldest = self.batches.unsent.values().next();
         oldest.is_some_and(|(_, total_bytes)| self.batches.total_bytes - total_bytes >= BACKLOG_BYTES)
     }
 
-    /// Drops the queued own entries up to this stamp, which may have been deleted since (`S7`), and all batches. Anti-entropy delivers
-    /// the newer entries of those batches.
+    /// Drops all batches, and the queued local writes stamped at or before `until`, which may have been
+    /// deleted since (`S7`). Anti-entropy delivers the batches' newer entries.
     pub fn drop_entries_until(&mut self, until: Stamp) {
         let queued: Vec<RelayRecord> = from_fn(|| self.own_entries.take_fitting(usize::MAX)).collect();
         for RelayRecord { record, id, since, .. } in queued {
@@ -268,7 +278,7 @@ impl Relay {
         self.metrics.unflushed_dropped += unsent as u64;
     }
 
-    /// Takes a batch of `count` entries that this member is to forward to `span`.
+    /// Queues a received batch of `count` entries for forwarding to `span`.
     pub fn forward_batch(&mut self, now: Mono, entries: Arc<[u8]>, count: usize, span: Span) {
         if count > 0 {
             self.batches.keep(entries, count, now, span);
@@ -276,7 +286,8 @@ impl Relay {
         }
     }
 
-    /// BATCH_ACK: `from` has merged the oldest unacknowledged batch on this stream. `is_refused`: it does not forward it (`T12`).
+    /// Handles a BATCH_ACK: `from` has merged the oldest unacknowledged batch on this stream. If
+    /// `is_refused`, it will not forward the batch (`T12`).
     pub fn handle_batch_ack(&mut self, now: Mono, from: MemberId, stream: StreamId, is_refused: bool) {
         let Batches { links, to_route, by_datagram, .. } = &mut self.batches;
         let Some(link) = links.get_mut(&from) else { return };
@@ -291,7 +302,8 @@ impl Relay {
         }
     }
 
-    /// Makes, routes and sends the batches that are due. `own_records_from` as in [`RelayContext`](super::RelayContext).
+    /// Creates, routes and sends the batches that are due. See [`RelayContext`](super::RelayContext) for
+    /// `own_records_from`.
     pub fn send_batches(
         &mut self,
         now: Mono,
@@ -323,7 +335,7 @@ impl Relay {
         self.trim_batches(now);
     }
 
-    /// Sends on all links, and takes back the batches of members that are gone, blocked or lagging (`T18`).
+    /// Sends on all links, and reroutes the batches of peers that are gone, blocked or lagging (`T18`).
     fn serve_links(&mut self, now: Mono, roster: &Roster, streams: &mut dyn BulkStreams) {
         let Batches { links, to_route, by_datagram, unsent, .. } = &mut self.batches;
         links.retain(|&id, link| {
@@ -349,7 +361,8 @@ impl Relay {
         });
     }
 
-    /// Hands batches that no stream can carry to the tree of datagrams, as fast as that sends them.
+    /// Splits the batches that no stream can carry into records for the datagram tree, at the pace of that
+    /// tree.
     fn split_batches(&mut self, now: Mono, roster: &Roster) {
         while self.neighbours.copies + self.to_pass_on.len() < DATAGRAM_COPIES_MAX
             && let Some(Delivery { batch, span, .. }) = self.batches.by_datagram.pop_front()
@@ -368,7 +381,7 @@ impl Relay {
         }
     }
 
-    /// When [`Relay::send_batches`] is due, apart from the events of streams.
+    /// When [`Relay::send_batches`] is next due, unless a stream event comes first.
     pub(super) fn batches_deadline(&self, own_records_from: Mono) -> Mono {
         let batches = &self.batches;
         let has_next = self.own_entries.is_for_batches && self.own_entries.queued_bytes() > 0;

@@ -1,4 +1,5 @@
-//! Links: the queue, the window and the health of the stream that carries batches to one member (`T17`, `T18`).
+//! A *link* carries batches to one peer over a stream, and tracks that stream's queue, window and health
+//! (`T17`, `T18`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,21 +11,21 @@ use crate::output::StreamId;
 use crate::time::Mono;
 use crate::wire::{Message, Span};
 
-/// Most unacknowledged batches on a link.
+/// Maximum unacknowledged batches on a link.
 const WINDOW: usize = 16;
-/// A member lags if it takes this long to acknowledge a batch. A stream that takes this long to connect counts as blocked.
+/// A link is lagging if an acknowledgement takes this long, and blocked if connecting does.
 const LAG: Duration = Duration::from_millis(500);
-/// Least time between two attempts to use a blocked link.
+/// Minimum interval between probes of a blocked link.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Encoded entries, shared by all their copies.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// Increases with each batch that this member makes or forwards. A probe has 0.
+    /// Increases with each batch that this member creates or forwards. Probes have the number 0.
     pub number: u64,
     pub entries: Arc<[u8]>,
     pub count: usize,
-    /// When it was made or arrived.
+    /// When it was created or received.
     pub since: Mono,
 }
 
@@ -33,16 +34,16 @@ pub(super) struct Batch {
 pub(super) struct Delivery {
     pub batch: Arc<Batch>,
     pub span: Span,
-    /// Whether the span may be taken away from a member that lags. That happens once at most: if this member's own network is the
-    /// bottleneck, every link lags, and more copies would make it worse.
+    /// Whether the span may be reassigned if its forwarder lags. This is allowed only once: if the local
+    /// network is the bottleneck, every link lags, and more copies would make it worse.
     pub may_bypass: bool,
 }
 
-/// A batch for the member of a link.
+/// A batch queued on one link.
 #[derive(Debug)]
 pub(super) struct BatchCopy {
     pub batch: Arc<Batch>,
-    /// The members to which the receiver is to forward it.
+    /// The members that the receiver should forward it to.
     pub span: Option<Span>,
     pub may_bypass: bool,
 }
@@ -58,9 +59,10 @@ impl BatchCopy {
 pub(super) enum Health {
     #[default]
     Good,
-    /// The member is slow or joining. It gets batches, but forwards them only if no other member can.
+    /// The peer is slow or joining. It gets batches, but forwards them only if no other peer can.
     Lagging,
-    /// The stream failed. The member gets entries by datagram until it acknowledges a probe, which is an empty batch.
+    /// The stream failed. The peer gets entries by datagram until it acknowledges a probe, which is an empty
+    /// batch.
     Blocked,
 }
 
@@ -68,10 +70,10 @@ pub(super) enum Health {
 pub(super) struct Link {
     pub health: Health,
     stream: Option<StreamId>,
-    /// Since when the stream has been connecting.
+    /// When the stream started connecting, until it has connected.
     connecting_since: Option<Mono>,
     queue: VecDeque<BatchCopy>,
-    /// Unacknowledged batches, each with the time at which it was sent. Acknowledgements come in the same order.
+    /// Unacknowledged batches with their send times. Acknowledgements arrive in the same order.
     in_flight: VecDeque<(Mono, BatchCopy)>,
     probe_at: Mono,
 }
@@ -93,12 +95,13 @@ impl Link {
         self.queue.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Whether the link has nothing worth remembering.
+    /// Whether the link has no state worth keeping.
     pub fn is_unused(&self) -> bool {
         self.is_idle() && self.stream.is_none() && self.health != Health::Blocked
     }
 
-    /// Opens the stream if a batch needs it. Returns false if the stream has failed, so that [`Link::block`] is to be called.
+    /// Opens the stream if a batch needs it. Returns `false` if the stream has failed; the caller must then
+    /// call [`Link::block`].
     pub fn connect(&mut self, now: Mono, to: MemberId, streams: &mut dyn BulkStreams) -> bool {
         if self.stream.is_some_and(|stream| streams.state(stream) == StreamState::Closed) {
             self.stream = None;
@@ -116,7 +119,7 @@ impl Link {
         self.health == Health::Blocked || self.connecting_since.is_none_or(|since| now < since + LAG)
     }
 
-    /// Marks the link as blocked, and returns all batches that its member has not acknowledged.
+    /// Marks the link as blocked, and returns all its queued and unacknowledged batches.
     pub fn block(&mut self) -> Vec<BatchCopy> {
         self.health = Health::Blocked;
         let in_flight = self.in_flight.drain(..).map(|(_, copy)| copy);
@@ -146,7 +149,8 @@ impl Link {
         Some(copy)
     }
 
-    /// Marks the link as lagging if an acknowledgement is overdue, and then takes back the spans that other members may serve.
+    /// If an acknowledgement is overdue, marks the link as lagging and returns the spans to reassign to other
+    /// peers.
     pub fn bypass_if_late(&mut self, now: Mono) -> Vec<Delivery> {
         if self.health != Health::Good || self.in_flight.front().is_none_or(|(at, _)| now < *at + LAG) {
             return Vec::new();
@@ -162,7 +166,7 @@ impl Link {
         self.queue.retain(|copy| copy.batch.number > number || copy.batch.count == 0);
     }
 
-    /// When the link will count as lagging or blocked.
+    /// When the link will become lagging or blocked, unless it makes progress.
     pub fn deadline(&self) -> Mono {
         let connecting = self.connecting_since.filter(|_| self.health != Health::Blocked);
         let sent = self.in_flight.front().map(|(at, _)| *at).filter(|_| self.health == Health::Good);

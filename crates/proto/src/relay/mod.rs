@@ -1,18 +1,10 @@
-//! The relay tree (`T1`-`T14`): a new record travels from its writer to every member along a tree that each member computes from the
-//! sorted ids of the living ones. Each hop is acknowledged and, if need be, repeated. What is lost all the same is found because members
-//! tell the next one on the ring the ids of new records, and by anti-entropy.
+//! The relay tree (`T1`-`T14`), which replicates a new record from its writer to every member.
 //!
-//! `docs/protocol/spreading.md` has the rules. [`Relay::poll_datagram`] returns everything that is to be sent.
+//! Each member computes the tree locally from the sorted IDs of the live members, the *ring*. Every hop is
+//! acknowledged and retransmitted if necessary. As a safety net, each member also sends the IDs of new
+//! records to its ring successor. Anti-entropy repairs whatever is still missing.
 //!
-//! - `tree.rs` spans of the ring and their blocks
-//! - `records.rs` records on their way
-//! - `neighbours.rs` the members to which records are sent
-//! - `pace.rs` how often datagrams leave, and how much a writer sends at once
-//! - `underway.rs` datagrams that wait for their acknowledgement
-//! - `outgoing.rs` fills datagrams
-//! - `repeat.rs` what happens when no acknowledgement comes
-//! - `batches.rs` many entries at once, over streams
-//! - `links.rs` the stream of batches to one member
+//! [`Relay::poll_datagram`] returns the datagrams to send. The rules are in `docs/protocol/spreading.md`.
 
 mod batches;
 mod links;
@@ -54,64 +46,71 @@ const GROUP_BYTES: usize = 1;
 const SPAN_BYTES: usize = 8;
 /// Bytes of a RELAY with one group and its span.
 const RELAY_BYTES_MAX: usize = RELAY_BYTES + GROUP_BYTES + SPAN_BYTES;
-/// Age at which an id leaves in a datagram of its own.
+/// A pending ID is sent in its own datagram once it is this old.
 const ID_DELAY_MAX: Duration = Duration::from_secs(1);
-/// Only a record that waited for longer than this is looked up again before it leaves, in case a newer version has replaced it.
+/// A record that has been queued for longer than this is checked before sending, in case a newer version has
+/// replaced it.
 const RECHECK_FROM_AGE: Duration = Duration::from_millis(10);
-/// Hop count of a RECORD sent along the tree. It makes members of older versions announce the record's id and not push it (`T13`).
+/// The hop count of records sent along the tree. It is so high that members without the tree gossip only the
+/// record's ID (`T13`).
 pub const HOP_RELAYED: u8 = 199;
 
-/// How long this member remembers the span with which a record came (`T8`). Its sender gives up earlier.
+/// How long a forwarded record's span is remembered, to detect duplicates (`T8`). Senders stop retransmitting
+/// before that.
 const SPAN_TTL: Duration = Duration::from_secs(4);
-/// Most records whose span is remembered. When full, the oldest is forgotten; if its acknowledgement was lost, the members of that span
-/// get the record a second time.
+/// Maximum spans remembered. When full, the oldest is evicted; if its acknowledgement was lost, that span's
+/// members get a duplicate.
 const SPANS_MAX: usize = 16_384;
-/// Most ids of records that the next member of the ring is still to be told. When full, the oldest is left to anti-entropy.
+/// Maximum IDs queued for the ring successor. When full, the oldest is left to anti-entropy.
 const PENDING_IDS_MAX: usize = 16_384;
-/// Most records that wait to be passed on; that happens as soon as all messages of a datagram are handled.
+/// Maximum records queued for forwarding. The queue is drained after each received datagram.
 const TO_PASS_ON_MAX: usize = 16_384;
-/// Least time between two batches of records of newcomers. Records that leave together share datagrams on their whole way.
+/// Minimum interval between announcements of joining members. Records that are sent together share datagrams
+/// on every hop.
 const NEWCOMERS_INTERVAL: Duration = Duration::from_millis(20);
-/// A writer whose allowance is used up gives this many bytes of records to one member before it chooses another one (`T4`): about a
-/// datagram.
+/// A writer that has used up its allowance delegates about one datagram of records to each spreader before
+/// picking another (`T4`).
 const SPREADER_BYTES: usize = 1_300;
 
-/// One datagram's content. It fits [`Config::base_room`], so any path carries it, and its bytes are charged to the budget already.
+/// The messages of one datagram. It fits in [`Config::base_room`], so any path can carry it, and is already
+/// charged to the budget.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Datagram {
     pub to: MemberId,
-    /// In the order in which they must stand: RELAY before its RECORDs.
+    /// In wire order: RELAY precedes its RECORDs.
     pub messages: Vec<Message>,
 }
 
-/// What the relay tree has to know of the rest of the member.
+/// The engine state that the relay tree reads.
 pub struct RelayContext<'a> {
     /// This member's id.
     pub me: MemberId,
     pub roster: &'a Roster,
-    /// Whether a newer version has replaced a record, given by its tree, its id and the time at which it came or was written here. A
-    /// replaced record is not sent.
+    /// Returns whether a record has been replaced by a newer version, given its tree, its ID and when it
+    /// arrived or was written. Replaced records are not sent.
     pub is_replaced: &'a dyn Fn(Tree, RumorId, Mono) -> bool,
-    /// The longest recent round trip to any member.
+    /// The longest recent round-trip time to any member.
     pub round_trip: Duration,
-    /// When this member may send its own records: while it still pulls the list of members, it knows too few to reach all (`T12`).
+    /// When this member may start sending its own records. While it is still pulling the member list, it
+    /// knows too few peers to reach them all (`T12`).
     pub own_records_from: Mono,
 }
 
-/// The member to which this one gives its records to spread them, because it writes too much to send them to all blocks itself (`T4`).
+/// A peer that distributes this member's records to the whole ring, because this member writes too much to
+/// send them to every block itself (`T4`).
 #[derive(Clone, Copy, Debug)]
 struct Spreader {
     to: MemberId,
     bytes_left: usize,
 }
 
-/// This member's part in the relay tree: the records that it starts or passes on.
+/// The relay tree's state machine, which sends local records and forwards those of other members.
 #[derive(Default)]
 pub struct Relay {
     on: bool,
     width: usize,
     room: usize,
-    /// Bytes that each datagram takes from the bandwidth besides its messages: headers and seal.
+    /// Bytes of headers and encryption that each datagram adds to its payload.
     overhead: usize,
     members_max: usize,
     neighbours: Neighbours,
@@ -119,35 +118,38 @@ pub struct Relay {
     pace: Pace,
     own_entries: WaitingEntries,
     batches: Batches,
-    /// Records to be passed on, each with the span that is to get it. None stands for this member's own records, which go to everybody.
+    /// Records to forward, each with its target span. `None` marks this member's own record, which goes to
+    /// the whole ring.
     to_pass_on: VecDeque<(Arc<RelayRecord>, Option<Span>)>,
-    /// Records of newcomers that this member let in, and when they may leave.
+    /// Records of the joining members that this member admitted. They are sent at `newcomers_at`.
     newcomers: VecDeque<Arc<RelayRecord>>,
     newcomers_at: Mono,
-    /// Copies whose receivers refused to pass them on.
+    /// Copies that their receivers will not forward, so this member must.
     returned: Vec<(MemberId, RecordCopy)>,
-    /// The spans that this member took on lately, to recognise a record that comes a second time (`T8`).
+    /// The spans of recently forwarded records, to detect duplicates (`T8`).
     spans: BTreeMap<RumorId, Span>,
     spans_by_age: VecDeque<(Mono, RumorId)>,
-    /// Ids of new records that the next member of the ring is still to be told, oldest first (`T11`).
+    /// IDs of new records to announce to the ring successor, oldest first (`T11`).
     pending_ids: VecDeque<PendingId>,
     spreader: Option<Spreader>,
-    /// What RELAY said of those RECORDs of the current datagram that are still to be handled.
+    /// The RELAY groups for the current datagram's remaining RECORDs.
     arriving: VecDeque<RelayGroup>,
-    /// Whether this member refuses the spans of the current datagram, because it is still joining (`T12`).
+    /// Whether this member declines to forward the current datagram's records, because it is still joining
+    /// (`T12`).
     refusing: bool,
-    /// Members that do not know RELAY.
+    /// Peers that do not use the relay tree (`T13`).
     older_members: BTreeSet<MemberId>,
-    /// What this member has sent and received along the relay tree since its start.
+    /// Counters for the relay tree's traffic.
     pub metrics: RumorMetrics,
 }
 
 impl Relay {
-    /// A relay tree without any record.
+    /// Creates a state machine with no records.
     pub fn new(config: &Config) -> Relay {
         let gossip = &config.gossip;
         let overhead = HEADER_BYTES + config.seal_bytes + DATAGRAM_OVERHEAD;
-        // Entries written here may be queued for neighbours up to the bytes that leave in a 32nd of a second; the others wait in `own`.
+        // Limit the local writes in the peers' send queues to 1/32 s of bandwidth. The rest wait in
+        // `own_entries`.
         let ahead = (config.datagram_rate() / 32) as usize;
         Relay {
             on: gossip.has_tree(),
@@ -161,29 +163,30 @@ impl Relay {
         }
     }
 
-    /// Whether this member passes records on along the tree. It tells others by the flag [`HEADER_RELAYS`] of its datagrams.
+    /// Whether this member uses the relay tree. Its datagrams announce that with the flag [`HEADER_RELAYS`].
     pub fn is_on(&self) -> bool {
         self.on
     }
 
-    /// Whether a record may travel along the tree (`T3`): it must fit a datagram together with its RELAY.
+    /// Whether a record can use the tree (`T3`): it must fit in a datagram together with its RELAY.
     pub fn carries(&self, record: &Record) -> bool {
         self.on && record_message_bytes(record) + RELAY_BYTES_MAX <= self.room
     }
 
-    /// How many records this member sends in a second, or receives if those are more, smoothed over 250 ms. Each counts once, however many
-    /// members it goes to.
+    /// The rate of records sent or received, whichever is higher, smoothed over 250 ms. Each record counts
+    /// once, regardless of its fan-out.
     pub fn records_per_second(&self, now: Mono) -> f64 {
         self.pace.records_per_second(now).max(self.pace.arrivals.per_second(now))
     }
 
-    /// Records that a record has come along the tree.
+    /// Counts a record that arrived along the tree.
     pub fn count_arrival(&mut self, now: Mono) {
         self.pace.arrivals.count(now, 1);
     }
 
-    /// Starts an entry written here on its way to everybody (`T4`). [`Relay::carries`] or [`Relay::batches_large`] must be true for it. Returns false if
-    /// `limits.unflushed_max` others wait already: then it is left to anti-entropy.
+    /// Queues a local write for replication (`T4`). [`Relay::carries`] or [`Relay::batches_large`] must be
+    /// true for it. Returns `false`, leaving the entry to anti-entropy, if `limits.unflushed_max` writes are
+    /// already queued.
     pub fn put_entry(&mut self, now: Mono, record: Record, id: RumorId) -> bool {
         let relayed = RelayRecord::new(record, id, true, now);
         let is_large = relayed.bytes + RELAY_BYTES_MAX > self.room;
@@ -193,19 +196,21 @@ impl Relay {
         put
     }
 
-    /// Takes an entry written here while no other member is live. A member that joins within a second is told its id (`T11`), and the
-    /// write counts towards [`Relay::records_per_second`], so that the host does not wake for each one.
+    /// Registers a local write made while no peer is live. A member that joins within a second is sent its ID
+    /// (`T11`). The write also counts toward [`Relay::records_per_second`], so that the runtime does not wake
+    /// up for each one.
     pub fn put_unsent(&mut self, now: Mono, id: RumorId) {
         self.queue_id(now, Tree::Entries, id);
         self.count_arrival(now);
     }
 
-    /// Starts this member's own record on its way to everybody.
+    /// Queues this member's own record for replication.
     pub fn put_me(&mut self, now: Mono, record: Record, id: RumorId) {
         self.queue_to_pass_on(Arc::new(RelayRecord::new(record, id, true, now)), None);
     }
 
-    /// Starts the record of a newcomer that this member let in on its way to everybody. Newcomers of the next 20 ms leave together (`J1`).
+    /// Queues the record of a joining member that this member admitted. Those admitted within 20 ms are sent
+    /// together (`J1`).
     pub fn put_newcomer(&mut self, now: Mono, record: Record, id: RumorId) {
         if self.newcomers.len() < TO_PASS_ON_MAX {
             self.newcomers.push_back(Arc::new(RelayRecord::new(record, id, true, now)));
@@ -222,7 +227,7 @@ impl Relay {
         }
     }
 
-    /// Prepares for the messages of the next datagram or frame of `from`, whose header has these flags.
+    /// Prepares for the next datagram or frame from `from`, whose header has these flags.
     pub fn handle_header(&mut self, from: MemberId, flags: u8) {
         self.arriving.clear();
         if flags & HEADER_RELAYS != 0 {
@@ -232,13 +237,13 @@ impl Relay {
         }
     }
 
-    /// Forgets a member whose id is not used any more.
+    /// Forgets a member whose ID has been retired.
     pub fn forget(&mut self, id: MemberId) {
         self.older_members.remove(&id);
     }
 
-    /// RELAY: says to whom the RECORDs after it in this datagram are to be passed on. `joining`: this member knows too few others to pass
-    /// anything on (`T12`).
+    /// Handles a RELAY, which gives the spans for the RECORDs that follow it in the datagram. `joining` means
+    /// that this member knows too few peers to forward them (`T12`).
     pub fn handle_relay(
         &mut self,
         now: Mono,
@@ -260,8 +265,8 @@ impl Relay {
         }
     }
 
-    /// What RELAY said of the RECORD that is handled next: the span to pass it on to, if there is one. The outer None stands for a RECORD
-    /// that did not come along the tree.
+    /// Returns the forwarding span, if any, for the next RECORD in the datagram. The outer `None` means that
+    /// the RECORD did not come along the tree.
     pub fn next_record(&mut self) -> Option<Option<Span>> {
         let group = self.arriving.front_mut()?;
         group.records = group.records.saturating_sub(1);
@@ -272,7 +277,8 @@ impl Relay {
         Some(span)
     }
 
-    /// Takes a record that came along the tree and is to be passed on to `span`. `is_new`: this member did not have it.
+    /// Handles a record that arrived along the tree, and queues it for forwarding to `span`. `is_new` means
+    /// that this member did not have it yet.
     pub fn handle_record(
         &mut self,
         now: Mono,
@@ -289,7 +295,8 @@ impl Relay {
             self.metrics.hot_dropped += 1;
             return;
         }
-        // The record came with this span before: an acknowledgement was lost, or the sender acts for a silent member (`T8`).
+        // A duplicate: either an acknowledgement was lost, or the sender has taken over from a silent member
+        // (`T8`).
         if self.spans.insert(id, span) == Some(span) {
             return;
         }
@@ -303,7 +310,7 @@ impl Relay {
         self.queue_to_pass_on(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));
     }
 
-    /// Records an id that the next member of the ring is to be told (`T11`).
+    /// Queues an ID for the ring successor (`T11`).
     fn queue_id(&mut self, now: Mono, tree: Tree, id: RumorId) {
         if self.pending_ids.len() >= PENDING_IDS_MAX {
             self.pending_ids.pop_front();
@@ -311,16 +318,16 @@ impl Relay {
         self.pending_ids.push_back((now, tree, id));
     }
 
-    /// RELAYED: `from` received the datagrams with these numbers. `refused`: it does not pass their records on, so this member does it
-    /// (`T12`).
+    /// Handles a RELAYED, which acknowledges the datagrams with these numbers. If `refused`, the peer will
+    /// not forward their records, so this member takes over (`T12`).
     pub fn handle_relayed(&mut self, now: Mono, from: MemberId, refused: bool, numbers: &[u16]) {
         if let Some(neighbour) = self.neighbours.get_mut(from) {
             neighbour.record_received();
         }
         for &number in numbers {
             let Some(sent) = self.under_way.take_answered(from, number) else {
-                // A late answer counts as a round trip, too. Otherwise all further datagrams to an overloaded member would be given up too
-                // early.
+                // A late acknowledgement is still an RTT sample. Without it, every later datagram to an
+                // overloaded peer would time out too early.
                 if let (Some(took), Some(neighbour)) =
                     (self.under_way.take_late_round_trip(now, from, number), self.neighbours.get_mut(from))
                 {
@@ -341,7 +348,7 @@ impl Relay {
         }
     }
 
-    /// When [`Relay::poll_datagram`] is to be called next. `own_records_from` as in [`RelayContext`].
+    /// When to next call [`Relay::poll_datagram`]. See [`RelayContext`] for `own_records_from`.
     pub fn deadline(&self, own_records_from: Mono) -> Mono {
         if !self.returned.is_empty() {
             return Mono(0);
@@ -355,7 +362,7 @@ impl Relay {
         sent.min(told).min(own_records).min(newcomers).min(self.batches_deadline(own_records_from))
     }
 
-    /// The next datagram that may leave now. Call it again until there is none.
+    /// Returns the next datagram that may be sent now. Call it until it returns `None`.
     pub fn poll_datagram(
         &mut self,
         now: Mono,
@@ -376,12 +383,12 @@ impl Relay {
         }
     }
 
-    /// Chooses the first receivers of all records that wait to be started or passed on.
+    /// Assigns each queued record, local or forwarded, to the peers for its next hop.
     fn choose_receivers(&mut self, now: Mono, view: &RelayContext<'_>, rng: &mut Rng) {
         if !self.newcomers.is_empty() && self.newcomers_at <= now {
             self.newcomers_at = now + NEWCOMERS_INTERVAL;
             for relayed in std::mem::take(&mut self.newcomers) {
-                // The newcomer may have died or left meanwhile.
+                // The joining member may have died or left meanwhile.
                 if view.roster.is_living(relayed.author()) {
                     self.spread(now, view, &relayed, rng);
                 }
@@ -405,7 +412,8 @@ impl Relay {
         }
     }
 
-    /// `T4`: a record of this member goes to all blocks at once, or, beyond the writer's allowance, to one member that brings it to all.
+    /// Sends a local record to every block. If the writer's allowance is used up, sends it to a single
+    /// spreader instead (`T4`).
     fn spread(&mut self, now: Mono, view: &RelayContext<'_>, relayed: &Arc<RelayRecord>, rng: &mut Rng) {
         self.queue_id(now, relayed.record.tree(), relayed.id);
         let ring = tree::ring_after(place_of(view.me));
@@ -434,12 +442,12 @@ impl Relay {
         }
     }
 
-    /// Passes a record on to the members of the span with which it came.
+    /// Forwards a record to the members in `span`.
     fn pass_on(&mut self, now: Mono, view: &RelayContext<'_>, relayed: &Arc<RelayRecord>, span: Span) {
         if span.first != span.last {
             self.send_to_blocks(now, view, relayed, &tree::blocks(view.roster, view.me, span, self.width));
         } else if let Some(id) = tree::member_at(view.roster, span.first)
-            // A silent member is not reached from here either.
+            // Do not help with a target that is silent for this member too.
             .filter(|id| *id != view.me && !self.neighbours.is_silent(now, *id))
         {
             self.send(now, id, RecordCopy::new(relayed, Purpose::Help));
@@ -467,7 +475,7 @@ impl Relay {
         }
     }
 
-    /// Whether this member can be given a span: it is living, knows RELAY, and has answered lately.
+    /// Whether a peer can forward records: it is live, uses the tree, and is not silent.
     fn can_take_span(&self, now: Mono, view: &RelayContext<'_>, id: MemberId) -> bool {
         view.roster.is_living(id) && !self.older_members.contains(&id) && !self.neighbours.is_silent(now, id)
     }
@@ -478,13 +486,13 @@ impl Relay {
         }
     }
 
-    /// How long the oldest entry written here has waited for its first copy to leave; zero if none waits.
+    /// How long the oldest local write has waited for its first copy to be sent, or zero if there is none.
     pub fn backlog_age(&self, now: Mono) -> Duration {
         let oldest = self.own_entries.oldest().into_iter().chain(self.batches.oldest_unsent()).min();
         oldest.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// Whether all records that this member has sent or passed on are acknowledged, and nothing waits.
+    /// Whether every record that this member sent or forwarded has been acknowledged, and nothing is queued.
     pub fn is_done(&self) -> bool {
         self.on
             && self.older_members.is_empty()
@@ -494,12 +502,12 @@ impl Relay {
             && self.neighbours.all_answer()
     }
 
-    /// How many entries written here have not left yet, plus how many copies of all records wait.
+    /// The number of unsent local writes, plus the queued copies of all records.
     pub fn waiting(&self) -> usize {
         self.own_entries.len() + self.neighbours.copies
     }
 
-    /// Checks for tests that counts are right and that tables keep their limits.
+    /// Checks that the counters are consistent and the tables are within their limits. Used by tests.
     ///
     /// # Errors
     /// Describes the first violation.

@@ -1,5 +1,5 @@
-//! Neighbours: the members to which this one sends records, or from which it gets them. For each one what waits to be sent, how long its
-//! answers take, and whether it answers at all.
+//! The state for each peer that this member exchanges records with: its send queues, its round-trip time, and
+//! whether it is responsive.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,67 +10,72 @@ use crate::record::{RumorId, Tree};
 use crate::tables::Timed;
 use crate::time::Mono;
 
-/// Most neighbours remembered. Each member sends to about 2 log3 N others, a busy writer to one more at a time. When full, the
-/// one idle for the longest time goes; if none is idle, a copy for another member is dropped.
+/// Maximum peers tracked. A member sends to about 2 log3 N peers, plus one spreader if it writes a lot. When
+/// full, the longest-idle peer is evicted. If none is idle, copies for new peers are dropped.
 pub(super) const NEIGHBOURS_MAX: usize = 1_024;
-/// Most copies of records that wait for all neighbours together; beyond, they are dropped and left to ids and anti-entropy.
+/// Maximum record copies queued, across all peers. Further copies are dropped, and left to the ring's IDs and
+/// anti-entropy.
 pub(super) const COPIES_MAX: usize = 16_384;
-/// Most acknowledgements that wait for one neighbour; beyond, it repeats what was not acknowledged.
+/// Maximum acknowledgements queued for one peer. Further ones are dropped, and the peer retransmits.
 const ACKS_MAX: usize = 1_024;
-/// Most ids that wait for one neighbour; beyond, they are left to anti-entropy.
+/// Maximum IDs queued for one peer. Further ones are left to anti-entropy.
 pub(super) const IDS_MAX: usize = 4_096;
-/// Datagrams in a row without an answer after which a neighbour counts as silent (`T10`).
+/// A peer is considered silent after this many consecutive timeouts (`T10`).
 pub(super) const SILENT_AFTER: u8 = 4;
-/// How long a neighbour counts as silent.
+/// How long a peer is considered silent.
 const SILENT_TTL: Duration = Duration::from_secs(2);
-/// Longest time-out, however late an overloaded neighbour answers. Two of these pass before a record is too old to be repeated.
+/// Maximum retransmission timeout, even for an overloaded peer. Two of these fit in the time for which a
+/// record is retransmitted.
 const TIME_OUT_MAX: Duration = Duration::from_millis(900);
-/// When the smoothed round trip is more than four times the last one plus this, an overload has ended. In microseconds.
+/// An overload has ended if the smoothed RTT exceeds four times the sum of the latest sample and this margin,
+/// in microseconds.
 const RECOVERY_MARGIN: u32 = 10_000;
-/// Least time between two datagrams to a silent neighbour.
+/// Minimum interval between datagrams to a silent peer.
 const SILENT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The id of a new record that a neighbour is to be told, and since when the record is known here.
+/// The ID of a new record to announce, with its tree and the time when it arrived or was written.
 pub(super) type PendingId = (Mono, Tree, RumorId);
 
-/// What waits to be sent to one neighbour.
+/// The send queues for one peer.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     /// Member records, then entries.
     pub copies: [VecDeque<RecordCopy>; 2],
-    /// Numbers of its datagrams that wait to be acknowledged: those whose spans this member took on, then those whose spans it refused.
+    /// Datagram numbers to acknowledge: first those whose spans this member accepted, then those that it
+    /// declined.
     pub acks: [Vec<u16>; 2],
     pub ids: VecDeque<PendingId>,
 }
 
-/// One neighbour. Its queues are allocated only while something waits, since a member of a large cluster remembers many neighbours.
+/// The state for one peer. Its queues are allocated on demand, because a member of a large cluster tracks
+/// many peers.
 #[derive(Debug, Default)]
 pub(super) struct Neighbour {
-    /// None while nothing waits to be sent.
+    /// `None` while nothing is queued.
     queues: Option<Box<Queues>>,
-    /// When the last datagram with records or ids left.
+    /// When the last datagram with records or IDs was sent.
     pub last_sent_at: Option<Mono>,
     last_used_at: Mono,
-    /// Smoothed round trip and its mean deviation, in microseconds.
+    /// The smoothed round-trip time and its mean deviation, in microseconds.
     round_trip: Option<(u32, u32)>,
-    /// Datagrams in a row without an answer.
+    /// The number of consecutive timeouts.
     unanswered: u8,
     silent_until: Mono,
 }
 
 impl Neighbour {
-    /// The queues of this neighbour, created if need be.
+    /// Returns the send queues, allocating them if necessary.
     pub fn queues(&mut self) -> &mut Queues {
         self.queues.get_or_insert_default()
     }
 
-    /// Records that a RELAY or RELAYED came from this neighbour, so it is not silent.
+    /// Marks the peer as responsive, after a RELAY or RELAYED from it.
     pub fn record_received(&mut self) {
         self.unanswered = 0;
         self.silent_until = Mono(0);
     }
 
-    /// Takes the round trip of an acknowledgement into the smoothed one.
+    /// Updates the smoothed round-trip time with a new sample.
     pub fn record_round_trip(&mut self, sample: Duration) {
         self.record_received();
         let sample = u32::try_from(sample.as_micros()).unwrap_or(u32::MAX / 8);
@@ -85,8 +90,8 @@ impl Neighbour {
         });
     }
 
-    /// Takes the round trip of an acknowledgement that came after the datagram was given up. If it is longer than the smoothed one, it
-    /// replaces that, so that this neighbour is given more time from now on.
+    /// Records the RTT of a datagram that had already timed out. A sample above the smoothed RTT replaces it,
+    /// so that the next timeout is long enough.
     pub fn record_late_round_trip(&mut self, sample: Duration) {
         if self.round_trip.is_some_and(|(mean, _)| u128::from(mean) < sample.as_micros()) {
             self.round_trip = None;
@@ -94,7 +99,7 @@ impl Neighbour {
         self.record_round_trip(sample);
     }
 
-    /// Records that an acknowledgement did not come in time. Returns whether the neighbour counts as silent now.
+    /// Records a timeout. Returns whether the peer is now considered silent.
     pub fn record_timeout(&mut self, now: Mono) -> bool {
         self.unanswered = self.unanswered.saturating_add(1);
         let silent = self.unanswered >= SILENT_AFTER;
@@ -108,15 +113,16 @@ impl Neighbour {
         now < self.silent_until
     }
 
-    /// How long to wait for an acknowledgement (`T7`), without the time for which the receiver may hold it back. `longest`: the longest
-    /// recent round trip to any member, which stands in for a neighbour that has not answered yet.
+    /// The retransmission timeout (`T7`), excluding the peer's acknowledgement delay. `longest`, the longest
+    /// recent RTT to any member, is used until this peer has responded.
     pub fn answer_timeout(&self, longest: Duration) -> Duration {
         let micros = |(mean, variation)| Duration::from_micros(u64::from(mean) + u64::from(variation) * 4);
         let wait = self.round_trip.map_or(longest.mul_f64(1.5), micros);
         wait.min(TIME_OUT_MAX) + Duration::from_millis(3)
     }
 
-    /// Queues the acknowledgement of the datagram with this number. `refused`: this member does not pass its records on.
+    /// Queues the acknowledgement of a datagram. `refused` means that this member will not forward its
+    /// records.
     pub fn acknowledge(&mut self, number: u16, refused: bool) {
         let [taken, not] = &mut self.queues().acks;
         let list = if refused { not } else { taken };
@@ -137,23 +143,23 @@ impl Neighbour {
         self.queues.as_ref().is_some_and(|queues| !queues.ids.is_empty())
     }
 
-    /// Whether nothing waits to be sent to this neighbour.
+    /// Whether nothing is queued for this peer.
     pub fn is_idle(&self) -> bool {
         !self.has_copies() && !self.has_acks() && !self.has_ids()
     }
 
-    /// How many copies of records wait for this neighbour.
+    /// The number of record copies queued for this peer.
     fn copies(&self) -> usize {
         self.queues.as_ref().map_or(0, |queues| queues.copies.iter().map(VecDeque::len).sum())
     }
 }
 
-/// All neighbours, and when the next datagram to each is due.
+/// All tracked peers.
 #[derive(Debug, Default)]
 pub(super) struct Neighbours {
-    /// Each one is due when the next datagram to it is.
+    /// Each peer's deadline is the send time of its next datagram.
     all: Timed<MemberId, Neighbour>,
-    /// How many copies of records wait for all neighbours together.
+    /// The number of record copies queued, across all peers.
     pub copies: usize,
 }
 
@@ -166,7 +172,8 @@ impl Neighbours {
         self.all.get_mut(&id)
     }
 
-    /// The neighbour of this id, added if need be. None if the table is full and no neighbour is idle.
+    /// Returns a peer's state, creating it if necessary. Returns `None` if the table is full and no peer is
+    /// idle.
     pub fn get_or_add(&mut self, now: Mono, id: MemberId) -> Option<&mut Neighbour> {
         if !self.all.contains(&id) {
             if self.all.len() >= NEIGHBOURS_MAX {
@@ -185,12 +192,12 @@ impl Neighbours {
         self.all.get(&id).is_some_and(|neighbour| neighbour.is_silent(now))
     }
 
-    /// Whether all have answered lately, as far as they were asked.
+    /// Whether no peer has reached the timeout count that makes it silent.
     pub fn all_answer(&self) -> bool {
         self.all.iter().all(|(_, neighbour)| neighbour.unanswered < SILENT_AFTER)
     }
 
-    /// Queues a copy, in front if it is repeated. Returns false if there is no room.
+    /// Queues a copy, at the front if it is a retransmission. Returns `false` if a limit is reached.
     pub fn push(&mut self, now: Mono, id: MemberId, copy: RecordCopy, interval: Duration) -> bool {
         if self.copies >= COPIES_MAX {
             return false;
@@ -201,7 +208,7 @@ impl Neighbours {
         if copy.tries > 0 {
             queue.push_front(copy);
         } else {
-            // To a silent neighbour a record is sent only once before others are asked to bring it.
+            // A silent peer gets only one attempt before helpers are used.
             queue.push_back(RecordCopy { tries: u8::from(silent), ..copy });
         }
         let interval = if silent { SILENT_INTERVAL } else { interval };
@@ -211,7 +218,7 @@ impl Neighbours {
         true
     }
 
-    /// Puts copies that could not leave back to the front of their queue.
+    /// Returns copies that could not be sent to the front of their queue.
     pub fn put_back(&mut self, id: MemberId, tree: Tree, copies: Vec<RecordCopy>) {
         if let Some(neighbour) = self.all.get_mut(&id) {
             self.copies += copies.len();
@@ -220,7 +227,7 @@ impl Neighbours {
         }
     }
 
-    /// Takes away all records and ids that wait for a neighbour, and returns the records.
+    /// Clears the records and IDs that are queued for a peer, and returns the records.
     pub fn forget_records(&mut self, id: MemberId) -> Vec<RecordCopy> {
         let Some(neighbour) = self.all.get_mut(&id) else { return Vec::new() };
         let queues = neighbour.queues();
@@ -230,24 +237,24 @@ impl Neighbours {
         copies
     }
 
-    /// Records that this many copies were taken out of a neighbour's queue.
+    /// Updates the total after copies were dequeued from a peer.
     pub fn record_taken(&mut self, copies: usize) {
         self.copies -= copies;
     }
 
-    /// Gives back the memory of a neighbour's empty queues.
+    /// Frees a peer's queues if they are empty.
     pub fn free_queues(&mut self, id: MemberId) {
         if let Some(neighbour) = self.all.get_mut(&id).filter(|neighbour| neighbour.is_idle()) {
             neighbour.queues = None;
         }
     }
 
-    /// Makes a datagram to this neighbour due at `at`, unless one is due earlier.
+    /// Schedules a datagram to this peer for `at`, unless one is due earlier.
     pub fn schedule(&mut self, id: MemberId, at: Mono) {
         self.all.hasten(id, at);
     }
 
-    /// A neighbour to which a datagram is due now.
+    /// Returns a peer whose next datagram is due, and clears its deadline.
     pub fn next_due(&mut self, now: Mono) -> Option<MemberId> {
         let id = self.all.next_due(now)?;
         self.all.set_due(id, Mono::FAR);
@@ -262,7 +269,7 @@ impl Neighbours {
         self.all.len()
     }
 
-    /// Checks for tests that the count is right, and that whatever waits is due at some time.
+    /// Checks that the total is correct, and that every non-empty queue has a deadline. Used by tests.
     pub fn audit(&self) -> Result<(), String> {
         let copies: usize = self.all.iter().map(|(_, neighbour)| neighbour.copies()).sum();
         let forgotten = self.all.iter().find(|(id, n)| !n.is_idle() && self.all.due(id) == Mono::FAR);

@@ -1,4 +1,5 @@
-//! Filling datagrams: acknowledgements, records with their RELAY, ids (`T5`, `T6`, `T11`, `T14`).
+//! Builds the outgoing datagrams from acknowledgements, records with their RELAY, and IDs (`T5`, `T6`, `T11`,
+//! `T14`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -23,26 +24,28 @@ const LIST_BYTES: usize = 4;
 const NUMBER_BYTES: usize = 2;
 const ID_BYTES: usize = 6;
 
-/// Most numbers in one RELAYED.
+/// Maximum datagram numbers acknowledged by one RELAYED message.
 const NUMBERS_MAX: usize = 200;
-/// Most records in one group of a RELAY.
+/// Maximum records in one group of a RELAY.
 const RECORDS_MAX: usize = 127;
-/// Entries leave the budget for this many datagrams to the answers to WANTs, because those carry records that are surely missing.
+/// Datagrams' worth of budget that entries leave for responses to WANTs, whose records are known to be
+/// missing.
 const RESERVED_FOR_ANSWERS: usize = 2;
-/// Ids leave the budget for this many datagrams to records and to the answers to WANTs (`T14`).
+/// Datagrams' worth of budget that IDs leave for records and for responses to WANTs (`T14`).
 const RESERVED_BY_IDS: usize = 3;
-/// Other members' records that waited for longer than this are left to ids and anti-entropy.
+/// Forwarded records are dropped after this long in a queue, and left to the ring's IDs and anti-entropy.
 const DROP_FROM_AGE: Duration = Duration::from_secs(2);
-/// Least age at which an id may leave with any datagram to the next member of the ring.
+/// Minimum age at which an ID is piggybacked on a datagram to the ring successor.
 const ID_DELAY_MIN: Duration = Duration::from_millis(100);
-/// How many of the next members on the ring are tried to find one that answers. The silent ones before it are told ids, too.
+/// How many members along the ring are tried to find a responsive successor. The skipped members get the IDs
+/// too.
 const NEXT_TRIED_MAX: usize = 8;
-/// Ids that were not acknowledged are told again after this time.
+/// Delay before unacknowledged IDs are retransmitted.
 pub(super) const IDS_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Most ids in a datagram to a silent member. When it answers, it is told the rest.
+/// Maximum IDs in a datagram to a silent peer. It gets the rest once it responds.
 const IDS_TO_SILENT: usize = 16;
 
-/// Records of one kind that are chosen for a datagram. `bytes` counts them with their groups in RELAY.
+/// The records of one tree that were selected for a datagram. `bytes` includes their RELAY groups.
 #[derive(Default)]
 struct ChosenRecords {
     copies: Vec<RecordCopy>,
@@ -69,7 +72,7 @@ impl ChosenRecords {
         self.copies.push(copy);
     }
 
-    /// The groups of RELAY, one for each span. Sorts the copies into the order of the groups.
+    /// Builds one RELAY group for each span, and sorts the copies into the same order.
     fn make_groups(&mut self) -> Vec<RelayGroup> {
         let spans = &self.spans;
         self.copies.sort_by_key(|copy| spans.iter().position(|span| *span == copy.purpose.span()));
@@ -79,7 +82,7 @@ impl ChosenRecords {
 }
 
 impl Relay {
-    /// The next member on the ring that answers, and the silent ones before it.
+    /// Returns the first responsive member after this one on the ring, and the members skipped on the way.
     fn next_on_ring(&self, now: Mono, view: &RelayContext<'_>) -> (Option<MemberId>, Vec<MemberId>) {
         let after = place_of(view.me).checked_add(1).map_or(0, |place| view.roster.living_below(place));
         let mut passed = Vec::new();
@@ -93,7 +96,7 @@ impl Relay {
         (None, passed)
     }
 
-    /// `T11`: queues the ids of new records for the next member on the ring, if the oldest must leave now.
+    /// Queues the pending IDs for the ring successor, if the oldest cannot wait any longer (`T11`).
     pub(super) fn send_ids(&mut self, now: Mono, view: &RelayContext<'_>) {
         if self.pending_ids.front().is_some_and(|&(at, ..)| at + ID_DELAY_MAX <= now) {
             let (next, passed) = self.next_on_ring(now, view);
@@ -101,8 +104,10 @@ impl Relay {
         }
     }
 
-    /// Whether the oldest id may leave to this member now. A member that answers late is behind with records, too, and would ask for
-    /// those that are on their way. So ids wait for as long as its answers take, unless too many wait.
+    /// Whether the oldest pending ID may be sent to this peer now.
+    ///
+    /// A slow peer would request records that are still in flight to it. IDs therefore wait for its
+    /// retransmission timeout, unless too many are pending.
     pub(super) fn may_send_oldest_id(&self, now: Mono, view: &RelayContext<'_>, to: MemberId) -> bool {
         let Some(age) =
             self.pending_ids.front().map(|&(at, ..)| now.since(at)).filter(|age| *age >= ID_DELAY_MIN)
@@ -146,7 +151,8 @@ impl Relay {
         }
     }
 
-    /// Fills a datagram for one neighbour with what may leave now, and schedules the next one if anything has to wait.
+    /// Builds a datagram with everything that may be sent to this peer now, and schedules another if anything
+    /// is left.
     pub(super) fn fill_datagram(
         &mut self,
         now: Mono,
@@ -164,7 +170,7 @@ impl Relay {
             }
         }
         let mut messages = Vec::new();
-        // Acknowledgements are charged to the budget but never held back.
+        // Acknowledgements are charged to the budget, but never delayed by it.
         let mut used = self.add_acknowledgements(to, &mut messages);
         let mut around = self.overhead;
         if used > 0 {
@@ -229,7 +235,7 @@ impl Relay {
         (!messages.is_empty()).then_some(Datagram { to, messages })
     }
 
-    /// Adds the RELAYED messages that `to` is to get, and returns their bytes.
+    /// Appends the RELAYED messages for `to`, and returns their size.
     fn add_acknowledgements(&mut self, to: MemberId, messages: &mut Vec<Message>) -> usize {
         let Some(neighbour) = self.neighbours.get_mut(to) else { return 0 };
         let mut bytes = 0;
@@ -243,7 +249,7 @@ impl Relay {
         bytes
     }
 
-    /// Takes the oldest records for `to` that fit. Drops those that are too old or that a newer version has replaced.
+    /// Dequeues the oldest records for `to` that fit. Drops those that are too old or have been replaced.
     fn choose_records(
         &mut self,
         now: Mono,
@@ -286,7 +292,8 @@ impl Relay {
         waiting.drain(..fit).collect()
     }
 
-    /// Records a datagram that leaves, to repeat it if no acknowledgement comes. Members of older versions never acknowledge one.
+    /// Tracks a sent datagram for retransmission. Peers without the tree never acknowledge, so their
+    /// datagrams are not tracked.
     fn record_sent(
         &mut self,
         now: Mono,
@@ -296,7 +303,7 @@ impl Relay {
         ids: Vec<PendingId>,
         round_trip: Duration,
     ) {
-        // Copies of one record for several neighbours share `relayed`.
+        // The copies of a record share `relayed`, so only its first copy counts.
         let records =
             copies.iter().filter(|copy| !copy.relayed.is_sent.swap(true, Ordering::Relaxed)).count();
         self.pace.count_sent(now, records, copies.len());
@@ -314,14 +321,15 @@ impl Relay {
         self.under_way.insert(number, wait, SentDatagram { to, sent_at: now, copies, ids });
     }
 
-    /// Schedules the next datagram to this neighbour if anything waits for it. `retry`: when the budget allows it.
+    /// Schedules the next datagram to this peer if anything is queued. `retry` is when a blocked send may be
+    /// retried.
     fn schedule_next(&mut self, now: Mono, to: MemberId, retry: Option<Mono>) {
         let Some(neighbour) = self.neighbours.get(to).filter(|neighbour| !neighbour.is_idle()) else {
             return self.neighbours.free_queues(to);
         };
         let only_ids = !neighbour.has_copies() && !neighbour.has_acks();
         let at = match retry {
-            // At least a millisecond later, or what cannot leave now would be tried in an endless loop.
+            // Wait at least a millisecond, or a blocked send would spin.
             Some(at) => at.max(now + Duration::from_millis(1)),
             None if only_ids && neighbour.is_silent(now) => now + IDS_RETRY_DELAY,
             None => now,

@@ -1,29 +1,30 @@
-//! The pace of the relay tree: how often datagrams leave to a neighbour (`T5`), how much a writer may send to all blocks at once
-//! (`T4`), and how often others may be asked for help (`T9`).
+//! Rate limits of the relay tree: the send interval for each peer (`T5`), the writer's allowance for sending
+//! to all blocks itself (`T4`), and the use of helpers (`T9`).
 
 use std::time::Duration;
 
 use crate::bucket::Bucket;
 use crate::time::Mono;
 
-/// Seconds over which the rate of records is smoothed.
+/// The time constant for smoothing rates, in seconds.
 const SMOOTHING_SECS: f64 = 0.25;
-/// Records per second up to which datagrams leave without any interval.
+/// Up to this many records per second, datagrams are sent immediately.
 const QUIET_RATE: f64 = 100.0;
-/// Records per second from which on the interval is [`INTERVAL_MAX`].
+/// From this many records per second, the send interval is [`INTERVAL_MAX`].
 const BUSY_RATE: f64 = 1_500.0;
-/// Longest interval between two datagrams to one neighbour.
+/// Maximum send interval for one peer.
 const INTERVAL_MAX: Duration = Duration::from_millis(20);
-/// How long an acknowledgement may be held back to share a datagram, unless the interval is shorter or more than four times as long.
+/// How long an acknowledgement may wait to share a datagram. The actual delay is clamped between a quarter of
+/// the send interval and the full interval.
 const ACK_DELAY: Duration = Duration::from_millis(4);
 /// The share of the bandwidth with which a writer's allowance refills.
 const WRITER_SHARE: f64 = 1.0 / 8.0;
-/// How many seconds of refilling a writer's allowance holds: together a 32nd of a second of the whole bandwidth.
+/// The capacity of a writer's allowance, in seconds of refill. This amounts to 1/32 s of the whole bandwidth.
 const WRITER_SECONDS: f64 = 0.25;
 
-/// Each copy that this member sends allows it this many more requests for help (`T9`).
+/// Helper requests earned for each copy sent (`T9`).
 const HELP_SHARE: f64 = 0.25;
-/// Most requests for help that may be saved up.
+/// Maximum helper requests that can be saved up.
 const HELP_CREDIT_MAX: f64 = 16.0;
 
 /// Records or bytes per second, smoothed over [`SMOOTHING_SECS`].
@@ -48,15 +49,16 @@ impl Rate {
     }
 }
 
-/// The rates and allowances of one member.
+/// This member's measured rates and remaining allowances.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
-    /// Records that leave for the first time, and records that come along the tree.
+    /// The rate of records sent for the first time.
     sent: Rate,
+    /// The rate of records received along the tree.
     pub arrivals: Rate,
-    /// Bytes that this member may send to all blocks at once.
+    /// Bytes that this member may spend on sending its writes to all blocks itself.
     allowance: Bucket,
-    /// How many members may be asked for help now.
+    /// The number of helper requests currently allowed.
     help_credit: f64,
 }
 
@@ -70,14 +72,14 @@ impl Pace {
         }
     }
 
-    /// Records that this many records leave for the first time, and this many copies of records in all.
+    /// Counts a send of `copies` record copies, of which `records` are sent for the first time.
     pub fn count_sent(&mut self, now: Mono, records: usize, copies: usize) {
         self.sent.count(now, records);
         self.help_credit = (self.help_credit + copies as f64 * HELP_SHARE).min(HELP_CREDIT_MAX);
     }
 
-    /// Whether another member may be asked to deliver a record to one that does not answer; uses up one such request. The number is limited
-    /// because while many members do not answer, helpers do not reach them either.
+    /// Uses up one helper request, or returns `false` if none is left. Requests are limited because when many
+    /// peers are unreachable, helpers cannot reach them either.
     pub fn may_delegate(&mut self) -> bool {
         let ok = self.help_credit >= 1.0;
         if ok {
@@ -86,25 +88,25 @@ impl Pace {
         ok
     }
 
-    /// How many records leave in a second, smoothed. The number of neighbours that each goes to does not count, because records share a datagram
-    /// only if they go to the same one.
+    /// The smoothed rate of distinct records sent. Fan-out does not count, because only records for the same
+    /// peer can share a datagram.
     pub fn records_per_second(&self, now: Mono) -> f64 {
         self.sent.per_second(now)
     }
 
-    /// Least time between two datagrams to one neighbour.
+    /// The current minimum interval between datagrams to one peer.
     pub fn interval(&self, now: Mono) -> Duration {
         let busy = ((self.records_per_second(now) - QUIET_RATE) / (BUSY_RATE - QUIET_RATE)).clamp(0.0, 1.0);
         INTERVAL_MAX.mul_f64(busy.powf(0.75))
     }
 
-    /// How long an acknowledgement may be held back to share a datagram.
+    /// How long an acknowledgement may wait to share a datagram.
     pub fn ack_delay(&self, now: Mono) -> Duration {
         let interval = self.interval(now);
         interval.min(ACK_DELAY).max(interval / 4)
     }
 
-    /// Takes this many bytes from the writer's allowance. Returns false if it has fewer.
+    /// Takes `bytes` from the writer's allowance. Returns `false` if not enough is left.
     pub fn take_allowance(&mut self, now: Mono, bytes: usize) -> bool {
         let ok = self.allowance.fill(now) >= bytes as f64;
         if ok {

@@ -1,4 +1,4 @@
-//! Records on their way along the relay tree: a record, its copy for one member, and the queue of entries written here.
+//! The records that the relay tree is sending, their per-peer copies, and the queue of local writes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,14 +11,15 @@ use crate::record::{Record, RumorId};
 use crate::time::Mono;
 use crate::wire::{Span, record_message_bytes};
 
-/// A record on its way along the relay tree, shared by all its copies.
+/// A record that is being replicated, shared by all its copies.
 #[derive(Debug)]
 pub(super) struct RelayRecord {
     pub record: Record,
     pub id: RumorId,
     /// Bytes of its RECORD message.
     pub bytes: usize,
-    /// Whether it began here: this member wrote it or let the newcomer in. Such a record waits for bandwidth as long as it must.
+    /// Whether the record originates here: a local write, or a member that joined through this one. Such a
+    /// record is never dropped for waiting too long.
     pub own: bool,
     /// When it was written here or arrived.
     pub since: Mono,
@@ -39,7 +40,7 @@ impl RelayRecord {
         }
     }
 
-    /// The member that wrote the record or is described by it, which is never sent it.
+    /// The member that wrote the record or is described by it. That member is never sent a copy.
     pub fn author(&self) -> MemberId {
         match &self.record {
             Record::Member(member) => member.id(),
@@ -48,21 +49,22 @@ impl RelayRecord {
     }
 }
 
-/// What a receiver is to do with a record.
+/// What the receiver should do with a record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Purpose {
-    /// Keep it, and pass it on to nobody.
+    /// Store it without forwarding.
     Keep,
-    /// Keep it, too. It comes from a helper, and if the receiver does not answer, that helper asks nobody else for help (`T9`).
+    /// Like `Keep`, but sent on another member's behalf, so a timeout does not involve further helpers
+    /// (`T9`).
     Help,
-    /// Send it to the member at this place on the ring, which does not answer the sender.
+    /// Deliver it to the member at this place on the ring, which the sender cannot reach.
     Reach(u32),
-    /// Bring it to all members of this span.
+    /// Forward it to all members in this span.
     Bring(Span),
 }
 
 impl Purpose {
-    /// The span by which RELAY expresses this purpose.
+    /// The span that encodes this purpose in a RELAY.
     pub fn span(self) -> Option<Span> {
         match self {
             Purpose::Keep | Purpose::Help => None,
@@ -72,12 +74,12 @@ impl Purpose {
     }
 }
 
-/// A record that is to be sent to one member.
+/// A record queued for one peer.
 #[derive(Clone, Debug)]
 pub(super) struct RecordCopy {
     pub relayed: Arc<RelayRecord>,
     pub purpose: Purpose,
-    /// How many times it was sent without an answer.
+    /// The number of attempts that have timed out.
     pub tries: u8,
 }
 
@@ -87,26 +89,28 @@ impl RecordCopy {
     }
 }
 
-/// Entries written here, which leave one after the other. There is one for each key: a key that is written again keeps its turn.
+/// A FIFO queue of local writes, with one entry per key. Overwriting a queued key keeps its position.
 #[derive(Debug, Default)]
 pub(super) struct WaitingEntries {
     queue: VecDeque<RelayRecord>,
     queued_bytes: usize,
-    /// The bucket and the turn of each queued entry. Its index in `queue` is its turn less `first_turn`.
+    /// An index of the queued entries, as (bucket, turn). An entry's position in `queue` is its turn minus
+    /// `first_turn`.
     turns: HashTable<(u16, usize)>,
     first_turn: usize,
-    /// Whether the queued entries are to leave in a batch (`T15`).
+    /// Whether the queued entries will be sent in a batch (`T15`).
     pub is_for_batches: bool,
     /// Whether a queued entry may be too large for a datagram.
     pub has_large: bool,
-    /// Entries that are queued for neighbours, in order; each is dropped once a copy has left.
+    /// The entries that have moved on to the peers' send queues, in order. Each is dropped once a copy has
+    /// been sent.
     begun: VecDeque<Arc<RelayRecord>>,
     begun_bytes: usize,
     begun_max: usize,
     entries_max: usize,
 }
 
-/// A table that is empty keeps room for this many entries.
+/// Capacity that the queue keeps while it is empty.
 const ROOM_KEPT: usize = 4;
 
 fn hash(bucket: u16) -> u64 {
@@ -115,12 +119,13 @@ fn hash(bucket: u16) -> u64 {
 }
 
 impl WaitingEntries {
-    /// Holds at most `entries_max` entries. The next one is queued for neighbours while fewer than `begun_max` bytes wait there.
+    /// Creates a queue for up to `entries_max` entries. It releases entries to the peers' send queues while
+    /// fewer than `begun_max` released bytes are unsent.
     pub fn new(entries_max: usize, begun_max: usize) -> WaitingEntries {
         WaitingEntries { begun_max, entries_max, ..WaitingEntries::default() }
     }
 
-    /// Adds an entry, or replaces the one of the same key. Returns false if too many wait.
+    /// Adds an entry, or replaces the one with the same key. Returns `false` if the queue is full.
     pub fn put(&mut self, relayed: RelayRecord) -> bool {
         let bucket = relayed.id.bucket;
         let index_of = |turn: usize| turn.wrapping_sub(self.first_turn);
@@ -142,12 +147,12 @@ impl WaitingEntries {
         true
     }
 
-    /// Bytes of the entries that are not queued for neighbours yet.
+    /// The size of the entries that have not been released to the peers' send queues.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
 
-    /// Removes the next entry if it has at most `room` bytes.
+    /// Pops the next entry if it fits in `room` bytes.
     pub fn take_fitting(&mut self, room: usize) -> Option<RelayRecord> {
         self.queue.front().filter(|first| first.bytes <= room)?;
         let first = self.queue.pop_front()?;
@@ -165,7 +170,7 @@ impl WaitingEntries {
         Some(first)
     }
 
-    /// Forgets the first entries of `begun` of which a copy has left, or for which no copy waits any more.
+    /// Drops the leading entries of `begun` that have been sent, or that have no queued copies left.
     pub fn drop_sent(&mut self) {
         while let Some(first) = self.begun.front()
             && (first.is_sent.load(Ordering::Relaxed) || Arc::strong_count(first) == 1)
@@ -175,12 +180,12 @@ impl WaitingEntries {
         }
     }
 
-    /// Whether the next entry may be queued for neighbours.
+    /// Whether the next entry may be released to the peers' send queues.
     pub fn is_ready(&self) -> bool {
         !self.queue.is_empty() && !self.is_for_batches && !self.has_large && self.begun_bytes < self.begun_max
     }
 
-    /// Takes the next entry to be queued for neighbours, if it may be.
+    /// Releases the next entry, if that is allowed now.
     pub fn take_next(&mut self) -> Option<Arc<RelayRecord>> {
         if !self.is_ready() {
             return None;
@@ -191,12 +196,12 @@ impl WaitingEntries {
         Some(relayed)
     }
 
-    /// How many entries have not left yet.
+    /// The number of entries that have not been sent yet.
     pub fn len(&self) -> usize {
         self.queue.len() + self.begun.len()
     }
 
-    /// When the oldest entry that has not left was written.
+    /// The write time of the oldest unsent entry.
     pub fn oldest(&self) -> Option<Mono> {
         let begun = self.begun.iter().find(|relayed| !relayed.is_sent.load(Ordering::Relaxed));
         begun.map(Arc::as_ref).or(self.queue.front()).map(|relayed| relayed.since)

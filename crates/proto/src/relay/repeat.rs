@@ -1,5 +1,5 @@
-//! What happens when no acknowledgement comes (`T7`-`T10`): a record is sent again, other members are asked to deliver it, and this
-//! member passes it on in place of one that does not answer.
+//! Handles missing acknowledgements (`T7`-`T10`): retransmits records, delivers them through helpers, and
+//! takes over the forwarding of unresponsive peers.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use crate::rng::Rng;
 use crate::roster::place_of;
 use crate::time::Mono;
 
-/// After this many attempts without an answer this member brings the record to the receiver's span itself, or asks others to deliver it.
+/// After this many timeouts, the sender takes over the peer's span and uses helpers to reach the peer.
 const TRIES_BEFORE_HELP: u8 = 2;
-/// Most attempts to send a record to one member.
+/// Maximum attempts to send a record to one peer.
 const TRIES_MAX: u8 = 5;
-/// Most attempts of a helper to send a record to one member.
+/// Maximum attempts when sending as a helper.
 const TRIES_HELPER: u8 = 3;
-/// How long ids are told again to a member that does not acknowledge them.
+/// How long unacknowledged IDs are retransmitted.
 const IDS_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Relay {
-    /// Handles all records whose receivers refused to pass them on, and all datagrams whose time-out has passed.
+    /// Takes over the spans that peers declined, and handles all datagrams that have timed out.
     pub(super) fn handle_unanswered(&mut self, now: Mono, view: &RelayContext<'_>, rng: &mut Rng) {
         for (from, copy) in std::mem::take(&mut self.returned) {
             self.act_for(now, view, from, &copy);
@@ -53,7 +53,7 @@ impl Relay {
         silent: bool,
         rng: &mut Rng,
     ) {
-        // A silent member does not get a second attempt, because the members of its span wait for the record.
+        // Skip the retry for a silent peer, because the members in its span are waiting for the record.
         copy.tries = if silent { TRIES_BEFORE_HELP.max(copy.tries + 1) } else { copy.tries + 1 };
         let living = view.roster.is_living(to);
         if living && copy.tries < TRIES_BEFORE_HELP {
@@ -61,7 +61,7 @@ impl Relay {
             return;
         }
         match copy.purpose {
-            // `to` is a helper and does not answer either, so another one is asked.
+            // The helper `to` is unresponsive too, so try another.
             Purpose::Reach(_) => {
                 if copy.tries < TRIES_MAX {
                     self.delegate(now, view, to, &copy, rng);
@@ -93,7 +93,7 @@ impl Relay {
         }
     }
 
-    /// Asks a random member that answers, other than `except`, to deliver a record.
+    /// Sends a copy to a random responsive helper other than `except`.
     fn delegate(
         &mut self,
         now: Mono,
@@ -116,8 +116,8 @@ impl Relay {
         }
     }
 
-    /// Passes a record on in place of `member`, which was to bring it to a span. It sends it to the members to which `member` would have
-    /// sent it, with the same spans, so that those who have it already only acknowledge it (`T8`).
+    /// Forwards a record on behalf of `member`. Uses the same blocks and spans as `member` would, so that
+    /// peers that already have the record treat it as a duplicate (`T8`).
     fn act_for(&mut self, now: Mono, view: &RelayContext<'_>, member: MemberId, copy: &RecordCopy) {
         if let Purpose::Bring(span) = copy.purpose {
             let blocks = tree::blocks(view.roster, member, span, self.width);
@@ -125,7 +125,7 @@ impl Relay {
         }
     }
 
-    /// This member passes on itself what another one was to bring to spans.
+    /// Queues the takeover of the spans that `to` should have forwarded.
     pub(super) fn give_back(&mut self, to: MemberId, copies: Vec<RecordCopy>) {
         let bring = copies.into_iter().filter(|copy| matches!(copy.purpose, Purpose::Bring(_)));
         self.returned.extend(bring.map(|copy| (to, copy)));

@@ -48,7 +48,8 @@ pub(super) fn entry(key: &str, version: u64, writer: MemberId) -> Record {
     }))
 }
 
-/// Brings a record from `centre` to a span; counts how often each member gets it. Returns the depth of the tree.
+/// Forwards a record from `centre` through a span, and counts each member's copies in `got`. Returns the
+/// depth of the tree.
 fn bring(roster: &Roster, centre: MemberId, span: Span, got: &mut BTreeMap<MemberId, usize>) -> usize {
     let mut depth = 0;
     for block in tree::blocks(roster, centre, span, 3) {
@@ -115,7 +116,7 @@ fn a_member_cuts_the_span_of_another_as_that_would_itself() {
         tree::blocks(roster, members[7], span, 3).iter().map(|block| block.span).collect()
     };
     assert!(spans(&mine).len() > 4 && spans(&mine) == spans(&theirs));
-    // Without that member the others still get it, once each.
+    // If that member is dead, the others still get one copy each.
     let mut without = roster(&members);
     without.set_liveness(Mono(1), members[7], Liveness::Dead);
     let mut got = BTreeMap::new();
@@ -148,11 +149,11 @@ struct Cluster {
     rosters: Vec<Roster>,
     budgets: Vec<Budget>,
     got: Vec<BTreeSet<RumorId>>,
-    /// The record ids that each member was told.
+    /// The record IDs announced to each member.
     told_ids: Vec<BTreeSet<RumorId>>,
     flying: BTreeMap<(u64, usize), (usize, Datagram)>,
     count: usize,
-    /// Senders and pairs of sender and receiver whose datagrams are lost.
+    /// Returns whether datagrams are lost between this sender and receiver.
     broken: Box<dyn Fn(usize, usize) -> bool>,
     loss: f64,
     rng: Rng,
@@ -273,7 +274,7 @@ impl Cluster {
         }
     }
 
-    /// The members that have this record.
+    /// The number of members that have this record.
     fn have(&self, id: RumorId) -> usize {
         self.got.iter().filter(|got| got.contains(&id)).count()
     }

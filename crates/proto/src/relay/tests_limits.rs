@@ -1,4 +1,4 @@
-//! Every table of the relay tree has a maximum, and a full one does no harm.
+//! Tests that every table of the relay tree is bounded, and behaves safely when full.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ fn keep(tag: u32) -> RecordCopy {
     RecordCopy::new(&relayed(tag), Purpose::Keep)
 }
 
-/// One of ten members. It sends nothing unless a test makes it.
+/// One member of a cluster of ten. It sends only when a test polls it.
 struct Site {
     relay: Relay,
     members: Vec<MemberId>,
@@ -47,7 +47,7 @@ impl Site {
         self.poll_with(now, Mono(0))
     }
 
-    /// Whether the oldest id may leave to this member at the time `ms`.
+    /// Whether the oldest pending ID may be sent to `to` at the time `ms`.
     fn tells(&self, to: MemberId, ms: u64) -> bool {
         let (me, round_trip) = (self.members[0], Duration::from_millis(1));
         let roster = &self.roster;
@@ -97,7 +97,7 @@ fn of_too_many_neighbours_the_one_idle_for_the_longest_time_goes() {
     for number in 0..NEIGHBOURS_MAX as u64 {
         assert!(neighbours.get_or_add(Mono(number), MemberId(number)).is_some());
     }
-    // The first is busy, so the second goes.
+    // The first peer is busy, so the second is evicted.
     assert!(neighbours.push(Mono(0), MemberId(0), keep(1), Duration::ZERO));
     assert!(neighbours.get_or_add(Mono(5_000), MemberId(5_000)).is_some());
     assert!(neighbours.get(MemberId(0)).is_some() && neighbours.get(MemberId(1)).is_none());
@@ -122,7 +122,7 @@ fn records_wait_while_too_many_datagrams_are_under_way() {
     }
     assert!(site.relay.put_entry(Mono(1), entry("key", 1, site.members[0]), id(1)));
     assert_eq!(site.poll(Mono(1)), None);
-    // After a second its id is due, too, and waits as well.
+    // After a second the record's ID is due too, and is blocked as well.
     let next = site.relay.deadline(Mono(0));
     assert_eq!(site.poll(next), None);
     let due = site.relay.deadline(Mono(0));
@@ -192,7 +192,7 @@ fn a_neighbour_is_owed_a_limited_number_of_ids_and_acknowledgements() {
     for tag in 0..2 * IDS_MAX as u32 {
         site.relay.queue_id(Mono(0), Tree::Entries, id(tag));
     }
-    // Handed over once they are a second old.
+    // The IDs move to the successor's queue once they are a second old.
     let later = Mono(0) + Duration::from_secs(2);
     site.poll(later);
     let (members, neighbours) = (&site.members, &mut site.relay.neighbours);
@@ -207,7 +207,7 @@ fn t11_ids_wait_for_a_member_that_answers_late_unless_too_many_wait() {
     let mut site = Site::new(&Config::lan());
     let (quick, late) = (site.members[1], site.members[2]);
     site.relay.neighbours.get_or_add(Mono(0), quick).unwrap().record_round_trip(Duration::from_millis(1));
-    // Its time-out is 603 ms.
+    // This peer's timeout is 603 ms.
     site.relay
         .neighbours
         .get_or_add(Mono(0), late)

@@ -1,28 +1,28 @@
-//! Spans of the ring and how they are cut into blocks (`T1`, `T2`): pure functions of the member table.
+//! Divides a span of the ring into blocks (`T1`, `T2`). These are pure functions of the member table.
 
 use crate::member::MemberId;
 use crate::roster::Roster;
 use crate::wire::Span;
 
-/// How many members of a block are tried to find one that answers.
+/// Maximum members of a block that are considered as its forwarder.
 const CANDIDATES_MAX: usize = 16;
 
-/// Members that stand side by side on the ring. One of them gets a record and brings it to the others.
+/// A run of adjacent members on the ring. One of them receives a record and forwards it to the rest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Block {
     /// Index of its first member on the ring.
     first: usize,
-    /// How many members it has.
+    /// The number of members in the block.
     pub members: usize,
-    /// Position of its middle member, from 0.
+    /// The offset of its middle member within the block.
     middle: usize,
-    /// The places from its first member to the last place before the next block, so that a member that only others know belongs to a
-    /// block, too.
+    /// The places from its first member to just before the next block. Leaving no gaps ensures that a member
+    /// unknown to the sender still falls in some block.
     pub span: Span,
 }
 
 impl Block {
-    /// The middle member, then those next to it on both sides, farther and farther away.
+    /// The candidates for forwarder: the middle member first, then outward on alternating sides.
     pub fn candidates<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
         let around =
             (1..self.members).flat_map(|step| [self.middle.checked_add(step), self.middle.checked_sub(step)]);
@@ -35,12 +35,12 @@ impl Block {
     }
 }
 
-/// The span of the whole ring that begins right after this place.
+/// The span that covers the whole ring, starting just after `place`.
 pub(super) fn ring_after(place: u32) -> Span {
     Span { first: place.wrapping_add(1), last: place }
 }
 
-/// The index of the first living member of a span, and how many living members the span has.
+/// The ring index of the first live member in a span, and the number of live members in it.
 pub(super) fn living_members(roster: &Roster, span: Span) -> (usize, usize) {
     let n = roster.living();
     let first = roster.living_below(span.first);
@@ -49,7 +49,7 @@ pub(super) fn living_members(roster: &Roster, span: Span) -> (usize, usize) {
     (first, count.min(n))
 }
 
-/// The living member at exactly this place.
+/// The live member at exactly this place.
 pub(super) fn member_at(roster: &Roster, place: u32) -> Option<MemberId> {
     match living_members(roster, Span { first: place, last: place }) {
         (_, 0) => None,
@@ -57,8 +57,8 @@ pub(super) fn member_at(roster: &Roster, place: u32) -> Option<MemberId> {
     }
 }
 
-/// Cuts the members on one side of the centre into blocks, the largest first. Returns for each block the distances from the centre to its
-/// middle, its nearest and its farthest member. `largest` is a power of `width`.
+/// Divides the members on one side of the centre into blocks, largest first. Returns each block as the
+/// distances from the centre to its (middle, nearest, farthest) member. `largest` must be a power of `width`.
 fn blocks_on_side(members: usize, largest: usize, width: usize) -> Vec<(usize, usize, usize)> {
     let (mut left, mut size, mut blocks) = (members, largest, Vec::new());
     while size > 0 {
@@ -76,8 +76,9 @@ fn blocks_on_side(members: usize, largest: usize, width: usize) -> Vec<(usize, u
     blocks
 }
 
-/// Cuts a span into blocks around the member `centre`, which is in none of them. All members that know the same others get the same
-/// blocks, so that one can act for another (`T8`). `width` is odd and at least 3.
+/// Divides a span into blocks around `centre`, which is in none of them. `width` must be odd and at least 3.
+///
+/// Members with the same member list compute the same blocks, so one can take over from another (`T8`).
 pub(super) fn blocks(roster: &Roster, centre: MemberId, span: Span, width: usize) -> Vec<Block> {
     let n = roster.living();
     let (first, count) = living_members(roster, span);
@@ -96,14 +97,15 @@ pub(super) fn blocks(roster: &Roster, centre: MemberId, span: Span, width: usize
     } else if before + usize::from(known) <= count {
         (at, known, before, count - before - usize::from(known))
     } else {
-        // `centre` lies outside of the span, because the sender of the span knows other members than this one.
+        // `centre` is outside the span, because the sender has a different member list.
         (first, false, 0, count)
     };
     let mut largest = 1;
     while (largest * width - 1) / 2 < left.max(right) {
         largest *= width;
     }
-    // Distances count from the centre. If the centre is not in the table, its index is that of the next member to the right.
+    // Distances count from the centre. If the centre is not in the table, its index is that of the next
+    // member to the right.
     let from_left = |distance: usize| (at + n - distance) % n;
     let from_right = |distance: usize| (at + distance - usize::from(!known)) % n;
     let place = |index: usize| roster.living_at(index).map_or(0, crate::roster::place_of);

@@ -1,4 +1,4 @@
-//! Datagrams that wait for their acknowledgement (`T6`, `T7`).
+//! Tracks the datagrams in flight until they are acknowledged or time out (`T6`, `T7`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,19 +9,19 @@ use crate::member::MemberId;
 use crate::tables::Timed;
 use crate::time::Mono;
 
-/// Most datagrams under way. When full, records wait until one is answered or given up.
+/// Maximum datagrams in flight. When full, records wait until one is acknowledged or times out.
 pub(super) const UNDER_WAY_MAX: usize = 4_096;
-/// A member that notices a passed time-out this late is itself overloaded. The acknowledgement may lie unread in its socket, or the
-/// receiver may be overloaded, too. So the member waits for as long again as it was late.
+/// If a timeout is noticed this late, this member is overloaded: the acknowledgement may be unread in its
+/// socket, or the peer may be overloaded too. The timeout is then extended by the lateness.
 const PROLONG_FROM: Duration = Duration::from_millis(20);
-/// A datagram this old is given up, even if the member noticed its time-out late.
+/// A timeout is never extended beyond this age of the datagram.
 const PROLONG_UNTIL: Duration = Duration::from_secs(1);
-/// Most datagrams that are remembered after they were given up, because a late answer still tells how long the round trip is now.
+/// Maximum timed-out datagrams remembered, because a late acknowledgement is still an RTT sample.
 const GIVEN_UP_MAX: usize = 256;
-/// An answer that comes later than this is ignored, as another datagram may have its number by then.
+/// Later acknowledgements are ignored, because the datagram number may have been reused.
 const LATE_ACK_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A datagram that waits for its acknowledgement.
+/// An unacknowledged datagram.
 #[derive(Debug)]
 pub(super) struct SentDatagram {
     pub to: MemberId,
@@ -30,11 +30,11 @@ pub(super) struct SentDatagram {
     pub ids: Vec<PendingId>,
 }
 
-/// All datagrams that wait for their acknowledgement, by number.
+/// All unacknowledged datagrams, by number.
 #[derive(Debug, Default)]
 pub(super) struct UnderWay {
     by_number: Timed<u16, SentDatagram>,
-    /// Number, receiver and time of sending of the datagrams that were given up last.
+    /// The most recent datagrams that timed out, as (number, receiver, send time).
     given_up: VecDeque<(u16, MemberId, Mono)>,
     last_number: u16,
 }
@@ -48,7 +48,7 @@ impl UnderWay {
         self.by_number.len()
     }
 
-    /// A number that no datagram under way has. There always is one, because at most [`UNDER_WAY_MAX`] are under way.
+    /// Returns an unused datagram number. One always exists, because at most [`UNDER_WAY_MAX`] are in use.
     pub fn free_number(&mut self) -> u16 {
         loop {
             self.last_number = self.last_number.wrapping_add(1);
@@ -58,18 +58,18 @@ impl UnderWay {
         }
     }
 
-    /// Records a datagram that leaves now, and waits so long for its acknowledgement.
+    /// Tracks a sent datagram, which times out after `wait`.
     pub fn insert(&mut self, number: u16, wait: Duration, sent: SentDatagram) {
         self.by_number.insert(number, sent.sent_at + wait, sent);
     }
 
-    /// Takes out the datagram that `from` acknowledges by this number.
+    /// Removes and returns the datagram that `from` acknowledged.
     pub fn take_answered(&mut self, from: MemberId, number: u16) -> Option<SentDatagram> {
         self.by_number.get(&number).filter(|sent| sent.to == from)?;
         self.by_number.remove(&number)
     }
 
-    /// Takes out a datagram whose time-out has passed.
+    /// Removes and returns a datagram that has timed out.
     pub fn take_expired(&mut self, now: Mono) -> Option<SentDatagram> {
         let (number, sent) = loop {
             let (number, due, sent) = self.by_number.take_due(now)?;
@@ -87,7 +87,7 @@ impl UnderWay {
         Some(sent)
     }
 
-    /// The round trip of a datagram that was given up and that `from` acknowledges now by its number.
+    /// Returns the round-trip time of a datagram that `from` acknowledged after it had timed out.
     pub fn take_late_round_trip(&mut self, now: Mono, from: MemberId, number: u16) -> Option<Duration> {
         let place = self.given_up.iter().position(|(given_up, to, _)| (*given_up, *to) == (number, from))?;
         let (.., at) = self.given_up.remove(place)?;

@@ -1,25 +1,26 @@
-//! The records, ids and claims that one datagram is being filled with.
+//! Collects records, IDs and claims for one datagram.
 
 use crate::budget::Class;
 use crate::member::{Claim, MemberId};
 use crate::record::{Record, RumorId};
 use crate::wire::{self, CLAIMS_MAX, Message};
 
-/// Bytes before the items of a list message: kind, length, and the flags of IHAVE and WANT or the count of CLAIMS. SEEN has only 3.
+/// Header size of a list message: kind, length, and the flags of IHAVE and WANT or the count of CLAIMS.
+/// SEEN's header has only 3 bytes.
 const LIST_HEAD_BYTES: usize = 4;
 const ID_BYTES: usize = 6;
 
-/// Bytes of an IHAVE or WANT with `count` ids; a SEEN has one less.
+/// The size of an IHAVE or WANT with `count` IDs. A SEEN is one byte smaller.
 pub(super) fn ids_bytes(count: usize) -> usize {
     LIST_HEAD_BYTES + ID_BYTES * count
 }
 
-/// How many ids fit a message of at most `room` bytes.
+/// The number of IDs that fit in a message of `room` bytes.
 pub(super) fn ids_that_fit(room: usize) -> usize {
     room.saturating_sub(LIST_HEAD_BYTES) / ID_BYTES
 }
 
-/// Records, ids and claims of one datagram, never more than fit.
+/// A datagram under construction. It rejects items that do not fit.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Content {
     room: usize,
@@ -55,7 +56,7 @@ impl Content {
         self.bytes + bytes <= self.room
     }
 
-    /// Adds a record whose RECORD message has `bytes` bytes; returns false if it does not fit.
+    /// Adds a record whose RECORD message takes `bytes`. Returns `false` if it does not fit.
     pub fn add_record(&mut self, hop: u8, record: Record, bytes: usize) -> bool {
         let fits = self.fits_record(bytes);
         if fits {
@@ -103,7 +104,7 @@ impl Content {
     }
 }
 
-/// A parcel that waits until the budget has its bytes.
+/// A datagram that is waiting for bandwidth.
 pub struct WaitingParcel {
     pub to: Vec<MemberId>,
     pub content: Content,

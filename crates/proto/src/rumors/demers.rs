@@ -1,24 +1,24 @@
-//! When a rumor grows cold by the rules of Demers et al. (1987), which `gossip.rumor` selects (`R5`).
+//! The rules of Demers et al. (1987) for when to stop gossiping a rumor, which `gossip.rumor` selects (`R5`).
 
 use crate::config::Loss;
 use crate::rng::Rng;
 
-/// What the members that were told a rumor in one cycle answered.
+/// The feedback from the peers that were sent a rumor in one round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// No contact, or no answer.
+    /// No peer was contacted, or none responded.
     Nothing,
     /// At least one peer lacked the rumor.
     Useful,
-    /// Each peer held it already.
+    /// Every peer already had it.
     Useless,
 }
 
 /// The rule by which a rumor goes cold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rule {
-    /// Only contacts with members that knew the rumor count, and one that lacked it resets the counter. If false ("blind" in the paper),
-    /// each contact counts.
+    /// If `true`, only contacts with peers that knew the rumor count, and a peer that lacked it resets the
+    /// counter. If `false` ("blind" in the paper), every contact counts.
     pub feedback: bool,
     /// Whether the rumor goes cold after k contacts (counter) or with probability 1/k after each (coin).
     pub loss: Loss,
@@ -27,8 +27,9 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Judges one cycle of a rumor, whose counter is `count`, and returns whether the rumor goes cold. Several contacts in one cycle count
-    /// once, and reset the counter if any was useful (the footnote to the paper's table 3).
+    /// Updates a rumor's counter after one round, and returns whether the rumor goes cold. Several contacts
+    /// in one round count once, and reset the counter if any was useful (see the footnote to the paper's
+    /// table 3).
     pub fn goes_cold(&self, count: &mut u8, outcome: Outcome, rng: &mut Rng) -> bool {
         match outcome {
             Outcome::Nothing => return false,
@@ -53,7 +54,7 @@ impl Rule {
 mod tests {
     use super::*;
 
-    /// After how many contacts a rumor is cold.
+    /// The number of contacts after which the rumor goes cold.
     fn cold_after(rule: Rule, contacts: &[Outcome]) -> Option<usize> {
         let (mut count, mut rng) = (0, Rng::from_number(1));
         contacts.iter().position(|outcome| rule.goes_cold(&mut count, *outcome, &mut rng)).map(|at| at + 1)

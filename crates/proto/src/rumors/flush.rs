@@ -1,5 +1,5 @@
-//! The flush (`R2`): a rumor leaves shortly after its birth, to a few random members, which all get the same datagrams. When there are
-//! too many datagrams for that, each of them goes to only one of the members ("striped").
+//! The flush (`R2`), which sends new rumors to a few random peers shortly after they are added. All peers
+//! normally get the same datagrams. A large flush is *striped* instead: each datagram goes to only one peer.
 
 use super::Rumors;
 use super::content::{Content, WaitingParcel};
@@ -11,28 +11,28 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// When more datagrams of payload than this wait, each goes to only one of the members.
+/// A flush is striped if its full records need more than this many datagrams.
 const STRIPE_FROM_DATAGRAMS: usize = 4;
 
-/// The state of one of the two lanes: lane 0 is for claims and member records, lane 1 for entries.
+/// The send state for one class of rumors. Queue 0 has claims and member records, and queue 1 has entries.
 pub(super) struct Lane {
     pub class: Class,
     due: Mono,
     last_flush_at: Option<Mono>,
-    /// Whether a flush has begun and not ended.
+    /// Whether a flush is in progress.
     active: bool,
-    /// The members to which the current flush goes.
+    /// The targets of the current flush.
     peers: Vec<MemberId>,
     /// Whether each datagram of the current flush goes to only one of `peers`.
     striped: bool,
     /// Whether a datagram had to wait for bandwidth since `peers` were chosen.
     pub stalled: bool,
     pub pending: Option<WaitingParcel>,
-    /// When the budget will have the bytes of `pending`.
+    /// When the budget will allow `pending`.
     pub tokens_at: Mono,
-    /// Numbers of the rumors that the current tick has still to tell; the last one is told next.
+    /// The sequence numbers of the rumors that the current tick still has to send, in reverse order.
     pub tick: Vec<u64>,
-    /// Whether the datagram built last was one of a tick; then a flush goes next.
+    /// Whether the last datagram was built for a tick, in which case a flush goes next.
     pub built_tick_last: bool,
 }
 
@@ -53,7 +53,8 @@ impl Lane {
         }
     }
 
-    /// Schedules a flush unless one is due or has begun: after a random part of `flush_jitter`, but not within `flush_gap` of the last one.
+    /// Schedules a flush, unless one is scheduled or in progress. It starts after a random delay of up to
+    /// [`FLUSH_JITTER`], and at least [`FLUSH_GAP`] after the last one.
     pub fn schedule(&mut self, now: Mono, gossip: &Gossip, rng: &mut Rng) {
         if self.due == Mono::FAR && !self.active {
             let after_gap = self.last_flush_at.map_or(Mono(0), |last| last + gossip.flush_gap);
@@ -65,7 +66,7 @@ impl Lane {
         now >= self.due
     }
 
-    /// Brings a scheduled flush forward to `now`, so that it can share datagrams with that of the other lane.
+    /// Moves a scheduled flush forward to `now`, so that it can share datagrams with the other queue's flush.
     pub fn bring_forward(&mut self, now: Mono) {
         if self.due != Mono::FAR {
             self.due = now;
@@ -77,7 +78,8 @@ impl Lane {
     }
 }
 
-/// Adds a rumor to a datagram: a claim whole, a record whole or as its id. Returns false if it does not fit.
+/// Adds a rumor to a datagram. A record is added in full if `whole`, and otherwise by ID. Returns `false` if
+/// it does not fit.
 pub(super) fn add_to_datagram(content: &mut Content, hot: &Rumor, whole: bool) -> bool {
     match &hot.item {
         Item::Claim(claim) => content.add_claim(claim),
@@ -90,7 +92,8 @@ pub(super) fn add_to_datagram(content: &mut Content, hot: &Rumor, whole: bool) -
 }
 
 impl Rumors {
-    /// Starts a lane's flush when it is due, and ends it when nothing is left. Returns whether there is a datagram to build.
+    /// Starts a queue's flush when it is due, and ends it when the queue is empty. Returns whether there is a
+    /// datagram to build.
     pub(super) fn flush_is_ready(&mut self, lane: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
         let waiting = self.hot.is_waiting(lane);
         let payload = self.hot.payload_waiting(lane);
@@ -106,7 +109,7 @@ impl Rumors {
         if !state.active && now < state.due {
             return false;
         }
-        // A flush that had to wait for bandwidth chooses members anew, as if it had just begun.
+        // A flush that had to wait for bandwidth picks new peers, as if it had just started.
         if !state.active || state.stalled {
             state.active = true;
             state.stalled = false;
@@ -117,7 +120,7 @@ impl Rumors {
         true
     }
 
-    /// The next datagram of the current flush.
+    /// Builds the next datagram of the current flush.
     pub(super) fn build_flush(
         &mut self,
         lane: usize,
@@ -160,7 +163,7 @@ impl Rumors {
         WaitingParcel { to: peers, content, class }
     }
 
-    /// Adds payloads and ids of a lane, oldest first, as long as they fit.
+    /// Adds as many unflushed records and IDs as fit, oldest first.
     fn fill_by_age(&mut self, content: &mut Content, lane: usize) {
         let (whole, ids) = QUEUES[lane];
         let (mut payloads_fit, mut ids_fit) = (true, true);
@@ -195,8 +198,8 @@ impl Rumors {
     }
 }
 
-/// Random members. With the relay tree one of them is the next member on the ring: where each member tells the next one, no member is
-/// missed by everybody and has to wait for a tick.
+/// Picks random peers for a flush. If the relay tree is enabled, one of them is the ring successor. Every
+/// member is some member's successor, so none is missed by all random picks and has to wait for a tick.
 fn flush_peers(gossip: &Gossip, roster: &Roster, rng: &mut Rng) -> Vec<MemberId> {
     let mut peers = roster.pick_hearers(rng, gossip.flush_peers);
     let next = roster.next_on_ring().filter(|next| gossip.has_tree() && !peers.contains(next));

@@ -1,5 +1,5 @@
-//! The hot list (`R1`): at most one rumor per member that a claim is about, per member name and per key. It finds rumors by each of
-//! these, by id and by age.
+//! The hot list (`R1`): the rumors that are being gossiped, indexed by subject, ID and age. It holds at most
+//! one rumor for each liveness claim, member name and state key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -11,37 +11,39 @@ use crate::member::{Claim, MemberId};
 use crate::record::{Record, RumorId};
 use crate::time::{Mono, Stamp};
 
-/// What a rumor tells.
+/// The content of a rumor.
 #[derive(Clone, Debug)]
 pub(super) enum Item {
     Claim(Claim),
     Record(Record, RumorId),
 }
 
-/// A rumor: a claim or a record that is being told to others. After a cut has healed there is one for each member, so it is kept small.
+/// A claim or record that is being gossiped. The struct is kept small, because there is one for every member
+/// after a partition heals.
 #[derive(Clone, Debug)]
 pub(super) struct Rumor {
     pub item: Item,
     pub hop: u8,
     /// Size of its RECORD message; 0 for claims.
     pub bytes: u32,
-    /// Whether it does not fit a datagram (`R6`).
+    /// Whether it is too large for a datagram (`R6`).
     pub large: bool,
-    /// Whether its first flush carries the payload, not only the id.
+    /// Whether its first flush carries the full record instead of only the ID.
     pub whole: bool,
     /// Whether this member wrote it.
     pub own: bool,
     pub flushed: bool,
-    /// In how many ticks it was told; each WANT takes one off.
+    /// The number of ticks that have sent it. A WANT subtracts one.
     pub rounds: u8,
     pub since: Mono,
-    /// The last tick in which a WANT gave this rumor one more round, which happens at most once per tick. 0: none yet.
+    /// The last tick in which a WANT extended this rumor, or 0 if none has. This limits extensions to one per
+    /// tick.
     pub extended_in_tick: u16,
-    /// How many members were told since the last tick.
+    /// The number of peers that it was sent to since the last tick.
     pub contacts: u8,
-    /// How many of them answered SEEN, because they knew it already.
+    /// How many of those peers responded with SEEN, because they knew it.
     pub seen: u8,
-    /// How many of them answered WANT, because they lacked it.
+    /// How many of those peers responded with WANT, because they lacked it.
     pub wants: u8,
     /// The counter of Demers' rules.
     pub demers_count: u8,
@@ -75,7 +77,7 @@ impl Rumor {
         }
     }
 
-    /// Counts a WANT for this rumor, which gives it one more round, at most once per tick (`R3`).
+    /// Counts a WANT, which extends the rumor by one round, at most once per tick (`R3`).
     pub fn count_want(&mut self, tick: u16) {
         self.wants = self.wants.saturating_add(1);
         if self.extended_in_tick != tick {
@@ -129,28 +131,30 @@ pub(super) const MEMBERS_IDS: usize = 2;
 pub(super) const ENTRIES_WHOLE: usize = 3;
 pub(super) const ENTRIES_IDS: usize = 4;
 
-/// For each lane the queue of records to be sent whole and the queue of records to be announced as ids.
+/// For members and for entries: the queue of records to send in full, and the queue of those to announce by
+/// ID.
 pub(super) const QUEUES: [(usize, usize); 2] = [(MEMBERS_WHOLE, MEMBERS_IDS), (ENTRIES_WHOLE, ENTRIES_IDS)];
 
-/// All rumors of one member. Each has a number, by which the indexes name it; older rumors have smaller numbers.
+/// All hot rumors. The indexes refer to a rumor by its sequence number, which increases with each new rumor.
 #[derive(Default)]
 pub(super) struct HotList {
-    /// In boxes: nodes of a map to which only larger keys are added are half empty.
+    /// Boxed, because a B-tree that only gets increasing keys leaves its nodes half empty.
     all: BTreeMap<u64, Box<Rumor>>,
-    /// Finds the numbers by [`Subject`].
+    /// Sequence numbers, by [`Subject`].
     by_subject: HashTable<u64>,
     subject_hasher: RandomState,
     by_id: BTreeMap<RumorId, u64>,
-    /// For each kind the rumors that count against its limit, oldest first. Entries written here are added after their first flush.
+    /// For each kind, the rumors that count toward its limit, oldest first. Local writes count only after
+    /// their first flush.
     by_age: [BTreeSet<u64>; 3],
     /// The queues of rumors that wait for their first flush.
     waiting: [BTreeSet<u64>; 5],
     /// Bytes of the RECORD messages in each queue of `waiting`.
     waiting_bytes: [usize; 5],
-    /// Entries written here that wait for their first flush.
+    /// Local writes that await their first flush.
     own_waiting: BTreeSet<u64>,
     last_number: u64,
-    /// The most rumors in each set of `by_age`.
+    /// The size limit of each set in `by_age`.
     max_by_kind: [usize; 3],
     own_waiting_max: usize,
 }
@@ -164,20 +168,22 @@ impl HotList {
         }
     }
 
-    /// Whether an entry written here may still join those that wait for their first flush.
+    /// Whether a local write to `entry` can be queued for its first flush.
     pub fn has_room_for_own(&self, entry: Subject<'_>) -> bool {
         self.own_waiting.len() < self.own_waiting_max
             || self.about(entry).is_some_and(|number| self.own_waiting.contains(&number))
     }
 
-    /// Number of the rumor about this subject.
+    /// The sequence number of the rumor about this subject.
     fn about(&self, subject: Subject<'_>) -> Option<u64> {
         let is_it = |number: &u64| self.all.get(number).is_some_and(|hot| hot.subject() == subject);
         self.by_subject.find(self.subject_hasher.hash_one(subject), is_it).copied()
     }
 
-    /// Adds a rumor in place of an older one about the same member or key. If the older one still waits for its first flush, the new one
-    /// takes its turn; otherwise a key that is written all the time would never leave. Returns how many of the oldest rumors were dropped.
+    /// Adds a rumor, replacing any older one about the same subject. Returns the number of rumors evicted.
+    ///
+    /// If the older rumor is still unflushed, the new one takes its place in the queue. Otherwise a key that
+    /// is written constantly would never be sent.
     pub fn insert(&mut self, mut hot: Rumor) -> u64 {
         let number = match self.remove_about(hot.subject()) {
             Some((number, old)) if !old.flushed => {
@@ -218,8 +224,8 @@ impl HotList {
         dropped
     }
 
-    /// Takes a rumor out of the waiting queues after its first flush. An entry written here counts against the limit from now on; returns
-    /// how many of the oldest rumors were dropped for it.
+    /// Dequeues a rumor after its first flush. A local write now counts toward the size limit, so this
+    /// returns the number of rumors evicted.
     pub fn mark_flushed(&mut self, number: u64) -> u64 {
         let Some(hot) = self.all.get_mut(&number) else { return 0 };
         hot.flushed = true;
@@ -231,7 +237,7 @@ impl HotList {
         0
     }
 
-    /// Takes a rumor out of the queue in which it waits for its first flush. Returns whether it is an entry written here.
+    /// Removes a rumor from its flush queue. Returns whether it is a local write.
     fn take_waiting(&mut self, number: u64, queue: usize, bytes: u32) -> bool {
         self.waiting[queue].remove(&number);
         self.waiting_bytes[queue] -= bytes as usize;
@@ -247,7 +253,7 @@ impl HotList {
         if self.by_subject.is_empty() {
             self.by_subject = HashTable::new();
         }
-        // Two records may have the same id by chance; then `by_id` has the later one.
+        // If two records share an ID by chance, `by_id` points to the later one.
         if let Item::Record(_, id) = &hot.item
             && self.by_id.get(id) == Some(&number)
         {
@@ -266,14 +272,14 @@ impl HotList {
         self.remove(number).map(|hot| (number, hot))
     }
 
-    /// Numbers of the rumors about entries whose stamp is `stamp` or earlier.
+    /// The sequence numbers of the rumors about entries stamped at or before `stamp`.
     pub fn entries_until(&self, stamp: Stamp) -> Vec<u64> {
         let old =
             |hot: &Rumor| matches!(&hot.item, Item::Record(Record::Entry(e), _) if e.version.stamp <= stamp);
         self.all.iter().filter(|(_, hot)| old(hot)).map(|(number, _)| *number).collect()
     }
 
-    /// Whether the rumor about this subject tells the record with this id.
+    /// Whether the rumor about this subject is the record with this ID.
     pub fn carries(&self, subject: Subject<'_>, id: RumorId) -> bool {
         self.about(subject).is_some_and(|number| self.by_id.get(&id) == Some(&number))
     }
@@ -291,17 +297,17 @@ impl HotList {
         self.get_mut(number)
     }
 
-    /// Number of the oldest rumor in a queue of those that wait for their first flush.
+    /// The sequence number of the oldest rumor that awaits its first flush in this queue.
     pub fn first_waiting(&self, queue: usize) -> Option<u64> {
         self.waiting[queue].first().copied()
     }
 
-    /// Bytes of the records that a lane has yet to send whole.
+    /// The size of the unflushed records that will be sent in full, for members (0) or entries (1).
     pub fn payload_waiting(&self, lane: usize) -> usize {
         self.waiting_bytes[QUEUES[lane].0]
     }
 
-    /// Whether a rumor of this lane waits for its first flush.
+    /// Whether any rumor awaits its first flush, for members (0) or entries (1).
     pub fn is_waiting(&self, lane: usize) -> bool {
         let (whole, ids) = QUEUES[lane];
         !self.waiting[whole].is_empty()
@@ -309,8 +315,8 @@ impl HotList {
             || (lane == 0 && !self.waiting[CLAIMS].is_empty())
     }
 
-    /// Numbers of the rumors of a lane that had their first flush and were born at `before` or earlier. Claims come first, then member
-    /// records, then entries; within each kind those with the fewest rounds, then the oldest.
+    /// The sequence numbers of the flushed rumors added at or before `before`, for members (0) or entries
+    /// (1). They are ordered by kind (claims, member records, entries), then by fewest rounds, then by age.
     pub fn for_tick(&self, lane: usize, before: Mono) -> Vec<u64> {
         let kinds = if lane == 0 { CLAIM..=MEMBER } else { ENTRY..=ENTRY };
         let mut chosen: Vec<(usize, u8, u64)> = kinds
@@ -328,7 +334,7 @@ impl HotList {
         self.own_waiting.first().and_then(|number| self.all.get(number)).map(|hot| hot.since)
     }
 
-    /// Whether entries are told by rumors.
+    /// Whether any entry is hot.
     pub fn has_entries(&self) -> bool {
         !self.by_age[ENTRY].is_empty() || !self.own_waiting.is_empty()
     }

@@ -1,8 +1,11 @@
-//! Rumors (`R1`-`R6`): claims and records that are new here and still told to others. A flush tells a rumor soon after it is born,
-//! ticks tell it again while it is hot, and WANT asks for records of which only the id was announced.
+//! Random gossip of liveness claims and records (`R1`-`R6`).
 //!
-//! Everything that leaves goes through [`Rumors::poll_datagram`], one datagram's content at a time, each paid from the
-//! [`Budget`]. Two lanes keep members' news apart from users' entries: claims and member records never wait behind entries.
+//! A *rumor* is a recent update that this member is still gossiping. A *flush* sends it soon after it is
+//! added, and periodic *ticks* repeat it while it is *hot*. A member that receives only a record's ID
+//! requests the record with WANT.
+//!
+//! All output goes through [`Rumors::poll_datagram`], one datagram at a time, and is charged to the
+//! [`Budget`]. There are two flush queues, so that claims and member records never wait behind entries.
 
 mod content;
 pub mod demers;
@@ -36,71 +39,74 @@ use flush::Lane;
 use hot::{HotList, Item, Rumor, Subject};
 use wants::Wants;
 
-/// Hop count of a record sent for a WANT when it is no longer hot (`R4`).
+/// The hop count sent with a requested record that is no longer hot (`R4`).
 pub const HOP_REQUESTED: u8 = 200;
 
-/// Flushes and ticks of entries leave the budget for this many datagrams to the answers to WANTs, because those carry records that
-/// are surely missing. Without this reserve 100 members at 400 updates/s, 100 kB/s and 5 % loss complete 92 % of the updates, with it all.
+/// Datagrams' worth of budget that flushes and ticks of entries leave for responses to WANTs, whose records
+/// are known to be missing. With 100 members, 400 updates/s, 100 kB/s and 5% loss, this reserve raises the
+/// share of completed updates from 92% to 100%.
 const RESERVED_FOR_ANSWERS: usize = 2;
 
-/// One datagram's content and its destinations. It fits [`Config::room`], and its bytes are charged to the budget already.
+/// The messages of one datagram, and its destinations. It fits in [`Config::room`], and is already charged to
+/// the budget.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Parcel {
-    /// All get the same content; never empty.
+    /// The destinations, which all get the same messages. Never empty.
     pub to: Vec<MemberId>,
-    /// Records, ids, claims, wants.
     pub messages: Vec<Message>,
-    /// The class of the budget to which its bytes were charged.
+    /// The traffic class that it was charged to.
     pub class: Class,
 }
 
-/// The rumors of one member.
+/// The rumor state machine.
 pub struct Rumors {
     gossip: Gossip,
-    /// Bytes for messages in a datagram.
+    /// Maximum payload of a datagram.
     room: usize,
-    /// Bytes charged per datagram beside its messages.
+    /// Bytes charged for each datagram in addition to its payload.
     overhead: usize,
     hot: HotList,
     lanes: [Lane; 2],
     wants: Wants,
-    /// Answers, already paid for.
+    /// Responses to WANTs, already charged to the budget.
     replies: VecDeque<Parcel>,
     living: usize,
     spread: Spread,
-    /// Fixed random phase of the ticks, drawn with the first rumor.
+    /// The random phase of the ticks, chosen once when the first rumor is added.
     tick_phase: Option<Duration>,
     tick_due: Mono,
     tick_number: u16,
     tick_peers: Vec<MemberId>,
-    /// Whether the sender of the datagram that is being handled asks to be told by SEEN what was known here already.
+    /// Whether the sender of the current datagram wants a SEEN for the rumors that were already known.
     sender_wants_feedback: bool,
     shortage: Option<Shortage>,
-    /// What this member has sent and received by flushes, ticks, WANT and IHAVE since its start.
+    /// Counters for flushes, ticks, WANT and IHAVE.
     pub metrics: RumorMetrics,
 }
 
-/// A period without a gap of [`BACKLOG_DELAY_MAX`] between two lacks of bandwidth or of room in the hot list.
+/// A period in which rumors were repeatedly dropped, because bandwidth ran out or the hot list was full. It
+/// ends after [`BACKLOG_DELAY_MAX`] without a drop.
 #[derive(Clone, Copy)]
 struct Shortage {
     since: Mono,
     latest: Mono,
 }
 
-/// How far payloads are pushed and how long a rumor lives. Both depend on how many members are living.
+/// Gossip parameters that depend on the number of live members.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Spread {
-    /// Hops at which the payload is always pushed: h.
+    /// The number of hops for which full records are always pushed.
     levels: u8,
-    /// Probability that the payload is pushed at hop h: q.
+    /// The probability that a full record is pushed on the hop after `levels`.
     chance: f64,
-    /// Ticks a rumor lives: R.
+    /// The number of ticks for which a rumor stays hot.
     rounds: u8,
 }
 
 impl Spread {
-    /// Chooses h and q so that payloads are pushed about `share * living` times: f times at the first hop, f^2 at the second, and so on,
-    /// where f is `flush_peers`, or the number of other members if that is smaller. R = ceil(ln N / 3) + 1.
+    /// Chooses `levels` and `chance` so that a record is pushed about `share * living` times in total: f
+    /// times on the first hop, f^2 on the second, and so on. f is `flush_peers`, capped at the number of
+    /// peers. `rounds` is ceil(ln N / 3) + 1.
     fn new(living: usize, flush_peers: usize, share: f64) -> Spread {
         let peers = flush_peers.min(living.saturating_sub(1)).max(1) as f64;
         let mut left = share.max(0.0) * living as f64;
@@ -116,7 +122,7 @@ impl Spread {
 }
 
 impl Rumors {
-    /// Starts without any rumor.
+    /// Creates a state machine with no rumors.
     pub fn new(config: &Config) -> Rumors {
         Rumors {
             gossip: config.gossip,
@@ -138,20 +144,24 @@ impl Rumors {
         }
     }
 
-    /// Makes a claim hot; replaces an older one about the same member (`R1`).
+    /// Starts gossiping a claim, replacing any older claim about the same member (`R1`).
     pub fn put_claim(&mut self, now: Now, claim: Claim, rng: &mut Rng) {
         self.insert(now, Rumor::new(Item::Claim(claim), now.mono), 0, rng);
     }
 
-    /// Makes a member record hot; replaces an older one of the same name. `hop`: 0 if it is news of this member, else the hop it
-    /// came with + 1 (saturating).
+    /// Starts gossiping a member record, replacing any older record with the same name. `hop` is 0 if the
+    /// record originates here, and otherwise the received hop count plus one (saturating).
     pub fn put_member(&mut self, now: Now, member: Member, id: RumorId, hop: u8, own: bool, rng: &mut Rng) {
         self.put_record(now, Record::Member(member), id, hop, own, rng);
     }
 
-    /// Makes an entry hot; replaces an older one of the same key. `hop`: 0 if written here, the hop it came with + 1
-    /// (saturating), or [`crate::wire::HOP_COLD`] if an anti-entropy session brought it: then only its id is announced. Returns false if too
-    /// many entries written here wait for their first flush: this one stays local until anti-entropy finds it.
+    /// Starts gossiping an entry, replacing any older version of its key.
+    ///
+    /// `hop` is 0 for a local write, and otherwise the received hop count plus one (saturating). For an entry
+    /// from anti-entropy it is [`crate::wire::HOP_COLD`], and only the ID is gossiped.
+    ///
+    /// Returns `false` if too many local writes await their first flush. The entry is then left to
+    /// anti-entropy.
     pub fn put_entry(
         &mut self,
         now: Now,
@@ -197,7 +207,8 @@ impl Rumors {
         }
     }
 
-    /// Records that `count` rumors were dropped or not sent, for lack of bandwidth or of room in the hot list.
+    /// Records that `count` rumors were dropped or not sent, because bandwidth ran out or the hot list was
+    /// full.
     fn record_shortage(&mut self, now: Mono, count: u64) {
         if count > 0 {
             let since = self
@@ -208,25 +219,28 @@ impl Rumors {
         }
     }
 
-    /// Forgets the claim about `id`.
+    /// Stops gossiping the claim about `id`.
     pub fn drop_claim(&mut self, id: MemberId) {
         self.hot.remove_about(Subject::Claim(id));
     }
 
-    /// Forgets the rumors about entries whose stamp is `stamp` or earlier (`S7`).
+    /// Stops gossiping the entries stamped at or before `stamp` (`S7`).
     pub fn drop_entries_until(&mut self, stamp: Stamp) {
         for number in self.hot.entries_until(stamp) {
             self.hot.remove(number);
         }
     }
 
-    /// Forgets the rumor about `key`, because a version that is no rumor replaced its entry. Nobody can send the old version any more, so
-    /// members would go on asking for it, and as each WANT gives a rumor one more round (`R3`), it would never grow cold.
+    /// Stops gossiping `key`, whose entry was replaced by a version that is not gossiped.
+    ///
+    /// The old version can no longer be sent, so peers would keep requesting it. Each WANT extends a rumor by
+    /// a round (`R3`), so it would stay hot forever.
     pub fn drop_entry(&mut self, key: &Key) {
         self.hot.remove_about(Subject::Entry(key));
     }
 
-    /// Forgets the rumor about the member record of this name unless its id is `id`; [`Rumors::drop_entry`] has the reason.
+    /// Stops gossiping the member record with this name, unless its ID is `id`. See [`Rumors::drop_entry`]
+    /// for the reason.
     pub fn drop_member(&mut self, name: &Arc<str>, id: RumorId) {
         let subject = Subject::Member(name);
         if !self.hot.carries(subject, id) {
@@ -234,42 +248,42 @@ impl Rumors {
         }
     }
 
-    /// `from` announced records that are missing here (`R4`): asks it for each, or makes it the next member to ask if another one was
-    /// asked already. Large records are not asked for here; `transfer` fetches them over a stream (`R6`).
+    /// Requests the `unknown` records that `from` announced (`R4`). If a record is already requested, `from`
+    /// becomes the target of the next retry. Large records are fetched by `transfer` instead (`R6`).
     pub fn handle_ihave(&mut self, now: Now, from: MemberId, unknown: &[RumorId]) {
         for &id in unknown {
             self.wants.handle_announced(now.mono, from, id);
         }
     }
 
-    /// A record arrived, known or not: nobody needs to be asked for it any more.
+    /// Stops requesting a record that has arrived, whether or not it was new.
     pub fn handle_arrived(&mut self, _now: Now, id: RumorId) {
         self.wants.stop_asking(id);
     }
 
-    /// Whether others are to tell this member by SEEN which of its rumors they knew already.
+    /// Whether peers should report with SEEN which of this member's rumors they already knew.
     pub fn wants_feedback(&self) -> bool {
         matches!(self.gossip.interest, Interest::Demers { feedback: true, .. })
     }
 
-    /// Records whether the sender of the datagram handled next wants SEEN for rumors that are known here.
+    /// Sets whether the sender of the next datagram wants SEEN feedback.
     pub fn set_sender_feedback(&mut self, wants_feedback: bool) {
         self.sender_wants_feedback = wants_feedback;
     }
 
-    /// `from` sent a record as a rumor that this member already had. If `from` wants feedback, SEEN tells it.
+    /// Queues a SEEN for a gossiped record that was already known, if `from` wants feedback.
     pub fn handle_known_record(&mut self, from: MemberId, id: RumorId) {
         self.handle_known_ids(from, &[id]);
     }
 
-    /// `from` announced ids of records that this member already had. If `from` wants feedback, SEEN tells it.
+    /// Queues a SEEN for announced IDs that were already known, if `from` wants feedback.
     pub fn handle_known_ids(&mut self, from: MemberId, known: &[RumorId]) {
         if self.sender_wants_feedback {
             self.wants.queue_seen(from, known);
         }
     }
 
-    /// SEEN: another member had these records before this one told it of them. Only Demers' rules use this feedback.
+    /// Handles a SEEN, which lists rumors that a peer already knew. Only Demers' rules use this feedback.
     pub fn handle_seen(&mut self, _now: Now, ids: &[RumorId]) {
         if self.wants_feedback() {
             for id in ids {
@@ -280,8 +294,8 @@ impl Rumors {
         }
     }
 
-    /// WANT: sends `from` the records that it asks for (`R4`), from the hot list or else from `find`. Leaves out what the budget does not
-    /// allow and records that do not fit a datagram. An id that is named twice is answered once.
+    /// Handles a WANT by sending the requested records, from the hot list or else from `find` (`R4`). Skips
+    /// duplicate IDs, records that are too large for a datagram, and any that exceed the budget.
     pub fn handle_want(
         &mut self,
         now: Now,
@@ -332,26 +346,25 @@ impl Rumors {
         }
     }
 
-    /// Sets the longest recent round-trip time. A WANT is repeated after 1.1 times that and 20 ms.
+    /// Sets the longest recent round-trip time. A WANT is retried after 1.1 times that, plus 20 ms.
     pub fn set_rtt(&mut self, rtt_max: Duration) {
         self.wants.set_rtt(rtt_max);
     }
 
-    /// When [`Rumors::handle_timeout`] and [`Rumors::poll_datagram`] are to be called next: for a flush, a tick, a WANT to be repeated,
-    /// or because the budget allows to send again.
+    /// When to next call [`Rumors::handle_timeout`] and [`Rumors::poll_datagram`]: for a flush, a tick, a
+    /// WANT retry, or a budget refill.
     pub fn deadline(&self) -> Mono {
         let lanes = self.lanes.iter().map(Lane::deadline).min().unwrap_or(Mono::FAR);
         let asks = if self.wants.outbox_is_empty() { Mono::FAR } else { self.wants.tokens_at };
         lanes.min(asks).min(self.wants.deadline()).min(self.tick_due)
     }
 
-    /// Repeats WANTs that were not answered in time (`R4`). Flushes and ticks that are due leave with the next
-    /// [`Rumors::poll_datagram`].
+    /// Retries overdue WANTs (`R4`). Due flushes and ticks are sent by the next [`Rumors::poll_datagram`].
     pub fn handle_timeout(&mut self, now: Now, _roster: &Roster, _rng: &mut Rng) {
         self.metrics.wants_given_up += self.wants.handle_timeout(now.mono);
     }
 
-    /// The next datagram's content that may leave now. Cheap when nothing is due.
+    /// Returns the next datagram that may be sent now. Cheap if nothing is due.
     pub fn poll_datagram(
         &mut self,
         now: Now,
@@ -388,7 +401,7 @@ impl Rumors {
         if self.wants.outbox_is_empty() {
             return None;
         }
-        // Room for one id each in WANT and SEEN.
+        // The smallest useful datagram: one ID each in WANT and SEEN.
         let least = self.overhead + 2 * content::ids_bytes(1);
         let available = budget.available(now, Class::Entries);
         if available < least {
@@ -415,7 +428,8 @@ impl Rumors {
                 None => {
                     let flush = self.flush_is_ready(lane, now, roster, rng);
                     let state = &mut self.lanes[lane];
-                    // Flushes and ticks that wait for tokens take turns, so that neither starves the other.
+                    // Alternate between flushes and ticks, so that neither starves the other when bandwidth
+                    // is short.
                     state.built_tick_last = !state.tick.is_empty() && (!flush || !state.built_tick_last);
                     match state.built_tick_last {
                         true => self.build_tick(lane, now, budget),
@@ -424,7 +438,7 @@ impl Rumors {
                     }
                 }
             };
-            // There is nobody to tell, or every rumor in it went cold meanwhile.
+            // There are no peers, or all of the datagram's rumors have gone cold meanwhile.
             if pending.to.is_empty() || pending.content.is_empty() {
                 continue;
             }
@@ -455,8 +469,9 @@ impl Rumors {
         }
     }
 
-    /// Whether this member cannot keep up: an entry written here waits for its first flush for longer than [`BACKLOG_DELAY_MAX`], or for as long
-    /// WANTs have gone unanswered or rumors had to leave the hot list early, so that others lack what was written here.
+    /// Whether gossip cannot keep up, so that peers are missing local writes. That is the case if a local
+    /// write has awaited its first flush for over [`BACKLOG_DELAY_MAX`], or if WANTs have gone unanswered or
+    /// rumors have been evicted for that long.
     pub fn backlogged(&self, now: Now) -> bool {
         let lasting_shortage = self.shortage.is_some_and(|shortage| {
             shortage.latest.since(shortage.since) > BACKLOG_DELAY_MAX
@@ -465,17 +480,17 @@ impl Rumors {
         lasting_shortage || self.backlog_age(now) > BACKLOG_DELAY_MAX
     }
 
-    /// How long the oldest entry written here has waited for its first flush; zero if none waits.
+    /// How long the oldest local write has awaited its first flush, or zero if there is none.
     pub fn backlog_age(&self, now: Now) -> Duration {
         self.hot.oldest_own_waiting().map_or(Duration::ZERO, |since| now.mono.since(since))
     }
 
-    /// Whether this member still tells others of entries. Those that travel along the relay tree do not count.
+    /// Whether any entries are still being gossiped. Entries that use the relay tree do not count.
     pub fn is_spreading_entries(&self) -> bool {
         self.hot.has_entries()
     }
 
-    /// How many claims and records are hot, including entries written here that wait for their first flush.
+    /// The number of hot rumors, including local writes that await their first flush.
     pub fn hot(&self) -> usize {
         self.hot.len()
     }

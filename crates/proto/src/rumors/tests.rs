@@ -36,7 +36,7 @@ fn bench() -> Bench {
 }
 
 impl Bench {
-    /// Everything that leaves now; each datagram must fit and encode whole.
+    /// Returns all datagrams that are due now, and checks that each one fits and encodes.
     fn poll(&mut self, now: Now) -> Vec<Parcel> {
         let mut parcels = Vec::new();
         while let Some(parcel) = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng)
@@ -54,7 +54,7 @@ impl Bench {
         parcels
     }
 
-    /// Runs timers until `until`, collecting what leaves with its time in ms.
+    /// Runs the timers until `until`, and returns each datagram with its send time in ms.
     fn run(&mut self, until: Now) -> Vec<(f64, Parcel)> {
         let mut all = Vec::new();
         while self.rumors.deadline() <= until.mono {
@@ -291,7 +291,7 @@ fn a_want_is_answered_from_the_hot_list_or_the_store_and_keeps_a_rumor_alive() {
         .filter_map(|m| if let Message::Record { hop, .. } = m { Some(*hop) } else { None })
         .collect();
     assert_eq!(hops, [2, HOP_REQUESTED]);
-    // Each tick uses up a round, and a WANT between two ticks gives one back, so the rumor stays hot while somebody asks.
+    // Each tick uses up a round and each WANT gives one back, so the rumor stays hot while peers request it.
     for ms in (250..2_250).step_by(100) {
         b.run(at(ms * 1000));
         b.want(at(ms * 1000), &wanted[..1], &[]);
@@ -406,14 +406,14 @@ fn with_feedback_useless_contacts_cool_a_rumor_and_useful_ones_keep_it() {
         b.run(at((ms + 200) * 1000));
     }
     assert!(!b.knows(id), "two useless cycles running end it");
-    // A sender that wants feedback is told by SEEN what was known here.
+    // A sender that wants feedback gets a SEEN for the rumors that were already known.
     b.rumors.handle_known_ids(MemberId(5), &[id]);
     b.rumors.set_sender_feedback(true);
     b.rumors.handle_known_ids(MemberId(4), &[id]);
     b.rumors.handle_known_record(MemberId(4), id);
     let told = b.poll(at(3_000_000));
     assert_eq!((told.len(), &told[0].messages[..]), (1, &[Message::Seen(vec![id, id])][..]));
-    // Answers that never come do not keep it hot for ever.
+    // A rumor goes cold even if no feedback ever arrives.
     b.put(at(3_000_000), &entry("k", 2), 0, true);
     b.run(at(20_000_000));
     assert_eq!((b.rumors.hot(), b.rumors.deadline()), (0, Mono::FAR));

@@ -1,4 +1,5 @@
-//! Simulated clusters that spread rumors without failure detection or anti-entropy, over a network of constant delay and random loss.
+//! Tests rumors in simulated clusters with constant latency and random loss, without failure detection or
+//! anti-entropy.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -338,7 +339,8 @@ fn load(n: usize, loss: f64, per_second: u64, seconds: u64, config: &Config, see
 fn a_rumor_reaches_all_of_100_soon_and_cheaply() {
     let (cluster, f) = single(100, 0.0, 60, &Config::lan(), 1);
     assert_eq!(f.complete, 1.0, "{f:?}");
-    // 950 B were measured with headers of 24 B. This adds 10 %, and 12 B for each of 14.4 datagrams, as sealed headers have 36.
+    // The byte limit is 950 B (measured with 24 B headers) plus 10%, plus 12 B for each of 14.4 datagrams,
+    // because encrypted headers take 36 B.
     assert!(f.copies <= 1.3 && f.t100 <= 150.0 && f.bytes <= 1_217.0, "{f:?}");
     assert!(cluster.sites.iter().all(|s| s.rumors.hot() == 0 && s.rumors.wants.pending.is_empty()));
     assert!(cluster.sites.iter().all(|s| s.rumors.deadline() == Mono::FAR), "nothing hot, nothing due");

@@ -1,5 +1,5 @@
-//! The tick (`R3`): at each one this member tells a few random members its hot claims, and the ids of its hot records. Each is told for a
-//! number of ticks.
+//! The periodic tick (`R3`), which sends the hot claims and the IDs of the hot records to a few random peers.
+//! Each rumor is repeated for a limited number of ticks.
 
 use std::time::Duration;
 
@@ -14,13 +14,14 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// Ticks leave out rumors that are younger than this, because their first flush is still under way.
+/// Ticks skip rumors younger than this, because their first flush is still in flight.
 const TICK_FROM_AGE: Duration = Duration::from_millis(50);
-/// Under Demers' rules a rumor goes cold after this many rounds at the latest, because the answers that would cool it may all be lost.
+/// Maximum rounds for a rumor under Demers' rules, because the feedback that would end it may be lost.
 const ROUNDS_MAX: u8 = 64;
 
 impl Rumors {
-    /// Chooses members and the rumors to tell them. Rumors that the last tick could not send for lack of bandwidth come first.
+    /// Picks the peers and the rumors for a new tick. Rumors that the last tick had no bandwidth for go
+    /// first.
     pub(super) fn start_tick(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         self.tick_number = self.tick_number.wrapping_add(1);
         if self.hot.len() == 0 {
@@ -41,7 +42,8 @@ impl Rumors {
         }
     }
 
-    /// Applies Demers' rule to what the contacts since the last tick brought. Removes the rumor and returns true if it goes cold.
+    /// Applies Demers' rule to the feedback since the last tick. If the rumor goes cold, removes it and
+    /// returns `true`.
     fn goes_cold(&mut self, number: u64, rule: Rule, rng: &mut Rng) -> bool {
         let pushed = self.gossip.mode == Mode::Push;
         let Some(hot) = self.hot.get_mut(number).filter(|hot| !matches!(hot.item, Item::Claim(_))) else {
@@ -50,7 +52,7 @@ impl Rumors {
         let outcome = if !rule.feedback {
             if hot.contacts > 0 { Outcome::Useless } else { Outcome::Nothing }
         } else if hot.wants > 0 || (pushed && hot.seen < hot.contacts) {
-            // A payload was new to every receiver that did not report it by SEEN.
+            // A pushed record was new to every receiver that did not report it with SEEN.
             Outcome::Useful
         } else if hot.seen > 0 {
             Outcome::Useless
@@ -65,7 +67,7 @@ impl Rumors {
         cold
     }
 
-    /// The next datagram of the current tick.
+    /// Builds the next datagram of the current tick.
     pub(super) fn build_tick(&mut self, lane: usize, now: Mono, budget: &mut Budget) -> WaitingParcel {
         let mut content = Content::new(self.room);
         self.fill_tick(&mut content, lane);

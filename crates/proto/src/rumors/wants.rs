@@ -1,4 +1,4 @@
-//! WANT asks for records of which only the id was announced (`R4`). SEEN tells a sender that its rumor was known already.
+//! Requests announced records with WANT (`R4`), and reports rumors that were already known with SEEN.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,21 +10,21 @@ use crate::tables::Timed;
 use crate::time::{Mono, answer_wait};
 use crate::wire::Message;
 
-/// How many times a WANT is repeated, always after the same time. If that time doubled, records would reach the last of 100 members later
-/// at 20 % loss (after 361 ms, not 281 ms), and nothing would be gained under overload.
+/// Maximum retries of a WANT, at a fixed interval. With exponential backoff, records reached the last of 100
+/// members later at 20% loss (361 ms instead of 281 ms), and nothing improved under overload.
 const REPEATS_MAX: u8 = 3;
-/// The longest round trip that the time between repeated WANTs is computed from.
+/// Cap on the round-trip time that determines the retry interval.
 const RTT_MAX: Duration = Duration::from_secs(60);
-/// Most ids that may wait to be told by SEEN; further ones are not told.
+/// Maximum IDs queued for SEEN. Further IDs are dropped.
 const SEEN_MAX: usize = 4_096;
 
-/// A record that was asked for and has not arrived.
+/// A requested record that has not arrived yet.
 pub(super) struct Want {
     target: MemberId,
     repeats: u8,
 }
 
-/// Ids that wait to be sent to one member.
+/// The IDs queued for one peer.
 #[derive(Default)]
 struct Outgoing {
     wants: Vec<RumorId>,
@@ -36,18 +36,18 @@ pub(super) struct WantDatagram {
     pub to: MemberId,
     pub messages: Vec<Message>,
     pub bytes: usize,
-    /// How many records its WANT asks for.
+    /// The number of records that its WANT requests.
     pub wanted: usize,
 }
 
-/// The records that this member has asked for, and the WANTs and SEENs to be sent.
+/// The outstanding requests, and the WANT and SEEN messages that are queued for sending.
 #[derive(Default)]
 pub(super) struct Wants {
     pub pending: Timed<RumorId, Want>,
     outbox: BTreeMap<MemberId, Outgoing>,
     seen_waiting: usize,
     pending_max: usize,
-    /// How long to wait for a record before its WANT is repeated.
+    /// How long to wait for a record before retrying its WANT.
     repeat_after: Duration,
     /// When the budget will allow a datagram from `outbox` again.
     pub tokens_at: Mono,
@@ -60,12 +60,13 @@ impl Wants {
         wants
     }
 
-    /// Sets the longest recent round trip: WANTs are repeated after 1.1 times that and 20 ms.
+    /// Sets the longest recent round-trip time. A WANT is retried after 1.1 times that, plus 20 ms.
     pub fn set_rtt(&mut self, rtt_max: Duration) {
         self.repeat_after = answer_wait(rtt_max.min(RTT_MAX));
     }
 
-    /// Asks `from` for a record that it announced; if another member was asked already, `from` is the next to be asked.
+    /// Requests a record that `from` announced. If it is already requested, `from` becomes the target of the
+    /// next retry.
     pub fn handle_announced(&mut self, now: Mono, from: MemberId, id: RumorId) {
         if let Some(want) = self.pending.get_mut(&id) {
             want.target = from;
@@ -77,13 +78,13 @@ impl Wants {
 
     fn request(&mut self, target: MemberId, id: RumorId) {
         let outgoing = self.outbox.entry(target).or_default();
-        // The first WANT may still wait for bandwidth when it is to be repeated.
+        // The previous WANT may still be waiting for bandwidth when its retry is due.
         if !outgoing.wants.contains(&id) {
             outgoing.wants.push(id);
         }
     }
 
-    /// Queues a SEEN that tells `to` which ids were known here; dropped when too many wait.
+    /// Queues a SEEN that reports the `known` IDs to `to`. Drops it if the queue is full.
     pub fn queue_seen(&mut self, to: MemberId, known: &[RumorId]) {
         if !known.is_empty() && self.seen_waiting + known.len() <= SEEN_MAX {
             self.seen_waiting += known.len();
@@ -99,7 +100,7 @@ impl Wants {
         self.pending.deadline()
     }
 
-    /// Repeats the WANTs that are due. Returns how many records were given up.
+    /// Retries the overdue WANTs. Returns the number of records abandoned.
     pub fn handle_timeout(&mut self, now: Mono) -> u64 {
         let mut given_up = 0;
         while let Some((id, _, Want { target, repeats })) = self.pending.take_due(now) {
@@ -117,7 +118,7 @@ impl Wants {
         self.outbox.is_empty()
     }
 
-    /// The next datagram for one member, of up to `room` bytes. Leaves out records that have arrived meanwhile.
+    /// Builds the next datagram, of up to `room` bytes. Skips records that have arrived meanwhile.
     pub fn poll(&mut self, room: usize) -> Option<WantDatagram> {
         loop {
             let (&to, outgoing) = self.outbox.iter_mut().next()?;
@@ -144,7 +145,8 @@ impl Wants {
     }
 }
 
-/// Takes the first ids out of `ids`, as many as fit a message of `room` bytes. Returns them with the bytes of that message.
+/// Takes as many IDs from the front of `ids` as fit in a message of `room` bytes. Returns them with the size
+/// of that message.
 fn take_first(ids: &mut Vec<RumorId>, room: usize) -> (Vec<RumorId>, usize) {
     let taken: Vec<RumorId> = ids.drain(..content::ids_that_fit(room).min(ids.len())).collect();
     let bytes = if taken.is_empty() { 0 } else { content::ids_bytes(taken.len()) };

@@ -1,4 +1,4 @@
-//! Checks for tests that indexes and counts agree with the entries.
+//! A consistency check for tests: the indexes and counters must agree with the entries.
 
 use super::Store;
 use super::life::EntryMeta;
@@ -7,8 +7,8 @@ use crate::merkle::{LEVEL_MAX, MerkleTree};
 use crate::record::RecordHasher;
 
 impl Store {
-    /// Compares the Merkle tree, counts and lifetimes with what the entries say. It hashes each entry twice, so it is for simulators and
-    /// fuzzers only.
+    /// Recomputes the Merkle tree, counters and expiry queue from the entries, and compares them with the
+    /// stored ones. Hashes each entry twice, so use it only in simulations and fuzzing.
     ///
     /// # Errors
     /// Describes the first difference.

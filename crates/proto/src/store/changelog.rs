@@ -1,5 +1,7 @@
-//! The table behind the change log: recent changes by key hash and second, in a queue with hash chains. Adding a change writes 64 bytes
-//! and one chain head, and reads no other change. Chains lead from newer to older changes, so dropping the oldest ones unlinks nothing.
+//! The change log: recent changes by key hash and second, stored in a queue with hash chains.
+//!
+//! Adding a change writes 64 bytes and one chain head, and reads no other change. Chains link from newer to
+//! older changes, so the oldest can be dropped without unlinking them.
 
 use std::collections::VecDeque;
 use std::iter::successors;
@@ -8,9 +10,10 @@ use super::timeline::KeyState;
 
 /// The end of a chain.
 const NONE: u32 = u32::MAX;
-/// Changes in a block. Growth copies no change, and no allocation is large: freeing a large one makes glibc keep more memory.
+/// Changes per block. Small blocks let the log grow without copying, and avoid large allocations: after
+/// freeing one, glibc retains more memory.
 const BLOCK: usize = if cfg!(test) { 8 } else { 64 };
-/// The chains are rebuilt when there are this many for each change.
+/// The chains are rebuilt when they outnumber the changes by this factor.
 const SPARSE_SHARE: usize = 16;
 const CHAINS_MIN: usize = 8;
 
@@ -31,7 +34,7 @@ struct Slot {
     replaced_tag: u32,
     /// The number of the next older slot of the chain.
     next: u32,
-    /// Index of the earlier state in the block. It is stored apart because new keys have none.
+    /// Index into the block's `befores`. Previous states are stored separately because new keys have none.
     before: Option<u8>,
     is_removed: bool,
 }
@@ -68,14 +71,15 @@ impl Logged<'_> {
 #[derive(Default)]
 pub(super) struct ChangeLog {
     blocks: VecDeque<Block>,
-    /// Slots are numbered in the order of their arrival. This is the number of the first slot of the first block.
+    /// The number of the first slot in the first block. Slots are numbered in insertion order.
     base: u32,
     /// How many slots of the first block were dropped.
     dropped: usize,
     /// Slots that were not dropped, including those of removed and expired changes.
     len: usize,
     befores: usize,
-    /// The newest slot of each chain, by the leading bits of the key hash. The length is zero or a power of two.
+    /// The newest slot of each chain, by the leading bits of the key hash. The length is zero or a power of
+    /// two.
     chains: Vec<u32>,
     /// Changes of this second and earlier ones are ignored until their slots are dropped.
     horizon: u32,
@@ -133,7 +137,7 @@ impl ChangeLog {
         !logged.slot.is_removed && logged.second > self.horizon
     }
 
-    /// Adds a change. The table must have none of this key hash and second.
+    /// Adds a change. The log must not already have one for this key hash and second.
     pub fn push(&mut self, key_hash: u64, second: u32, change: Change) {
         let Change { before, after, replaced_tag } = change;
         if self.len >= self.chains.len() || self.base > NONE / 2 {
@@ -163,7 +167,7 @@ impl ChangeLog {
         self.befores += usize::from(before.is_some());
     }
 
-    /// Makes one or two chains for each slot, and numbers the slots from 0.
+    /// Resizes the table to between one and two chains per slot, and renumbers the slots from 0.
     fn rebuild_chains(&mut self) {
         self.chains = vec![NONE; (self.len + 1).next_power_of_two().max(CHAINS_MIN)];
         self.base = 0;
@@ -187,7 +191,8 @@ impl ChangeLog {
         Some((slots.get_mut(offset % BLOCK)?, befores))
     }
 
-    /// Lets the change of this key and second end with another state. Returns false if there is no such change.
+    /// Replaces the resulting state of the change for this key and second. Returns `false` if there is no
+    /// such change.
     pub fn amend(&mut self, key_hash: u64, second: u32, after: KeyState) -> bool {
         let Some((slot, _)) = self.find(key_hash, second, false) else { return false };
         (slot.replaced_tag, slot.after) = (slot.after.tag, after);
@@ -201,8 +206,8 @@ impl ChangeLog {
         }
     }
 
-    /// Adds a change in the slot of a removed one of this key and second, so that rewriting a key's past does not fill the log. Returns
-    /// false if no such slot fits.
+    /// Adds a change by reusing the slot of a removed change with the same key and second, so that rewriting
+    /// a key's history does not fill the log. Returns `false` if no such slot fits.
     pub fn restore(&mut self, key_hash: u64, second: u32, change: Change) -> bool {
         let Some((slot, befores)) = self.find(key_hash, second, true) else { return false };
         match (slot.before.and_then(|index| befores.get_mut(usize::from(index))), change.before) {
@@ -218,7 +223,7 @@ impl ChangeLog {
         self.blocks.front()?.slots.get(self.dropped)
     }
 
-    /// Drops the slot that arrived first. Returns the second of its change, unless the change was removed.
+    /// Drops the oldest slot. Returns the second of its change, or `None` if the change was already removed.
     pub fn drop_oldest(&mut self) -> Option<u32> {
         let second = self.oldest().map(|slot| (!slot.is_removed).then_some(slot.second))?;
         (self.dropped, self.len) = (self.dropped + 1, self.len - 1);
@@ -235,8 +240,10 @@ impl ChangeLog {
         self.base += block.slots.len() as u32;
     }
 
-    /// Forgets the changes of the second `horizon` and earlier ones, and frees the memory that a burst has left behind. Changes after the
-    /// second `newest` stem from a wrong clock, and are dropped if they hold up the queue. Returns whether any were.
+    /// Forgets the changes up to and including the second `horizon`, and frees the memory left by a burst.
+    ///
+    /// Changes after the second `newest` come from a wrong clock, and are dropped if they block the front of
+    /// the queue. Returns whether that happened.
     pub fn expire(&mut self, horizon: u32, newest: u32) -> bool {
         self.horizon = horizon;
         let mut has_lost = false;

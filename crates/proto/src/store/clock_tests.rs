@@ -1,4 +1,4 @@
-//! Lifetimes on members whose clocks are wrong.
+//! Tests expiry on members whose wall clocks are wrong.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ fn value(key: &[u8], ttl_ms: u64) -> Arc<Entry> {
     })
 }
 
-/// Lets the store do what is due until nothing is, and returns the entries that it reports.
+/// Runs the store's timer until it is idle, and returns the entries that it reports.
 fn settle(store: &mut Store, now: Now) -> Vec<Arc<Entry>> {
     let mut told = Vec::new();
     for later in 0..20 {
@@ -47,14 +47,14 @@ fn a_value_that_came_while_the_clock_was_ahead_is_back_when_it_is_right() {
     assert!(matches!(s.merge(at(1_000, HOUR_MS), &entry), MergedEntry::Accepted { .. }));
     assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "its lifetime is over by this clock");
     s.set_clock_off(HOUR_MS as i64);
-    // Long after, but before the end of the lifetime.
+    // Much later, but still within the TTL.
     settle(&mut s, at(600_000, HOUR_MS));
     s.set_clock_off(0);
     let told = settle(&mut s, at(601_000, 0));
     assert_eq!(told, std::slice::from_ref(&entry), "watchers get it");
     assert_eq!(s.get(at(602_000, 0), b"k"), Some(entry.clone()));
     s.audit().unwrap();
-    // It counts as if its lifetime had never ended here.
+    // The root matches that of a member on which the value never expired.
     let mut other = store();
     other.merge(at(602_000, 0), &entry);
     let now = at(605_000, 0);
@@ -84,13 +84,13 @@ fn of_two_members_that_are_ahead_none_ends_a_value_for_the_other() {
     assert_eq!(s.merge(now, &tombstone_of(&entry)), MergedEntry::Refused(RefusedEntry::Ahead));
     s.set_clock_off(0);
     assert!(matches!(s.merge(at(2_000, 0), &entry), MergedEntry::Accepted { .. }), "as from any other");
-    // Where nobody has told the time yet, the tombstone comes first and the value after it.
+    // Before any peer has reported its time, the tombstone is accepted. The value that follows is retained.
     let mut early = store();
     early.merge(now, &tombstone_of(&entry));
     early.merge(now, &entry);
     settle(&mut early, at(2_000, 0));
     assert_eq!(early.get(at(2_000, 0), b"k"), Some(entry));
-    // What has ended by the clocks of all others has ended here too.
+    // A tombstone is accepted if its value has also expired by the peers' clocks.
     s.set_clock_off(HOUR_MS as i64);
     let over = tombstone_of(&value(b"over", 1_000));
     assert!(matches!(s.merge(at(2_000, HOUR_MS), &over), MergedEntry::Accepted { .. }));
@@ -137,11 +137,11 @@ fn a_member_that_is_ahead_ends_no_value_of_another_one() {
     let (mut s, entry) = (store(), value(b"k", 5_000));
     let now = at(1_000, 0);
     s.merge(now, &entry);
-    // Within the 10 s by which clocks may differ.
+    // The tombstone is within the tolerated clock skew of 10 s.
     assert_eq!(s.merge(now, &tombstone_of(&entry)), MergedEntry::Known);
     assert_eq!(s.settled_root(now, now.wall.second().plus(8)), None);
     assert_eq!(s.get(at(4_999, 0), b"k"), Some(entry.clone()));
-    // Who has the tombstone from such a member takes the value from others.
+    // A member that received the premature tombstone first still accepts the value.
     let mut late = store();
     assert!(matches!(late.merge(now, &tombstone_of(&entry)), MergedEntry::Accepted { .. }));
     assert!(matches!(late.merge(now, &entry), MergedEntry::Accepted { .. }));

@@ -1,5 +1,5 @@
-//! Values whose lifetime this member has ended, perhaps too early, because its clock may be ahead. They are kept aside, and come back when the
-//! clock is set right (docs/protocol/records.md).
+//! Keeps values that may have expired prematurely because the local clock is ahead, and revives them when the
+//! clock is corrected (docs/protocol/records.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,22 +12,23 @@ use crate::entry::{Entry, Version};
 use crate::record::RecordHasher;
 use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, millis};
 
-/// For this long after a start, and after a jump of the wall clock, it is not known whether the clock is right. By then other members have
-/// told their time.
+/// How long the wall clock is distrusted after startup or a forward jump. By then, peers have reported their
+/// time.
 const CLOCK_SETTLE_DELAY: Duration = Duration::from_secs(30);
 
-/// For at least this long a value is kept aside.
+/// Minimum time for which an expired value is retained.
 const RETAINED_TTL: Duration = Duration::from_secs(60);
 
-/// How often a member that keeps values aside looks whether its clock was set right. A member that is alone has nothing else to do.
+/// How often to check for a clock correction while values are retained. A member without peers has no other
+/// call that would notice one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Bytes that a value kept aside takes besides its key and value.
+/// Bytes per retained value, excluding its key and value.
 const RETAINED_OVERHEAD_BYTES: usize = 200;
 
 struct Ended {
     at: Mono,
-    /// The end of the lifetime, in wall-clock milliseconds.
+    /// The expiry time, in wall-clock milliseconds.
     end: u64,
     entry: Arc<Entry>,
 }
@@ -38,20 +39,22 @@ impl Ended {
     }
 }
 
-/// The values that were ended in doubt.
+/// Values that expired while the clock was distrusted.
 #[derive(Default)]
 pub(super) struct EarlyEnds {
-    /// By key hash. Of a key that is written again and again only the last value can come back.
+    /// The latest expired value of each key, by key hash. Earlier values cannot be revived.
     retained: BTreeMap<u64, Ended>,
-    /// The end of each lifetime, and the key hash.
+    /// The retained values as (expiry time, key hash).
     ends: BTreeSet<(u64, u64)>,
     pub bytes: usize,
-    /// How far this member's clock is ahead of the other members', in milliseconds, if that is more than clocks may differ.
+    /// Milliseconds by which the local clock is ahead of the peers' clocks, or 0 if within the tolerated
+    /// skew.
     pub ahead_ms: u64,
     doubt_until: Mono,
-    /// When to look for values to forget. It does not depend on the last call, or every write would postpone it.
+    /// When to next look for values to discard. This is independent of the last call, or every write would
+    /// postpone it.
     check_at: Mono,
-    /// Whether ephemeral values came back, of which the store does not know whether their writers live.
+    /// Whether ephemeral values were revived. The store does not know whether their writers are live.
     has_revived_ephemerals: bool,
 }
 
@@ -60,7 +63,7 @@ impl EarlyEnds {
         self.ahead_ms > 0 || now < self.doubt_until
     }
 
-    /// Records a call at `now`, after the last one at `last`.
+    /// Distrusts the wall clock if it has jumped forward between the calls at `last` and `now`.
     pub fn record_time(&mut self, last: Now, now: Now) {
         let expected = last.wall.0.saturating_add(millis(now.mono.since(last.mono)));
         if now.wall.0 > expected.saturating_add(millis(CLOCK_AHEAD_MAX)) {
@@ -87,7 +90,7 @@ impl EarlyEnds {
         self.retained.get(key_hash).map(|ended| (*key_hash, ended))
     }
 
-    /// Forgets up to `most` values whose lifetime is certainly over, and schedules the next check.
+    /// Discards up to `most` values that have certainly expired, and schedules the next check.
     fn forget_ended(&mut self, now: Now, most: usize) {
         self.check_at = now.mono + CHECK_INTERVAL;
         for _ in 0..most {
@@ -100,37 +103,39 @@ impl EarlyEnds {
         self.check_at = now.mono + EXPIRY_BATCH_INTERVAL;
     }
 
-    /// When to look again whether a value comes back or may be forgotten. `last`: the time of the last call.
+    /// When to next check for values to revive or discard. `last` is the time of the last call.
     pub fn deadline(&self, last: Now) -> Mono {
         if self.retained.is_empty() { Mono::FAR } else { self.check_at.max(last.mono) }
     }
 
-    /// Whether a value that was ended has some of its lifetime left by the clock as it is now.
+    /// Whether a retained value is unexpired according to the current clock.
     pub fn has_early(&self, now: Now) -> bool {
         self.ends.last().is_some_and(|(end, _)| *end > now.wall.0)
     }
 }
 
 impl Store {
-    /// Tells how far this member's wall clock is ahead of those of the other members, in milliseconds; less than 0 if it is behind.
+    /// Sets by how many milliseconds the local wall clock is ahead of the peers' clocks. Negative if it is
+    /// behind.
     pub fn set_clock_off(&mut self, off_ms: i64) {
         let ahead_ms = u64::try_from(off_ms).unwrap_or(0);
         self.early.ahead_ms = if ahead_ms > millis(CLOCK_AHEAD_MAX) { ahead_ms } else { 0 };
     }
 
-    /// Whether the lifetime of this entry is over by the clock here, but not by those of the other members, which still show the value.
+    /// Whether this entry has expired by the local clock, but not by the peers' clocks.
     pub(super) fn has_ended_early(&self, now: Now, row: &Row<'_>) -> bool {
         let end = row.ttl_ms.map_or(0, |ttl| EntryMeta::of_row(row).stamp_ms().saturating_add(ttl));
         self.has_ended(now, row) && end.saturating_add(self.early.ahead_ms) > now.wall.0
     }
 
-    /// Whether ephemeral values came back since the last call. Then [`Store::update_writers`] is to be called.
+    /// Whether ephemeral values were revived since the last call. If so, call [`Store::update_writers`].
     pub fn take_revived_ephemerals(&mut self) -> bool {
         std::mem::take(&mut self.early.has_revived_ephemerals)
     }
 
-    /// Keeps a value aside whose lifetime is over by the clock here, unless it is certain that it is. `is_long_over`: it came from another
-    /// member or from the disk, and was over for so long that the clocks differ.
+    /// Retains a value that has expired by the local clock, if that clock may be wrong. `is_long_over` means
+    /// that the value arrived, from a peer or from disk, so long after its expiry that the clocks probably
+    /// differ.
     pub(super) fn keep_ended(&mut self, key_hash: u64, entry: &Arc<Entry>, is_long_over: bool) {
         let at = self.last_now.mono;
         let Some(end) = self.end_ms(EntryMeta::of(entry)) else { return };
@@ -141,7 +146,7 @@ impl Store {
         }
     }
 
-    /// Brings back values whose lifetime is not over by the clock as it is now, some hundreds in a call.
+    /// Revives one batch of retained values that are unexpired according to the current clock.
     pub(super) fn revive(&mut self, now: Now) {
         self.early.forget_ended(now, ENDED_BY_TIMER_MAX);
         for _ in 0..ENDED_BY_TIMER_MAX {
@@ -162,11 +167,13 @@ impl Store {
         }
     }
 
-    /// If the entry at this key hash is this version, whose lifetime was ended but is not over by the clock as it is now, removes its tombstone
-    /// from the present and the past, as if it had never been here. Returns whether it did.
+    /// Undoes a premature expiry. If the stored entry is the tombstone of `version`, and that version is
+    /// unexpired by the current clock, removes the tombstone from the store and its history. Returns whether
+    /// it did.
     pub(super) fn take_back_end(&mut self, now: Now, key_hash: u64, version: Version) -> bool {
         let Some(row) = self.pages.get(key_hash) else {
-            // The clock was so far ahead that the tombstone is gone too, and the change log would reject the value as old.
+            // The clock was so far ahead that the tombstone is gone too, and the change log would reject the
+            // value as old.
             let is_gone = self.timeline.last_state(key_hash).is_some_and(|last| last.version == version);
             if is_gone {
                 self.timeline.forget(key_hash);

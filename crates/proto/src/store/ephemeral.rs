@@ -1,8 +1,8 @@
-//! Ephemeral values live as long as their writer (docs/protocol/ephemeral.md). This module knows their writers, and which values are
-//! hidden because their writer is away.
+//! Tracks ephemeral values by writer, and hides those whose writer is not live (docs/protocol/ephemeral.md).
 //!
-//! None of this is replicated. A member hides the values of a writer that it believes dead or gone, and shows them again if it was wrong.
-//! Their lifetime ends on all members at the same time, unless their writer prolongs it.
+//! Visibility is not replicated. Each member hides the values of writers that it considers dead or left, and
+//! shows them again if it was wrong. The values expire on all members at the same time, unless their writer
+//! renews them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use crate::time::{Mono, Now, Stamp};
 #[derive(Default)]
 struct Writer {
     living: bool,
-    /// The values that watchers know of. Their keys are in the sorted list of keys.
+    /// The values that watchers know of. Their keys are in the sorted key index.
     visible: BTreeSet<u64>,
-    /// The values of which watchers were not told, or were told that they ended.
+    /// The values that watchers have not seen, or have seen expire.
     invisible: BTreeSet<u64>,
 }
 
@@ -31,8 +31,8 @@ impl Writer {
         self.visible.len() + self.invisible.len()
     }
 
-    /// The values that have appeared or ended because the writer came or went, and of which watchers must still be told; then the set in
-    /// which they belong once watchers know.
+    /// Returns the values whose visibility change has not been announced to watchers, and the set that they
+    /// move to once it is.
     fn unannounced(&mut self) -> (&mut BTreeSet<u64>, &mut BTreeSet<u64>) {
         if self.living {
             (&mut self.invisible, &mut self.visible)
@@ -42,18 +42,18 @@ impl Writer {
     }
 }
 
-/// All ephemeral entries that have not ended, by writer.
+/// All unexpired ephemeral entries, by writer.
 #[derive(Default)]
 pub(super) struct Ephemerals {
     writers: BTreeMap<MemberId, Writer>,
-    /// The writer of the entry that is merged next, and whether it is living.
+    /// The writer of the next entry to be merged, and whether that writer is live.
     expected: Option<(MemberId, bool)>,
-    /// How many entries have a writer that is away, and watchers were not told yet that they ended.
+    /// The number of entries whose writer is not live, but whose expiry has not been announced to watchers.
     pub hidden: usize,
-    /// Writers that have come or gone, and watchers must still be told so for some of their entries.
+    /// Writers whose liveness has changed, and that still have entries to announce to watchers.
     to_announce: BTreeSet<MemberId>,
     me: MemberId,
-    /// The entries that this member wrote: when each ends, in wall-clock milliseconds, and its key hash.
+    /// This member's own entries, as (expiry in wall-clock ms, key hash).
     own: BTreeSet<(u64, u64)>,
 }
 
@@ -62,7 +62,7 @@ impl Ephemerals {
         self.writers.values().map(Writer::len).sum()
     }
 
-    /// Whether readers see this entry: its writer is living, and watchers were told of it.
+    /// Whether reads return this entry: its writer is live, and it has been announced to watchers.
     pub fn shows(&self, writer: MemberId, key_hash: u64) -> bool {
         self.writers.get(&writer).is_some_and(|w| w.living && w.visible.contains(&key_hash))
     }
@@ -72,12 +72,13 @@ impl Ephemerals {
         self.writers.get(&writer).is_some_and(|w| w.visible.contains(&key_hash))
     }
 
-    /// Whether watchers must be told that entries have appeared or ended.
+    /// Whether any visibility changes still have to be announced to watchers.
     pub fn has_announcements(&self) -> bool {
         !self.to_announce.is_empty()
     }
 
-    /// Adds an entry. Returns whether its writer is living; then the caller tells watchers of it at once.
+    /// Adds an entry. Returns whether its writer is live, in which case the caller must notify watchers
+    /// immediately.
     fn insert(&mut self, writer: MemberId, key_hash: u64, end: u64) -> bool {
         let living = self.expected.is_some_and(|expected| expected == (writer, true));
         let of = self.writers.entry(writer).or_insert(Writer { living, ..Writer::default() });
@@ -119,7 +120,7 @@ impl Ephemerals {
         }
     }
 
-    /// Takes up to `most` entries of which watchers are to be told now: the key hash of each, and whether it appeared (true) or ended.
+    /// Takes up to `most` visibility changes to announce, as (key hash, is now visible).
     fn take_announcements(&mut self, most: usize) -> Vec<(u64, bool)> {
         let mut turned = Vec::new();
         while turned.len() < most
@@ -145,7 +146,8 @@ impl Ephemerals {
         turned
     }
 
-    /// Forgets all entries, but not which writers are living. Returns for each writer the key hashes of the values that watchers know of.
+    /// Forgets all entries, but keeps each writer's liveness. Returns the key hashes that watchers know of,
+    /// by writer.
     pub fn clear(&mut self) -> BTreeMap<MemberId, BTreeSet<u64>> {
         let visible = self.writers.iter_mut().map(|(&id, of)| {
             of.invisible.clear();
@@ -160,19 +162,19 @@ impl Ephemerals {
 }
 
 impl Store {
-    /// Tells the store whether the writer of the next entry to be merged is living. To be called before each merge.
+    /// Sets whether the writer of the next merged entry is live. Must be called before each merge.
     pub fn expect_writer(&mut self, writer: MemberId, is_living: bool) {
         self.ephemerals.set_living(writer, is_living);
         self.ephemerals.expected = Some((writer, is_living));
     }
 
-    /// Sets the id under which this member writes from now on.
+    /// Sets the member ID of future local writes.
     pub fn set_own_id(&mut self, me: MemberId) {
         self.ephemerals.me = me;
         self.ephemerals.own.clear();
     }
 
-    /// Writes a user's key with a value that lives as long as its writer.
+    /// Sets a user's key to a value that is visible only while its writer is live.
     ///
     /// # Errors
     /// As [`Store::set`].
@@ -189,15 +191,15 @@ impl Store {
         self.write(now, Entry { key: key.into(), value, version, tombstone: false, ttl_ms })
     }
 
-    /// Hides the values of writers that are no longer living, and shows those of writers that are living again. `is_living` says which
-    /// members are living. [`Store::take_announcements`] then has what watchers are to be told.
+    /// Hides or shows each writer's values according to `is_living`. [`Store::take_announcements`] then
+    /// returns the changes for watchers.
     pub fn update_writers(&mut self, is_living: &dyn Fn(MemberId) -> bool) {
         let writers: Vec<MemberId> = self.ephemerals.writers.keys().copied().collect();
         writers.into_iter().for_each(|id| self.ephemerals.set_living(id, is_living(id)));
     }
 
-    /// What watchers are to be told because writers have come or gone: entries that have a value again, and tombstones for those that
-    /// ended with their writer. At most about a thousand at a time.
+    /// Takes up to about a thousand changes for watchers: the entries of writers that are live again, and
+    /// tombstones for the entries of writers that are gone.
     pub fn take_announcements(&mut self) -> Vec<Arc<Entry>> {
         let turned = self.ephemerals.take_announcements(ENDED_PER_CALL_MAX);
         let mut visible = Vec::with_capacity(turned.len());
@@ -214,14 +216,14 @@ impl Store {
         visible
     }
 
-    /// Whether this entry's key is in the sorted list of keys.
+    /// Whether this entry's key is in the sorted key index.
     pub(super) fn is_listed(&self, meta: EntryMeta, key_hash: u64) -> bool {
         let is_hidden = meta.is_ephemeral() && !self.ephemerals.is_visible(meta.version.writer, key_hash);
         !meta.tombstone && !is_hidden
     }
 
-    /// Updates the table of ephemeral entries when an entry replaces another one. Returns whether the new entry's key belongs in the
-    /// sorted list of keys.
+    /// Updates the ephemeral entries when `meta` replaces `held`. Returns whether the key now belongs in the
+    /// sorted key index.
     pub(super) fn track_ephemeral(
         &mut self,
         key_hash: u64,
@@ -239,12 +241,13 @@ impl Store {
         }
     }
 
-    /// Whether this row is hidden because its writer is away.
+    /// Whether this row is an ephemeral value that reads must omit.
     pub(super) fn is_hidden(&self, row: &Row<'_>) -> bool {
         EntryMeta::of_row(row).is_ephemeral() && !self.ephemerals.shows(row.version.writer, row.key_hash)
     }
 
-    /// Whether watchers believe that this row has a value. After its lifetime they still do until they are told that it has ended.
+    /// Whether watchers believe that this row has a value. That includes an expired value until they are
+    /// notified.
     pub(super) fn is_visible(&self, row: &Row<'_>) -> bool {
         if EntryMeta::of_row(row).is_ephemeral() {
             return self.ephemerals.is_visible(row.version.writer, row.key_hash);
@@ -262,15 +265,15 @@ impl Store {
         self.row_of(key).is_some_and(|row| self.is_visible(&row))
     }
 
-    /// When [`Store::renew`] is due: an ephemeral entry of this member has then used up half of its lifetime.
+    /// When [`Store::renew`] is next due: halfway through the TTL of this member's oldest ephemeral entry.
     pub fn renewal_deadline(&self) -> Mono {
         let Some((end, _)) = self.ephemerals.own.first() else { return Mono::FAR };
         let due = end.saturating_sub(self.tombstone_lifetime_ms / 2);
         self.last_now.mono + Duration::from_millis(due.saturating_sub(self.last_now.wall.0))
     }
 
-    /// Prolongs up to `most` ephemeral entries of this member that have used up half of their lifetime. Each gets the next version after
-    /// its own, so that it loses against any other write made since it was set.
+    /// Renews up to `most` of this member's ephemeral entries that are halfway through their TTL. A renewal
+    /// takes the very next version, so it loses to any write made since the value was set.
     pub fn renew(&mut self, now: Now, most: usize) -> Vec<Arc<Entry>> {
         self.advance_to(now);
         let due = now.wall.0.saturating_add(self.tombstone_lifetime_ms / 2);

@@ -1,4 +1,5 @@
-//! Warns before the store is full: when it is close to a limit, and when tombstones accumulate fast enough to reach one.
+//! Warns before the store is full: when it is close to a limit, and when tombstones accumulate fast enough to
+//! reach one.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -8,11 +9,13 @@ use super::Store;
 use super::life::EntryMeta;
 use crate::time::{Mono, millis};
 
-/// The store is close to a limit from the first share of it, until it falls below the second. The gap keeps the warning from flapping.
+/// The warning starts at this share of a limit, and clears below `RELIEVED_PERCENT`. The gap prevents
+/// flapping.
 const CLOSE_PERCENT: u128 = 80;
 const RELIEVED_PERCENT: u128 = 75;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(300);
-/// The slowest growth between this many samples decides whether to warn, so a burst or an initial state transfer does not count.
+/// Samples kept for the forecast. It uses the slowest growth between them, so that a burst or an initial
+/// state transfer causes no warning.
 const SAMPLES: usize = 4;
 
 /// A limit that the store is about to reach.
@@ -22,25 +25,25 @@ pub struct Filling {
     pub limit: &'static str,
     /// The limit, in entries or bytes.
     pub max: usize,
-    /// What the store holds, in the same unit.
+    /// The current usage, in the same unit.
     pub used: usize,
-    /// The part of `used` that is tombstones of the full grace period.
+    /// The part of `used` taken by tombstones that are kept for the full grace period.
     pub by_tombstones: usize,
-    /// When these tombstones will have filled the store, if they accumulate fast enough for that.
+    /// The time until these tombstones fill the store, if they accumulate fast enough to do so.
     pub full_in: Option<Duration>,
 }
 
-/// Entries or bytes.
+/// The store's usage in one unit: entries or bytes.
 #[derive(Clone, Copy)]
 struct Level {
     used: usize,
     by_tombstones: usize,
 }
 
-/// The recent levels of a store. Each array has entries first, then bytes.
+/// Tracks recent usage to forecast when the store fills up. Each array is `[entries, bytes]`.
 #[derive(Default)]
 pub(super) struct FillWatch {
-    /// Tombstones of the full grace period. Short ones level off by themselves.
+    /// Usage by tombstones that are kept for the full grace period. Short tombstones level off by themselves.
     lasting: [usize; 2],
     samples: VecDeque<(Mono, [Level; 2])>,
     next_sample_at: Mono,
@@ -48,7 +51,8 @@ pub(super) struct FillWatch {
 }
 
 impl FillWatch {
-    /// The slowest and the latest growth that tombstones caused, per millisecond. Deletes of old keys add tombstones, but no growth.
+    /// The slowest and the latest growth per millisecond caused by tombstones. Deleting an existing key adds
+    /// a tombstone, but does not count as growth.
     fn growth(&self, now: Mono, unit: usize) -> (f64, f64) {
         if self.samples.len() < SAMPLES || now > self.next_sample_at + SAMPLE_INTERVAL {
             return (0.0, 0.0);
@@ -63,7 +67,7 @@ impl FillWatch {
 }
 
 impl Store {
-    /// Counts an entry that is added or removed, if it is a tombstone of the full grace period.
+    /// Updates the usage by full-grace-period tombstones when an entry is added or removed.
     pub(super) fn count_lasting(&mut self, meta: EntryMeta, bytes: usize, added: bool) {
         if meta.tombstone && self.retention_ms(meta) == self.tombstone_lifetime_ms {
             for (total, amount) in self.fill.lasting.iter_mut().zip([1, bytes]) {
@@ -92,7 +96,8 @@ impl Store {
         self.fill.next_sample_at = now + SAMPLE_INTERVAL;
     }
 
-    /// The limit that the store is close to, or that tombstones will reach before the first of them are removed.
+    /// The limit that the store is close to, or that tombstones will reach before the first of them are
+    /// removed.
     pub fn filling(&self, now: Mono) -> Option<Filling> {
         let limits = [
             ("limits.entriesMax", self.limits.entries_max),

@@ -1,4 +1,4 @@
-//! The warning before the store is full, and expiry under load.
+//! Tests the warning before the store is full, and expiry under load.
 
 use super::*;
 use crate::entry::NAMESPACED;
@@ -25,7 +25,7 @@ fn set(store: &mut Store, ms: u64, n: u64, bytes: usize, ttl_ms: Option<u64>) ->
     store.set(at(ms), &key(n), vec![1; bytes].into(), ttl_ms, ME).unwrap()
 }
 
-/// Writes a key with a TTL of a minute in each of these minutes, which makes 1,440 a day. Returns the first warning and its minute.
+/// Writes one key with a one-minute TTL each minute (1,440 a day). Returns the first warning and its minute.
 fn first_warning(store: &mut Store, minutes: std::ops::Range<u64>) -> Option<(u64, Filling)> {
     minutes.into_iter().find_map(|minute| {
         store.handle_timeout(at(minute * MINUTE));

@@ -1,5 +1,5 @@
-//! Searches sorted keys by the four bytes after their common prefix. The keys themselves are rarely in the CPU's cache, and are read only
-//! where these bytes tie.
+//! Speeds up searches in a sorted list of keys. A key's *head* is the four bytes after the list's common
+//! prefix. The full keys are rarely in the CPU cache, so they are read only if their heads tie.
 
 use std::ops::Range;
 
@@ -25,7 +25,8 @@ fn head(key: &[u8], common: usize) -> u32 {
 }
 
 impl Heads {
-    /// The indexes of the keys that have the same head as `key`. Keys before them are less than `key`, and keys after them greater.
+    /// The indexes of the keys that have the same head as `key`. Keys before them are less than `key`, and
+    /// keys after them greater.
     pub fn ties(&self, key: &[u8]) -> Range<usize> {
         if shared_bytes(&self.common, key) < self.common.len() {
             let at = if *key < *self.common { 0 } else { self.heads.len() };
@@ -44,7 +45,8 @@ impl Heads {
         if self.heads.is_empty() {
             self.common = key.into();
         } else if shared < self.common.len() {
-            // The common prefix becomes shorter, and the bytes that it loses become the first ones of each head.
+            // The common prefix becomes shorter, and the bytes that it loses become the first ones of each
+            // head.
             let lost = &self.common[shared..];
             let first = head(lost, 0);
             let shifted = |head: u32| head.checked_shr(8 * lost.len() as u32).unwrap_or(0);
@@ -58,8 +60,8 @@ impl Heads {
         remove_at(&mut self.heads, at);
     }
 
-    /// The heads of the keys at these indexes. `key_at` returns a key by its index in the part, and is called for all of them only if they
-    /// have a longer common prefix.
+    /// Returns the heads for a subrange of the keys. `key_at` takes an index within the subrange. It is
+    /// called for every key only if the subrange has a longer common prefix.
     pub fn part<'a>(&self, range: Range<usize>, key_at: impl Fn(usize) -> &'a [u8]) -> Heads {
         let Some(last) = range.len().checked_sub(1) else { return Heads::default() };
         let first = key_at(0);

@@ -1,32 +1,35 @@
-//! The sorted list of users' keys that have a value: a B+ tree of three levels. Its leaves hold key hashes; the keys are in the pages.
+//! The sorted index of the keys that have a value: a three-level B+ tree. Its leaves hold only key hashes,
+//! and the keys themselves are read from the pages.
 
 use super::heads::{GROWTH, Heads, insert_at, remove_at};
 use super::pages::{Pages, Row};
 use crate::entry::NAMESPACED;
 
-/// Most keys of a leaf, and most leaves of a branch. The root has no limit: 16 million keys make at most a thousand branches.
+/// Maximum keys per leaf, and leaves per branch. The root is unbounded: 16 million keys need at most a
+/// thousand branches.
 const NODE_MAX: usize = if cfg!(test) { 8 } else { 256 };
 
-/// Users' keys that have a value, in their order. The pages hold an entry for each.
+/// The keys that have a value, in sorted order. The pages hold an entry for each.
 #[derive(Default)]
 pub(super) struct Keys {
     root: Branch<Branch<Leaf>>,
     pub len: usize,
-    /// How many of them belong to namespaces.
+    /// How many of the keys belong to a namespace.
     pub namespaced: usize,
 }
 
-/// Consecutive keys.
+/// A range of consecutive keys.
 #[derive(Default)]
 struct Leaf {
     heads: Heads,
     key_hashes: Vec<u64>,
 }
 
-/// Consecutive nodes.
+/// An inner node with consecutive children.
 #[derive(Default)]
 struct Branch<T> {
-    /// For each child but the first, a key that is greater than all keys before that child and not greater than its first one.
+    /// Separator keys: `bounds[i]` is greater than every key in `children[i]`, and at most the first key in
+    /// `children[i + 1]`.
     bounds: Vec<Box<[u8]>>,
     /// The heads of `bounds`.
     heads: Heads,
@@ -42,7 +45,7 @@ impl Leaf {
     fn count_below(&self, key: &[u8], pages: &Pages) -> usize {
         let ties = self.heads.ties(key);
         let tied = &self.key_hashes[ties.clone()];
-        // Quick for keys that count up, which belong at the end.
+        // Fast path for keys that are inserted in ascending order.
         if tied.last().is_none_or(|&last| key_of(pages, last) < key) {
             return ties.end;
         }
@@ -54,7 +57,7 @@ impl Leaf {
         insert_at(&mut self.key_hashes, at, key_hash);
     }
 
-    /// Splits off the keys from this index on, and returns them with their bound.
+    /// Moves the keys from index `at` onward to a new leaf, and returns it with its separator key.
     fn split(&mut self, at: usize, pages: &Pages) -> (Box<[u8]>, Leaf) {
         let key_hashes = self.key_hashes.split_off(at);
         self.key_hashes.shrink_to(at + GROWTH);
@@ -71,7 +74,7 @@ impl<T: Default> Branch<T> {
         ties.start + self.bounds[ties].partition_point(|bound| **bound <= *key)
     }
 
-    /// The child to which a key belongs, with its index and whether it is the last one. An empty branch gets its first child.
+    /// Returns the child for `key` as (index, is last, child). Creates a first child if the branch is empty.
     fn child_mut(&mut self, key: &[u8]) -> (usize, bool, &mut T) {
         if self.children.is_empty() {
             self.children = vec![T::default()];
@@ -94,7 +97,7 @@ impl<T: Default> Branch<T> {
         }
     }
 
-    /// Splits off the upper half of the children, and returns it with its bound.
+    /// Moves the upper half of the children to a new branch, and returns it with its separator key.
     fn split(&mut self) -> (Box<[u8]>, Branch<T>) {
         let at = self.children.len() / 2;
         let (children, bounds) = (self.children.split_off(at), self.bounds.split_off(at));
@@ -122,7 +125,7 @@ impl Keys {
         if leaf.key_hashes.len() <= NODE_MAX {
             return;
         }
-        // Keys that count up leave full leaves behind.
+        // Split at the end when appending, so that ascending inserts leave full leaves.
         let is_appended = is_last_branch && is_last_leaf && at == NODE_MAX;
         let upper = leaf.split(if is_appended { NODE_MAX } else { NODE_MAX / 2 }, pages);
         branch.insert_after(leaf_at, upper);

@@ -1,4 +1,4 @@
-//! The phases of an entry's life (live, tombstone, gone), and everything that is updated when one entry replaces another.
+//! The lifecycle of an entry (live, tombstone, gone), and the bookkeeping when one entry replaces another.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::record::{EntryHash, RecordHasher};
 use crate::time::{Stamp, Wall};
 
-/// The part of an entry that decides when it becomes a tombstone and when it is forgotten.
+/// The fields of an entry that determine when it expires and when its tombstone is removed.
 #[derive(Clone, Copy)]
 pub(super) struct EntryMeta {
     pub tombstone: bool,
@@ -41,7 +41,7 @@ impl EntryMeta {
         self.version.stamp.wall().0
     }
 
-    /// Whether the entry lives as long as its writer.
+    /// Whether the entry is a value that is visible only while its writer is live.
     pub fn is_ephemeral(self) -> bool {
         !self.tombstone && is_ephemeral_ttl(self.ttl_ms)
     }
@@ -51,7 +51,7 @@ impl EntryMeta {
     }
 }
 
-/// The tombstone that an entry becomes when its lifetime ends. It keeps the version and the lifetime.
+/// The tombstone that an entry becomes when it expires. It keeps the version and the TTL.
 pub(super) fn tombstone_of(entry: &Entry) -> Arc<Entry> {
     Arc::new(Entry { key: entry.key.clone(), value: Arc::default(), tombstone: true, ..*entry })
 }
@@ -63,7 +63,7 @@ impl Store {
         meta.stamp_ms().saturating_add(ttl)
     }
 
-    /// When the current phase of an entry ends, in wall-clock milliseconds. None for a value without a lifetime.
+    /// When the entry's current phase ends, in wall-clock milliseconds. `None` for a value without a TTL.
     pub(super) fn end_ms(&self, meta: EntryMeta) -> Option<u64> {
         let (stamp, ttl) = (meta.stamp_ms(), meta.ttl_ms);
         if meta.tombstone {
@@ -79,7 +79,8 @@ impl Store {
         KeyState::new(meta.version, meta.phase(), hash.tag, sum)
     }
 
-    /// The phases of an entry up to its current one or, with `all`, up to its end. Each has the second in which it begins.
+    /// The entry's phases up to the current one, each with the second in which it begins. With `all`, future
+    /// phases are included too.
     pub(super) fn phases(&self, hash: &EntryHash, meta: EntryMeta, all: bool) -> Vec<(u32, KeyState)> {
         let mut phases = Vec::with_capacity(3);
         if meta.tombstone && meta.ttl_ms.is_some() {
@@ -99,7 +100,8 @@ impl Store {
         phases
     }
 
-    /// Stores an entry that wins over the one held, and updates tree, list of keys, counts and change log.
+    /// Stores an entry that wins over the stored one, and updates the Merkle tree, key index, counters and
+    /// change log.
     pub(super) fn accept(&mut self, hash: &EntryHash, entry: &Arc<Entry>) {
         self.preserve_for_snapshots(&entry.key);
         let (key_hash, meta) = (hash.key_hash, EntryMeta::of(entry));
@@ -119,7 +121,8 @@ impl Store {
             listed = self.is_listed(held, key_hash);
             let over = self.effective_end_ms(held).is_some_and(|end| second_of(end) <= began);
             if over && held.version < meta.version {
-                // The old entry had ended before the new one was written, but `end_before` had not come to it yet.
+                // The old entry's phase ended before the new entry was written, but the expiry timer has not
+                // processed it yet.
                 states.splice(0..0, self.phases(&of_held, held, true));
             }
             self.tree.replace(bucket, old.sum(), state.sum());
@@ -148,7 +151,8 @@ impl Store {
         }
         self.timeline.insert(key_hash, current, &states);
         if meta.tombstone {
-            // A default takes the next stamp. A write with the same stamp could lose to that default, or even share its version.
+            // Reserve the next stamp, which a default would take. A write with that stamp could lose to the
+            // default, or even share its version.
             self.clock.adopt(Stamp(meta.version.stamp.0.saturating_add(1)));
         }
     }
@@ -158,7 +162,7 @@ impl Store {
         self.ends.first().map(|(end, _)| *end).into_iter().chain(self.short.next_end_ms()).min()
     }
 
-    /// Takes the key hash of an entry whose phase ends before `limit_ms`.
+    /// Pops the key hash of an entry whose phase ends before `limit_ms`.
     fn take_ended(&mut self, limit_ms: u64) -> Option<u64> {
         if self.ends.first().is_some_and(|(end, _)| *end < limit_ms) {
             return self.ends.pop_first().map(|(_, key_hash)| key_hash);
@@ -181,8 +185,8 @@ impl Store {
         self.refuses_own &= added;
     }
 
-    /// Turns entries whose time is over into tombstones, and removes such tombstones. Takes those that end before `limit_ms` (wall-clock
-    /// milliseconds), the earliest first, and at most `most`. Returns whether some may be left.
+    /// Processes up to `most` expiries that are due before `limit_ms` (wall clock), earliest first. Values
+    /// become tombstones, and tombstones are removed. Returns whether more may be due.
     pub(super) fn end_before(&mut self, limit_ms: u64, most: usize) -> bool {
         for _ in 0..most {
             let Some(key_hash) = self.take_ended(limit_ms) else { return false };
@@ -190,7 +194,8 @@ impl Store {
             let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
             let end = self.effective_end_ms(meta).unwrap_or(0);
             if end >= limit_ms {
-                // An overdue tombstone can still be within its retention as of a settled second, or after the clock has stepped back.
+                // An overdue tombstone can still be within its retention as of a settled second, or after the
+                // clock has stepped back.
                 if self.end_ms(meta) == Some(end) {
                     self.ends.insert((end, key_hash));
                 } else {

@@ -1,4 +1,4 @@
-//! Merging entries that come from other members or from the disk: the larger version wins.
+//! Merges entries from peers or from disk. The greater version wins.
 
 use std::sync::Arc;
 
@@ -10,14 +10,15 @@ use crate::entry::{Entry, KEY_BYTES_MAX, Version};
 use crate::record::{EntryHash, RumorId};
 use crate::time::{CLOCK_AHEAD_MAX, Now, millis};
 
-/// The entry that a merged one has replaced.
+/// Describes the entry that a merge replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Replaced {
     /// The version that was replaced.
     pub version: Version,
-    /// Whether watchers knew a value: they were not told of a delete, of the end of its lifetime, or that its writer has gone.
+    /// Whether watchers still saw a value: they had not been notified of a delete, an expiry or the loss of
+    /// an ephemeral value's writer.
     pub live: bool,
-    /// Whether the new version only prolongs the lifetime: it has the same value, from the same writer.
+    /// Whether the new version only extends the TTL or retention, with the same value and writer.
     pub renewed: bool,
 }
 
@@ -26,7 +27,7 @@ pub struct Replaced {
 pub enum MergedEntry {
     /// The entry is the newest version of its key and was stored.
     Accepted {
-        /// The entry as stored: a tombstone if its lifetime had ended already.
+        /// The entry as stored: a tombstone if it had already expired.
         entry: Arc<Entry>,
         /// The entry that it replaced.
         before: Option<Replaced>,
@@ -35,30 +36,32 @@ pub enum MergedEntry {
     Known,
     /// The store has a newer version.
     Stale {
-        /// Rumor id of the newer version.
+        /// Rumor ID of the newer version.
         newer: RumorId,
     },
     /// The entry was not stored. The engine counts such entries.
     Refused(RefusedEntry),
 }
 
-/// Why an entry from the wire was refused.
+/// Why a received entry was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RefusedEntry {
-    /// Its stamp, or the end of lifetime that its tombstone claims, is over 10 s ahead of this member's wall clock.
+    /// Its stamp, or a tombstone's expiry time, is over 10 s ahead of the local wall clock.
     Ahead,
-    /// Its key or value exceeds the limits, or its key is one of the protocol, which no member stores.
+    /// Its key or value exceeds the limits, or its key is reserved for the protocol.
     Size,
-    /// It is a tombstone that has outlived its lifetime.
+    /// It is a tombstone past its retention.
     Old,
     /// The store is full, or the host has no memory left.
     Full,
-    /// The store holds another key with the same hash. With a million keys this happens in one of 37 million clusters.
+    /// The store holds another key with the same hash. With a million keys this happens in one of 37 million
+    /// clusters.
     KeyHash,
 }
 
 impl Store {
-    /// Merges an entry: the larger version (stamp, writer) wins. Of two entries with the same version the tombstone wins.
+    /// Merges an entry: the larger version (stamp, writer) wins. Of two entries with the same version the
+    /// tombstone wins.
     pub fn merge(&mut self, now: Now, entry: &Arc<Entry>) -> MergedEntry {
         self.merge_hashed(now, entry, &self.hasher.entry(entry))
     }
@@ -76,14 +79,15 @@ impl Store {
         }
         let meta = EntryMeta::of(entry);
         let began = self.began_ms(meta);
-        // A lifetime that is over by the clock here may have been ended by another member whose clock is ahead too. Its value would be missed
-        // once the clock is set right.
+        // If the local clock is ahead, discount that. A peer whose clock is ahead too may have expired the
+        // value prematurely, and the value would be missing once the clock is corrected.
         let ahead_ms = if meta.ttl_ms.is_some() { self.early.ahead_ms } else { 0 };
         let latest = now.wall.0.saturating_add(millis(CLOCK_AHEAD_MAX)).saturating_sub(ahead_ms);
         if meta.tombstone && began > latest {
             return MergedEntry::Refused(RefusedEntry::Ahead);
         }
-        // Each member ends lifetimes by its own clock, so that one that is ahead ends none of the values that others hold.
+        // Each member expires values by its own clock, so a peer whose clock is ahead cannot expire a value
+        // that is stored here.
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && began > now.wall.0;
         if is_early && self.pages.get(hash.key_hash).is_some_and(|row| row.version == meta.version) {
             return MergedEntry::Known;
@@ -96,7 +100,7 @@ impl Store {
         merged
     }
 
-    /// The rest of [`Store::merge`], once size and stamp are known to be good.
+    /// The part of [`Store::merge`] that follows the size and stamp checks.
     pub(super) fn merge_checked(
         &mut self,
         now: Now,
@@ -109,7 +113,8 @@ impl Store {
         if end.is_some_and(|end| end <= now.wall.0) {
             let ended = tombstone_of(entry);
             let merged = self.merge_current(now, &ended, hash);
-            // Another member whose clock is ahead may have ended the lifetime before, so that this one has only the tombstone.
+            // `Known` counts too: a peer whose clock is ahead may have sent the tombstone first, so this is
+            // the only copy of the value.
             if matches!(merged, MergedEntry::Accepted { .. } | MergedEntry::Known) {
                 let is_long_over =
                     end.is_some_and(|end| end.saturating_add(millis(CLOCK_AHEAD_MAX)) <= now.wall.0);
@@ -123,12 +128,12 @@ impl Store {
         self.merge_current(now, entry, hash)
     }
 
-    /// Merges an entry that is a tombstone if its lifetime is over.
+    /// Merges an entry that the caller has already converted to a tombstone if it has expired.
     fn merge_current(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
         let (entry, key_hash, meta) = (entry.clone(), hash.key_hash, EntryMeta::of(entry));
         if self.effective_end_ms(meta).is_some_and(|end| end <= now.wall.0) {
-            // Other members may have had this entry while it lasted. If the key is unknown here, the entry is added to its past, so that
-            // roots of earlier seconds agree.
+            // Peers may have stored this entry before it was removed. If the key is unknown here, add the
+            // entry to its history, so that the roots of earlier seconds agree.
             if self.pages.get(key_hash).is_none() {
                 let states = self.phases(hash, meta, true);
                 let last = self.timeline.last_state(key_hash);
@@ -182,7 +187,7 @@ impl Store {
     }
 }
 
-/// Whether this entry only prolongs the lifetime of the ephemeral value that its writer wrote before.
+/// Whether `entry` is the renewal of the ephemeral value `held`, by the same writer.
 fn is_renewal(held: &Row<'_>, entry: &Entry) -> bool {
     let next = held.version.stamp.0.checked_add(1) == Some(entry.version.stamp.0);
     next && held.version.writer == entry.version.writer

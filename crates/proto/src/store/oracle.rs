@@ -1,5 +1,5 @@
-//! Property tests: settled roots and views agree with a naive rebuild from the whole history, and merging is commutative, associative
-//! and idempotent.
+//! Property tests: settled roots and views agree with a naive rebuild from the whole history, and merging is
+//! commutative, associative and idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,8 @@ fn at(ms: u64) -> Now {
     Now { mono: Mono(ms * 1_000_000), wall: Wall(START_MS + ms) }
 }
 
-/// What a key with this newest entry holds at the end of the second `settled`: the entry, its tombstone, or nothing.
+/// The state of a key at the end of the second `settled`, given its newest entry: the entry, its tombstone,
+/// or nothing.
 fn shown(entry: &Entry, settled: Second) -> Option<Entry> {
     let stamp = entry.version.stamp.wall().0;
     let passed = |ms: u64| Wall(ms).second() <= settled;
@@ -57,12 +58,12 @@ fn naive_root(history: &[Arc<Entry>], settled: Second) -> u32 {
     hasher.key().root(settled.0, total)
 }
 
-/// Whether this second is over on a member at `ms`. Of a later one it may not know what it will hold.
+/// Whether the second `settled` has passed at `ms`. A member may not know its state for a later second.
 fn is_over(settled: Second, ms: u64) -> bool {
     settled < at(ms).wall.second()
 }
 
-/// Checks that the view of the second `settled` lists the entries that the history had then, and that its digests are right.
+/// Checks the lists and digests of the view at `settled` against a rebuild from the replica's history.
 fn check_view(replica: &mut Replica, now: Now, settled: Second) {
     let hasher = RecordHasher::new("oracle");
     let entries = naive(&replica.had, settled);
@@ -151,7 +152,7 @@ fn run(seed: u64, steps: u64) {
             for replica in &mut replicas {
                 let mut form = entry.clone();
                 let late = rng.below(6_000) as u64;
-                // Somebody else may have ended its lifetime before it arrives.
+                // A peer may have expired the entry before it arrives.
                 let over = entry.ttl_ms.map(|ttl| entry.version.stamp.wall().0 + ttl);
                 if over.is_some_and(|over| over <= START_MS + ms + late + 500) && rng.chance(0.5) {
                     form = super::tombstone_of(&entry);
@@ -200,7 +201,7 @@ proptest! {
             let entry = write(&mut rng, 5_000, n);
             Arc::new(Entry { key: (&b"one"[..]).into(), ..(*entry).clone() })
         }).collect();
-        // An entry with a lifetime can arrive as itself or as its tombstone, with the same version.
+        // An entry with a TTL can arrive as a value or as its tombstone, with the same version.
         if let Some(entry) = entries.iter().find(|e| e.ttl_ms.is_some()).cloned() {
             entries.push(super::tombstone_of(&entry));
         }
@@ -223,7 +224,7 @@ proptest! {
             let held = state.0.first().cloned().unwrap();
             prop_assert!(matches!(store.merge(now, &held), MergedEntry::Known | MergedEntry::Refused(_)));
             prop_assert_eq!(first.get_or_insert_with(|| state.clone()), &state);
-            // Merging the outcomes of two parts is merging the parts.
+            // Associativity: merging two partial stores equals merging all their entries.
             let (mut left, mut right) = (self::store(), self::store());
             let cut = rng.below(order.len() + 1);
             for &i in &order[..cut] { left.merge(now, &entries[i]); }

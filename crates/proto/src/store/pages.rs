@@ -1,5 +1,7 @@
-//! The entries, packed into pages by ranges of their key hashes. A write appends its row to the page, or overwrites the
-//! older one, so it allocates nothing and moves no other row. A page is rewritten when it is full or has too many outdated bytes.
+//! Stores entries as packed rows, in pages that each cover a range of key hashes.
+//!
+//! A write appends its row to the page or overwrites the old row in place, so it allocates nothing and moves
+//! no other row. A page is rewritten when it is full or has too many outdated bytes.
 //!
 //! ```text
 //! row: tag u32 | stamp u64 | writer u64 | meta u24 | [ttl u64] | key | value
@@ -18,14 +20,15 @@ use crate::member::MemberId;
 use crate::record::{RecordHasher, RumorId};
 use crate::time::Stamp;
 
-/// A page with more valid bytes is split. Rewriting one takes well under a millisecond. Unit tests split pages after a few rows.
+/// A page is split when its valid rows exceed this size. Rewriting a page takes well under a millisecond.
+/// Unit tests use a small size so that pages split after a few rows.
 const PAGE_BYTES: usize = if cfg!(test) { 4 << 10 } else { 256 << 10 };
 /// A page is rewritten when over a quarter of its bytes are outdated.
 const OUTDATED_SHARE: usize = 4;
-/// Values of this length or more are stored outside of the pages, and are not copied for readers.
+/// Values of at least this size are stored outside the pages, and shared with readers instead of copied.
 const LARGE_BYTES: usize = 1024;
-/// A slot holds the offset of its row in this many bits, and above them the low bits of the row's tag, so that a search by rumor id reads
-/// hardly any other row.
+/// Bits of a slot that hold the row's offset. The remaining bits hold the low bits of the row's tag, so that
+/// a search by rumor ID rarely reads a row that does not match.
 const OFFSET_BITS: u32 = 20;
 const OFFSET_MASK: u32 = (1 << OFFSET_BITS) - 1;
 const HEAD_BYTES: usize = 23;
@@ -39,7 +42,7 @@ const VALUE_SHIFT: u32 = 13;
 #[derive(Clone, Copy)]
 pub(super) struct Row<'a> {
     pub key_hash: u64,
-    /// Tag of the version, which is a part of its rumor id.
+    /// The version's tag, which is part of its rumor ID.
     pub tag: u32,
     pub version: Version,
     pub tombstone: bool,
@@ -91,7 +94,7 @@ fn slot_of(offset: usize, row: &[u8]) -> u32 {
     bytes_at(row, 0).map_or(0, u32::from_le_bytes) << OFFSET_BITS | offset as u32
 }
 
-/// The rows of a range of places, in the order in which they were written.
+/// The rows for one range of key hashes, in write order.
 struct Page {
     slots: Slots,
     bytes: Segments,
@@ -100,7 +103,7 @@ struct Page {
 }
 
 impl Page {
-    /// A page with these rows, which are sorted by key hash.
+    /// Builds a page from rows that are sorted by key hash.
     fn of(range: RangeInclusive<u64>, rows: &[(u64, &[u8])]) -> Page {
         let len: usize = rows.iter().map(|(_, row)| row.len()).sum();
         let mut bytes = Segments::with_capacity(len);
@@ -124,7 +127,7 @@ impl Page {
         self.slots.from(first).filter_map(|(key_hash, offset)| Some((key_hash, self.row_at(offset)?)))
     }
 
-    /// Stores the row that consists of these parts. Returns whether the key hash is new.
+    /// Stores the concatenation of `parts` as a row. Returns whether the key hash is new.
     fn put(&mut self, key_hash: u64, parts: [&[u8]; 4]) -> bool {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let old =
@@ -145,17 +148,17 @@ impl Page {
     }
 }
 
-/// All entries by key hash. Of two keys with the same hash only one can be held.
+/// All entries, indexed by key hash. If two keys have the same hash, only one of them can be stored.
 #[derive(Default)]
 pub(super) struct Pages {
     /// The pages in the order of their ranges, which cover all key hashes.
     pages: Vec<Page>,
-    /// The first key hash of each page, apart from the pages so that a search stays in the CPU's cache.
+    /// The first key hash of each page. Stored separately so that a search stays in the CPU cache.
     firsts: Vec<u64>,
-    /// By key hash the values that are stored outside of the pages.
+    /// The values that are stored outside the pages, by key hash.
     large_values: BTreeMap<u64, Arc<[u8]>>,
     pub rows: usize,
-    /// Key hashes of users' entries that changed since they were saved. None without storage.
+    /// Key hashes of the entries that have changed since they were saved. `None` if storage is disabled.
     pub unsaved: Option<Unsaved>,
 }
 
@@ -184,7 +187,7 @@ impl Pages {
         self.firsts.partition_point(|first| *first <= key_hash).saturating_sub(1)
     }
 
-    /// As [`Slots::peek`].
+    /// Prefetches the slot of this key hash. See [`Slots::peek`].
     pub fn peek(&self, key_hash: u64) -> u32 {
         self.pages.get(self.index_of(key_hash)).map_or(0, |page| page.slots.peek(key_hash))
     }
@@ -194,13 +197,13 @@ impl Pages {
         self.parse(key_hash, page.row_at(page.slots.get(key_hash)?)?)
     }
 
-    /// The first row whose version has this rumor id.
+    /// The first row whose version has this rumor ID.
     pub fn find(&self, id: RumorId) -> Option<Row<'_>> {
         self.find_all(id).next()
     }
 
-    /// All rows whose versions have this rumor id. More than one is rare: among 16 million entries there are two with one id in every third
-    /// cluster.
+    /// All rows whose version has this rumor ID. Collisions are rare: with 16 million entries, one cluster in
+    /// three has two entries with the same ID.
     pub fn find_all(&self, id: RumorId) -> impl Iterator<Item = Row<'_>> {
         let first = u64::from(id.bucket) << 48;
         let in_bucket = self.offsets(first, first | u64::MAX >> 16);
@@ -223,7 +226,7 @@ impl Pages {
         all.take_while(move |(_, key_hash, _)| *key_hash <= last)
     }
 
-    /// Stores an entry at its key hash, and replaces the one that is there.
+    /// Stores an entry under its key hash, replacing any existing one.
     pub fn put(&mut self, key_hash: u64, tag: u32, entry: &Entry) {
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.record(key_hash, false);
@@ -271,7 +274,8 @@ impl Pages {
         self.tidy(index);
     }
 
-    /// Copies about `bytes_max` bytes of large values to new allocations, from a key hash on. Returns the next key hash, or None at the end.
+    /// Reallocates about `bytes_max` bytes of large values, starting at the key hash `from`. Returns the key
+    /// hash to resume from, or `None` when done.
     pub fn move_large_values(&mut self, from: u64, bytes_max: usize) -> Option<u64> {
         let mut bytes = 0;
         for (key_hash, value) in self.large_values.range_mut(from..) {
@@ -284,7 +288,8 @@ impl Pages {
         None
     }
 
-    /// Splits a page that is too large. Rewrites one with too many outdated bytes, together with the page before it if both are small.
+    /// Splits the page if it is too large, or compacts it if it has too many outdated bytes. Compaction
+    /// merges it with the previous page if both are small.
     fn tidy(&mut self, index: usize) {
         let page = &self.pages[index];
         let is_full = page.valid_bytes() > PAGE_BYTES && page.slots.len() > 1;

@@ -1,4 +1,4 @@
-//! What the store does for persistence: it records changes to be saved, and takes back entries that were read at a start.
+//! The store's side of persistence: tracks unsaved changes, and restores saved entries at startup.
 
 use std::sync::Arc;
 
@@ -10,26 +10,29 @@ use crate::persistence::rows::Write;
 use crate::record::EntryHash;
 use crate::time::Now;
 
-/// Bytes that each saved entry counts besides its key and value.
+/// Bytes counted for each saved entry in addition to its key and value.
 const ROW_BYTES: usize = 32;
 
 impl Store {
-    /// Records changes of users' keys from now on, for [`Store::take_unsaved`].
+    /// Starts tracking changed keys for [`Store::take_unsaved`].
     pub fn track_unsaved(&mut self) {
         self.pages.unsaved = Some(Unsaved::new(self.limits.entries_max));
     }
 
-    /// Merges an entry that was read from the disk. Its stamp was checked before it was saved, so it is not compared with the wall clock.
-    /// If its lifetime has ended meanwhile, it becomes a tombstone or is dropped. Returns false if limits were lowered and it does not fit:
-    /// then it stays on the disk only. `key_hash` is the one that was saved with it, and `hash` has those computed now.
+    /// Merges an entry that was loaded from disk. `key_hash` is the saved hash, and `hash` is freshly
+    /// computed.
+    ///
+    /// The stamp was validated before saving, so it is not checked against the wall clock. An entry that has
+    /// expired meanwhile becomes a tombstone or is dropped. Returns `false` if the entry does not fit because
+    /// the limits were lowered; it then stays only on disk.
     pub fn restore(&mut self, now: Now, key_hash: u64, entry: &Arc<Entry>, hash: &EntryHash) -> bool {
         self.advance_to(now);
         self.clock.adopt(entry.version.stamp);
         let unsaved = self.pages.unsaved.take();
         let meta = EntryMeta::of(entry);
-        // A clock that was ahead has ended its lifetime, and a release that knew no better has saved that.
+        // Older releases saved tombstones of values that had expired prematurely under a fast clock.
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.began_ms(meta) > now.wall.0;
-        // Early releases also saved entries of the protocol.
+        // Early releases also saved entries with reserved keys.
         let merged = if hash.key_hash == key_hash && !is_early && !entry.is_reserved() {
             self.merge_checked(now, entry, hash, meta)
         } else {
@@ -47,18 +50,18 @@ impl Store {
         fits
     }
 
-    /// How many entries are held, including tombstones.
+    /// The number of stored entries, including tombstones.
     pub fn rows(&self) -> usize {
         self.pages.rows
     }
 
-    /// How many changes were recorded so far, and how many of them were taken to be saved. Changes are taken in the order in which they were
-    /// recorded.
+    /// The total numbers of changes recorded and of changes taken for saving. Changes are taken in FIFO
+    /// order.
     pub fn unsaved_counts(&self) -> (u64, u64) {
         self.pages.unsaved.as_ref().map_or((0, 0), Unsaved::counts)
     }
 
-    /// The rows that [`Store::take_unsaved`] would add after the first `from`, without taking them.
+    /// Like [`Store::take_unsaved`], but skips the first `from` changes and leaves the queue unchanged.
     pub fn peek_unsaved(&self, from: usize, rows_max: usize, bytes_max: usize) -> Vec<Write> {
         let mut bytes = 0;
         let key_hashes = self.pages.unsaved.iter().flat_map(|unsaved| unsaved.from(from)).take(rows_max);
@@ -67,8 +70,8 @@ impl Store {
             .collect()
     }
 
-    /// Adds changed entries to `writes`, each key once and with its current value, those that have waited longest first: at most `rows_max`
-    /// entries of about `bytes_max` bytes, and at least one if there is any.
+    /// Moves the oldest unsaved changes to `writes`, each key once with its current value. Takes up to
+    /// `rows_max` entries and about `bytes_max` bytes, but at least one entry if any is queued.
     pub fn take_unsaved(&mut self, writes: &mut Vec<Write>, rows_max: usize, bytes_max: usize) {
         let mut bytes = 0;
         for _ in 0..rows_max {

@@ -1,4 +1,4 @@
-//! Quotas of namespaces.
+//! Tests namespace quotas.
 
 use super::*;
 use crate::entry::NAMESPACED;

@@ -1,7 +1,7 @@
-//! Counts what each namespace holds, and checks local writes against its quota.
+//! Tracks each namespace's usage, and checks local writes against its quota.
 //!
-//! Quotas are local settings. Merges, loads from disk and deletes are counted but never checked, so replicas converge whatever the quotas are.
-//! A claim counts for the namespace that made it.
+//! Quotas are local settings. Merges, loads from disk and deletes are counted but never checked, so replicas
+//! converge regardless of quotas. A claim counts toward the namespace that made it.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,28 @@ use crate::config::Limits;
 use crate::entry::NAMESPACED;
 use crate::output::CallError;
 
-/// Longest name of a namespace in bytes.
+/// Maximum length of a namespace name in bytes.
 const NAME_BYTES_MAX: usize = 64;
-/// The namespace that stores all claims, each under the name of the claiming namespace, a zero byte and the key of the claim.
+/// The namespace that stores all claims, each under the name of the claiming namespace, a zero byte and the
+/// key of the claim.
 const CLAIMS: &[u8] = b"hearsay/claims";
-/// A quota that has rejected a write is reported until usage falls below this share, so that the report does not flap as keys expire.
+/// A quota that has rejected a write is reported until usage falls below this share, so that the report does
+/// not flap as keys expire.
 const RELIEVED_PERCENT: usize = 90;
 /// A namespace is named as the cause of a full store if it takes at least this share of a limit.
 const FILLING_PERCENT: usize = 25;
 
-/// The most that local writes let a namespace hold.
+/// A namespace's limits, which apply to local writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Quota {
     /// Keys that have a value.
     pub entries_max: usize,
-    /// Bytes of keys and values. Tombstones count with their keys, so a namespace cannot fill the store with deleted keys either.
+    /// Bytes of keys and values. Tombstones count with their keys, so a namespace cannot fill the store with
+    /// deleted keys either.
     pub bytes_max: usize,
 }
 
-/// What a namespace holds.
+/// The amount of data in a namespace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Usage {
     /// Keys that have a value.
@@ -64,7 +67,7 @@ fn leading_name(bytes: &[u8]) -> Option<&[u8]> {
     bytes.get(..bytes.iter().take(NAME_BYTES_MAX + 1).position(|&byte| byte == 0)?)
 }
 
-/// The namespace for which a key counts.
+/// The namespace whose quota a key counts toward.
 fn account_of(key: &[u8]) -> Option<&[u8]> {
     let name = namespace_of(key)?;
     let claim = key.get(NAMESPACED.len() + name.len() + 1..).filter(|_| name == CLAIMS);
@@ -136,7 +139,8 @@ impl Quotas {
         });
     }
 
-    /// Checks the local write of a value that takes `bytes` with its key. `held` looks up whether the key has a value, and its bytes now.
+    /// Checks a local write whose key and value take `bytes`. `held` returns whether the key already has a
+    /// value, and its current size.
     pub fn check(
         &mut self,
         key: &[u8],

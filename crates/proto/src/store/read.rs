@@ -1,4 +1,4 @@
-//! Reading entries: by key, by prefix, by rumor id and by key hash.
+//! Reads entries by key, prefix, rumor ID or key hash.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::replica::Known;
 use crate::time::{Mono, Now, Second, Stamp};
 use crate::wire::Page;
 
-/// Most bytes of a PAGE message without its entries.
+/// Maximum size of a PAGE message, excluding its entries.
 const PAGE_EXTRA_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 3;
 
 impl Store {
@@ -23,7 +23,7 @@ impl Store {
         !self.has_ended(now, row) && !self.is_hidden(row)
     }
 
-    /// Whether the row is a tombstone or its lifetime has ended.
+    /// Whether the row is a tombstone or has expired.
     pub(super) fn has_ended(&self, now: Now, row: &Row<'_>) -> bool {
         row.tombstone || self.end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= now.wall.0)
     }
@@ -48,15 +48,16 @@ impl Store {
         self.live_row(now, key).map(|row| row.value())
     }
 
-    /// The rumor id of an entry. For the version that is held this takes one hash instead of three, and for the last write none.
+    /// The rumor ID of an entry. This normally takes three hashes, but only one for a stored version, and
+    /// none for the last local write.
     pub fn rumor_of(&self, entry: &Entry) -> RumorId {
         let last = self.pages.get(self.last_written).filter(|row| row.key == &*entry.key);
         let held = last.or_else(|| self.row_of(&entry.key)).filter(|row| row.version == entry.version);
         held.map_or_else(|| self.hasher.entry_rumor(entry), |row| row.rumor())
     }
 
-    /// At most `count` entries of users that have a value, whose key begins with `prefix` and is greater than `after`, in the order of
-    /// keys. Entries of namespaces are left out unless `prefix` is that of namespaces.
+    /// Returns up to `count` live entries in key order, whose keys start with `prefix` and are greater than
+    /// `after`. Namespaced entries are included only if `prefix` itself is namespaced.
     pub fn scan(&self, now: Now, prefix: &[u8], after: Option<&[u8]>, count: usize) -> Vec<Arc<Entry>> {
         let all = prefix.starts_with(NAMESPACED);
         let before = self.keys.scan(&self.pages, prefix, after);
@@ -66,26 +67,26 @@ impl Store {
         rows.filter(|row| self.shows(now, row)).take(count).map(|row| row.entry()).collect()
     }
 
-    /// How many keys of users have a value, including those of namespaces.
+    /// The number of keys that have a value, including namespaced keys.
     pub fn len(&self) -> usize {
         self.keys.len - self.ephemerals.hidden
     }
 
-    /// How many keys of namespaces have a value.
+    /// The number of namespaced keys that have a value.
     pub fn namespaced(&self) -> usize {
         if self.ephemerals.hidden == 0 {
             return self.keys.namespaced;
         }
-        // Some of the listed keys are hidden because their writer has gone; they leave the list when watchers have been told so.
+        // Hidden ephemeral keys stay in the index until watchers are notified, so filter them out.
         self.keys.scan(&self.pages, NAMESPACED, None).filter(|row| !self.is_hidden(row)).count()
     }
 
-    /// Whether no key of a user has a value.
+    /// Whether no key has a value.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether the store has this version, or has replaced it recently enough for the change log to know.
+    /// Whether the store has this version, or replaced it so recently that the change log still records it.
     pub fn known(&self, id: RumorId) -> Known {
         if self.pages.find(id).is_some() {
             return Known::Yes;
@@ -98,8 +99,8 @@ impl Store {
         }
     }
 
-    /// Whether a newer version has replaced this one, which was held at `since`. The change log does not know all versions of a key that was
-    /// written many times within a second, so what is not held any more counts as replaced.
+    /// Whether this version, which was stored at `since`, has been replaced. The change log misses versions
+    /// of keys that are written many times a second, so any version that is not stored counts as replaced.
     pub fn is_replaced(&self, id: RumorId, since: Mono) -> bool {
         self.replaced_at >= since && self.known(id) != Known::Yes
     }
@@ -109,19 +110,20 @@ impl Store {
         self.known(id) != Known::No
     }
 
-    /// The entry with this version, or the newer one if it was replaced recently enough for the change log to know. Of several with this id,
-    /// the longest one: short ones go to others without being asked for.
+    /// The entry with this version, or its replacement if the change log still records the version. If
+    /// several entries share the ID, returns the largest, because small entries are pushed to peers without a
+    /// request.
     pub fn find(&self, id: RumorId) -> Option<Arc<Entry>> {
         let row = self.pages.find_all(id).max_by_key(Row::bytes).or_else(|| self.successor(id));
         row.map(|row| row.entry())
     }
 
-    /// The versions of the entries that have this id.
+    /// The versions of all entries with this ID.
     pub fn versions_of(&self, id: RumorId) -> impl Iterator<Item = Version> {
         self.pages.find_all(id).map(|row| row.version)
     }
 
-    /// All entries that [`Store::find`] may mean.
+    /// Like [`Store::find`], but returns all entries that share the ID.
     pub fn find_all(&self, id: RumorId) -> Vec<Arc<Entry>> {
         let held: Vec<Arc<Entry>> = self.pages.find_all(id).map(|row| row.entry()).collect();
         if held.is_empty() { self.successor(id).map(|row| row.entry()).into_iter().collect() } else { held }
@@ -131,7 +133,7 @@ impl Store {
         self.timeline.find(id).and_then(|key_hash| self.pages.get(key_hash))
     }
 
-    /// Whether the store has an entry with this version that does not fit a datagram, or has replaced the version lately.
+    /// Whether the store has this version as an entry too large for a datagram, or has recently replaced it.
     pub fn knows_large(&self, id: RumorId) -> bool {
         let mut held = self.pages.find_all(id).peekable();
         if held.peek().is_none() {
@@ -140,7 +142,8 @@ impl Store {
         held.any(|row| row.bytes() > self.small_bytes_max)
     }
 
-    /// Entries from the key hash `from` on, as many as fit a PAGE message of `bytes_max` bytes, and at least one if there is any.
+    /// Builds a PAGE message of up to `bytes_max` bytes, starting at the key hash `from`. The first entry is
+    /// included even if it exceeds the limit.
     pub fn page(&self, from: u64, bytes_max: usize) -> Page {
         let (records, claims) = (Vec::new(), Vec::new());
         let mut page = Page { tree: Tree::Entries, from, next: from, last: true, records, claims };
@@ -158,8 +161,8 @@ impl Store {
         page
     }
 
-    /// The ids of the entries with these versions that were written in the second `from` or later. It looks at all entries. The stamp of a
-    /// default does not say when it was written, so all defaults count.
+    /// The IDs of the entries that match `versions` and were written in or after the second `from`. Defaults
+    /// count as recent, because their stamps are not write times. Scans the whole store.
     pub fn ids_from(
         &self,
         from: Second,
@@ -170,8 +173,8 @@ impl Store {
         rows.filter(move |row| is_new(row.version.stamp) && versions(row.version)).map(|row| row.rumor())
     }
 
-    /// Whether there is an entry whose stamp is `stamp` or earlier. It looks at all entries until it finds one. The stamp of a default does not
-    /// say when it was written, so defaults do not count.
+    /// Whether any entry is stamped at or before `stamp`. Defaults are ignored, because their stamps are not
+    /// write times. May scan the whole store.
     pub fn has_entry_until(&self, stamp: Stamp) -> bool {
         let mut stamps = self.pages.range(0, u64::MAX).map(|row| row.version.stamp);
         stamps.any(|of| of <= stamp && !of.is_default())

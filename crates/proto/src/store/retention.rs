@@ -1,7 +1,8 @@
-//! Short tombstones (`S10`): a key whose values all have a TTL needs its tombstone only until the last of them has expired.
+//! Short tombstones (`S10`): a key whose values all have a TTL needs its tombstone only until the last of
+//! them has expired.
 //!
-//! The version of such an entry states its *retention*: how long after its stamp the key is remembered. Older releases treat the version
-//! as opaque, so the wire format and the file format stay the same.
+//! The version of such an entry encodes its *retention*: how long after its stamp the key is remembered.
+//! Older releases treat the version as opaque, so the wire format and the file format stay the same.
 //!
 //! ```text
 //! writer of a short entry: low half of the member's id u32 | MARK u24 | retention u8
@@ -18,9 +19,10 @@ use crate::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::member::MemberId;
 use crate::time::Now;
 
-/// Bits 8 to 31 of the writer of a short entry. One in 16 million ids has them by chance, and no new member takes such an id.
+/// Marks a writer field that encodes a retention (bits 8 to 31). One ID in 16 million has these bits by
+/// chance, so new members avoid such IDs.
 const MARK: u64 = 0xb5_e7d3;
-/// A retention outlasts its TTL by an eighth and by this much, so that a clock can step back that far.
+/// A retention exceeds its TTL by an eighth plus this margin, to tolerate a clock that steps back.
 const MARGIN_MS: u64 = 2_000;
 const MARGIN_SHARE: u64 = 8;
 
@@ -29,15 +31,16 @@ const MARGIN_SHARE: u64 = 8;
 pub struct Retention(u8);
 
 impl Retention {
-    /// The retention of an ordinary entry, whose tombstone has the full lifetime.
+    /// The retention of an ordinary entry, whose tombstone is kept for the full grace period.
     pub const FULL: Retention = Retention(u8::MAX);
 
-    /// The retention that a version states.
+    /// The retention encoded in a version.
     pub fn of(version: Version) -> Retention {
         if Retention::is_marked(version.writer) { Retention(version.writer.0 as u8) } else { Retention::FULL }
     }
 
-    /// The retention of an entry. The id of an older member can look marked, so an entry that `S10` cannot have produced is ordinary.
+    /// The retention of an entry. The ID of a member on an older release can contain the mark by chance, so
+    /// the mark is ignored on entries that `S10` cannot have produced.
     pub(super) fn of_entry(key: &[u8], tombstone: bool, version: Version, ttl_ms: Option<u64>) -> Retention {
         let stated = Retention::of(version);
         let fits_ttl = |ttl| stated.ms() > ttl && !is_ephemeral_ttl(ttl_ms);
@@ -46,12 +49,12 @@ impl Retention {
         if is_short { stated } else { Retention::FULL }
     }
 
-    /// Whether this writer field states a retention, and is therefore no id of a member.
+    /// Whether this writer field encodes a retention instead of a plain member ID.
     pub fn is_marked(writer: MemberId) -> bool {
         (writer.0 >> 8) & 0xff_ffff == MARK
     }
 
-    /// The low half of the id of the member that wrote this version, if the version states a retention.
+    /// The low half of the writer's member ID, if the version encodes a retention.
     pub fn writer_place(version: Version) -> Option<u32> {
         Retention::is_marked(version.writer).then_some((version.writer.0 >> 32) as u32)
     }
@@ -73,22 +76,24 @@ impl Retention {
         (doublings * 8..u8::MAX).map(Retention).find(|of| of.ms() >= least_ms).unwrap_or(Retention::FULL)
     }
 
-    /// The retention in milliseconds. The lifetime of tombstones limits it.
+    /// The retention in milliseconds, before it is capped at the grace period.
     pub fn ms(self) -> u64 {
         (125 * (8 + u64::from(self.0 % 8))) << (self.0 / 8)
     }
 }
 
-/// Which namespaces get short tombstones, and the tombstones that stay only for members of older releases.
+/// The namespaces that use short tombstones, and the tombstones that are kept only for older releases.
 #[derive(Default)]
 pub(super) struct ShortTombstones {
     namespaces: BTreeSet<Box<[u8]>>,
-    /// Whether a live member keeps all tombstones for their full lifetime. Tombstones count in the Merkle root, so this one does too.
+    /// Whether a live peer keeps all tombstones for the full grace period. This member must then do the same,
+    /// because tombstones are part of the Merkle root.
     keeps_all: bool,
-    /// Tombstones past their retention that stay for that reason, each with the end of its full lifetime and its key hash.
+    /// Tombstones kept past their retention because of `keeps_all`, as (end of the grace period, key hash).
     overdue: BTreeSet<(u64, u64)>,
-    /// Experiments: behave as an older release; let a version ignore the retention of the one that it replaces.
+    /// Simulation switch: behave like a release without short tombstones.
     is_older_release: bool,
+    /// Simulation switch: a version does not inherit the retention of the one that it replaces.
     lacks_inheritance: bool,
 }
 
@@ -123,14 +128,15 @@ impl ShortTombstones {
 }
 
 impl Store {
-    /// From now on this member's writes with a TTL in this namespace, and its deletes of such values, leave short tombstones.
+    /// Enables short tombstones in a namespace, for local writes with a TTL and local deletes of such values.
     pub fn shorten_tombstones(&mut self, namespace: &[u8]) {
         if !self.short.is_older_release {
             self.short.namespaces.insert(namespace.into());
         }
     }
 
-    /// Sets whether short tombstones stay for the full lifetime, because a live member knows no others.
+    /// Sets whether short tombstones are kept for the full grace period, because a live peer does not support
+    /// them.
     pub fn keep_all_tombstones(&mut self, keeps_all: bool) {
         self.short.keeps_all = keeps_all;
     }
@@ -143,7 +149,8 @@ impl Store {
         self.writer_with(held.map_or(own, |held| held.max(own)), id)
     }
 
-    /// The writer field for a delete by the member `id`. Nothing is known of the values of a key that is not held.
+    /// The writer field for a delete by the member `id`. If the key is unknown, so are the TTLs of its
+    /// values, and the tombstone gets the full grace period.
     pub(super) fn writer_of_delete(&self, key: &[u8], id: MemberId) -> MemberId {
         let held = if self.is_shortened(key) { self.held_retention(key) } else { None };
         held.map_or(id, |held| self.writer_with(held, id))
@@ -164,8 +171,10 @@ impl Store {
         MemberId(id.0 << 32 | MARK << 8 | u64::from(retention.0))
     }
 
-    /// Called when the version `loser` has lost against the entry of this key. If it had the longer retention, the entry inherits that, and
-    /// is returned to be spread. Its new version is above no other write, and is the same on all members that do this.
+    /// Called when the version `loser` has lost to the stored entry of `key`. If the loser had the longer
+    /// retention, the stored entry inherits it and is returned for replication.
+    ///
+    /// The new version keeps its order relative to other writes, and every member computes the same one.
     pub fn inherit_retention(&mut self, now: Now, key: &[u8], loser: Version) -> Option<Arc<Entry>> {
         if self.short.is_older_release || self.short.lacks_inheritance || namespace_of(key).is_none() {
             return None;
@@ -185,7 +194,8 @@ impl Store {
         stated.ms().min(self.tombstone_lifetime_ms)
     }
 
-    /// As [`Store::end_ms`], but a short tombstone has the full lifetime while a member of an older release is live.
+    /// Like [`Store::end_ms`], but a short tombstone lasts the full grace period while a peer on an older
+    /// release is live.
     pub(super) fn effective_end_ms(&self, meta: EntryMeta) -> Option<u64> {
         if meta.tombstone && self.short.keeps_all { Some(self.full_end_ms(meta)) } else { self.end_ms(meta) }
     }
@@ -199,14 +209,14 @@ impl Store {
         meta.tombstone && self.short.overdue.contains(&(self.full_end_ms(meta), key_hash))
     }
 
-    /// Called when an entry is replaced or taken back.
+    /// Removes an entry from the overdue set, when it is replaced or its expiry is undone.
     pub(super) fn forget_overdue(&mut self, meta: EntryMeta, key_hash: u64) {
         if meta.tombstone && !self.short.overdue.is_empty() {
             self.short.overdue.remove(&(self.full_end_ms(meta), key_hash));
         }
     }
 
-    /// Takes the key hash of an overdue tombstone that is to be removed before `limit_ms`.
+    /// Pops the key hash of an overdue tombstone that is due for removal before `limit_ms`.
     pub(super) fn take_overdue(&mut self, limit_ms: u64) -> Option<u64> {
         self.short.next_end_ms().filter(|end| *end < limit_ms)?;
         self.short.overdue.pop_first().map(|(_, key_hash)| key_hash)

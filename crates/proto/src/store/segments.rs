@@ -1,10 +1,10 @@
-//! The bytes of one page, in segments of one size. A growing page copies nothing, and what it frees fits any other page, so the heap does
-//! not fragment.
+//! The bytes of one page, split into fixed-size segments. Growing a page copies nothing, and any page can
+//! reuse a freed segment, so the heap does not fragment.
 
 /// Bytes of a full segment. It must hold the longest row.
 const SEGMENT_BYTES: usize = if cfg!(test) { 2 << 10 } else { 16 << 10 };
 
-/// Append-only bytes by offset. No row spans two segments.
+/// A byte buffer whose rows are addressed by offset. No row spans two segments.
 #[derive(Default)]
 pub(super) struct Segments {
     segments: Vec<Vec<u8>>,
@@ -13,7 +13,7 @@ pub(super) struct Segments {
 }
 
 impl Segments {
-    /// No rows yet, and room for about so many bytes of them.
+    /// An empty buffer with capacity for `bytes`, up to one segment.
     pub fn with_capacity(bytes: usize) -> Segments {
         Segments { segments: vec![Vec::with_capacity(bytes.min(SEGMENT_BYTES))], len: 0 }
     }
@@ -23,7 +23,7 @@ impl Segments {
         self.segments.get(offset / SEGMENT_BYTES)?.get(offset % SEGMENT_BYTES..)
     }
 
-    /// Overwrites the row at this offset with one that is no longer.
+    /// Overwrites the row at `offset`. The new row must not be longer than the old one.
     pub fn overwrite(&mut self, offset: usize, parts: &[&[u8]]) {
         let (segment, mut at) = (&mut self.segments[offset / SEGMENT_BYTES], offset % SEGMENT_BYTES);
         for part in parts {
@@ -32,7 +32,7 @@ impl Segments {
         }
     }
 
-    /// Appends the row that consists of these parts, and returns its offset.
+    /// Appends the concatenation of `parts` as a row, and returns its offset.
     pub fn append(&mut self, parts: &[&[u8]]) -> usize {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         if self.segments.last().is_none_or(|last| last.len() + len > SEGMENT_BYTES) {

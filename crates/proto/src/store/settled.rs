@@ -1,4 +1,4 @@
-//! The entries as of the end of a second, which anti-entropy compares (`S1`).
+//! Merkle roots and views of the store at the end of a past second, which anti-entropy compares (`S1`).
 
 use std::sync::Arc;
 
@@ -15,16 +15,17 @@ impl Store {
         settled >= here.minus(SUMS_SECS) && settled.0 <= here.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0
     }
 
-    /// Ends the lifetimes that end in the second `settled` or before. Returns false if some are left: too many end at once, or one is not over
-    /// yet by the clock here. Then the clock of the member that compares is ahead, and must not end it for this one.
+    /// Expires the entries that are due by the end of the second `settled`. Returns `false` if some remain,
+    /// either because there are too many for one call or because the local clock has not reached their
+    /// expiry. A peer whose clock is ahead must not make values expire early here.
     pub(super) fn end_second(&mut self, now: Now, settled: Second) -> bool {
         let limit = (u64::from(settled.0) + 1) * 1000;
         self.end_before(limit.min(now.wall.0.saturating_add(1)), ENDED_PER_CALL_MAX);
         self.next_end_ms().is_none_or(|end| end >= limit)
     }
 
-    /// The Merkle root of the entries as of the end of the second `settled`. None if that is over 75 s ago or over 10 s ahead, or if lifetimes are
-    /// still to end that end by then.
+    /// The Merkle root at the end of the second `settled`. Returns `None` if that second is over 75 s in the
+    /// past or over 10 s in the future, or if it has unprocessed expiries.
     pub fn settled_root(&mut self, now: Now, settled: Second) -> Option<u32> {
         self.advance_to(now);
         if !self.is_in_range(now, settled) || !self.end_second(now, settled) {
@@ -34,13 +35,13 @@ impl Store {
         Some(self.hasher.key().root(settled.0, total))
     }
 
-    /// The sum of the hashes of all entries as they are now.
+    /// The sum of the hashes of all current entries.
     pub fn live_sum(&self) -> u128 {
         self.tree.total()
     }
 
-    /// The entries as of the second `settled`, for an anti-entropy session. None if that second is too old, or if lifetimes
-    /// are still to end by then; the session is then answered by BUSY.
+    /// The entries at the end of the second `settled`, for an anti-entropy session. Returns `None` if that
+    /// second is too old or has unprocessed expiries. The peer then gets BUSY.
     pub fn view(&mut self, now: Now, settled: Second) -> Option<Box<dyn Replica + '_>> {
         self.advance_to(now);
         let is_known = self.is_in_range(now, settled) && self.timeline.reaches_back_to(settled);
@@ -57,8 +58,8 @@ impl Store {
         }))
     }
 
-    /// The entries of a bucket whose keys are written several times a second. A version that [`Store::find_all`] no longer knows probably
-    /// belonged to one of them.
+    /// The entries in `bucket` whose keys are written several times a second. A version that
+    /// [`Store::find_all`] has forgotten probably belonged to one of them.
     pub fn rewritten_in(&self, bucket: u16) -> Vec<Arc<Entry>> {
         self.timeline
             .rewritten_in(bucket)

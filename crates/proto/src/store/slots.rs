@@ -1,14 +1,16 @@
-//! The index of one page: a hash table that keeps its key hashes in order (Amble and Knuth, "Ordered hash tables", 1974). They are uniformly distributed
-//! already, so the slot of a key hash follows from its position in the page's range, and a lookup usually reads one cache line.
+//! The index of one page: an ordered hash table (Amble and Knuth, "Ordered hash tables", 1974).
+//!
+//! Key hashes are already uniformly distributed, so a hash's preferred slot, its *home*, follows from its
+//! position in the page's range. A lookup usually reads one cache line.
 
 use std::ops::RangeInclusive;
 
 /// The table grows when more than 7 of 8 slots are used, and then has 4 slots for every 3 key hashes.
 const LOAD_MAX: (usize, usize) = (7, 8);
 const LOAD_NEW: (usize, usize) = (3, 4);
-/// Slots reserved behind the last home, for key hashes that were displaced from there.
+/// Spare slots after the last home, for key hashes that collisions push past the end.
 const OVERFLOW: usize = 8;
-/// After this many slots a search becomes a binary one.
+/// Maximum linear probes before a lookup falls back to binary search.
 const PROBES_MAX: usize = 16;
 
 /// A key hash and the offset of its row. Packed, because padding would cost four bytes for each entry.
@@ -31,7 +33,8 @@ impl Slot {
     }
 }
 
-/// Offsets by key hash. Used slots are sorted by key hash, and no empty slot lies between a key hash and its home.
+/// Maps key hashes to row offsets. Used slots are sorted by key hash, and no empty slot lies between a key
+/// hash and its home.
 pub(super) struct Slots {
     slots: Vec<Slot>,
     range: RangeInclusive<u64>,
@@ -42,7 +45,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// A table with these key hashes of this range, which are sorted, and room for `len`.
+    /// Builds a table for `range` with capacity for `len` key hashes, and fills it from `sorted`.
     pub fn of(range: RangeInclusive<u64>, len: usize, sorted: impl Iterator<Item = (u64, u32)>) -> Slots {
         let homes = len * LOAD_NEW.1 / LOAD_NEW.0 + 2;
         let scale = ((homes as u128) << 64) / (u128::from(range.end() - range.start()) + 1);
@@ -72,17 +75,18 @@ impl Slots {
         ((u128::from(key_hash.saturating_sub(*self.range.start())) * self.scale) >> 64) as usize
     }
 
-    /// Any word from where a search for this key hash starts, for prefetching.
+    /// Reads the home slot of this key hash to prefetch it. The returned value has no meaning.
     pub fn peek(&self, key_hash: u64) -> u32 {
         self.slots.get(self.home(key_hash)).map_or(0, |slot| slot.offset)
     }
 
-    /// The slot that has this key hash, or at which it belongs.
+    /// The index of the slot that holds this key hash, or where it would be inserted.
     fn seek(&self, key_hash: u64) -> usize {
         let home = self.home(key_hash);
         let tail = self.slots.get(home..).unwrap_or_default();
         let is_before = |slot: &Slot| key_hash > { slot.key_hash };
-        // A joining member gets its entries in order of key hash, so they crowd into a few homes of its last page.
+        // A joining member receives entries in key hash order, so they crowd into a few homes of its last
+        // page.
         let near = tail.iter().take(PROBES_MAX).take_while(|slot| is_before(slot)).count();
         home + if near < PROBES_MAX { near } else { tail.partition_point(is_before) }
     }
@@ -102,7 +106,7 @@ impl Slots {
         slots.iter().filter(|slot| slot.is_used()).map(|slot| (slot.key_hash, slot.offset))
     }
 
-    /// Sets the offset of a key hash of this table's range.
+    /// Sets the offset for a key hash, which must be within this table's range.
     pub fn insert(&mut self, key_hash: u64, offset: u32) {
         let mut at = self.seek(key_hash);
         if let Some(slot) = self.slots.get_mut(at).filter(|slot| slot.holds(key_hash)) {
@@ -114,7 +118,7 @@ impl Slots {
             at = self.seek(key_hash);
         }
         self.len += 1;
-        // The larger key hashes move up, as far as the next empty slot.
+        // Shift the larger key hashes up, as far as the next empty slot.
         let mut moving = Slot { key_hash, offset };
         for slot in self.slots.iter_mut().skip(at) {
             moving = std::mem::replace(slot, moving);

@@ -1,5 +1,5 @@
-//! Point-in-time snapshots for backups. A snapshot is read in pages while writes continue. It is copy-on-write, so it holds only the old
-//! entries of keys that change before the reader reaches them.
+//! Point-in-time snapshots for backups. A snapshot is read in pages while writes continue. It is
+//! copy-on-write, so it holds only the old entries of keys that change before the reader reaches them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use super::pages::Row;
 use crate::entry::{Entry, Key, is_ephemeral_ttl};
 use crate::time::Now;
 
-/// Most snapshots that are open concurrently.
+/// Maximum snapshots open concurrently.
 const OPEN_MAX: usize = 4;
-/// A snapshot is abandoned when its old entries take more memory than this.
+/// A snapshot is abandoned when its preserved entries exceed this size.
 const PRESERVED_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 256 << 20 };
-/// Approximate memory of an old entry without its key and value.
+/// Approximate memory of a preserved entry, excluding its key and value.
 const PRESERVED_EXTRA_BYTES: usize = 160;
-/// Most keys that one page visits, because the member is locked meanwhile.
+/// Maximum keys visited for one page, because the engine's mutex is held meanwhile.
 const PAGE_KEYS_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
-/// A page ends with the entry by which it reaches this size.
+/// A page ends after the entry that takes it to this size.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Consecutive entries of a snapshot, in key order.
@@ -57,7 +57,8 @@ fn preserved_bytes(key: &[u8], entry: Option<&Arc<Entry>>) -> usize {
 }
 
 impl Store {
-    /// Opens a snapshot of all values except ephemeral ones, including those of namespaces. Returns its ID, or None if too many are open.
+    /// Opens a snapshot of all values except ephemeral ones, including those of namespaces. Returns its ID,
+    /// or None if too many are open.
     pub fn open_snapshot(&mut self, now: Now) -> Option<u32> {
         let Snapshots { open, last_id } = &mut self.snapshots;
         if open.len() >= OPEN_MAX {

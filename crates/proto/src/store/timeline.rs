@@ -1,8 +1,11 @@
-//! What each key held at the end of each recent second (`S1`). Settled roots and the digests of views are computed from the sums of
-//! changes per second, which are complete at any write rate. The change log has the latest changes by key, as many as its limit allows.
+//! Tracks the state of each key at the end of each recent second (`S1`).
 //!
-//! At the end of a second a key has the greatest of all states that began by then. So an older version that arrives after a newer one is
-//! inserted into the past where it belongs: members that got the same entries have the same roots, whatever the order of arrival.
+//! Settled roots and view digests are computed from per-second sums of changes, which are complete at any
+//! write rate. The change log also keeps the latest individual changes, up to its size limit.
+//!
+//! At the end of a second, a key has the greatest state that began by then. An older version that arrives
+//! late is therefore inserted into the key's history, so that members with the same entries have the same
+//! roots regardless of arrival order.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,19 +17,20 @@ use crate::merkle::{Delta, FANOUT};
 use crate::record::{RecordHasher, RumorId};
 use crate::time::{CLOCK_AHEAD_MAX, Second};
 
-/// For how many seconds sums are kept: a little more than the longest settle time and [`crate::time::CLOCK_AHEAD_MAX`] together.
+/// Seconds for which sums are kept: slightly more than the longest settle time plus
+/// [`crate::time::CLOCK_AHEAD_MAX`].
 pub(super) const SUMS_SECS: u32 = 75;
 
-/// The phases of an entry's life, in their order.
+/// The phases of an entry's lifecycle, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Phase {
     Live,
     Tombstone,
-    /// The entry was forgotten; it counts in no root.
+    /// The entry was removed, and does not contribute to the root.
     Gone,
 }
 
-/// The state of a key: a version and its phase. `sum` is the hash by which it counts in the Merkle tree.
+/// The state of a key: a version and its phase. `sum` is the hash that it adds to the Merkle tree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct KeyState {
     pub version: Version,
@@ -41,7 +45,7 @@ impl KeyState {
         KeyState { version, phase, tag, sum: [sum as u64, (sum >> 64) as u64] }
     }
 
-    /// Of two states of a key the one with the larger order wins.
+    /// The sort key for states of one key. The greater state wins.
     pub fn order(&self) -> (Version, Phase) {
         (self.version, self.phase)
     }
@@ -62,7 +66,7 @@ fn sum_of(state: Option<&KeyState>) -> u128 {
 /// The sums of changes per second, and the change log.
 #[derive(Default)]
 pub(super) struct Timeline {
-    /// By second the sum of the hashes that its changes added, less those that they removed.
+    /// For each second, the hashes that its changes added minus those that they removed.
     sums: BTreeMap<u32, u128>,
     /// The same sums by node of the Merkle tree, for the seconds after `horizon`.
     deltas: BTreeMap<u32, Delta>,
@@ -70,11 +74,11 @@ pub(super) struct Timeline {
     /// The changes by key hash and second.
     log: ChangeLog,
     log_max: usize,
-    /// For how many seconds the log keeps changes.
+    /// Seconds for which the log keeps changes.
     log_secs: u32,
-    /// The log and `deltas` have no changes of this second and earlier ones.
+    /// The log and `deltas` cover only the seconds after this one.
     horizon: u32,
-    /// The latest second of a change that was dropped from the log early.
+    /// The latest second for which the log is missing a change, because it was dropped early.
     last_lost: u32,
     /// The latest second of a logged change that removed an entry.
     last_removal: u32,
@@ -88,7 +92,7 @@ impl Timeline {
 
     /// Forgets sums and changes that are too old.
     pub fn trim(&mut self, now: Second) {
-        // If the wall clock was ahead and has been set back, changes from now on are in the log again.
+        // If the wall clock was ahead and has been set back, resume logging from the corrected time.
         let newest = now.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0;
         self.last_lost = self.last_lost.min(newest);
         let horizon = self.horizon.min(newest).max(now.minus(self.log_secs).0);
@@ -114,7 +118,7 @@ impl Timeline {
         self.log.heap_bytes() + self.delta_bytes
     }
 
-    /// As [`ChangeLog::peek`].
+    /// Prefetches the key's chain. See [`ChangeLog::peek`].
     pub fn peek(&self, key_hash: u64) -> u32 {
         self.log.peek(key_hash)
     }
@@ -124,12 +128,14 @@ impl Timeline {
         self.log.of(key_hash).max_by_key(|logged| logged.second).map(|logged| (logged.second, logged.after()))
     }
 
-    /// Whether the log has a change of this key. If not, the key's current state is older than the log, and older versions do not matter.
+    /// Whether the log has a change for this key. If not, the key's current state predates the log, so older
+    /// versions do not affect any root.
     pub fn has_changes_of(&self, key_hash: u64) -> bool {
         self.log.of(key_hash).next().is_some()
     }
 
-    /// Whether the log may have changes of keys that the store no longer holds. The removal itself may have been dropped from the log.
+    /// Whether the log may have changes of keys that the store no longer holds. The removal itself may have
+    /// been dropped from the log.
     fn may_have_gone_keys(&self) -> bool {
         self.last_removal.max(self.last_lost) > self.horizon
     }
@@ -139,12 +145,13 @@ impl Timeline {
         if self.may_have_gone_keys() { self.last_change(key_hash).map(|(_, after)| after) } else { None }
     }
 
-    /// Forgets all states that a key had, so that it counts in no second. The store must not hold it any more.
+    /// Erases a key's history, so that it contributes to no second's root. The key must already be removed
+    /// from the store.
     pub fn forget(&mut self, key_hash: u64) {
         self.take_changes(key_hash);
     }
 
-    /// Takes the changes of a key out of the log and the sums.
+    /// Removes a key's changes from the log and the sums, and returns them.
     fn take_changes(&mut self, key_hash: u64) -> Vec<(u32, Change)> {
         let mut changes: Vec<(u32, Change)> =
             self.log.of(key_hash).map(|logged| (logged.second, logged.change())).collect();
@@ -156,7 +163,8 @@ impl Timeline {
         changes
     }
 
-    /// Inserts states into a key's past, each from its second on. `current` is the state that the key had until now.
+    /// Inserts `states` into a key's history, each with the second in which it begins. `current` is the key's
+    /// state before this call.
     pub fn insert(&mut self, key_hash: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
         let may_have_changes = current.is_some() || self.may_have_gone_keys();
         if let [(second, state)] = *states {
@@ -176,7 +184,8 @@ impl Timeline {
             old.iter().map(|(s, c)| (*s, c.after, c.replaced_tag)).collect();
         let mut base = old.first().map_or(current, |(_, c)| c.before);
         if !whole {
-            // The log has dropped a change of this key, so its past is incomplete. It stays in the sums and leaves the log.
+            // The log has dropped one of this key's changes, so its history cannot be rebuilt. Keep the old
+            // changes in the sums, but not in the log.
             for (second, change) in &old {
                 self.add_to_sum(key_hash, *second, change.after.sum(), sum_of(change.before.as_ref()));
                 self.last_lost = self.last_lost.max(*second);
@@ -206,7 +215,7 @@ impl Timeline {
         }
     }
 
-    /// The usual case of [`Timeline::insert`], without allocations: one state that follows all others of its key.
+    /// The allocation-free fast path of [`Timeline::insert`], for a single state that is the key's newest.
     fn append(&mut self, key_hash: u64, second: u32, before: Option<KeyState>, after: KeyState) {
         self.record_change(key_hash, second, before, after);
         if before.is_none() || !self.log.amend(key_hash, second, after) {
@@ -219,7 +228,7 @@ impl Timeline {
             return;
         }
         if self.log.len() >= self.log_max {
-            // The newest changes are the most useful, because late versions and requests refer to them.
+            // Evict the oldest change, because late versions and requests usually refer to recent ones.
             self.last_lost = self.last_lost.max(self.log.drop_oldest().unwrap_or(0));
         }
         self.log.push(key_hash, second, change);
@@ -265,8 +274,9 @@ impl Timeline {
         sums
     }
 
-    /// The keys with hashes from `first` to `last` that changed after the second `settled`, in order. Each has the tag of its version in
-    /// that second, or None if it had no entry. The result is empty if the log lacks some changes since then.
+    /// The keys with hashes in `first..=last` that changed after the second `settled`, sorted by hash. Each
+    /// comes with the tag of its version in that second, or `None` if it had no entry. Returns nothing if the
+    /// log is missing changes since then.
     pub fn earlier_tags(&self, settled: Second, first: u64, last: u64) -> Vec<(u64, Option<u32>)> {
         if settled.0 < self.last_lost {
             return Vec::new();
@@ -284,7 +294,7 @@ impl Timeline {
         self.log.range(first, last).map(|logged| (logged.key_hash, logged.change()))
     }
 
-    /// The hash of a key of which the log knows this version.
+    /// The hash of the key that had this version, if the log still records it.
     pub fn find(&self, id: RumorId) -> Option<u64> {
         let knows = |c: &Change| {
             c.after.tag == id.tag || c.replaced_tag == id.tag || c.before.is_some_and(|f| f.tag == id.tag)
@@ -292,7 +302,8 @@ impl Timeline {
         self.changes_in(id.bucket).filter(|(_, change)| knows(change)).map(|(key_hash, _)| key_hash).min()
     }
 
-    /// The hashes of the keys in a bucket that had several versions within one second. The log may have forgotten some of these versions.
+    /// The hashes of the keys in a bucket that had several versions within one second. The log may have
+    /// forgotten some of these versions.
     pub fn rewritten_in(&self, bucket: u16) -> BTreeSet<u64> {
         let rewritten = self.changes_in(bucket).filter(|(_, change)| change.replaced_tag != change.after.tag);
         rewritten.map(|(key_hash, _)| key_hash).collect()

@@ -1,8 +1,8 @@
-//! The key hashes whose entries changed since they were last saved: each once, in the order of its first change.
+//! A FIFO queue of the key hashes whose entries have changed since they were saved, without duplicates.
 
 use std::collections::{BTreeSet, VecDeque};
 
-/// How many key hashes the queue keeps room for while it is empty.
+/// Capacity that the queue keeps while it is empty.
 const QUEUE_CAPACITY: usize = 1_024;
 
 /// The queue of key hashes whose entries are to be saved.
@@ -12,7 +12,8 @@ pub(super) struct Unsaved {
     waiting: BTreeSet<u64>,
     changes_made: u64,
     taken: u64,
-    /// When this many key hashes wait, further removals are not recorded. A restart then finds entries that have ended, and drops them.
+    /// Removals are not recorded once the queue has this length. That is safe, because a restart drops the
+    /// expired entries that remain on disk.
     removals_max: usize,
 }
 
@@ -21,7 +22,7 @@ impl Unsaved {
         Unsaved { removals_max, ..Unsaved::default() }
     }
 
-    /// Records that the entry at this key hash changed or, with `removed`, is gone.
+    /// Records that the entry with this key hash has changed or, if `removed`, was removed.
     pub fn record(&mut self, key_hash: u64, removed: bool) {
         if removed && self.waiting.len() >= self.removals_max && !self.waiting.contains(&key_hash) {
             return;
@@ -32,12 +33,12 @@ impl Unsaved {
         }
     }
 
-    /// The key hashes that wait, from the one at this position on.
+    /// The queued key hashes, starting at `position`.
     pub fn from(&self, position: usize) -> impl Iterator<Item = u64> {
         self.queue.range(position.min(self.queue.len())..).copied()
     }
 
-    /// Takes the key hash that has waited longest.
+    /// Pops the oldest key hash.
     pub fn take(&mut self) -> Option<u64> {
         let key_hash = self.queue.pop_front()?;
         self.waiting.remove(&key_hash);
@@ -48,8 +49,8 @@ impl Unsaved {
         Some(key_hash)
     }
 
-    /// How many key hashes were recorded so far, and how many were taken. A key hash recorded now has been taken when the second count reaches the
-    /// current first one.
+    /// The total numbers of key hashes recorded and taken. Everything recorded so far has been taken once the
+    /// second count reaches the current value of the first.
     pub fn counts(&self) -> (u64, u64) {
         (self.changes_made, self.taken)
     }

@@ -1,8 +1,9 @@
-//! The entries as they were at the end of an earlier second, for an anti-entropy session. Nothing is computed in advance, so a request
-//! costs time only for the nodes and buckets that it names.
+//! A read-only view of the store at the end of an earlier second, for an anti-entropy session. Nothing is
+//! precomputed, so a request costs time only for the nodes and buckets that it names.
 //!
-//! Digests are exact at any write rate. Lists are exact while the change log reaches back to that second, and otherwise show the present
-//! versions. Sessions list only ranges whose digests differ, so the present versions add few writes that are still in flight.
+//! Digests are exact at any write rate. Lists are exact if the change log still covers that second, and
+//! otherwise show the current versions. Sessions list only ranges whose digests differ, so the current
+//! versions add few writes that are still in flight.
 
 use super::pages::{Pages, Row};
 use super::timeline::Timeline;
@@ -19,7 +20,7 @@ pub(super) struct View<'a> {
     pub timeline: &'a Timeline,
     pub key: &'a HashKey,
     pub settled: Second,
-    /// Most bytes of key and value with which a RECORD surely fits a datagram.
+    /// Maximum size of key plus value for which a RECORD is certain to fit in a datagram.
     pub small_bytes_max: usize,
 }
 
@@ -67,9 +68,9 @@ impl Replica for View<'_> {
     }
 
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer)) {
-        // Entries with the same tag have the same id, and whoever asks for it gets all of them.
+        // Entries with the same tag share a rumor ID, and a request for that ID returns all of them.
         let same = self.rows(tag.bucket, tag.tag).find(|row| row.tag == tag.version);
-        // The version that has replaced it is offered instead, because the other member may have missed both.
+        // If the listed version was overwritten, offer its replacement: the peer may have missed both.
         let has_replaced = |row: &Row<'_>| {
             let earlier = self.timeline.earlier_tags(self.settled, row.key_hash, row.key_hash);
             earlier == [(row.key_hash, Some(tag.version))]

@@ -1,6 +1,8 @@
-//! The fetch queue of anti-entropy: records that other members announced and that are missing here (`S5`, `R4`). A few hundred are
-//! requested at a time, and more from members that answer quickly. A request without an answer is repeated, and later goes to the back of
-//! the queue.
+//! The fetch queue: records that peers announced during anti-entropy, and that this member lacks (`S5`,
+//! `R4`).
+//!
+//! A window of a few hundred records is requested at a time, and it grows if peers respond quickly. An
+//! unanswered request is retried, and then moved to the back of the queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,15 +12,16 @@ use crate::record::RumorId;
 use crate::tables::{Timed, take_out};
 use crate::time::Mono;
 
-/// Repeats of a WANT before it goes to the back of the queue.
+/// Maximum retries of a WANT before its record moves to the back of the queue.
 const TRIES: u32 = 3;
-/// How often a record goes to the back of the queue before it is forgotten, if nothing at all arrives for [`IDLE_TIMEOUT`].
+/// A record is abandoned once it has been requeued this many times, and no record at all has arrived for
+/// [`IDLE_TIMEOUT`].
 const TRIPS: u8 = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Half of the requests answered within this time: the next time, twice as many are made.
+/// The fetch window doubles if half of it is answered within this time.
 pub(super) const QUICK: Duration = Duration::from_millis(50);
-/// The most requests at once, as a multiple of the least.
+/// The maximum window, as a multiple of the minimum.
 const WINDOW_GROWTH_MAX: usize = 8;
 
 struct Pending {
@@ -28,23 +31,23 @@ struct Pending {
     trips: u8,
 }
 
-/// The records to ask for with WANT, by the member to ask.
+/// The IDs to request with WANT, grouped by peer.
 pub(super) type WantsByMember = BTreeMap<MemberId, Vec<RumorId>>;
 
-/// What a peer has sent of the records that it was asked for.
+/// A peer's progress in sending the requested records.
 #[derive(Clone, Copy)]
 struct Answers {
-    /// When the last one came.
+    /// When the last record arrived.
     last: Mono,
-    /// When the latest record that has come was asked for. Records are sent in the order of the requests, so an earlier one that is
-    /// missing was lost.
+    /// The latest request time among the records that have arrived. Peers send in request order, so any
+    /// missing record that was requested earlier is lost.
     up_to: Mono,
 }
 
 #[derive(Default)]
 pub(super) struct FetchQueue {
     pending_min: usize,
-    /// How many records are asked for at once, now.
+    /// The current window: how many records may be requested concurrently.
     pending_max: usize,
     /// When records were last taken from the queue.
     pumped_at: Mono,
@@ -52,14 +55,15 @@ pub(super) struct FetchQueue {
     queue_max: usize,
     queue: VecDeque<(RumorId, u8)>,
     queued: BTreeMap<RumorId, MemberId>,
-    /// Records that were asked for, each due when its request is to be repeated.
+    /// The requested records, each with its retry deadline.
     pending: Timed<RumorId, Pending>,
     open: BTreeMap<MemberId, usize>,
     last_arrived_at: Mono,
     pub dropped: u64,
-    /// The peer of this member's session. No other peer takes over its records, because the session would end before they arrive.
+    /// The peer of the local session. Its records are never reassigned to another peer, or the session would
+    /// end before they arrive.
     pub session_peer: Option<MemberId>,
-    /// How many records of a session's peer were given up.
+    /// The number of records abandoned while their peer was the session's.
     pub abandoned: u64,
 }
 
@@ -87,12 +91,12 @@ impl FetchQueue {
         }
     }
 
-    /// Whether so many records wait that no more are to be looked for.
+    /// Whether the queue is so long that sessions should stop looking for more records.
     pub fn is_crowded(&self) -> bool {
         self.queued.len() > self.queue_max / 2
     }
 
-    /// If this record is already asked for or queued, asks `peer` for it from now on. False if it is neither.
+    /// Reassigns an already requested or queued record to `peer`. Returns `false` if the record is neither.
     fn retarget(&mut self, peer: MemberId, id: RumorId) -> bool {
         let target = match (self.pending.get_mut(&id), self.queued.get_mut(&id)) {
             (Some(pending), _) => &mut pending.peer,
@@ -107,7 +111,7 @@ impl FetchQueue {
         true
     }
 
-    /// Queues the records that are not under way yet.
+    /// Queues the records that are not already queued or requested.
     pub fn add(&mut self, peer: MemberId, ids: &[RumorId]) {
         for &id in ids {
             if self.retarget(peer, id) {
@@ -123,7 +127,8 @@ impl FetchQueue {
         }
     }
 
-    /// Returns the records that may be asked of this peer in the message that is being written. The rest is queued.
+    /// Marks as many of `ids` as the window allows as requested, and returns them for the caller's WANT.
+    /// Queues the rest.
     pub fn admit(&mut self, now: Mono, wait: Duration, peer: MemberId, ids: &[RumorId]) -> Vec<RumorId> {
         let mut requested = Vec::new();
         for &id in ids {
@@ -138,7 +143,8 @@ impl FetchQueue {
         requested
     }
 
-    /// Takes records from the queue, but only once half of the requests are answered, so that each WANT carries many ids.
+    /// Refills the window from the queue. Waits until half of the window is free, so that each WANT carries
+    /// many IDs.
     pub fn pump(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
         let mut asks = WantsByMember::new();
         if self.pending.len() > self.pending_max / 2 {
@@ -159,7 +165,7 @@ impl FetchQueue {
         asks
     }
 
-    /// A record arrived. Returns the member that was to send it, if it was asked for or waiting.
+    /// Marks a record as received. Returns the peer that it was expected from, if it was requested or queued.
     pub fn arrived(&mut self, now: Mono, id: RumorId) -> Option<MemberId> {
         let peer = match self.pending.remove(&id) {
             Some(pending) => {
@@ -175,7 +181,8 @@ impl FetchQueue {
         Some(peer)
     }
 
-    /// This peer does not have the record. True if it was the one to ask, and no other peer has announced it since.
+    /// Handles a peer's response that it lacks the record. Drops the record and returns `true` if it is still
+    /// assigned to that peer.
     pub fn refused(&mut self, now: Mono, peer: MemberId, id: RumorId) -> bool {
         let requested = self.pending.get(&id).map(|p| p.peer).or(self.queued.get(&id).copied());
         requested == Some(peer) && self.arrived(now, id).is_some()
@@ -185,14 +192,14 @@ impl FetchQueue {
         self.pending.deadline()
     }
 
-    /// Returns the records to ask for again.
+    /// Returns the overdue records to request again.
     pub fn handle_timeout(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
         let mut asks = WantsByMember::new();
         while let Some((id, _, mut pending)) = self.pending.take_due(now) {
             let (answers, wait) = (self.answers.get(&pending.peer).copied(), wait(pending.peer));
             if let Some(answers) = answers.filter(|a| a.up_to <= pending.requested_at && now < a.last + wait)
             {
-                // The peer is still sending what was asked for before.
+                // The peer is still sending records from earlier requests.
                 self.pending.insert(id, answers.last + wait, pending);
                 continue;
             }
@@ -213,7 +220,7 @@ impl FetchQueue {
         asks
     }
 
-    /// Forgets the records that this peer was to send.
+    /// Drops the records that are assigned to this peer.
     pub fn forget(&mut self, peer: MemberId) {
         let gone: Vec<RumorId> =
             self.pending.iter().filter(|(_, p)| p.peer == peer).map(|(id, _)| *id).collect();

@@ -1,4 +1,4 @@
-//! For how long this member's entries have been behind those of its peers (`S11`), whatever the cause.
+//! Measures how long this member's entries have been behind its peers' (`S11`), whatever the cause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::tables::{make_room, take_out};
 use crate::time::Mono;
 
 const PEERS_MAX: usize = 64;
-/// A peer counts for this long after the last comparison.
+/// A peer is ignored if it has not been compared for this long.
 const PEER_TTL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
@@ -18,20 +18,20 @@ struct Peer {
     unmatched_since: Option<Mono>,
 }
 
-/// The recent comparisons of the entries, by peer.
+/// The latest comparison of entries with each peer.
 #[derive(Default)]
 pub struct Lag {
     peers: BTreeMap<MemberId, Peer>,
 }
 
 impl Lag {
-    /// The roots differ.
+    /// Records that the roots differ.
     pub fn record_difference(&mut self, now: Mono, peer: MemberId) {
         let known = self.peers.get(&peer).filter(|known| known.compared_at + PEER_TTL > now);
         self.record(now, peer, known.and_then(|known| known.unmatched_since).or(Some(now)));
     }
 
-    /// The roots are equal, or a session has brought everything that this member lacked.
+    /// Records that the roots are equal, or that a session has delivered everything that this member lacked.
     pub fn record_match(&mut self, now: Mono, peer: MemberId) {
         self.record(now, peer, None);
     }
@@ -41,13 +41,13 @@ impl Lag {
         self.peers.insert(peer, Peer { compared_at: now, unmatched_since });
     }
 
-    /// The peer is gone, or does not compare its entries.
+    /// Forgets a peer that is gone, or that does not compare its entries.
     pub fn forget(&mut self, peer: MemberId) {
         take_out(&mut self.peers, &peer);
     }
 
-    /// For how long this member has had no match with more than half of the peers. Roots do not show which side lacks entries, so the
-    /// minority is taken to be behind.
+    /// How long this member has differed from more than half of its peers. Roots do not show which side lacks
+    /// entries, so the minority is assumed to be behind.
     pub fn behind(&self, now: Mono) -> Duration {
         let recent = self.peers.values().filter(|known| known.compared_at + PEER_TTL > now);
         let mut times: Vec<Duration> = recent
@@ -62,7 +62,7 @@ impl Lag {
 mod tests {
     use super::*;
 
-    /// The seconds behind after a minute in which the roots differed from those of `differing` of `peers`.
+    /// Returns the seconds behind, after a minute in which `differing` out of `peers` had different roots.
     fn behind(differing: u64, peers: u64) -> u64 {
         let (mut lag, mut now) = (Lag::default(), Mono(0));
         for _ in 0..=60 {

@@ -1,4 +1,5 @@
-//! Lanes (`S9`): a session that finds many differences continues over a stream, with the same messages in larger frames.
+//! Anti-entropy over TCP (`S9`). A session that finds many differences switches to a stream, which carries
+//! the same messages in larger frames.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,44 +13,46 @@ use crate::tables::take_out;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
-/// Most bytes of messages in a frame of a lane.
+/// Maximum payload of a frame.
 pub(super) const FRAME_ROOM: usize = 24_000;
-/// Most lanes. The stream of a further peer is closed, and that peer continues by datagram.
+/// Maximum open streams. A further peer's stream is closed, and that peer continues by datagram.
 const LANES_MAX: usize = 16;
-/// A lane ends when nothing has arrived on it for this long, unless this member's session uses it or records are outstanding.
+/// A stream is closed after this much silence, unless the local session uses it or records are outstanding.
 const IDLE: Duration = Duration::from_secs(1);
-/// Least time to wait for an answer while a lane is open. A stream loses nothing, and its frames queue behind each other.
+/// Minimum response timeout while a stream is open, because frames are never lost but can queue behind each
+/// other.
 const WAIT_MIN: Duration = Duration::from_millis(250);
-/// Least time to wait for a record that was requested on a lane. It is late rather than lost, and a second request would bring it twice.
+/// Minimum timeout for a record requested on a stream. Such a record is late rather than lost, so a retry
+/// would deliver it twice.
 const RECORD_WAIT_MIN: Duration = Duration::from_secs(4);
-/// A session asks for a lane when this many records are being fetched.
+/// A session switches to a stream once this many records are waiting to be fetched.
 const FETCHED_MIN: usize = 1_024;
-/// Most peers whose failed lane is remembered.
+/// Maximum peers remembered as having a failed stream.
 pub(super) const FAILED_MAX: usize = 64;
-/// How long sessions with a peer stay with datagrams after its lane has failed.
+/// How long sessions with a peer use datagrams after its stream has failed.
 pub(super) const FAILED_FOR: Duration = Duration::from_secs(30);
 
-/// The stream over which all messages of anti-entropy go to one peer.
+/// A stream that carries all anti-entropy messages to one peer.
 pub(super) struct Lane {
     stream: StreamId,
     pub outgoing: Outgoing,
     active_at: Mono,
-    /// Whether a frame has arrived, which shows that the peer uses the lane too.
+    /// Whether a frame has arrived, which shows that the peer uses the stream too.
     pub has_received: bool,
 }
 
-/// How far a session is with its lane.
+/// The transport that a session uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Route {
     Datagrams,
-    /// The session continues by datagram until this stream is connected, which it never is where TCP is blocked.
+    /// The session continues by datagram until this stream connects, which never happens if TCP is blocked.
     Connecting(StreamId),
     Lane,
-    /// No lane is to be had.
+    /// No stream is available for this session.
     DatagramsOnly,
 }
 
-/// How long to wait for a record that is requested from a peer.
+/// Returns the timeout for a requested record, as a function of the peer.
 pub(super) fn record_wait(
     lanes: &BTreeMap<MemberId, Lane>,
     datagram_wait: Duration,
@@ -58,7 +61,8 @@ pub(super) fn record_wait(
 }
 
 impl Sync {
-    /// Notes a frame of anti-entropy, so that the answers take the same stream. Returns false if too many lanes are open.
+    /// Registers a received frame, so that responses use the same stream. Returns `false` if too many streams
+    /// are open.
     pub fn handle_frame(&mut self, now: Now, from: MemberId, stream: StreamId) -> bool {
         self.lane_to(now.mono, from, stream).map(|lane| lane.has_received = true).is_some()
     }
@@ -73,7 +77,7 @@ impl Sync {
         Some(lane)
     }
 
-    /// How long to wait for an answer.
+    /// The response timeout.
     pub(super) fn wait(&self) -> Duration {
         if self.lanes.is_empty() { self.datagram_wait } else { self.datagram_wait.max(WAIT_MIN) }
     }
@@ -83,12 +87,13 @@ impl Sync {
         self.lanes.get_mut(&peer).map_or(&mut self.outgoing, |lane| &mut lane.outgoing)
     }
 
-    /// Most bytes of messages in a datagram or frame to this peer.
+    /// Maximum payload of a datagram or frame to this peer.
     pub(super) fn room_to(&self, peer: MemberId) -> usize {
         if self.lanes.contains_key(&peer) { FRAME_ROOM } else { self.room }
     }
 
-    /// Opens and ends lanes, and sends the next frame on each. Returns whether anything happened that may have caused an action.
+    /// Opens and closes streams, and sends the next frame on each. Returns whether new actions may be
+    /// pending.
     pub fn send_frames(
         &mut self,
         now: Now,
@@ -124,7 +129,7 @@ impl Sync {
         has_acted
     }
 
-    /// Moves this member's session to a lane if it has much to do.
+    /// Switches the local session to a stream if it has enough work left.
     fn open_lane(&mut self, now: Mono, streams: &mut dyn BulkStreams) {
         let Some(session) = &self.session else { return };
         let peer = session.plan.peer;

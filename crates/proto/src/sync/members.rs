@@ -1,4 +1,4 @@
-//! The [`Replica`] of the member tree: the living members, as the roster has them now.
+//! The [`Replica`] for the member tree: a view of the roster's current live members.
 
 use super::Found;
 use crate::member::{Claim, Liveness, MemberId};
@@ -12,7 +12,7 @@ use crate::wire::ListTag;
 struct Living {
     element: u128,
     key_hash: u64,
-    /// Hash of the version, as a LIST has it.
+    /// The hash that represents this version in a LIST.
     version: u32,
     id: MemberId,
 }
@@ -32,7 +32,8 @@ impl Living {
     }
 }
 
-/// The living members in the order of a LIST, built when a session asks and kept until the roster changes or nobody asks any more.
+/// The live members in LIST order. The index is built when a session needs it, rebuilt when the roster
+/// changes, and freed when unused.
 #[derive(Debug, Default)]
 pub struct MemberIndex {
     /// [`Roster::changes`] of the last build.
@@ -43,7 +44,8 @@ pub struct MemberIndex {
 }
 
 impl MemberIndex {
-    /// A comparison found the members equal. If it is the second one since the index was last used, its memory is given back.
+    /// Records that a comparison found the member lists equal. The second such comparison since the index was
+    /// last used frees it.
     pub fn handle_equal(&mut self) {
         if !std::mem::take(&mut self.is_used) {
             *self = MemberIndex::default();
@@ -69,20 +71,21 @@ impl MemberIndex {
         self.living.sort_unstable_by_key(Living::tag);
     }
 
-    /// The living members in these buckets.
+    /// The live members in the buckets `first..=last`.
     fn range(&self, first: u16, last: u16) -> &[Living] {
         let from = self.living.partition_point(|living| RecordHasher::bucket(living.key_hash) < first);
         let to = self.living.partition_point(|living| RecordHasher::bucket(living.key_hash) <= last);
         self.living.get(from..to).unwrap_or_default()
     }
 
-    /// The living members as of now.
+    /// A view of the current live members.
     pub fn view<'a>(&'a mut self, roster: &'a Roster) -> MemberView<'a> {
         self.build(roster);
         MemberView { index: self, roster }
     }
 
-    /// Finds living members by rumor id, which gives their records, or by their version in a LIST, which gives offers (`S6`).
+    /// Looks up live members. A rumor ID returns the member's record, and a version hash from a LIST returns
+    /// an offer (`S6`).
     pub fn find(&mut self, roster: &Roster, id: RumorId) -> Vec<Found> {
         self.build(roster);
         let members = self.range(id.bucket, id.bucket).iter().filter_map(|living| {
@@ -98,7 +101,7 @@ impl MemberIndex {
     }
 }
 
-/// The living members of one moment.
+/// The live members at one point in time.
 pub struct MemberView<'a> {
     index: &'a MemberIndex,
     roster: &'a Roster,

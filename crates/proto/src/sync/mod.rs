@@ -1,4 +1,5 @@
-//! Anti-entropy (`S1` to `S6`, `S9`): compares the Merkle roots of two members, finds the records that differ, and moves them.
+//! Anti-entropy (`S1` to `S6`, `S9`): compares the Merkle roots of two members, finds the records that
+//! differ, and transfers them.
 
 mod fetch;
 mod lag;
@@ -42,42 +43,46 @@ use crate::tables::Recent;
 use crate::time::{Mono, Now, Second, answer_wait};
 use crate::wire::{Compared, DiffItem, Message, Roots};
 
-/// What the engine must do for anti-entropy.
+/// An action that anti-entropy needs the engine to execute.
 #[derive(Clone, PartialEq, Debug)]
 pub enum SyncAction {
-    /// Send these messages in one datagram, which they fit, in this order. The budget of [`Class::Repair`](crate::budget::Class) allows it.
+    /// Send these messages in order, in one datagram. They are known to fit, and to be within the budget of
+    /// [`Class::Repair`](crate::budget::Class).
     Send { to: MemberId, messages: Vec<Message> },
-    /// Send this peer a BEAT with `once`: to confirm a difference (`S2`), or a second after a useful session (`S3`).
+    /// Send this peer an extra BEAT (with `once`), to confirm a difference (`S2`) or to recheck after a
+    /// session that transferred records (`S3`).
     ConfirmBeat { to: MemberId },
-    /// A session that this member began has ended.
+    /// A session that this member started has ended.
     SessionEnded {
         tree: Tree,
         peer: MemberId,
-        /// Number of records and claims that were exchanged, in both directions. 0: the session was useless.
+        /// The number of records and claims exchanged, in both directions.
         moved: u64,
-        /// False if the session was given up, because of BUSY or no answer.
+        /// `false` if the session, or part of it, was abandoned after a BUSY or a timeout.
         whole: bool,
         /// The second as of which entries were compared.
         settled: Second,
-        /// All differences found were exchanged, so the two members now count as synchronised (`S7`).
+        /// Every difference found was exchanged, so the two members count as synchronized (`S7`).
         complete: bool,
-        /// The session explains why the roots differed, and this member accepted everything that it requested (`S11`).
+        /// The session explains why the roots differed, and this member accepted everything that it requested
+        /// (`S11`).
         caught_up: bool,
     },
 }
 
-/// What this member compares with the roots of a BEAT (`S1`).
+/// The local values that are compared with the roots in a BEAT (`S1`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mine {
-    /// Root of the tree of living members.
+    /// Merkle root of the live members.
     pub members: u32,
-    /// Number of living members, this one included.
+    /// The number of live members, including this one.
     pub living: usize,
-    /// Root of the entry tree as of the second that the BEAT names. `None`: unknown.
+    /// Merkle root of the entries at the second that the BEAT names, if it can be computed.
     pub entries: Option<u32>,
 }
 
-/// Compares the roots of a BEAT with those of this member (`S1`), for members and for entries. A member that is still joining has no roots.
+/// Compares a BEAT's roots with the local ones (`S1`), and returns the results for (members, entries). A
+/// member that is still joining has no roots.
 pub fn compare(theirs: Option<&Roots>, mine: Option<&Mine>) -> (Compared, Compared) {
     let (Some(theirs), Some(mine)) = (theirs, mine) else { return (Compared::Not, Compared::Not) };
     let (a, b) = (usize::from(theirs.living), mine.living.min(usize::from(u16::MAX)));
@@ -96,94 +101,96 @@ pub fn compare(theirs: Option<&Roots>, mine: Option<&Mine>) -> (Compared, Compar
     (members, entries)
 }
 
-/// What a WANT (repair) found.
+/// The result of looking up an ID that a peer requested with a repair WANT.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Found {
     /// The record, to be sent with hop 255.
     Record(Record),
-    /// The entry that has replaced the requested version, or probably has.
+    /// The entry that has replaced, or has probably replaced, the requested version.
     Successor(Record),
-    /// What to say of a member that was asked for by its version in a LIST: its id and a claim (`S6`).
+    /// The ID and liveness claim of a member that was requested by its version in a LIST (`S6`).
     Offer(Offer),
 }
 
-/// Gives anti-entropy the records that peers ask for.
+/// Callbacks through which anti-entropy reads the records that peers request.
 pub struct RepairSource<'a> {
-    /// Looks for records in store and roster ([`members::MemberIndex::find`]). Nearly always there is at most one with this id.
+    /// Looks up an ID in the store and the roster ([`members::MemberIndex::find`]). Multiple matches are
+    /// rare.
     pub find: &'a mut dyn FnMut(RumorId) -> Vec<Found>,
-    /// Most bytes of messages in a datagram to this member.
+    /// Returns the maximum payload of a datagram to this peer.
     pub room: &'a mut dyn FnMut(MemberId) -> usize,
 }
 
-/// What became of a record that arrived.
+/// The outcome of merging a received record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fate {
     /// It changed the member list or the store.
     Stored,
-    /// This member had it, or has no use for it.
+    /// This member already had it, or does not need it.
     Known,
-    /// This member lacks it and does not accept it.
+    /// This member lacks it, but rejected it.
     Rejected,
-    /// This member lacks it and has no room for it.
+    /// This member lacks it, but is too full to store it.
     NoRoom,
 }
 
 impl Fate {
-    /// The fate of a record that was not rejected.
+    /// The outcome for a record that was not rejected.
     pub fn of(is_new: bool) -> Fate {
         if is_new { Fate::Stored } else { Fate::Known }
     }
 }
 
-/// What anti-entropy says of a record that arrived.
+/// The result of [`Sync::handle_arrived`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Arrived {
-    /// Whether a session had asked for the record.
+    /// Whether a session had requested the record.
     pub wanted: bool,
-    /// The entry is new here: spread it to others with hop 255 (`S5`).
+    /// Whether the entry is new, and should be gossiped to other members with hop 255 (`S5`).
     pub hot: bool,
 }
 
-/// Most requests answered per peer and second.
+/// Maximum requests served per peer per second.
 const SERVED_MAX: u32 = 2_048;
-/// A peer that asked within this time has a session with this member.
+/// A peer is assumed to be running a session with this member for this long after its last request.
 const PEER_SESSION_TTL: Duration = Duration::from_millis(200);
-/// Most entries learnt in a session that are spread to others (`S5`).
+/// Maximum entries received in one session that are gossiped to other members (`S5`).
 const LEARNT_MAX: usize = 4_096;
 
-/// One member's anti-entropy: confirmations, at most one session as requester, the stateless answering of requests, and the
-/// queue of records to ask for.
+/// The anti-entropy state machine. It confirms differences, runs at most one session as requester, and
+/// fetches the missing records. It serves peers' sessions without keeping state for them.
 pub struct Sync {
     room: usize,
-    /// How long to wait for the answer to a datagram.
+    /// The response timeout for requests sent by datagram.
     datagram_wait: Duration,
     schedule: Schedule,
-    /// For how long this member has been behind. The engine records comparisons and matches in it.
+    /// Tracks how long this member has been behind. The engine records comparisons and matches in it.
     pub lag: Lag,
     session: Option<Session>,
     fetches: FetchQueue,
-    /// What waits to be sent by datagram.
+    /// The send queue for peers without a stream.
     outgoing: Outgoing,
     lanes: BTreeMap<MemberId, Lane>,
     failed_lanes: Recent<MemberId>,
     learnt: usize,
-    /// This member has no room for keys that it lacks.
+    /// Whether this member is too full to accept new keys.
     skips_missing: bool,
-    /// Versions of this member that were newer than the records it asked for, to be announced to the peer.
+    /// Local versions that turned out newer than the records fetched from a peer, to be announced to that
+    /// peer.
     reannounced: Reannouncements,
-    /// Number of the first request of the next session.
+    /// Sequence number for the first request of the next session.
     seq: u32,
-    /// Requests answered within `served_second`, per peer.
+    /// Requests served during `served_second`, by peer.
     served: BTreeMap<MemberId, u32>,
     served_second: u64,
-    /// Who asked last about each tree, and when.
+    /// For each tree, the peer that last queried it, and when.
     last_requester: [Option<(MemberId, Mono)>; 2],
     actions: VecDeque<SyncAction>,
     metrics: SyncMetrics,
 }
 
 impl Sync {
-    /// Starts with nothing under way. `rng` gives the first sequence number.
+    /// Creates an idle state machine. `rng` picks the first sequence number.
     pub fn new(config: &Config, rng: &mut Rng) -> Sync {
         Sync {
             room: config.base_room(),
@@ -207,23 +214,23 @@ impl Sync {
         }
     }
 
-    /// Sets the longest recent round trip, from which follows how long to wait for an answer ([`answer_wait`]).
+    /// Sets the longest recent round-trip time, which determines the response timeout ([`answer_wait`]).
     pub fn set_rtt(&mut self, rtt_max: Duration) {
         self.datagram_wait = answer_wait(rtt_max);
     }
 
-    /// Sets whether sessions leave out the keys that this member lacks, because it has no room for them (`S12`).
+    /// Sets whether sessions skip the keys that this member lacks, because it is full (`S12`).
     pub fn set_skips_missing(&mut self, skips_missing: bool) {
         self.skips_missing = skips_missing;
     }
 
-    /// An ACK brought the result of a comparison (`S2`).
+    /// Handles the comparison result in an ACK, and schedules a session if needed (`S2`).
     pub fn handle_comparison(&mut self, now: Now, comparison: &Comparison, rng: &mut Rng) {
         let running = self.session.as_ref().map(|s| s.plan.tree);
         self.schedule.handle_comparison(now.mono, comparison, running, rng);
     }
 
-    /// The roots in a BEAT of this peer were compared with those here.
+    /// Records the result of comparing a peer's BEAT with the local roots.
     pub fn handle_beat(&mut self, now: Now, from: MemberId, members: Compared, entries: Compared) {
         let of_members = self.schedule.handle_beat(now.mono, from, Tree::Members, members);
         if self.schedule.handle_beat(now.mono, from, Tree::Entries, entries) || of_members {
@@ -239,7 +246,7 @@ impl Sync {
         self.send_ids(asks, |ids| Message::Want { repair: true, large: false, ids });
     }
 
-    /// Sends each peer its ids, in as many messages as they need.
+    /// Sends each peer its list of IDs, split into as many messages as needed.
     fn send_ids(&mut self, lists: WantsByMember, message: fn(Vec<RumorId>) -> Message) {
         for (peer, ids) in lists {
             let most = (self.room_to(peer).saturating_sub(4) / 6).max(1);
@@ -249,7 +256,7 @@ impl Sync {
         }
     }
 
-    /// Whether one more request of this peer may be answered in this second.
+    /// Counts a request against the peer's rate limit, and returns whether it may be served.
     fn admits(&mut self, now: Now, from: MemberId, tree: Tree) -> bool {
         self.last_requester[tree as usize] = Some((from, now.mono));
         let second = now.mono.0 / 1_000_000_000;
@@ -264,8 +271,10 @@ impl Sync {
         ok
     }
 
-    /// Answers a WALK or LIST of a known member, and handles a DIFF, the answer to one of this member. Handle the other messages of the
-    /// datagram of a DIFF first, in their order. `synced`: the second up to which `from` probably knows all entries of this member.
+    /// Serves a known peer's WALK or LIST, or handles the DIFF that responds to a local request. The caller
+    /// must first handle the other messages in a DIFF's datagram, in order.
+    ///
+    /// `synced` is the second up to which `from` probably has all of this member's entries.
     pub fn handle_message(
         &mut self,
         now: Now,
@@ -292,13 +301,13 @@ impl Sync {
             return;
         }
         if is_list && self.fetches.is_crowded() {
-            // What this list would add might find no room. The peer repeats it.
+            // The fetch queue might overflow with this list's records. Drop the request; the peer retries.
             self.metrics.requests_dropped += 1;
             return;
         }
         let head = respond::Head { seq, tree, settled, synced, scope, options: self.schedule.options };
         let (wait, room) = (record_wait(&self.lanes, self.datagram_wait)(from), self.room_to(from));
-        // On a lane the requester asks for the rest as soon as it has the answer.
+        // One response is enough on a stream, because the requester immediately requests the rest.
         let answers_max = if self.lanes.contains_key(&from) { 1 } else { respond::ANSWERS_MAX };
         let needs = &mut self.fetches;
         let mut admit = |ids: &[RumorId]| match tree {
@@ -332,7 +341,8 @@ impl Sync {
         self.advance(now);
         let (crowded, wait) = (self.is_crowded(), self.wait());
         let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) else { return };
-        // A late answer to an earlier session can name any second.
+        // Ignore late responses to an earlier session before building a view, because they can name any
+        // second.
         if !session.awaits(seq) {
             return;
         }
@@ -351,7 +361,7 @@ impl Sync {
         self.check_finished(now);
     }
 
-    /// Queues requests of the session, and the records that a full one gives the peer although it has not asked for them.
+    /// Queues the session's requests, and the unsolicited records that a full session pushes to the peer.
     fn send_requests(&mut self, requests: Vec<Message>) {
         let Some(session) = &mut self.session else { return };
         let (peer, unasked) = (session.plan.peer, std::mem::take(&mut session.unasked));
@@ -361,13 +371,13 @@ impl Sync {
         }
     }
 
-    /// Members that have held something else than this one for so long that repairs do not seem to help, those first for which it lasts
-    /// longest.
+    /// The peers whose replicas have differed from the local one for so long that repair seems ineffective,
+    /// oldest first.
     pub fn unequal(&self, now: Now) -> Vec<Unequal> {
         self.schedule.differences.lasting(now.mono)
     }
 
-    /// Whether so much waits to be sent or fetched that a session looks for no more differences.
+    /// Whether the send or fetch queue is so long that the session should pause.
     fn is_crowded(&self) -> bool {
         let lane = self.session.as_ref().and_then(|session| self.lanes.get(&session.plan.peer));
         lane.map_or(&self.outgoing, |lane| &lane.outgoing).is_crowded() || self.fetches.is_crowded()
@@ -379,7 +389,8 @@ impl Sync {
         }
     }
 
-    /// Handles a BUSY that names a record: this peer does not hold it any more. The next comparison finds what has replaced it.
+    /// Handles a BUSY that names a record, which means that the peer has replaced it. The next comparison
+    /// finds the replacement.
     pub fn handle_missing(&mut self, now: Now, from: MemberId, id: RumorId) {
         if !self.fetches.refused(now.mono, from, id) {
             return;
@@ -391,8 +402,8 @@ impl Sync {
         self.check_finished(now);
     }
 
-    /// Handles an IHAVE (repair): asks for unknown records, and announces newer versions that this member has. Records
-    /// announced as `large` come over a stream, and are no longer asked for in datagrams.
+    /// Handles a repair IHAVE: requests the unknown records, and announces any newer local versions. Records
+    /// marked `large` are transferred over a stream, so they leave the fetch queue.
     pub fn handle_ihave(
         &mut self,
         now: Now,
@@ -409,7 +420,8 @@ impl Sync {
                 self.fetches.arrived(now.mono, id);
             }
             match known(id) {
-                // The record here may be another one with the same id.
+                // A full session does not trust IDs: the local record may be a different one with the same
+                // ID.
                 _ if full && !large => unknown.push(id),
                 Known::No if large => {}
                 Known::No => unknown.push(id),
@@ -429,7 +441,7 @@ impl Sync {
         }
     }
 
-    /// Whether a full session with this member is running (`S8`).
+    /// Whether a full session with this peer is running (`S8`).
     pub fn is_full_with(&self, peer: MemberId) -> bool {
         self.session.as_ref().is_some_and(|s| s.plan.full && s.plan.peer == peer)
     }
@@ -445,7 +457,7 @@ impl Sync {
         self.request(asks);
     }
 
-    /// A RECORD with this id arrived, whoever asked for it.
+    /// Handles any received RECORD, whether or not anti-entropy requested it.
     pub fn handle_arrived(&mut self, now: Now, id: RumorId, fate: Fate) -> Arrived {
         let Some(peer) = self.fetches.arrived(now.mono, id) else { return Arrived::default() };
         let news = fate == Fate::Stored;
@@ -469,13 +481,14 @@ impl Sync {
         Arrived { wanted: true, hot: news && self.learnt <= LEARNT_MAX }
     }
 
-    /// A requested record was older than this member's version, `newer`, which is now announced to `from`.
+    /// Announces the local version `newer` to `from`, which has sent or offered an older one.
     pub fn handle_stale(&mut self, now: Now, from: MemberId, newer: RumorId) {
         self.handle_reply(now, from);
         self.reannounced.add(now.mono, self.wait(), from, newer);
     }
 
-    /// A claim from the peer of a session changed something or was answered (`S6`): the session was useful.
+    /// Counts a claim from the session's peer as progress, because it changed the roster or needed a response
+    /// (`S6`).
     pub fn handle_claim(&mut self, now: Now, from: MemberId) {
         self.handle_reply(now, from);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
@@ -483,7 +496,8 @@ impl Sync {
         }
     }
 
-    /// A large record that a session had announced came over a stream and is news: the session was useful, also if it has ended.
+    /// Counts a new large record that a session found and a stream delivered as progress, even if that
+    /// session has ended.
     pub fn handle_streamed(&mut self, from: MemberId, tree: Tree) {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from && s.plan.tree == tree) {
             session.moved += 1;
@@ -492,10 +506,10 @@ impl Sync {
         self.schedule.differences.record_progress(tree);
     }
 
-    /// This member had no room for an entry that a session found. That explains why its entries differ, so no full session follows, and
-    /// no hold-off delays the repair when room returns.
+    /// Records that an entry found by a session was rejected because this member is full. That explains the
+    /// difference, so no full session follows, and no hold-off delays the repair once space is freed.
     pub fn handle_no_room(&mut self) {
-        // Large records come by stream, so `handle_arrived` does not see them.
+        // Large records arrive by stream, so `handle_arrived` does not see them.
         if let Some(session) = &mut self.session {
             (session.findings.has_rejected, session.findings.lacks_room) = (true, true);
         }
@@ -503,18 +517,20 @@ impl Sync {
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
-    /// A member fetches a large record that a session has found, so its repair goes on.
+    /// Records that a large record found by a session is still being fetched, which counts as progress.
     pub fn handle_fetched(&mut self) {
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
-    /// Large records that a session had found do not come, because the members that had them are gone. So others are compared with at once.
+    /// Cancels the hold-offs, because all peers that offered a session's large records are gone. Other peers
+    /// can then be compared immediately.
     pub fn handle_sources_gone(&mut self) {
         self.schedule.release(Tree::Members);
         self.schedule.release(Tree::Entries);
     }
 
-    /// A member died, left or was retired: ends the session with it, and forgets what it was to send.
+    /// Handles a peer that died, left or was retired: ends any session with it, and drops its queued
+    /// requests.
     pub fn handle_gone(&mut self, now: Now, id: MemberId) {
         self.schedule.forget(id);
         self.lag.forget(id);
@@ -527,7 +543,7 @@ impl Sync {
         }
     }
 
-    /// Counts the bytes of a message received for anti-entropy, records included.
+    /// Counts the bytes of a received anti-entropy message, including records.
     pub fn count_received(&mut self, bytes: usize) {
         self.metrics.bytes_received += bytes as u64;
     }
@@ -540,7 +556,8 @@ impl Sync {
         sessions.min(self.fetches.deadline()).min(self.reannounced.deadline()).min(self.outgoing.deadline())
     }
 
-    /// Does what is due: confirms differences, repeats requests, ends a session or gives it up, and starts the next one.
+    /// Runs the due timers: confirms differences, retries requests, finishes or abandons the session, and
+    /// starts the next one.
     pub fn handle_timeout(&mut self, now: Now, replicas: &mut dyn Replicas, rng: &mut Rng) {
         for to in self.schedule.due_beats(now.mono) {
             self.actions.push_back(SyncAction::ConfirmBeat { to });
@@ -558,8 +575,8 @@ impl Sync {
         self.start(now, replicas, rng);
     }
 
-    /// Updates the scope of the session, and lets it compare a later second. If the member lists wait for a session, it keeps its second,
-    /// and so ends within seconds.
+    /// Updates the session's scope, and advances the second that it compares. If a session for the member
+    /// list is waiting, the second is not advanced, so the running session ends within seconds.
     fn advance(&mut self, now: Now) {
         let Some(session) = &mut self.session else { return };
         session.update_scope(now.mono, self.skips_missing);
@@ -593,11 +610,12 @@ impl Sync {
             if let Some((_, at)) =
                 requested.filter(|(by, at)| *by == plan.peer && now.mono < *at + PEER_SESSION_TTL)
             {
-                // A session of the peer moves records in both directions.
+                // Wait for the peer's own session, which repairs both directions.
                 self.schedule.postpone(plan, at + PEER_SESSION_TTL);
                 continue;
             }
-            // Defaults and renewals have old stamps, so a steady stream of them changes every root, and must not put off repair for ever.
+            // Defaults and renewals have old stamps, so a steady stream of them changes every root. That must
+            // not postpone repair forever.
             let has_changed = replicas.root(now, plan.tree, plan.settled) != Some(plan.root);
             let is_overdue = plan.tree == Tree::Entries
                 && self.fetches.is_empty()
@@ -656,8 +674,8 @@ impl Sync {
         });
     }
 
-    /// The next action for the engine. Call this after each datagram received, not after each of its messages: then the answers
-    /// share datagrams too. The engine charges `budget` when it sends them.
+    /// Returns the next action for the engine, which charges `budget` for each datagram that it sends. Call
+    /// this once per received datagram instead of once per message, so that responses can share datagrams.
     pub fn poll_action(
         &mut self,
         now: Now,

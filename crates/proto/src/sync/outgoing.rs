@@ -1,4 +1,5 @@
-//! What waits until the bandwidth for repair allows it (`S5`): requests and answers first, then the records that peers have asked for.
+//! The send queue, which paces repair traffic to its bandwidth budget (`S5`). Requests and responses are sent
+//! before the records that peers have requested.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,16 +12,17 @@ use crate::record::{Record, RumorId};
 use crate::time::{Mono, Now};
 use crate::wire::{HEADER_BYTES, HOP_COLD, Message, message_bytes};
 
-/// Requests and answers wait up to this part of a second's bytes. Further ones are dropped, and the requester repeats them.
+/// The queue of requests and responses holds 1/8 s of bandwidth. Further ones are dropped, and the requester
+/// retries.
 const QUEUE_SHARE: u64 = 8;
-/// Most bytes of requests and answers that wait on a lane.
+/// Maximum bytes of requests and responses queued for a stream.
 const LANE_BYTES_MAX: usize = 2 << 20;
-/// Most records that wait to be sent, of all peers together. A peer asks again for further ones.
+/// Maximum records queued for sending, across all peers. Further requests are dropped, and the peer retries.
 const REQUESTED_MAX: usize = 16_384;
-/// A session sends no new requests while at least this many requests and answers wait.
+/// A session sends no new requests while at least this many datagrams are queued.
 const CROWDED: usize = 4;
 
-/// The content of one datagram.
+/// The messages of one queued datagram.
 struct Parcel {
     to: MemberId,
     messages: Vec<Message>,
@@ -29,16 +31,18 @@ struct Parcel {
 
 #[derive(Default)]
 pub(super) struct Outgoing {
-    /// Most bytes of messages in a datagram, and the bytes that it has beside them.
+    /// Maximum payload of a datagram.
     room: usize,
+    /// Bytes that each datagram adds to its payload.
     overhead: usize,
     queue_bytes_max: usize,
     parcels: VecDeque<Parcel>,
     parcels_bytes: usize,
-    /// Records that peers have asked for, in that order. A record that is not in `requested` any more is skipped.
+    /// The records that peers have requested, in request order. `requested` has the same records, for
+    /// deduplication.
     order: VecDeque<(MemberId, RumorId)>,
     requested: BTreeSet<(MemberId, RumorId)>,
-    /// When the next datagram may leave.
+    /// When the budget allows the next datagram.
     wake_at: Mono,
 }
 
@@ -52,7 +56,7 @@ impl Outgoing {
         }
     }
 
-    /// The queue of a lane, which its stream empties.
+    /// Creates the queue for a stream, which is drained as fast as the stream accepts frames.
     pub fn of_lane() -> Outgoing {
         Outgoing { room: FRAME_ROOM, queue_bytes_max: LANE_BYTES_MAX, ..Outgoing::default() }
     }
@@ -61,7 +65,7 @@ impl Outgoing {
         self.parcels.is_empty() && self.order.is_empty()
     }
 
-    /// Queues messages that must share a datagram. False if too much waits already.
+    /// Queues messages that must share a datagram. Returns `false` if the queue is full.
     pub fn push(&mut self, to: MemberId, mut messages: Vec<Message>) -> bool {
         let more = messages.iter().map(message_bytes).sum::<usize>();
         let bytes = more + self.overhead;
@@ -82,7 +86,8 @@ impl Outgoing {
         true
     }
 
-    /// Queues a record that this peer has asked for, unless it is queued already. False if too many wait.
+    /// Queues a record that this peer has requested, unless it is already queued. Returns `false` if the
+    /// queue is full.
     pub fn request(&mut self, to: MemberId, id: RumorId) -> bool {
         if self.order.len() >= REQUESTED_MAX {
             return self.requested.contains(&(to, id));
@@ -93,12 +98,12 @@ impl Outgoing {
         true
     }
 
-    /// Whether so much waits that a session is to send no new requests.
+    /// Whether the queue is so long that the session should pause.
     pub fn is_crowded(&self) -> bool {
         self.parcels.len() >= CROWDED
     }
 
-    /// Forgets what this peer was to get.
+    /// Drops everything that is queued for this peer.
     pub fn forget(&mut self, peer: MemberId) {
         self.parcels.retain(|parcel| parcel.to != peer);
         self.parcels_bytes = self.parcels.iter().map(|parcel| parcel.bytes).sum();
@@ -106,12 +111,12 @@ impl Outgoing {
         self.requested.retain(|(to, _)| *to != peer);
     }
 
-    /// When the next datagram may leave; [`Mono::FAR`] if none waits.
+    /// When the next datagram may be sent, or [`Mono::FAR`] if the queue is empty.
     pub fn deadline(&self) -> Mono {
         if self.is_empty() { Mono::FAR } else { self.wake_at }
     }
 
-    /// Whether a datagram with this many bytes may leave now. If not, it is tried again when the budget allows it.
+    /// Whether the budget allows a datagram of `bytes` now. If not, schedules a wake-up for when it does.
     fn may_send(&mut self, now: Mono, budget: &mut Budget, bytes: usize) -> bool {
         let ok = budget.allows(now, Class::Repair, bytes, 0);
         if !ok {
@@ -120,7 +125,7 @@ impl Outgoing {
         ok
     }
 
-    /// Removes the next requests or answers.
+    /// Pops the next datagram of requests or responses.
     pub fn pop_parcel(&mut self) -> Option<Vec<Message>> {
         let parcel = self.parcels.pop_front()?;
         self.parcels_bytes -= parcel.bytes;
@@ -129,11 +134,12 @@ impl Outgoing {
 }
 
 impl Sync {
-    /// Handles a WANT (repair): the records follow as soon as the bandwidth for repair allows it.
+    /// Handles a repair WANT by queueing the requested records.
     pub fn handle_want(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         self.handle_reply(now, from);
         self.reannounced.record_requested(from, ids);
-        // A peer that does not use the lane yet would repeat its request before a frame has reached it.
+        // Until the peer uses the stream, respond by datagram. Its short timeout would expire before a frame
+        // arrived.
         let lane = self.lanes.get_mut(&from).filter(|lane| lane.has_received);
         let outgoing = lane.map_or(&mut self.outgoing, |lane| &mut lane.outgoing);
         for &id in ids {
@@ -141,7 +147,7 @@ impl Sync {
         }
     }
 
-    /// The next datagram that the bandwidth for repair allows.
+    /// The next datagram to send, if the repair budget allows one.
     pub(super) fn next_datagram(
         &mut self,
         now: Now,
@@ -165,7 +171,8 @@ impl Sync {
         self.metrics.bytes_sent += messages.iter().map(message_bytes).sum::<usize>() as u64;
     }
 
-    /// The next records that `to` has asked for, on its lane or by datagram, as many as fit `room` bytes.
+    /// Dequeues as many records for `to` as fit in `room` bytes, from its stream's queue or the datagram
+    /// queue.
     pub(super) fn take_records(
         &mut self,
         now: Now,
@@ -191,7 +198,7 @@ impl Sync {
             outgoing.order.pop_front();
             outgoing.requested.remove(&(to, id));
             for other in answers {
-                // Another record with the same id. The peer may have asked for either.
+                // Another record has the same ID. Send both, because the peer may want either.
                 let fits = other.iter().map(message_bytes).sum::<usize>() <= self.room;
                 let other = if fits { other } else { vec![large_offer(vec![id])] };
                 self.metrics.requests_dropped += u64::from(!outgoing.push(to, other));
@@ -226,26 +233,26 @@ impl Sync {
     }
 }
 
-/// Bytes that a record takes in a datagram that only announces it: an id, and its share of the IHAVE.
+/// Bytes needed to announce a large record: its ID, and its share of the IHAVE header.
 const LARGE_BYTES: usize = 10;
 
 fn large_offer(ids: Vec<RumorId>) -> Message {
     Message::IHave { repair: true, large: true, ids }
 }
 
-/// Answers a peer that asked for a record: one answer for each record with this id. One that does not fit a datagram is announced instead,
-/// and asked for over a stream.
+/// Builds the responses to a request for `id`, one for each record with that ID. The caller replaces a
+/// response that is too large for a datagram with an announcement.
 fn answers(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Message>> {
     let found = (source.find)(id);
     let busy = || Message::Busy { tree: None, id: Some(id) };
     if found.is_empty() {
-        // The record was replaced so long ago that the change log no longer knows its successor. Without an answer the peer would go on
-        // asking.
+        // The record was replaced, and the change log has forgotten its successor. BUSY stops the peer's
+        // retries.
         return vec![vec![busy()]];
     }
     let answer = |found| match found {
         Found::Record(record) => vec![Message::Record { hop: HOP_COLD, record }],
-        // The successor has another id, so it does not end the peer's request.
+        // The successor has a different ID, so BUSY is needed to complete the peer's request.
         Found::Successor(record) => vec![Message::Record { hop: HOP_COLD, record }, busy()],
         Found::Offer(offer) => {
             let ihave = Message::IHave { repair: true, large: offer.large, ids: vec![offer.id] };

@@ -1,18 +1,18 @@
-//! The passes of a session (`S13`). A long repair first moves the keys that both members hold, because one of them serves an outdated
-//! value. Keys that only one member holds follow in a second pass.
+//! Splits a long session into two passes (`S13`). The first repairs the keys that both members hold, because
+//! one of them is serving an outdated value. The second transfers the keys that only one member holds.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A session splits its remaining work once it has run for this long and has found [`SPLIT_FOUND`] differences. Shorter sessions would
-/// gain too little from listing their ranges twice.
+/// A session splits its remaining work once it has run for this long and has found [`SPLIT_FOUND`]
+/// differences. Shorter sessions would gain too little from listing their ranges twice.
 const SPLIT_AFTER: Duration = Duration::from_millis(500);
 const SPLIT_FOUND: u64 = 4_096;
 
 /// The first and last bucket of a range.
 type Range = (u16, u16);
 
-/// Which of the keys that only one member holds a comparison of lists leaves out.
+/// Which one-sided keys a list comparison skips.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Scope {
     /// Keys that the requester lacks.
@@ -34,12 +34,12 @@ pub(super) enum Pass {
 }
 
 impl Pass {
-    /// Whether a session of this age, which has found this many differences, is to begin a first pass.
+    /// Whether a session of this age, with this many differences found, should switch to two passes.
     pub fn is_split_due(&self, age: Duration, found: u64) -> bool {
         matches!(self, Pass::Single) && age >= SPLIT_AFTER && found >= SPLIT_FOUND
     }
 
-    /// Notes a range that differs.
+    /// Remembers a differing range for the second pass.
     pub fn record(&mut self, range: Range) {
         if let Pass::First { later } = self {
             later.push_back(range);
@@ -59,7 +59,7 @@ impl Pass {
         later
     }
 
-    /// The scope of the next list. `skips_missing`: the requester has no room for further keys.
+    /// The scope of the next list. `skips_missing` means that the requester is too full for new keys.
     pub fn scope(&self, skips_missing: bool) -> Scope {
         let is_first = matches!(self, Pass::First { .. });
         Scope { skips_offers: is_first || skips_missing, skips_wants: is_first }

@@ -1,4 +1,5 @@
-//! Versions of this member that a peer lacks (`S5`). They are announced until the peer asks for them, because messages can be lost.
+//! Announces local versions that a peer lacks (`S5`). Announcements can be lost, so they are retried until
+//! the peer requests the version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,9 +8,9 @@ use crate::member::MemberId;
 use crate::record::RumorId;
 use crate::time::Mono;
 
-/// Repeats of an announcement.
+/// Maximum retries of an announcement.
 const TRIES: u32 = 3;
-/// Most announced ids remembered, of all peers together. Further ones are announced only once.
+/// Maximum IDs tracked for retries, across all peers. Further IDs are announced only once.
 const IDS_MAX: usize = 4_096;
 
 struct Announced {
@@ -26,7 +27,7 @@ pub(super) struct Reannouncements {
 }
 
 impl Reannouncements {
-    /// Begins to announce a version that the peer lacks.
+    /// Queues the announcement of a version that the peer lacks.
     pub fn add(&mut self, now: Mono, wait: Duration, peer: MemberId, id: RumorId) {
         self.fresh.entry(peer).or_default().push(id);
         let known: usize = self.announced.values().map(|a| a.ids.len()).sum();
@@ -43,7 +44,7 @@ impl Reannouncements {
         std::mem::take(&mut self.fresh)
     }
 
-    /// The peer has asked for these versions, so they are no longer announced.
+    /// Stops announcing the versions that the peer has requested.
     pub fn record_requested(&mut self, peer: MemberId, ids: &[RumorId]) {
         let Some(announced) = self.announced.get_mut(&peer) else { return };
         for id in ids {
@@ -58,7 +59,8 @@ impl Reannouncements {
         self.announced.values().map(|a| a.deadline).min().unwrap_or(Mono::FAR)
     }
 
-    /// Announces versions again for which a peer has not asked. It may have got them another way, so this ends after [`TRIES`].
+    /// Retries the announcements that are overdue. Stops after [`TRIES`], because the peer may have received
+    /// the versions another way.
     pub fn handle_timeout(&mut self, now: Mono, wait: Duration) {
         let fresh = &mut self.fresh;
         self.announced.retain(|peer, announced| {

@@ -1,8 +1,13 @@
-//! Answers to WALK and LIST (`S4`-`S6`). Nothing is kept of a request.
+//! The responder's side of a session: answers WALK and LIST without keeping state (`S4`-`S6`).
 //!
-//! A LIST is answered by IHAVE, CLAIMS and WANT, and in the same datagram by a DIFF that says which ranges it settles, so that
-//! only what was lost is asked again. Its items: `level` 3, `index` k: range k of the LIST, `bitmap`: how many WANTs follow
-//! from it; then, if the datagram settles only part of the range, `level` 1: first, `level` 0: last bucket settled (`bitmap`).
+//! Each datagram of a LIST's response has IHAVE, CLAIMS and WANT, and then a DIFF. The DIFF acknowledges the
+//! ranges that the datagram covers, so that only lost parts are retried. It reuses the fields of
+//! [`DiffItem`]:
+//!
+//! - `level` 3: `index` is the range's position in the LIST, and `bitmap` the number of records that will be
+//!   requested from it.
+//! - `level` 1, then `level` 0: `bitmap` is the first and then the last bucket covered. These follow only if
+//!   the datagram covers part of the range.
 
 use super::passes::Scope;
 use crate::config::{AntiEntropy, RepairRule};
@@ -13,18 +18,20 @@ use crate::replica::{Offer, Replica, WRITTEN_SINCE};
 use crate::time::Second;
 use crate::wire::{CLAIMS_MAX, DiffItem, ListRange, ListTag, Message, WalkItem, claim_bytes};
 
-/// Most datagrams in answer to one request.
+/// Maximum datagrams in the response to one request.
 pub(super) const ANSWERS_MAX: usize = 8;
-/// Most nodes for whose children one answer has digests. It bounds the time for a request on a lane; the requester walks the other nodes.
+/// Maximum nodes whose child digests one response includes. This limits the work for a request on a stream;
+/// the requester descends the other nodes itself.
 const DIGESTED_MAX: usize = 256;
 const DIFF_HEAD: usize = 12;
 const DIFF_ITEM: usize = 6;
 const IDS_HEAD: usize = 4;
 const ID: usize = 6;
-/// An answer ends after this many records of this member were compared, which bounds the time under the engine's mutex. The requester
+/// Maximum local records compared for one LIST, to limit the time under the engine's mutex. The requester
 /// lists the rest again.
 const COMPARED_MAX: usize = 4_096;
-/// Most buckets listed at a time, and about how many records: an answer may be full long before the end of a wide range.
+/// A range is compared in slices of at most this many buckets and about `SLICE_RECORDS` records, because the
+/// response may fill up long before a wide range ends.
 const SLICE_BUCKETS: usize = 128;
 const SLICE_RECORDS: usize = 512;
 
@@ -32,7 +39,7 @@ pub(super) struct Head {
     pub seq: u32,
     pub tree: Tree,
     pub settled: Second,
-    /// The second up to which the requester knows all entries of this member, as far as this member knows.
+    /// The second up to which the requester is believed to have all of this member's entries.
     pub synced: Option<Second>,
     pub scope: Scope,
     pub options: AntiEntropy,
@@ -44,7 +51,8 @@ impl Head {
     }
 }
 
-/// Answers a WALK: which children of each node differ, with the digests of their children, as far as eight datagrams go.
+/// Builds the response to a WALK, in up to eight datagrams: the differing children of each node, and the
+/// digests of their children.
 pub(super) fn walk(
     head: &Head,
     view: &dyn Replica,
@@ -86,7 +94,7 @@ pub(super) fn walk(
     parcels
 }
 
-/// Content of one datagram of the answer to a LIST.
+/// The contents of one datagram in the response to a LIST.
 #[derive(Default)]
 struct Parcel {
     have: Vec<RumorId>,
@@ -108,7 +116,7 @@ impl Parcel {
             + self.acks.len() * DIFF_ITEM
     }
 
-    /// Reports that the buckets from `from` to just before `end` of range `k` are compared, if there are any.
+    /// Acknowledges the buckets `from..end` of range `k`, unless that is empty.
     fn settle_part(&mut self, k: usize, wants: u16, from: u16, end: u16) {
         if from < end {
             self.acks.extend([ack(3, k, wants), ack(1, 0, from), ack(0, 0, end - 1)]);
@@ -134,7 +142,7 @@ impl Parcel {
     }
 }
 
-/// What the comparison of one bucket has found: records to offer and records to ask for.
+/// The differences in one bucket: records to offer, and records to request.
 #[derive(Default)]
 struct Found {
     offers: Vec<Offer>,
@@ -149,17 +157,17 @@ impl Found {
     }
 }
 
-/// Compares two lists of one bucket.
+/// Compares the local and remote lists of one bucket.
 fn compare(head: &Head, view: &dyn Replica, mine: &[ListTag], theirs: &[ListTag]) -> Found {
     let mut found = Found::default();
     let only_in = |these: &[ListTag], others: &[ListTag]| -> Vec<ListTag> {
         these.iter().filter(|tag| others.binary_search(tag).is_err()).copied().collect()
     };
-    // A record that both have says nothing about another one that shares its tag, so only those that differ are looked at.
+    // Drop the records that both sides have, so that they cannot mask another record with the same tag.
     let (all, all_theirs) = (mine, theirs);
     let (mut mine, mut theirs) = (only_in(mine, theirs), only_in(theirs, mine));
     mine.dedup();
-    // A member needs no version of a key that it has in a version from after the compared second.
+    // A member that has a version from after the compared second needs no older version of that key.
     let is_recent = |list: &[ListTag], tag: &ListTag| {
         head.tree == Tree::Entries && list.binary_search(&ListTag { version: WRITTEN_SINCE, ..*tag }).is_ok()
     };
@@ -172,13 +180,14 @@ fn compare(head: &Head, view: &dyn Replica, mine: &[ListTag], theirs: &[ListTag]
         let these = if head.options.lacks(RepairRule::Lists) { all } else { these };
         these.iter().any(|t| t.tag == tag)
     };
-    // Of an entry that both have in different versions, one version is announced or asked for. If it is the older one, the side that has
-    // the newer one says so, which costs a record more. If they are two entries that share a tag, the next session moves the other one.
+    // If both sides have different versions of an entry, either offer or request it, but not both. After a
+    // wrong guess, the side with the newer version announces it, which costs one extra record. If two
+    // different entries share a tag, the next session transfers the second.
     let mut requested = Vec::new();
     for tag in &mine {
         let also_theirs = head.tree == Tree::Entries && has(&theirs, all_theirs, tag.tag);
         view.offers(tag, &mut |offer| {
-            // The requester has had this version, so that which it has now is newer.
+            // The requester once had this version, so its current one must be newer.
             if also_theirs
                 && offer.written.zip(head.synced).is_some_and(|(written, synced)| written <= synced)
             {
@@ -202,7 +211,8 @@ fn ack(level: u8, index: usize, bitmap: u16) -> DiffItem {
     DiffItem { level, index: index as u16, bitmap, children: Vec::new() }
 }
 
-/// Compares a LIST with the view, as far as `answers_max` datagrams or frames go. `admit` says which entries may be asked for in the answer itself and queues the rest.
+/// Compares a LIST with the view, and builds a response of up to `answers_max` datagrams or frames. `admit`
+/// returns the records that the response may request immediately, and queues the rest.
 pub(super) fn list(
     head: &Head,
     view: &dyn Replica,
@@ -215,7 +225,8 @@ pub(super) fn list(
     let mut parcel = Parcel::default();
     let (width, mut compared) = ((SLICE_RECORDS * BUCKETS / view.count().max(1)).clamp(1, SLICE_BUCKETS), 0);
     for (k, range) in ranges.iter().enumerate() {
-        // First bucket of this range not settled by an earlier datagram, wants of this range in this one.
+        // The range's first bucket that no earlier datagram covers, and the range's WANTs in the current
+        // datagram.
         let (mut from, mut wants) = (range.first, 0u16);
         for first in (range.first..=range.last).step_by(width) {
             if compared >= COMPARED_MAX {
@@ -265,7 +276,8 @@ fn tags_within(range: &ListRange, first: u16, last: u16) -> &[ListTag] {
     range.tags.get(from..to).unwrap_or(&[])
 }
 
-/// Adds the findings of one bucket to a datagram. What does not fit an empty datagram is left to the next session.
+/// Adds one bucket's differences to a datagram. Any that do not fit in an empty datagram are left for the
+/// next session.
 fn put(parcel: &mut Parcel, found: Found, room: usize) {
     for offer in found.offers {
         let more = ID + offer.claim.as_ref().map_or(0, |c| claim_bytes(c) + 1);
@@ -287,7 +299,7 @@ fn put(parcel: &mut Parcel, found: Found, room: usize) {
     }
 }
 
-/// Buckets with differences, in order.
+/// The buckets that differ, in order.
 fn differences(head: &Head, view: &dyn Replica, mine: &[ListTag], theirs: &[ListTag]) -> Vec<(u16, Found)> {
     let (mut mine, mut theirs) = (mine, theirs);
     let mut all = Vec::new();

@@ -1,5 +1,6 @@
-//! When a session starts (`S2`, `S3`). A difference must be confirmed, and a random time passes. Only one session runs at a time, with a
-//! gap between two, and a useless session holds off the next one.
+//! Decides when a session starts (`S2`, `S3`). A session follows a confirmed difference after a random delay.
+//! Sessions run one at a time with a gap between them, and one that transfers nothing causes a *hold-off*,
+//! which delays the next.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,17 +16,17 @@ use crate::time::{Mono, Second};
 use crate::wire::{Compared, Roots};
 
 const CONFIRMS_MAX: usize = 64;
-/// A first difference older than this counts as none.
+/// An unconfirmed difference is discarded after this time.
 const CONFIRM_AGE_MAX: Duration = Duration::from_secs(60);
 const HOLD_MIN: Duration = Duration::from_secs(10);
 const HOLD_MAX: Duration = Duration::from_secs(60);
 const QUICK_INTERVAL: Duration = Duration::from_millis(50);
 const QUICK_JITTER: Duration = Duration::from_millis(20);
-/// Time after a useful session until that peer gets another BEAT.
+/// Delay between a session that transferred records and the extra BEAT that rechecks its peer.
 const ECHO_DELAY: Duration = Duration::from_secs(1);
 const ECHOES_MAX: usize = 64;
 
-/// The outcome of a comparison, at the sender of the BEAT.
+/// The result of a root comparison, as seen by the sender of the BEAT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Comparison {
     pub peer: MemberId,
@@ -33,32 +34,33 @@ pub struct Comparison {
     pub sent_at: Mono,
     /// The roots that the BEAT carried.
     pub roots: Roots,
-    /// The second as of which the entry root in the BEAT holds.
+    /// The second for which the BEAT's entry root was computed.
     pub settled: Second,
     /// Result for the member tree, from the ACK.
     pub members: Compared,
     /// Result for the entry tree, from the ACK.
     pub entries: Compared,
-    /// The difference needs no second comparison (`S2`).
+    /// Whether a difference can skip confirmation (`S2`).
     pub quick: bool,
-    /// The peer answers PARTIAL_LIST (`S13`).
+    /// Whether the peer supports PARTIAL_LIST (`S13`).
     pub reads_partial_lists: bool,
 }
 
-/// A session that is to begin.
+/// A scheduled session.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub tree: Tree,
     pub peer: MemberId,
     pub settled: Second,
-    /// This member's root when it was compared. If it has changed since, records were in flight, and a young plan is void.
+    /// The local root at the time of the comparison. If it has changed since, records were in flight, and the
+    /// session is cancelled unless the difference is old.
     pub root: u32,
     pub quick: bool,
-    /// The numbers of living members lie far apart, so the session lists all members at once.
+    /// The live member counts are far apart, so the session lists all members without descending the tree.
     pub far: bool,
-    /// Sessions have not removed this difference, so the buckets that differ are exchanged whole (`S8`).
+    /// Normal sessions have failed, so this one exchanges every record in the differing buckets (`S8`).
     pub full: bool,
-    /// The peer answers PARTIAL_LIST.
+    /// Whether the peer supports PARTIAL_LIST.
     pub reads_partial_lists: bool,
     pub at: Mono,
 }
@@ -73,7 +75,7 @@ struct Confirm {
 struct Hold {
     until: Mono,
     length: Duration,
-    /// The peer of the session that caused it.
+    /// The peer of the session that caused the hold-off.
     peer: Option<MemberId>,
 }
 
@@ -84,7 +86,7 @@ pub(super) struct Schedule {
     holds: [Hold; 2],
     echoes: Vec<(Mono, MemberId)>,
     pub last_start_at: Option<Mono>,
-    /// Members that were unequal when they were last compared.
+    /// The peers that differed at their last comparison.
     pub differences: Differences,
 }
 
@@ -110,7 +112,7 @@ impl Schedule {
                 Compared::Not => {
                     if tree == Tree::Entries {
                         self.differences.record_uncompared(c.peer);
-                        // A full peer wants no records, which must not delay the sessions with other peers.
+                        // A full peer accepts no records. That must not delay sessions with other peers.
                         if self.holds[tree as usize].peer == Some(c.peer) {
                             self.release(tree);
                         }
@@ -144,7 +146,7 @@ impl Schedule {
         }
     }
 
-    /// The roots in a BEAT of this peer were compared. Returns whether this member is to send it a BEAT as well (`S8`).
+    /// Records the result of comparing a peer's BEAT. Returns whether to send that peer a BEAT too (`S8`).
     pub fn handle_beat(&mut self, now: Mono, peer: MemberId, tree: Tree, result: Compared) -> bool {
         match result {
             Compared::Differ | Compared::Far => return self.differences.record_heartbeat(now, peer, tree),
@@ -154,7 +156,8 @@ impl Schedule {
         false
     }
 
-    /// Whether a BEAT of this time has confirmed a difference that an earlier one had found. If there was none, another BEAT will follow.
+    /// Whether a BEAT sent at `sent_at` confirms an earlier difference. If there was none, schedules the
+    /// confirming BEAT.
     fn is_confirmed(&mut self, now: Mono, key: (MemberId, Tree), sent_at: Mono) -> bool {
         if self.is_held(now, key.1) {
             return false;
@@ -182,7 +185,7 @@ impl Schedule {
         self.last_start_at.map_or(Mono(0), |at| at + gap)
     }
 
-    /// The plan whose time has come, members first; only while no session runs.
+    /// Takes the next session that is due, preferring the member tree. Call only while no session is running.
     pub fn take_due(&mut self, now: Mono) -> Option<Plan> {
         for tree in [Tree::Members, Tree::Entries] {
             let Some(plan) = self.plans[tree as usize] else { continue };
@@ -203,21 +206,21 @@ impl Schedule {
         self.plans[tree as usize].is_some()
     }
 
-    /// Puts a plan back, to be taken at `at`.
+    /// Reschedules a session for `at`.
     pub fn postpone(&mut self, plan: Plan, at: Mono) {
         self.plans[plan.tree as usize] = Some(Plan { at, ..plan });
     }
 
-    /// A session has ended.
+    /// Updates the hold-off after a session, and schedules the recheck of its peer.
     pub fn ended(&mut self, now: Mono, plan: &Plan, moved: u64, whole: bool, findings: &Findings) {
         let Plan { tree, peer, quick, full, .. } = *plan;
-        // The engine paces the sessions of a member without room, and reports its difference.
+        // If this member is full, the engine paces its sessions and reports the difference.
         if findings.lacks_room {
             return;
         }
         let is_transient = (whole || full) && self.differences.record_session(now, plan, moved, findings);
         let hold = &mut self.holds[tree as usize];
-        // A full session always moves something. Whether that was of use, the next comparison tells.
+        // A full session always transfers records, so hold off until a comparison shows that it helped.
         if !is_transient && (full || moved == 0 && whole && !quick) {
             hold.length = (hold.length * 2).clamp(HOLD_MIN, HOLD_MAX);
             hold.until = now + hold.length;
@@ -232,7 +235,7 @@ impl Schedule {
         }
     }
 
-    /// Peers to which a BEAT is due.
+    /// Takes the peers that are due an extra BEAT.
     pub fn due_beats(&mut self, now: Mono) -> Vec<MemberId> {
         let mut peers: Vec<MemberId> =
             self.confirms.iter().filter(|(_, c)| c.due <= now).map(|((peer, _), _)| *peer).collect();

@@ -1,5 +1,5 @@
-//! A session, on the side of the requester (`S4`): it descends the tree where digests differ and lists the records below, until every
-//! request is answered.
+//! The requester's side of a session (`S4`). It descends the Merkle tree where digests differ, and lists the
+//! records under those nodes, until every request has a response.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,57 +13,64 @@ use crate::replica::{Replica, WRITTEN_SINCE};
 use crate::time::{Mono, Second};
 use crate::wire::{DiffItem, ListRange, Message, WalkItem, message_bytes};
 
-/// Most requests under way.
+/// Maximum requests in flight by datagram.
 const WINDOW: usize = 32;
-/// Most requests under way on a lane. Each answer announces up to 4,000 records, and all must fit the fetch queue.
+/// Maximum requests in flight on a stream. Each response announces up to 4,000 records, which must all fit in
+/// the fetch queue.
 const LANE_WINDOW: usize = 8;
-/// Most bytes of a request on a lane, and most requests made at once. Both bound the time for which repair holds the engine's mutex.
+/// Maximum request size and burst size on a stream. Both limit how long repair holds the engine's mutex.
 const LANE_ROOM: usize = 12_000;
 const LANE_BURST: u32 = 2;
-/// A session asks for a lane when this many nodes wait to be compared, or when the peer has promised to ask for this many records.
+/// A session switches to a stream once the nodes to compare and the records that the peer will request add up
+/// to this number.
 const LARGE_FROM: usize = 1_024;
-/// Most requests sent at once, and the time between two after that, so that a peer answers them all.
+/// Requests are paced so that the peer can serve them all: a burst of `BURST`, then one every
+/// `BURST_INTERVAL`.
 const BURST: u32 = 16;
 const BURST_INTERVAL: Duration = Duration::from_micros(500);
-/// Most repetitions of a request, each after twice the time.
+/// Maximum retries of a request, with exponential backoff.
 const TRIES: u32 = 3;
-/// How often a request begins anew after all its repetitions, if the peer sent something meanwhile but the session made no progress.
+/// How often a request's retries start over while the peer is responsive but the session makes no progress.
 const ROUNDS: u32 = 4;
 const WALK_HEAD: usize = 16;
 const WALK_ITEM: usize = 67;
 const LIST_HEAD: usize = 12;
 const RANGE_HEAD: usize = 6;
-/// About how many records are listed at a time. A range can be much larger, if the store has grown since the session began.
+/// Approximate maximum of records listed at a time. A range can hold many more if the store has grown since
+/// the session began.
 const LISTED_MAX: usize = 2_048;
-/// Most buckets of which a full session exchanges all records.
+/// Maximum buckets that a full session exchanges.
 const FULL_BUCKETS_MAX: usize = 64;
-/// Time after which a session ends that waits for records and gets none.
+/// A session that is waiting for records ends after this much silence.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
-/// A session that only waits for the peer's WANTs ends after this many times W, the wait for an answer. The peer repeats a WANT after
-/// 1, 2 and 4 W; by then other members have answered it.
+/// A session that is waiting only for the peer's WANTs ends after this many response timeouts (W). The peer
+/// retries a WANT after 1, 2 and 4 W, so by then it has the records from other members.
 const UNASKED_WAITS: u32 = 8;
 
-/// After this many seconds, a session's requests compare later and later seconds. Members can only reconstruct recent trees.
+/// After this many seconds, a session advances the second that it compares, because members can reconstruct
+/// only recent trees.
 const ADVANCE_AFTER_SECS: u64 = 3;
 
-/// What a session has found out about its difference.
+/// What a session has learned about the cause of the difference.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Findings {
-    /// Entries changed where the roots differ. Members skip versions of such keys, so the roots can differ although nothing is missing.
+    /// The differing ranges are being written to. Members skip versions of such keys, so the roots can differ
+    /// although nothing is missing.
     pub is_busy: bool,
-    /// Entries with old stamps, such as defaults, were in flight, so the age of a record does not show that it was missed.
+    /// Entries with old stamps, such as defaults, were in flight, so the age of a record does not show that
+    /// it was missed.
     pub is_unsettled: bool,
     /// This member rejected a record that it had requested.
     pub has_rejected: bool,
-    /// The reason was a lack of room.
+    /// A record was rejected because this member is full.
     pub lacks_room: bool,
-    /// When the oldest entry was written that the peer requested.
+    /// The write time of the oldest entry that the peer requested.
     pub oldest_sent: Option<Second>,
 }
 
 enum RequestKind {
     Walk(Vec<(u8, u16)>),
-    /// What is left of each range, in the order of the LIST.
+    /// The unanswered parts of each range, in the order of the LIST.
     List(Vec<Vec<(u16, u16)>>),
 }
 
@@ -79,21 +86,22 @@ pub(super) struct Session {
     pub plan: Plan,
     pub route: Route,
     pub findings: Findings,
-    /// The second that new requests compare. A peer's entries of a later second include or replace those of `plan.settled`.
+    /// The second that new requests compare. A peer's entries of a later second include or replace those of
+    /// `plan.settled`.
     pub settled: Second,
     started_at: Mono,
-    /// Records to send to the peer although it has not asked for them, because the session is full.
+    /// Records that a full session pushes to the peer without a request.
     pub unasked: Vec<RumorId>,
     /// How many buckets may still be exchanged in a full session.
     buckets_left: usize,
     /// Number of records and claims that were exchanged, in both directions.
     pub moved: u64,
-    /// False once a request was given up.
+    /// `false` once any request has been abandoned.
     pub whole: bool,
     salt: u32,
-    /// Number of the next request.
+    /// Sequence number of the next request.
     pub seq: u32,
-    /// Most bytes of a message in a datagram.
+    /// Maximum size of a message in a datagram.
     datagram_room: usize,
     list_level: u8,
     walks: VecDeque<(u8, u16)>,
@@ -101,18 +109,18 @@ pub(super) struct Session {
     requests: BTreeMap<u32, Request>,
     /// When another burst may be sent.
     next_burst_at: Mono,
-    /// Number of records for which the peer has said that it will ask.
+    /// The number of records that the peer has said it will request.
     pub promised: u64,
-    /// Number of records for which the peer has asked since.
+    /// The number of records that the peer has requested so far.
     pub served: u64,
-    /// When the peer last sent something that belongs to the session.
+    /// When the peer last sent a message for this session.
     pub received_at: Mono,
-    /// When a request was last answered, or a record moved.
+    /// When a response last arrived, or a record was last transferred.
     pub progressed_at: Mono,
     /// Number of records that the peer has announced and this member lacks.
     pub announced: u64,
     pass: Pass,
-    /// This member has no room for keys that it lacks.
+    /// Whether this member is too full to accept new keys.
     skips_missing: bool,
 }
 
@@ -153,7 +161,7 @@ impl Session {
         session
     }
 
-    /// Moves the compared second on, so that a long session does not outlast the trees that members can reconstruct.
+    /// Advances the compared second, so that members can still reconstruct its tree during a long session.
     pub fn advance(&mut self, now: Mono) {
         if self.plan.tree == Tree::Entries {
             let passed = now.since(self.started_at).as_secs().saturating_sub(ADVANCE_AFTER_SECS);
@@ -161,7 +169,8 @@ impl Session {
         }
     }
 
-    /// Decides which keys the next lists leave out (`S13`). `skips_missing`: this member has no room for keys that it lacks.
+    /// Decides which keys the next lists skip (`S13`). `skips_missing` means that this member is too full for
+    /// new keys.
     pub fn update_scope(&mut self, now: Mono, skips_missing: bool) {
         if self.plan.tree != Tree::Entries || self.plan.full || !self.plan.reads_partial_lists {
             return;
@@ -177,7 +186,7 @@ impl Session {
         }
     }
 
-    /// Whether the session has found so many differences that a lane is worth its connection (`S9`).
+    /// Whether the session has found enough differences to justify opening a stream (`S9`).
     pub fn is_large(&self) -> bool {
         let open = self.walks.len() + self.lists.len() + self.promised.saturating_sub(self.served) as usize;
         self.plan.tree == Tree::Entries && !self.plan.full && open >= LARGE_FROM
@@ -191,7 +200,7 @@ impl Session {
         if self.route == Route::Lane { LANE_WINDOW } else { WINDOW }
     }
 
-    /// Whether every request is answered, so that all differences are found.
+    /// Whether the search is finished: every request has a response, and nothing is left to compare.
     pub fn is_found(&self) -> bool {
         self.is_pass_done() && !self.pass.has_later()
     }
@@ -200,7 +209,8 @@ impl Session {
         self.walks.is_empty() && self.lists.is_empty() && self.requests.is_empty()
     }
 
-    /// When the session ends if nothing more comes; [`Mono::FAR`] while requests are unanswered. `open`: records still wanted of the peer.
+    /// When the session ends if nothing more arrives, or [`Mono::FAR`] while it is still searching. `open` is
+    /// the number of records still expected from the peer.
     pub fn ends(&self, wait: Duration, open: usize) -> Mono {
         if !self.is_found() {
             Mono::FAR
@@ -213,7 +223,7 @@ impl Session {
         }
     }
 
-    /// Requests to send now.
+    /// Returns the new requests that the window and pacing allow now.
     pub fn pump(&mut self, now: Mono, wait: Duration, view: &dyn Replica) -> Vec<Message> {
         if self.is_pass_done() {
             self.lists = self.pass.take_later();
@@ -230,13 +240,13 @@ impl Session {
         messages
     }
 
-    /// When the next new request may leave.
+    /// When pacing allows the next new request.
     fn next_request(&self) -> Mono {
         let burst = if self.route == Route::Lane { LANE_BURST } else { BURST };
         Mono(self.next_burst_at.0.saturating_sub((BURST_INTERVAL * (burst - 1)).as_nanos() as u64))
     }
 
-    /// Records a request that leaves under the next number.
+    /// Tracks a sent request under the next sequence number.
     fn record_sent(&mut self, now: Mono, request: Request) {
         self.requests.insert(self.seq, request);
         self.seq = self.seq.wrapping_add(1);
@@ -278,7 +288,8 @@ impl Session {
         }
     }
 
-    /// The next bucket of a full session: any of those that differ, since a bucket that stays different must not keep others waiting.
+    /// Picks the next differing bucket for a full session. The choice is random, so that a bucket that stays
+    /// different cannot starve the others.
     fn next_to_exchange(&mut self) -> Option<(u16, u16)> {
         if self.buckets_left == 0 {
             self.whole &= self.lists.is_empty();
@@ -290,7 +301,8 @@ impl Session {
         Some(bucket)
     }
 
-    /// As many of the ranges to list as fit a datagram; a range that does not fit is cut between buckets.
+    /// Takes as many queued ranges as fit in one LIST. A range that does not fit is split at a bucket
+    /// boundary.
     fn ranges(&mut self, view: &dyn Replica) -> Vec<ListRange> {
         let mut ranges = Vec::new();
         if self.plan.full {
@@ -312,7 +324,7 @@ impl Session {
             }
             let mut tags = view.list(first, last);
             let (head, each) = if first == last { (RANGE_HEAD, 6) } else { (RANGE_HEAD + 1, 7) };
-            // A step between buckets takes more than one byte where they are sparse.
+            // In a sparse range, the encoded gap between two buckets takes more than one byte.
             let long = if first == last { 0 } else { (usize::from(last - first) / 128).min(tags.len()) + 4 };
             let fit = self.room().saturating_sub(bytes + head + long) / each;
             if tags.len() <= fit {
@@ -330,7 +342,8 @@ impl Session {
                 self.lists.push_front((cut, last));
                 ranges.push(ListRange { first, last: cut - 1, tags });
             } else if ranges.is_empty() {
-                // One bucket alone does not fit a datagram (over 10^7 records): the records cut off count as missing here.
+                // A single bucket overflows the datagram (over 10^7 records). The peer treats the omitted
+                // records as missing.
                 if first < last {
                     self.lists.push_front((first + 1, last));
                 }
@@ -345,12 +358,12 @@ impl Session {
         ranges
     }
 
-    /// Whether a request with this number is unanswered.
+    /// Whether the request `seq` is still waiting for a response.
     pub fn awaits(&self, seq: u32) -> bool {
         self.requests.contains_key(&seq)
     }
 
-    /// Handles a DIFF. `view` is of the second that its request compared.
+    /// Handles a DIFF. `view` must be for the second that its request compared.
     pub fn handle_diff(
         &mut self,
         now: Mono,
@@ -395,7 +408,7 @@ impl Session {
                         _ => settle(k, first.take().unwrap_or(u16::MAX), item.bitmap),
                     }
                 }
-                // On a lane a LIST has one answer, so the rest is requested immediately.
+                // On a stream, a LIST gets only one response, so request the rest immediately.
                 if self.route == Route::Lane {
                     left.drain(..).flatten().rev().for_each(|range| self.lists.push_front(range));
                 }
@@ -424,7 +437,7 @@ impl Session {
         }
     }
 
-    /// Lists the buckets of a node that differs if it lies deep enough, or else goes on to its children.
+    /// Queues a differing node: for listing if it is deep enough, or otherwise for comparing its children.
     fn expand_node(&mut self, level: u8, index: u16) {
         if level >= self.list_level {
             let range = bucket_range(level, index).into_inner();
@@ -435,8 +448,8 @@ impl Session {
         }
     }
 
-    /// Repeats overdue requests under new numbers, each only for the part that was not answered. None: the peer is silent, and the session
-    /// is to end.
+    /// Retries the unanswered parts of overdue requests, under new sequence numbers. Returns `None` if the
+    /// peer is silent and the session must be abandoned.
     pub fn handle_timeout(&mut self, now: Mono, wait: Duration, view: &dyn Replica) -> Option<Vec<Message>> {
         let due: Vec<u32> =
             self.requests.iter().filter(|(_, r)| r.deadline <= now).map(|(s, _)| *s).collect();
@@ -447,7 +460,8 @@ impl Session {
                 if self.received_at <= request.since {
                     return None;
                 }
-                // A peer that is short of bandwidth drops requests. Giving them up would skip the same keys in every session.
+                // A peer that is short of bandwidth drops requests. Abandoning them would skip the same keys
+                // in every session.
                 request.rounds = if self.progressed_at > request.since { 0 } else { request.rounds + 1 };
                 request.tries = 0;
                 request.since = now;
@@ -478,7 +492,7 @@ impl Session {
                 }
             };
             if message_bytes(&message) > self.room() {
-                // The ranges were cut in pieces, or hold more records by now, so they go into new requests.
+                // The ranges have been fragmented or have grown, so queue them for new requests.
                 if let RequestKind::List(left) = request.requested {
                     self.lists.extend(left.into_iter().flatten());
                 }
@@ -490,8 +504,8 @@ impl Session {
         Some(messages)
     }
 
-    /// When the next request is overdue, or a new one may leave that was held back. `crowded`: so much waits to be sent that no new one is
-    /// made.
+    /// When the next request times out, or pacing allows a new one. New requests are ignored while the queues
+    /// are `crowded`.
     pub fn deadline(&self, crowded: bool) -> Mono {
         let requests = self.requests.values().map(|r| r.deadline);
         let held_back =
@@ -501,7 +515,7 @@ impl Session {
     }
 }
 
-/// What is left of `part`, a range of buckets, without the buckets from `from` to `to`.
+/// Subtracts the buckets `from..=to` from the range `part`.
 fn without(part: (u16, u16), from: u16, to: u16) -> impl Iterator<Item = (u16, u16)> {
     let (first, last) = part;
     let apart = to < first || from > last || from > to;

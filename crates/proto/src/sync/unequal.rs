@@ -1,5 +1,5 @@
-//! Which members have been unequal to this one, and since when (`S8`). A difference that sessions do not repair is looked at in another way:
-//! the next session is a full one. If that does not help either, users are told.
+//! Tracks which peers have differed from this member, and since when (`S8`). If normal sessions do not repair
+//! a difference, the next session is a full one. If that fails too, the difference is reported to the user.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,29 +12,31 @@ use crate::tables::{make_room, take_out};
 use crate::time::{Mono, Second};
 
 const PEERS_MAX: usize = 64;
-/// A difference of which nothing was heard for this long is forgotten: the two members compare no longer.
+/// A difference is forgotten if no comparison has confirmed it for this long.
 const DIFFERENCE_TTL: Duration = Duration::from_secs(60);
-/// A session may be full once the difference is this old. Most differences under load are gone by then.
+/// Minimum age of a difference before a full session. Most differences under load are gone by then.
 const FULL_SESSION_DELAY: Duration = Duration::from_secs(5);
-/// After this many sessions that found something, and left the two members unequal all the same, the next one is full.
+/// A full session follows this many sessions that transferred records but left the roots different.
 const SESSIONS_MAX: u32 = 5;
-/// While sessions only find differences that writes explain, one session in this time is full, because those could hide a lasting one.
+/// Interval between full sessions while concurrent writes explain every difference, because they could mask a
+/// persistent one.
 const BUSY_FULL_INTERVAL: Duration = Duration::from_secs(60);
-/// A member that only answers the heartbeats of another one compares by itself once their difference is this old, and again after each
-/// [`COMPARE_INTERVAL`]. It may be the one that lacks something, so its users must be told as well.
+/// A member that only receives a peer's heartbeats starts sending its own once a difference is this old, and
+/// repeats them every [`COMPARE_INTERVAL`]. It may be the side that lacks records, so it must report the
+/// difference too.
 const COMPARE_DELAY: Duration = Duration::from_secs(5);
 const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
-/// Users are told of a difference that is this old.
+/// Minimum age of a difference before it is reported.
 const REPORT_DELAY: Duration = Duration::from_secs(60);
 
-/// A difference that repairs have not removed.
+/// A difference that repair has failed to remove.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unequal {
-    /// The member that holds something else.
+    /// The peer whose replica differs.
     pub peer: MemberId,
     /// Whether members or entries differ.
     pub tree: Tree,
-    /// For how long every comparison with that member has found a difference.
+    /// How long every comparison with the peer has found a difference.
     pub lasting: Duration,
 }
 
@@ -43,9 +45,9 @@ struct Difference {
     since: Mono,
     /// When a comparison last found it.
     seen_at: Mono,
-    /// When this member is to compare by itself, unless its heartbeats do so.
+    /// When to send the peer an extra heartbeat, unless a regular one is sent first.
     compare_at: Mono,
-    /// Sessions since the last full one, and how many of them moved nothing.
+    /// Sessions since the last full one, and how many of them transferred nothing.
     sessions: u32,
     useless: u32,
     full_sessions: u32,
@@ -67,13 +69,13 @@ pub(super) struct Differences {
 }
 
 impl Differences {
-    /// A comparison with this peer found a difference.
+    /// Records that the ACK to a local heartbeat reported a difference.
     pub fn record_unequal(&mut self, now: Mono, peer: MemberId, tree: Tree) {
         let known = self.see(now, (peer, tree));
         known.compare_at = known.compare_at.max(now + COMPARE_INTERVAL);
     }
 
-    /// A heartbeat of this peer has shown a difference. Returns whether this member is to send one as well.
+    /// Records a difference in the peer's heartbeat. Returns whether to send the peer a heartbeat too.
     pub fn record_heartbeat(&mut self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         let known = self.see(now, (peer, tree));
         let is_due = known.compare_at <= now;
@@ -102,13 +104,13 @@ impl Differences {
         known
     }
 
-    /// A comparison with this peer found none. Returns whether there was one that only a full session has removed.
+    /// Records that the roots are equal. Returns whether that ends a difference that needed a full session.
     pub fn record_equal(&mut self, peer: MemberId, tree: Tree) -> bool {
         take_out(&mut self.all, &(peer, tree)).is_some_and(|known| known.full_sessions > 0)
     }
 
-    /// A session has ended and has found all differences that it could find. Returns whether the difference was transient: under load
-    /// the roots may never be equal, although each session repairs everything that it finds.
+    /// Records a session that finished its search. Returns whether the difference was transient: under load
+    /// the roots may never be equal, even though each session repairs everything that it finds.
     pub fn record_session(&mut self, now: Mono, plan: &Plan, moved: u64, findings: &Findings) -> bool {
         let Some(known) = self.all.get_mut(&(plan.peer, plan.tree)) else { return findings.is_busy };
         if plan.full {
@@ -139,14 +141,15 @@ impl Differences {
         self.all.get(&(peer, tree)).is_some_and(|known| known.since + FULL_SESSION_DELAY <= now)
     }
 
-    /// A session's findings are still arriving, over a stream, so that repairs go on.
+    /// Restarts the timers of this tree's differences, because a stream is still delivering the records that
+    /// a session found.
     pub fn record_progress(&mut self, tree: Tree) {
         for (_, known) in self.all.iter_mut().filter(|((_, of), _)| *of == tree) {
             known.restart();
         }
     }
 
-    /// Whether the next session with this peer is to be full.
+    /// Whether the next session with this peer should be a full one.
     pub fn needs_full(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         self.all.get(&(peer, tree)).is_some_and(|known| {
             let stays = known.useless > 0 || known.sessions >= SESSIONS_MAX;
@@ -154,7 +157,8 @@ impl Differences {
         })
     }
 
-    /// The peer's entries were not compared, for a reason that its own health reports, such as a full store.
+    /// Forgets the difference in entries, because the peer skipped the comparison. Its own health check
+    /// reports the cause, such as a full store.
     pub fn record_uncompared(&mut self, peer: MemberId) {
         take_out(&mut self.all, &(peer, Tree::Entries));
     }
@@ -165,7 +169,7 @@ impl Differences {
         }
     }
 
-    /// The differences that users are to be told of, the oldest first.
+    /// The differences to report to the user, oldest first.
     pub fn lasting(&self, now: Mono) -> Vec<Unequal> {
         let old = self.all.iter().filter(|(_, known)| {
             let is_seen = known.seen_at + DIFFERENCE_TTL > now;

@@ -1,11 +1,5 @@
-//! Streams between members: large records (`R6`), complete lists for newcomers, messages that are too long for a datagram, and the
-//! frames of bulk transfers.
-//!
-//! - `mod.rs` decides which streams are open
-//! - `wants.rs` decides who is asked for large records
-//! - `serve.rs` decides what is sent next
-//! - `receive.rs` handles messages that arrive
-//! - `stream.rs` is the state of one stream
+//! Manages the TCP streams between members. They carry large records (`R6`), the initial state for joining
+//! members, messages that are too large for a datagram, and bulk transfers.
 
 mod receive;
 mod serve;
@@ -35,24 +29,24 @@ use crate::wire::{Message, Page};
 use serve::{LargeRate, PAGE_BYTES, pull_rate};
 use stream::{Forwarding, QueuedItem, Sending, Stream};
 
-/// Gives access to the records that other members ask for over streams. The engine implements it.
+/// Looks up the records that peers request over streams. The engine implements it.
 pub trait StreamSource {
-    /// The record with this id, or the newer version that has replaced it, and the hop count to send with it: that of the hot rumor, or
+    /// The record with this ID, or its replacement, and the hop count to send with it: the hot rumor's, or
     /// else 200.
     fn record(&mut self, id: RumorId) -> Option<(u8, Record)>;
-    /// The other entries that have the same id as this one by chance.
+    /// The other entries whose ID collides with this record's.
     fn namesakes(&mut self, _id: RumorId, _of: &Record) -> Vec<Record> {
         Vec::new()
     }
-    /// The page of members or entries that begins at the key hash `from`. It has at most `bytes_max` bytes, but at least one record unless
-    /// none is left.
+    /// The page of members or entries that starts at the key hash `from`. It has up to `bytes_max` bytes, but
+    /// includes the first record even if that is larger.
     fn page(&mut self, tree: Tree, from: u64, bytes_max: usize) -> Page;
 }
 
-/// What [`Transfer`] asks the engine to do.
+/// An action that [`Transfer`] needs the engine to execute.
 #[derive(Clone, PartialEq, Debug)]
 pub enum TransferAction {
-    /// Open a stream. Its id is even, as those of all streams opened by this member.
+    /// Open a stream. Locally opened streams have even IDs.
     Open { stream: StreamId, to: SocketAddr },
     /// Send this message as one frame.
     SendFrame { stream: StreamId, message: Message },
@@ -60,47 +54,50 @@ pub enum TransferAction {
     SendBulk { stream: StreamId, messages: Vec<Message> },
     /// Close a stream.
     Close { stream: StreamId },
-    /// Announce a large record that has begun to arrive, because this member can already pass it on (`R6`).
+    /// Announce a large record that has started to arrive, because this member can already forward it (`R6`).
     Began { id: RumorId },
-    /// No member delivered a large record. Anti-entropy will bring it.
+    /// No peer delivered this large record, so it is left to anti-entropy.
     GaveUp { id: RumorId },
-    /// Records were given up because all members that had announced them are gone. Let anti-entropy look for others that have them.
+    /// Records were abandoned because all their announcers are gone. Anti-entropy should look for other
+    /// sources.
     SourcesGone,
-    /// Tell `join` that a PULL was not answered completely.
+    /// Notify `join` that a PULL did not complete.
     PullFailed {
         tree: Tree,
-        /// Whether the reason is that the source serves too many others at present.
+        /// Whether the source rejected it because it is serving too many peers.
         busy: bool,
     },
-    /// A message of [`Transfer::send`] was not sent: the stream could not be opened, or broke.
+    /// A message from [`Transfer::send`] was not sent, because the stream broke or could not be opened.
     SendFailed { to: MemberId, message: Message },
 }
 
-/// Most streams that this member opens.
+/// Maximum outgoing streams.
 const OPENED_MAX: usize = 64;
-/// Most streams that this member accepts from others.
+/// Maximum incoming streams.
 const ACCEPTED_MAX: usize = 256;
-/// Most large records that this member fetches at once, and most that it serves at once (`R6`).
+/// Maximum large records fetched concurrently, and also served concurrently (`R6`).
 const RECORDS_MAX: usize = 4;
-/// Large records that wait for bandwidth look again every 50 ms at the latest. So after this time without a lack of it they all have left.
+/// A backlog ends after this long without a send being blocked. Blocked sends retry at least every 50 ms, so
+/// by then all have completed.
 const SHORTAGE_TTL: Duration = Duration::from_millis(200);
-/// Most PULLs that this member serves at once.
+/// Maximum PULLs served concurrently.
 const PULLS_SERVED_MAX: usize = 16;
-/// Most messages that wait on one stream.
+/// Maximum messages queued on one stream.
 const QUEUE_MAX: usize = 32;
-/// A member closes a stream that it opened after this idle time.
+/// Idle timeout of outgoing streams.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The other side waits longer than [`IDLE_TIMEOUT`], so that not both close the stream at once.
+/// Idle timeout of incoming streams. It exceeds [`IDLE_TIMEOUT`], so that the two ends do not close
+/// simultaneously.
 const ACCEPTED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// A stream that is not connected after this time is given up.
+/// Timeout for connecting a stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// A stream counts as broken if no frame comes for this long although one is expected.
+/// A stream is considered broken if an expected frame takes this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Shorter than [`STALL_TIMEOUT`] for streams on which only records are expected, because other members have them, too. It is long enough
-/// for the least share of the bandwidth (`LARGE_SHARE`) to give each of four receivers a piece.
+/// Replaces [`STALL_TIMEOUT`] if only records are expected, because other peers have them too. It is long
+/// enough for the minimum bandwidth share (`LARGE_SHARE`) to send a part to each of four receivers.
 const RECORD_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// All streams of a member.
+/// The state machine for all of the engine's streams.
 #[derive(Default)]
 pub struct Transfer {
     actions: VecDeque<TransferAction>,
@@ -109,28 +106,28 @@ pub struct Transfer {
     waiting_max: usize,
     page_bytes_max: usize,
     next_stream: u64,
-    /// Boxed, because a node of the map has room for eleven values, and most members have one stream or none.
+    /// Boxed, because a B-tree node has space for eleven values, and most members have at most one stream.
     streams: BTreeMap<StreamId, Box<Stream>>,
     by_address: BTreeMap<SocketAddr, StreamId>,
     wants: BTreeMap<RumorId, Want>,
-    /// Records that anti-entropy found, for which `wants` had no room yet, and who has them.
+    /// Records found by anti-entropy that do not fit in `wants` yet, each with a peer that has it.
     waiting: BTreeMap<RumorId, MemberId>,
     pulls: BTreeMap<Tree, StreamId>,
     /// Streams that may have something to send now.
     ready: BTreeSet<StreamId>,
-    /// Streams that wait for bandwidth until `wake_at`.
+    /// Streams that are waiting for bandwidth until `wake_at`.
     blocked: BTreeSet<StreamId>,
     wake_at: Mono,
     pull_rate: Bucket,
     large_rate: LargeRate,
-    /// Since when large records have waited for bandwidth without a gap of [`SHORTAGE_TTL`], and when one last did.
+    /// The first and the latest time that a send was blocked, in a period without a gap of [`SHORTAGE_TTL`].
     short: Option<(Mono, Mono)>,
-    /// Counts the frames that large records and messages have used, to give streams their turns.
+    /// Counts the frames sent for large records and messages, to schedule the streams fairly.
     turns: u64,
-    /// The only member that gets large records at present.
+    /// If set, large records are served only to this peer.
     reserved: Option<MemberId>,
     value_bytes_max: usize,
-    /// The longest message that may come in pieces, in bytes.
+    /// Maximum size of a message that arrives in parts.
     parts_bytes_max: usize,
 }
 
@@ -150,8 +147,8 @@ impl Transfer {
         }
     }
 
-    /// Asks the member at `address` by PULL for all members or entries from the key hash `cursor` on. If a PULL of the same kind is still
-    /// under way, it has stalled, and its stream is closed.
+    /// Sends a PULL to `address`, which requests all members or entries from the key hash `cursor` onward. An
+    /// unfinished PULL for the same tree is assumed to have stalled, and its stream is closed.
     pub fn pull(&mut self, now: Now, tree: Tree, address: SocketAddr, cursor: u64, roster: &Roster) {
         if let Some(stalled) = take_out(&mut self.pulls, &tree) {
             self.close(now, stalled, roster);
@@ -165,18 +162,20 @@ impl Transfer {
         }
     }
 
-    /// Whether large records have waited for bandwidth for longer than [`BACKLOG_DELAY_MAX`], so that another one would have to wait, too.
+    /// Whether large records have been short of bandwidth for over [`BACKLOG_DELAY_MAX`], so that a new one
+    /// would be delayed too.
     pub fn is_backlogged(&self, now: Mono) -> bool {
         let lasts = |(since, latest): (Mono, Mono)| latest.since(since) > BACKLOG_DELAY_MAX;
         self.short.is_some_and(|short| lasts(short) && now.since(short.1) <= SHORTAGE_TTL)
     }
 
-    /// Serves large records to this member alone from now on, or with None to all again. The others get them from that member (`J5`).
+    /// Serves large records only to `member`, or to all peers again if `None`. The other peers then get the
+    /// records from that member (`J5`).
     pub fn reserve_for(&mut self, member: Option<MemberId>) {
         self.reserved = member;
     }
 
-    /// Queues something on a stream.
+    /// Queues an item on a stream.
     fn queue(&mut self, now: Mono, stream: StreamId, item: QueuedItem) {
         if let Some(s) = self.streams.get_mut(&stream) {
             s.restart_idle_time(now);
@@ -185,8 +184,9 @@ impl Transfer {
         }
     }
 
-    /// Sends a message over a stream to a known member, as soon as the budget for entries allows. If that is not possible,
-    /// [`TransferAction::SendFailed`] follows. Does nothing if the same message is still on its way to that member.
+    /// Sends a message to a known peer over a stream, as soon as the budget for entries allows. Emits
+    /// [`TransferAction::SendFailed`] on failure. Does nothing if the same message is already queued for that
+    /// peer.
     pub fn send(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
         let address = roster.profile(to).map(|p| p.address);
         let stream = address.and_then(|a| self.stream_to(now.mono, a));
@@ -199,8 +199,10 @@ impl Transfer {
         }
     }
 
-    /// Answers on the stream that the member `to` has opened, or as [`Transfer::send`] does if that is closed. It waits for the budget
-    /// too, because all members of a cluster may ask at once. If the stream breaks, no action follows, because the member asks again.
+    /// Responds on the stream that `to` opened, or falls back to [`Transfer::send`] if there is none.
+    ///
+    /// Responses also wait for the budget, because all members may send a request at the same time. A broken
+    /// stream is not reported, because the peer retries.
     pub fn answer(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
         let theirs = |s: &Stream| !s.opened_here && s.peer == Some(to) && s.queue.len() < QUEUE_MAX;
         let asked = self.streams.iter().filter(|(_, s)| theirs(s)).max_by_key(|(_, s)| s.active_at);
@@ -210,7 +212,7 @@ impl Transfer {
         }
     }
 
-    /// Whether [`Transfer::poll_action`] has something to look at.
+    /// Whether [`Transfer::poll_action`] may have anything to do.
     pub fn has_work(&self) -> bool {
         !self.actions.is_empty() || !self.ready.is_empty()
     }
@@ -234,7 +236,8 @@ impl Transfer {
         }
     }
 
-    /// Sends a short answer that the budget does not hold back. Closes the stream if its peer does not read the answers.
+    /// Sends a short response that the budget never delays. Closes the stream if the peer is not reading its
+    /// responses.
     pub fn reply(&mut self, now: Now, stream: StreamId, message: Message, roster: &Roster) {
         if self.streams.get(&stream).is_some_and(|s| s.queue.len() >= 2 * QUEUE_MAX) {
             return self.refuse(now, stream, roster);
@@ -242,7 +245,8 @@ impl Transfer {
         self.queue(now.mono, stream, QueuedItem::Control(message));
     }
 
-    /// The stream that this member has opened to an address, opened now if need be. None if there are too many, and none is idle.
+    /// Returns the outgoing stream to an address, opening it if necessary. Returns `None` if the limit is
+    /// reached and no stream is idle.
     pub fn stream_to(&mut self, now: Mono, address: SocketAddr) -> Option<StreamId> {
         if let Some(&stream) = self.by_address.get(&address) {
             return Some(stream);
@@ -276,7 +280,7 @@ impl Transfer {
         Some(s)
     }
 
-    /// A stream that this member opened is connected.
+    /// Handles an outgoing stream that has connected.
     pub fn handle_opened(&mut self, now: Now, stream: StreamId) {
         if let Some(s) = self.streams.get_mut(&stream) {
             s.open = true;
@@ -285,7 +289,7 @@ impl Transfer {
         }
     }
 
-    /// The host accepted a stream that another member opened.
+    /// Handles an incoming stream that the runtime has accepted.
     pub fn handle_accepted(&mut self, now: Now, stream: StreamId, from: SocketAddr) {
         let accepted = self.streams.values().filter(|s| !s.opened_here).count();
         if accepted >= ACCEPTED_MAX || self.streams.contains_key(&stream) {
@@ -297,7 +301,7 @@ impl Transfer {
         self.streams.insert(stream, Box::new(Stream::new(now.mono, from, false)));
     }
 
-    /// The last frame has been written, so the stream can take the next one.
+    /// Marks a stream as ready for the next frame, after the last one was written.
     pub fn handle_writable(&mut self, now: Now, stream: StreamId) {
         if let Some(s) = self.streams.get_mut(&stream) {
             s.in_flight = false;
@@ -307,7 +311,7 @@ impl Transfer {
         }
     }
 
-    /// A stream was closed or broke.
+    /// Handles a closed or broken stream, and fails or reschedules the work that was on it.
     pub fn handle_closed(&mut self, now: Now, stream: StreamId, roster: &Roster) {
         let Some(s) = self.remove(stream) else { return };
         self.pass_on(stream, &[], Some(Forwarding::Broken));
@@ -330,20 +334,20 @@ impl Transfer {
         self.start_wants(now.mono, roster);
     }
 
-    /// Closes a stream.
     fn close(&mut self, now: Now, stream: StreamId, roster: &Roster) {
         self.actions.push_back(TransferAction::Close { stream });
         self.handle_closed(now, stream, roster);
     }
 
-    /// The member at this address was declared dead. Closes the stream to it, so that other members are asked for the missing records.
+    /// Closes the stream to a peer that was declared dead, so that its records are requested from other
+    /// peers.
     pub fn handle_dead(&mut self, now: Now, address: SocketAddr, roster: &Roster) {
         if let Some(&stream) = self.by_address.get(&address) {
             self.close(now, stream, roster);
         }
     }
 
-    /// Closes all streams, because this member takes a new id and they belong to the old one.
+    /// Closes all streams, because this member is taking a new ID and they belong to the old one.
     pub fn close_all(&mut self, now: Now, roster: &Roster) {
         let all: Vec<StreamId> = self.streams.keys().copied().collect();
         all.into_iter().for_each(|stream| self.close(now, stream, roster));
@@ -381,8 +385,8 @@ impl Transfer {
         streams.min(self.next_want()).min(wake)
     }
 
-    /// Closes streams that were idle or silent for too long, asks again for missing records, and goes on with streams that waited for
-    /// bandwidth.
+    /// Closes idle and stalled streams, retries missing records, and resumes the streams that were waiting
+    /// for bandwidth.
     pub fn handle_timeout(&mut self, now: Now, roster: &Roster) {
         if self.wake_at <= now.mono {
             self.wake_at = Mono::FAR;

@@ -1,4 +1,4 @@
-//! Handles messages that arrive on streams, whole or in pieces.
+//! Handles the messages that arrive on streams, and reassembles those that arrive in parts.
 
 use super::stream::{Forwarding, QueuedItem};
 use super::{PULLS_SERVED_MAX, QUEUE_MAX, RECORDS_MAX, Transfer, TransferAction};
@@ -9,32 +9,33 @@ use crate::roster::Roster;
 use crate::time::Now;
 use crate::wire::{self, Framing, Message, Page};
 
-/// Most bytes of incomplete messages on all streams together, in multiples of the greatest length of a message.
+/// Maximum bytes of incomplete messages across all streams, as a multiple of the maximum message size.
 const INCOMPLETE_MAX: usize = 64;
 
-/// What the engine has to do with a message that came on a stream.
+/// What the engine must do with a message that arrived on a stream.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Delivered {
-    /// Nothing: it was handled by [`Transfer`].
+    /// Nothing: [`Transfer`] has handled it.
     Nothing,
-    /// Treat this record, which was asked for, as a RECORD in a datagram: merge it and pass it on with hop + 1.
+    /// Treat this requested record like a RECORD in a datagram: merge it, and gossip it with hop + 1.
     Record {
         hop: u8,
         record: Record,
-        /// Whether an anti-entropy session announced it (`S5`) and not a rumor.
+        /// Whether it was announced by anti-entropy (`S5`) rather than only by a rumor.
         repair: bool,
     },
-    /// Give this page, which was asked for, to `join` and merge its records.
+    /// Pass this requested page to `join`, and merge its records.
     Page(Page),
-    /// Handle this message as if it came in a datagram (DIRECT, ANSWER, DONE, HISTORY, LOCKS, CLAIMS), or as part of a bulk transfer.
+    /// Handle this message as if it had arrived in a datagram (DIRECT, ANSWER, DONE, HISTORY, LOCKS, CLAIMS),
+    /// or as part of a bulk transfer.
     Message(Message),
 }
 
-/// Error: the pieces of a message are longer than any message may be, or too many messages are incomplete.
+/// Error: the parts exceed the maximum message size, or too many messages are incomplete.
 struct TooLong;
 
 impl Transfer {
-    /// Handles a message that `from`, a known member, sent on a stream.
+    /// Handles a message that the known peer `from` sent on a stream.
     pub fn handle_message(
         &mut self,
         now: Now,
@@ -128,8 +129,8 @@ impl Transfer {
         Delivered::Nothing
     }
 
-    /// Keeps a piece of a message, and passes it on to members that asked for the same record. Returns the message once it is complete. One
-    /// that cannot be decoded is dropped.
+    /// Buffers a part of a message, and forwards it to the peers that requested the same record. Returns the
+    /// message once it is complete, unless it cannot be decoded.
     fn put_together(
         &mut self,
         stream: StreamId,

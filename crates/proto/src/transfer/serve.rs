@@ -1,5 +1,7 @@
-//! Decides what is sent next on streams, one frame at a time. Large records and messages leave in pieces as the budget allows, those with
-//! the fewest bytes left first. Pages for newcomers have a rate of their own. Both also use the budget for bulk transfers, if there is one.
+//! Schedules what is sent on streams, one frame at a time.
+//!
+//! Large records and messages are sent in parts as the budget allows, fewest remaining bytes first. Pages for
+//! joining members have their own rate limit. Both can also use the bulk budget, if there is one.
 
 use std::time::Duration;
 
@@ -13,56 +15,59 @@ use crate::record::{Record, RumorId, Tree};
 use crate::time::{Mono, Now};
 use crate::wire::{self, Framing, Message, Page, message_bytes};
 
-/// Longest PAGE frame, unless one entry is longer.
+/// Maximum size of a PAGE frame, unless a single entry is larger.
 pub(super) const PAGE_BYTES: usize = 64 * 1024;
 
-/// Bytes per second with which all PULLs together are served.
+/// The rate limit shared by all PULLs being served.
 const PULL_BYTES_PER_SECOND: f64 = 10_000_000.0;
 
-/// Bytes with which PULLs may be served at once after a pause.
+/// The burst size of that rate limit.
 const PULL_BURST_BYTES: f64 = 500_000.0;
 
-/// The least size of the pieces in which large records and messages leave.
+/// Lower bound on the part size for large records and messages.
 const PART_BYTES_MIN: usize = 1_024;
 
-/// The greatest size of the pieces in which large records and messages leave.
+/// Upper bound on the part size for large records and messages.
 const PART_BYTES_MAX: usize = 16 * 1024;
 
-/// Share of the bandwidth that large records and messages always have.
+/// The share of the bandwidth that is guaranteed to large records and messages.
 const LARGE_SHARE: f64 = 1.0 / 8.0;
 
-/// Beyond that share, large records and messages leave this part of the budget's burst to everything else.
+/// The share of the budget's burst that is reserved for other traffic, once large records exceed their
+/// guaranteed share.
 const SHARE_LEFT_TO_OTHERS: f64 = 1.0 / 4.0;
 
-/// Bytes that a frame of one TCP segment has besides its messages: header, seal, length, and the headers of TCP and IP.
+/// Overhead of a frame that fits in one TCP segment: header, encryption, length, and the TCP and IP headers.
 const FRAME_OVERHEAD: usize = 96;
 
-/// Bytes of a frame that fit one TCP segment.
+/// Bytes of a frame that fit in one TCP segment.
 const SEGMENT_BYTES: usize = 1_400;
 
 /// Bytes of the TCP and IP headers of each further segment.
 const SEGMENT_OVERHEAD: usize = 52;
 
-/// A stream that waits for bandwidth looks again after this time at the latest, because others may need less than expected.
+/// Maximum wait before a blocked stream rechecks the budget, because other traffic may use less than
+/// expected.
 const TOKEN_WAIT_MAX: Duration = Duration::from_millis(50);
 
 const TOKEN_WAIT_MIN: Duration = Duration::from_millis(1);
 
-/// One of this many pieces goes to the stream that has waited longest, however much it has left.
+/// One in this many parts goes to the stream that has waited longest, regardless of its remaining bytes.
 const TURN_EVERY: u64 = 16;
 
-/// The limit of all PULLs that are served.
+/// Creates the rate limiter shared by all PULLs being served.
 pub(super) fn pull_rate(now: Mono) -> Bucket {
     Bucket::new(PULL_BYTES_PER_SECOND, PULL_BURST_BYTES, now)
 }
 
-/// Decides when the next piece of a large record or message may leave.
+/// The rate limiter for the parts of large records and messages.
 #[derive(Default)]
 pub(super) struct LargeRate {
     bytes_per_second: f64,
-    /// Most bytes of a piece: what may be sent in 1/32 of a second. With longer ones a second could have much more than it is allowed.
+    /// Maximum size of a part: 1/32 s of bandwidth. Larger parts could make a single second far exceed the
+    /// limit.
     part_bytes: usize,
-    /// The share that large records and messages always have.
+    /// The token bucket for the guaranteed share.
     share: Bucket,
 }
 
@@ -75,13 +80,13 @@ impl LargeRate {
         LargeRate { bytes_per_second, part_bytes, share }
     }
 
-    /// The bytes that leave before a receiver asks another member for the record.
+    /// The bytes that can be sent before a rejected receiver retries with another peer.
     fn bytes_until_retry(&self) -> usize {
         (self.bytes_per_second * RETRY_DELAY.as_secs_f64()) as usize
     }
 
-    /// Charges a piece to the budget if enough of it is free, or else to the share that large records always have. If neither is possible,
-    /// returns how long to wait.
+    /// Charges a part to the budget if enough of it is free, or else to the guaranteed share. If neither has
+    /// enough, returns how long to wait.
     fn try_pay(
         &mut self,
         now: Mono,
@@ -98,7 +103,7 @@ impl LargeRate {
         }
         if budget.available(now, class) >= cost + kept {
             budget.spend(now, class, cost);
-            // Pieces that free bandwidth carries also use up the share.
+            // Parts sent on spare bandwidth also count toward the guaranteed share.
             self.share.left = (self.share.left - bytes as f64).max(0.0);
             return Ok(());
         }
@@ -115,7 +120,7 @@ impl LargeRate {
     }
 }
 
-/// Bytes of a frame with its seal and with the headers of TCP and IP.
+/// The size of a frame on the wire, including encryption and the TCP and IP headers.
 fn on_the_wire(bytes: usize) -> usize {
     bytes + FRAME_OVERHEAD + bytes / SEGMENT_BYTES * SEGMENT_OVERHEAD
 }
@@ -128,15 +133,15 @@ enum NextStep {
     Nothing,
 }
 
-/// A request or refusal. It is not held back, but what it takes is held back from others.
+/// Sends a request or rejection immediately. It is never delayed, but its cost delays other traffic.
 fn control(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
     budget.spend(now, Class::Repair, on_the_wire(message_bytes(&message)));
     NextStep::Frame(message)
 }
 
 impl Transfer {
-    /// The next action for the engine. All frames are charged to the budget, records piece by piece, except for pages: they have a rate of
-    /// 10 MB/s of their own, and only what exceeds it counts as a bulk transfer.
+    /// Returns the next action for the engine. Every frame is charged to the budget, except pages: they have
+    /// their own 10 MB/s, and only the excess is charged as bulk traffic.
     pub fn poll_action(
         &mut self,
         now: Now,
@@ -162,7 +167,7 @@ impl Transfer {
         None
     }
 
-    /// Turns what a stream does next into an action, and records it in the stream's state.
+    /// Applies a stream's next step to its state, and returns the resulting action.
     fn act(&mut self, now: Now, stream: StreamId, s: &mut Stream, next: NextStep) -> Option<TransferAction> {
         match next {
             NextStep::Frame(message) => {
@@ -222,7 +227,7 @@ impl Transfer {
             return NextStep::Wait(wait.max(TOKEN_WAIT_MIN));
         }
         let Some(messages) = s.bulk.take() else { return NextStep::Nothing };
-        // A message has two more bytes in a frame than in a datagram.
+        // A message takes two more bytes in a frame than in a datagram.
         budget.spend_bulk(now, on_the_wire(messages.iter().map(|m| message_bytes(m) + 2).sum()));
         self.turns += 1;
         s.turn = self.turns;
@@ -265,9 +270,10 @@ impl Transfer {
         NextStep::Frame(page)
     }
 
-    /// Begins with the next record or message that waits on this stream. Returns BUSY if this member does not have the record, or if it is
-    /// still sending much of it to another member. The receiver then asks another announcer, for example that other member, which
-    /// passes on what it has so far.
+    /// Starts sending the stream's next queued record or message.
+    ///
+    /// Returns BUSY if this member lacks the record, or still has much of it to send to another peer. The
+    /// requester then tries another announcer, such as that peer, which forwards the record as it arrives.
     fn begin_next(&mut self, now: Now, s: &mut Stream, source: &mut dyn StreamSource) -> Option<Message> {
         let (message, record, to, class) = match s.queue.pop_front()? {
             QueuedItem::Control(message) => return Some(message),
@@ -284,7 +290,7 @@ impl Transfer {
                     self.metrics.busy_sent += u64::from(s.sending.is_none());
                     return s.sending.is_none().then_some(busy);
                 };
-                // The receiver cannot say which of them it lacks.
+                // Send all entries with this ID, because the requester cannot specify which one it lacks.
                 for record in source.namesakes(id, &record) {
                     if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUE_MAX) {
                         s.queue.push_front(QueuedItem::Push { to, message: Message::Record { hop, record } });
@@ -311,7 +317,7 @@ impl Transfer {
         None
     }
 
-    /// Whether much of this record is still to be sent to another member, which is taking its pieces.
+    /// Whether much of this record remains to be sent to another peer that is actively reading it.
     fn is_long_under_way(&self, now: Mono, id: RumorId) -> bool {
         let short = self.large_rate.bytes_until_retry();
         let taking = self.streams.values().filter(|s| now < s.active_at + BUSY_RETRY_DELAY);
@@ -319,8 +325,8 @@ impl Transfer {
         sent.any(|s| s.record == Some(id) && (s.relay.is_some() || s.left() > short))
     }
 
-    /// Passes on a record that is still arriving: first the pieces that are here, then the others as they come. `busy` is sent if they stop
-    /// coming.
+    /// Starts forwarding a record that is still arriving: first the buffered parts, then the rest as they
+    /// come. `busy` is sent if the upstream transfer fails.
     fn relay_of(&self, id: RumorId, busy: &Message) -> Option<Sending> {
         let (&stream, from) = self.streams.iter().find(|(_, s)| s.arriving_record == Some(id))?;
         Some(Sending {
@@ -334,8 +340,8 @@ impl Transfer {
         })
     }
 
-    /// Passes bytes that came on the stream `from` on to the members that get the same record from here. `relay` says whether more are to
-    /// come; None if these are the last.
+    /// Forwards bytes from the stream `from` to the peers that are fetching the same record from this member.
+    /// `relay` is the new upstream state, or `None` if these are the last bytes.
     pub(super) fn pass_on(&mut self, from: StreamId, bytes: &[u8], relay: Option<Forwarding>) {
         let ready = &mut self.ready;
         for (&stream, s) in &mut self.streams {
@@ -347,8 +353,8 @@ impl Transfer {
         }
     }
 
-    /// Sends the next piece of the record or message under way, or all of it if it is short. If the budget does not allow that now, returns
-    /// how long to wait.
+    /// Sends the next part of the current record or message, or all of it if it is short. Returns how long to
+    /// wait if the budget is exhausted.
     fn send_piece(&mut self, now: Now, s: &mut Stream, budget: &mut Budget) -> NextStep {
         let Some(mut sending) = s.sending.take() else { return NextStep::Nothing };
         if sending.relay == Some(Forwarding::Broken) {
@@ -386,9 +392,11 @@ impl Transfer {
         NextStep::Frame(Message::Part { last, bytes: piece })
     }
 
-    /// Chooses the stream that sends next: the one with the fewest bytes left. A member with a complete record can serve it to others, so
-    /// finishing one transfer after the other spreads the record sooner than serving all of them at once. Sometimes it is the stream that
-    /// has waited longest, because small records could otherwise hold back a large one for ever.
+    /// Picks the ready stream with the fewest bytes left to send. A peer with a complete record can serve it
+    /// to others, so finishing transfers one by one spreads a record faster than interleaving them.
+    ///
+    /// Occasionally picks the stream that has waited longest instead, so that small records cannot starve a
+    /// large one.
     fn next_ready(&mut self) -> Option<StreamId> {
         let by_turn = self.turns.is_multiple_of(TURN_EVERY);
         let key = |id: &StreamId| {

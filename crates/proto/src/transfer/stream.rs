@@ -12,58 +12,58 @@ use crate::record::{Record, RumorId, Tree};
 use crate::time::Mono;
 use crate::wire::Message;
 
-/// A message or record that waits to be sent.
+/// A message or record that is queued for sending.
 pub(super) enum QueuedItem {
-    /// A short message (WANT, PULL, BUSY), which the budget does not hold back.
+    /// A short message (WANT, PULL, BUSY), which the budget never delays.
     Control(Message),
-    /// A record, which is looked up when its turn comes. `repair`: an anti-entropy session asked for it.
+    /// A record, which is looked up only when its turn comes. `repair` means that anti-entropy requested it.
     Record { id: RumorId, repair: bool },
-    /// A message of `Transfer::send`.
+    /// A message from `Transfer::send`.
     Push { to: MemberId, message: Message },
-    /// A message of `Transfer::answer`.
+    /// A message from `Transfer::answer`.
     Answer(Message),
 }
 
-/// The record or message that is being sent, whole or in pieces.
+/// The record or message that is being sent, in one frame or in parts.
 pub(super) struct Sending {
     pub(super) message: Message,
     pub(super) record: Option<RumorId>,
-    /// Set if the record is itself still arriving and is passed on meanwhile.
+    /// Set if the record is being forwarded while it is still arriving.
     pub(super) relay: Option<Forwarding>,
-    /// The receiver, if this is a message of `Transfer::send`.
+    /// The recipient, if this is a message from `Transfer::send`.
     pub(super) to: Option<MemberId>,
     pub(super) class: Class,
-    /// The encoded message, if it leaves in pieces.
+    /// The encoded message, if it is sent in parts.
     pub(super) bytes: Vec<u8>,
-    /// How many of `bytes` have left.
+    /// How many of `bytes` have been sent.
     pub(super) sent: usize,
 }
 
 impl Sending {
-    /// How many bytes are still to be sent; 0 if the message does not leave in pieces.
+    /// The number of bytes still to send, or 0 if the message is not split into parts.
     pub(super) fn left(&self) -> usize {
         self.bytes.len().saturating_sub(self.sent)
     }
 }
 
-/// Whether more is to come of a record that is passed on while it arrives.
+/// The upstream state of a record that is forwarded while it arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Forwarding {
-    /// More will come on this stream.
+    /// More parts will arrive on this stream.
     From(StreamId),
-    /// No more will come.
+    /// The upstream transfer has failed.
     Broken,
 }
 
-/// A stream, opening or open.
+/// A stream that is connecting or connected.
 pub(super) struct Stream {
     pub(super) address: SocketAddr,
-    /// The member that sent the first frame. Frames of any other member are refused.
+    /// The peer that sent the first frame. Frames from any other member are rejected.
     pub(super) peer: Option<MemberId>,
     /// Whether this member opened the stream.
     pub(super) opened_here: bool,
     pub(super) open: bool,
-    /// Whether a frame was given to the host and is not written yet.
+    /// Whether the runtime is still writing the last frame.
     pub(super) in_flight: bool,
     /// Whether the frame that is being written is the last of a record.
     pub(super) sending_record: bool,
@@ -71,25 +71,28 @@ pub(super) struct Stream {
     pub(super) sending: Option<Sending>,
     /// The next frame of a bulk transfer.
     pub(super) bulk: Option<Vec<Message>>,
-    /// Whether the last frame was one of a bulk transfer. Those take turns with records and pages.
+    /// Whether the last frame was a bulk frame. Bulk frames alternate with records and pages.
     pub(super) was_bulk: bool,
-    /// Pieces received of a message that is not complete yet.
+    /// The parts received so far of an incomplete message.
     pub(super) parts: Vec<u8>,
-    /// The record to which the pieces belong, known if only one record was asked for when the first piece came.
+    /// The record that `parts` belongs to. Known only if exactly one record was requested when the first part
+    /// arrived.
     pub(super) arriving_record: Option<RumorId>,
-    /// The id and the key of the entry that came last. Entries of other keys with the same id may follow it unasked.
+    /// The ID and key of the last entry received. Other keys' entries with the same ID may follow it
+    /// unrequested.
     taken: Option<(RumorId, Arc<[u8]>)>,
-    /// The number of the turn in which this stream last sent a piece; the stream with the smallest one has waited longest.
+    /// The turn in which this stream last sent a part. The stream with the smallest turn has waited longest.
     pub(super) turn: u64,
-    /// The PULL that is served on this stream: which records, and the key hash from which the next page begins.
+    /// The PULL being served on this stream: the tree, and the key hash at which the next page starts.
     pub(super) pull_served: Option<(Tree, u64)>,
-    /// Records that this member asked for on this stream.
+    /// The records that this member has requested on this stream.
     pub(super) requested: BTreeSet<RumorId>,
     pub(super) active_at: Mono,
 }
 
 impl Stream {
-    /// Removes the request that this record answers. It may have been one for an older version, because members send the newest they have.
+    /// Removes and returns the request that this record answers. The request may be for an older version,
+    /// because peers send the newest that they have.
     pub(super) fn take_request(&mut self, id: RumorId, record: &Record) -> Option<RumorId> {
         let came = match record {
             Record::Entry(entry) => Some((id, entry.key.clone())),
@@ -126,22 +129,23 @@ impl Stream {
         }
     }
 
-    /// Restarts the idle time before something is sent or asked for. Only for an idle open stream: otherwise a member that keeps sending
-    /// over a broken stream would never notice.
+    /// Restarts the inactivity timer before queueing work, but only on an idle, open stream. Otherwise a
+    /// member that keeps sending on a broken stream would never time out.
     pub(super) fn restart_idle_time(&mut self, now: Mono) {
         if self.open && self.is_idle() {
             self.active_at = now;
         }
     }
 
-    /// How many records are being sent or wait to be sent on this stream.
+    /// The number of records queued or being sent on this stream.
     pub(super) fn records_served(&self) -> usize {
         let waiting = self.queue.iter().filter(|o| matches!(o, QueuedItem::Record { .. })).count();
         let leaving = matches!(&self.sending, Some(s) if s.record.is_some());
         waiting + usize::from(self.sending_record || leaving)
     }
 
-    /// Whether this DIRECT_TO or ANSWER is being sent or waits to be sent. Both are sent again while they are not acknowledged.
+    /// Whether this DIRECT_TO or ANSWER is already queued or being sent. Both are retried until acknowledged,
+    /// so duplicates are common.
     pub(super) fn has(&self, message: &Message) -> bool {
         let same = |other: &Message| match (message, other) {
             (Message::DirectTo { seq: a, .. }, Message::DirectTo { seq: b, .. }) => a == b,
@@ -152,12 +156,12 @@ impl Stream {
             || self.sending.as_ref().is_some_and(|s| s.to.is_some() && same(&s.message))
     }
 
-    /// How many bytes are left of the record or message that is leaving in pieces.
+    /// The unsent bytes of the message that is being sent in parts.
     pub(super) fn left(&self) -> usize {
         self.sending.as_ref().map_or(0, Sending::left)
     }
 
-    /// Whether there is nothing to send and nothing was asked for.
+    /// Whether there is nothing to send and no outstanding request.
     pub(super) fn is_idle(&self) -> bool {
         !self.in_flight
             && self.queue.is_empty()

@@ -1,4 +1,4 @@
-//! Tests of `R6` and of streams.
+//! Tests large records (`R6`) and streams.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ fn entry(n: u64, bytes: usize) -> Arc<Entry> {
     Arc::new(Entry { key, value: vec![7; bytes].into(), version, tombstone: false, ttl_ms: None })
 }
 
-/// A store of entries by id, and endless or short lists of pages.
+/// A fake [`StreamSource`], with entries by ID and a configurable number of pages.
 #[derive(Default)]
 struct Shelf {
     records: BTreeMap<RumorId, Arc<Entry>>,
@@ -57,7 +57,7 @@ impl StreamSource for Shelf {
     }
 }
 
-/// One side.
+/// One member under test.
 struct Side {
     transfer: Transfer,
     roster: Roster,
@@ -120,7 +120,8 @@ fn frames(actions: Vec<TransferAction>) -> Vec<Message> {
     actions.into_iter().filter_map(frame).collect()
 }
 
-/// What a side sends on these streams, each writable again at once, pieces put together: when the last piece left.
+/// Runs a member with streams that are always writable. Returns its reassembled messages, each with the time
+/// of its last part.
 fn sent_by(side: &mut Side, from_ms: u64, to_ms: u64) -> Vec<(u64, StreamId, Message)> {
     let mut parts: BTreeMap<StreamId, Vec<u8>> = BTreeMap::new();
     let mut sent = Vec::new();
@@ -194,7 +195,7 @@ fn a_large_record_is_asked_for_once_over_one_stream_and_arrives() {
     assert_eq!(got.pop(), Some(Delivered::Record { hop: 3, record, repair: false }));
     assert!(got.len() >= 62 && got.iter().all(|d| *d == Delivered::Nothing), "{}", got.len());
     assert!(!a.transfer.wants.contains_key(&id));
-    // The same once more was not asked for.
+    // A second copy is unrequested, so it is dropped.
     assert_eq!(a.message(4_000, stream, 2, whole), Delivered::Nothing);
     assert_eq!(a.transfer.metrics.dropped, 1);
 }
@@ -237,7 +238,7 @@ fn at_most_four_records_come_at_once_and_streams_are_reused() {
         a.transfer.handle_writable(at(ms), stream);
     }
     assert_eq!(asked, ids[..4].iter().map(|&id| want(id)).collect::<Vec<_>>());
-    // One comes by another way: the next is asked for.
+    // When one record arrives by another route, the next is requested.
     a.transfer.handle_arrived(at(20), ids[1], &a.roster);
     assert_eq!(frames(a.polled(20)), [want(ids[4])]);
 }
@@ -257,7 +258,7 @@ fn beyond_four_records_the_server_is_busy_and_sends_one_frame_at_a_time() {
     let records = sent.iter().filter(|m| matches!(m, Message::Record { .. })).count();
     assert_eq!((records, sent.len()), (4, 6));
     assert!(sent.contains(&busy(ids[4])) && sent.contains(&busy(ids[5])));
-    // Nothing more leaves on a stream before it is writable.
+    // Nothing more is sent on a stream until it is writable.
     b.message(1, StreamId(1), 3, want(ids[1]));
     assert!(b.message(1, StreamId(1), 3, want(ids[1])) == Delivered::Nothing && b.polled(1).is_empty());
     b.transfer.handle_writable(at(2), StreamId(1));
@@ -285,7 +286,7 @@ fn after_busy_or_a_break_the_latest_other_announcer_is_asked_a_quarter_second_la
     a.closed(300, second.0);
     a.timeout(550);
     assert_eq!(opened(&a.polled(550))[0].1, address(3));
-    // The announcer asked last dies: another takes over.
+    // The current source dies, and another announcer takes over.
     a.roster.set_liveness(at(551).mono, MemberId(3), Liveness::Dead);
     let third = StreamId(first.0.0 + 4);
     a.closed(560, third);
@@ -293,7 +294,8 @@ fn after_busy_or_a_break_the_latest_other_announcer_is_asked_a_quarter_second_la
     assert_eq!(opened(&a.polled(810))[0].1, address(4));
 }
 
-/// One that asks member 2 for what 3 then wants of it, and what has come of that when 60 of 63 pieces have; 2 keeps the rest.
+/// Sets up member 1 in the middle of fetching a record from member 2. Returns the member, the record's ID,
+/// the stream, and the last three parts, which are not delivered yet.
 fn half_way(bytes: usize) -> (Side, RumorId, StreamId, Vec<Message>) {
     let (mut a, mut b) = (Side::new(1, 9), Side::new(2, 9));
     let id = b.put(&entry(1, bytes));
@@ -351,7 +353,7 @@ fn a_record_is_passed_on_while_it_comes() {
     assert!(matches!(whole.last(), Some(Delivered::Record { .. })));
     let (after, last) = run(&mut a, 8_000);
     assert_eq!((after, last.as_ref()), (3, whole.last()), "and the rest");
-    // Who asks now is served from what is held.
+    // Later requests are served from the store.
     assert_eq!(a.transfer.metrics.records_sent, 1);
     a.message(12_000, StreamId(1), 3, want(id));
     assert_eq!(frames(a.polled(12_000)), [busy(id)], "the shelf of this test is empty");
@@ -381,7 +383,7 @@ fn a_record_that_ceases_to_come_or_proves_another_is_broken_off_and_busy_told() 
             sent.extend(more.into_iter().filter(|m| !matches!(m, Message::Want { .. })));
         }
         assert_eq!(sent, [end.clone(), busy(id)], "closed: {closed}");
-        // The one that asked begins anew with another.
+        // The requester starts over with another announcer.
         let mut c = Side::new(3, 9);
         c.announced(0, 1, id);
         let theirs = opened(&c.polled(0))[0].0;
@@ -425,7 +427,7 @@ fn neither_who_takes_nothing_nor_who_died_holds_others_up() {
         matches!(&frames(b.polled(1_000))[..], [Message::Part { .. }]),
         "the first took nothing for a second"
     );
-    // Asked of 2, which dies; 4 has it too.
+    // The record is requested from member 2, which dies. Member 4 has it too.
     let mut a = Side::new(1, 9);
     a.announced(0, 2, id);
     a.announced(0, 4, id);
@@ -532,7 +534,7 @@ fn large_records_leave_piece_by_piece_one_after_the_other_and_within_the_budget(
     }
     let times: Vec<u64> = sent_by(&mut b, 0, 20_000).iter().map(|(ms, ..)| *ms).collect();
     assert_eq!(times.len(), 3);
-    // 900 kB at B = 256 kB/s, less what was in stock; one of sixteen pieces goes by turn.
+    // 900 kB at 256 kB/s, minus the initial burst. Every sixteenth part goes to the longest-waiting stream.
     assert!((3_100..=4_200).contains(&times[2]), "{times:?}");
     assert!((900..=1_600).contains(&times[0]) && times[2] - times[1] >= 300, "{times:?}");
 }
@@ -551,7 +553,7 @@ fn a_transfer_leaves_tokens_to_small_rumors_and_keeps_a_share_when_they_take_all
         b.transfer.handle_writable(at(ms), StreamId(1));
         assert!(b.budget.available(at(ms).mono, Class::Entries) >= 16_000, "room for small ones at {ms}");
     }
-    // Small rumors that take whatever there is.
+    // Now small rumors consume all the available budget.
     let mut b = Side::new(2, 9);
     b.put(&entry(1, 200_000));
     b.transfer.handle_accepted(at(0), StreamId(1), address(3));
@@ -647,7 +649,7 @@ fn one_pull_too_many_is_refused_and_the_asker_told() {
     assert_eq!(frames(a.polled(1)), [Message::Pull { tree: Tree::Entries, cursor: 0 }]);
     a.message(2, stream, 2, refused);
     assert_eq!(a.polled(2), [TransferAction::PullFailed { tree: Tree::Entries, busy: true }]);
-    // Pages after that are not asked for.
+    // A page that arrives after the BUSY is unrequested, so it is dropped.
     let late =
         Page { tree: Tree::Entries, from: 0, next: 1, last: true, records: Vec::new(), claims: Vec::new() };
     assert_eq!(a.message(3, stream, 2, Message::Page(late.clone())), Delivered::Nothing);
@@ -673,7 +675,7 @@ fn idle_streams_close_after_ten_seconds() {
     assert!(a.polled(14_999).is_empty());
     a.timeout(15_000);
     assert_eq!(a.polled(15_000), [TransferAction::Close { stream }]);
-    // One that never opens is given up after five seconds, and its pull with it.
+    // A stream that never connects times out after five seconds, and its pull fails.
     a.transfer.pull(at(20_000), Tree::Entries, address(3), 0, &a.roster);
     let dead = opened(&a.polled(20_000))[0].0;
     a.timeout(25_000);
@@ -689,7 +691,7 @@ fn messages_are_pushed_and_reported_if_they_could_not_be() {
     a.transfer.send(at(0), MemberId(2), mail.clone(), &a.roster);
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(1), stream);
-    // The same once more, while it is on its way, is not sent twice.
+    // A retry is not queued while the first copy is still being sent.
     a.transfer.send(at(1), MemberId(2), mail.clone(), &a.roster);
     let sent: Vec<Message> = sent_by(&mut a, 1, 3_000).into_iter().map(|(.., m)| m).collect();
     assert_eq!(sent, std::slice::from_ref(&mail));
@@ -735,7 +737,7 @@ fn every_table_has_its_limit() {
     assert!(a.transfer.streams.get(&StreamId(1)).unwrap().queue.len() <= QUEUE_MAX);
     ids.iter().for_each(|&id| a.announced(0, 2, id));
     assert_eq!(a.transfer.wants.len(), Config::lan().limits.wants_max);
-    // Busy streams to 64 addresses: the next must fail, an idle one makes room.
+    // With 64 busy streams, opening another fails. Once they are idle, one is evicted instead.
     let mut a = Side::new(1, 200);
     for n in 2..=66u64 {
         let mail =
@@ -765,7 +767,7 @@ fn whoever_sends_again_and_again_finds_out_that_a_stream_is_broken() {
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(1), stream);
     assert_eq!(frames(a.polled(1)), std::slice::from_ref(&heard));
-    // The frame never leaves, and nobody says so.
+    // The frame is never written, and no error is reported.
     for ms in (10_000..60_000).step_by(10_000) {
         a.transfer.send(at(ms), MemberId(2), heard.clone(), &a.roster);
         a.timeout(ms);
@@ -795,7 +797,7 @@ fn what_a_session_finds_waits_for_its_turn_and_is_not_dropped() {
     }
     assert!(asked >= most, "{asked}");
     assert!(!a.transfer.is_repaired_by(MemberId(2)));
-    // A rumor is heard of again.
+    // Records from rumors are dropped instead, because they will be announced again.
     (0..=most).for_each(|n| a.announced(2, 2, ids[n]));
     assert_eq!(a.transfer.metrics.dropped, 1);
 }

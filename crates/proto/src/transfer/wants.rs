@@ -1,4 +1,4 @@
-//! Large records that are missing here, and the members that are asked for them (`R6`).
+//! Tracks the large records that this member lacks, and chooses the peers to fetch them from (`R6`).
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -13,40 +13,42 @@ use crate::tables::take_out;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
-/// Pause before another announcer is asked.
+/// Delay before a record is requested from another announcer.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Pause before the only announcer is asked again after it answered BUSY.
+/// Delay before retrying the only announcer after it responded with BUSY.
 pub(super) const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Strikes for a broken stream.
 pub(super) const STRIKES_BROKEN: u32 = 100;
 
-/// Strikes for each second of BUSY if a newer version has probably replaced the record, which is then given up after half a minute.
+/// Strikes per second of BUSY if the record has probably been replaced, so that it is abandoned after 30 s.
 const STRIKES_REPLACED: u32 = 20;
 
-/// A record is given up after this many strikes; a broken stream counts 100, a BUSY 1. BUSY is normal: a member that sends a megabyte to
-/// four others is busy for half a minute.
+/// A record is abandoned after this many strikes. A broken stream counts 100 and a BUSY only 1, because BUSY
+/// is normal: a member that sends a megabyte to four peers is busy for 30 s.
 const STRIKES_MAX: u32 = 600;
 
-/// Most announcers that are remembered for each record.
+/// Maximum announcers remembered for each record.
 const ANNOUNCERS_MAX: usize = 4;
 
-/// A large record that is missing here.
+/// A large record that this member lacks.
 #[derive(Default)]
 pub(super) struct Want {
-    /// Members that announced it, the latest last.
+    /// The peers that announced it, most recent last.
     announcers: Vec<MemberId>,
-    /// An announcer that had left already, and so is still there to hand the record over (`J5`).
+    /// An announcer that has left the cluster, but is still running to hand the record over (`J5`).
     leaver: Option<MemberId>,
     last_source: Option<MemberId>,
-    /// Whether an anti-entropy session announced it (`S5`) and not a rumor.
+    /// Whether it was announced by anti-entropy (`S5`) rather than only by a rumor.
     pub(super) repair: bool,
-    /// The stream on which it was asked for, until that fails.
+    /// The stream on which it is currently requested.
     stream: Option<StreamId>,
-    /// When to ask next, if it is not asked for at the moment.
+    /// When to request it next, if no request is in flight.
     request_at: Mono,
     strikes: u32,
-    /// Whether another record of its bucket has arrived since. That is most likely a newer version, and then perhaps nobody has this one.
+    /// Whether another record in its bucket has arrived since. That is probably a newer version, so this one
+    /// may no longer exist anywhere.
     replaced: bool,
 }
 
@@ -56,15 +58,17 @@ impl Want {
     }
 }
 
-/// The range of all rumor ids of a bucket, which contains those of all versions of a key.
+/// All rumor IDs in a bucket. The range covers every version of the bucket's keys.
 pub(super) fn ids_of_bucket(bucket: u16) -> RangeInclusive<RumorId> {
     RumorId { bucket, tag: 0 }..=RumorId { bucket, tag: u32::MAX }
 }
 
 impl Transfer {
-    /// Records that `from` announced a record that is missing here and too large for a datagram (`R6`). `repair`: it did so in an
-    /// anti-entropy session. If `limits.wants_max` records are missing already, further ones of rumors are left to anti-entropy, and those of
-    /// a session wait.
+    /// Starts fetching a missing large record that `from` announced (`R6`). `repair` means that the
+    /// announcement came from anti-entropy.
+    ///
+    /// Beyond `limits.wants_max` missing records, those from anti-entropy are queued, and those from rumors
+    /// are dropped and left to anti-entropy.
     pub fn handle_announced(&mut self, now: Now, from: MemberId, id: RumorId, repair: bool, roster: &Roster) {
         if !self.wants.contains_key(&id) && self.wants.len() >= self.wants_max {
             if repair && (self.waiting.len() < self.waiting_max || self.waiting.contains_key(&id)) {
@@ -82,7 +86,7 @@ impl Transfer {
         if is_new {
             want.strikes = 0;
         }
-        // A member that was busy before may be handing the record over to this one now (`J5`).
+        // Retry soon, because a peer that was busy before may now be handing the record over (`J5`).
         if is_new || repair {
             want.request_at = want.request_at.min(at + RETRY_DELAY);
         }
@@ -97,7 +101,7 @@ impl Transfer {
         self.start_wants(now.mono, roster);
     }
 
-    /// Stops asking for a record that has arrived, by whatever way.
+    /// Stops requesting a record that has arrived by any route.
     pub fn handle_arrived(&mut self, now: Now, id: RumorId, roster: &Roster) {
         take_out(&mut self.waiting, &id);
         if let Some(want) = self.wants.remove(&id) {
@@ -111,21 +115,21 @@ impl Transfer {
         }
     }
 
-    /// Whether records are missing that the member `id` announced in an anti-entropy session (`S5`).
+    /// Whether records that the peer `id` announced during anti-entropy are still missing (`S5`).
     pub fn is_repaired_by(&self, id: MemberId) -> bool {
         self.wants.values().any(|want| want.repair && want.announcers.contains(&id))
-            // Only the latest announcer of a waiting record is known.
+            // A queued record keeps only its latest announcer, so any of them might be from `id`.
             || !self.waiting.is_empty()
     }
 
-    /// When the next record is to be asked for.
+    /// When the next record should be requested.
     pub(super) fn next_want(&self) -> Mono {
         let under_way = self.wants.values().filter(|w| w.stream.is_some()).count();
         let waiting = self.wants.values().filter(|w| w.stream.is_none() && under_way < RECORDS_MAX);
         waiting.map(|w| w.request_at).min().unwrap_or(Mono::FAR)
     }
 
-    /// Asks for records that are due, as long as fewer than [`RECORDS_MAX`] are being fetched.
+    /// Requests the records that are due, with at most [`RECORDS_MAX`] in flight.
     pub(super) fn start_wants(&mut self, now: Mono, roster: &Roster) {
         let mut orphans = 0;
         while self.wants.len() < self.wants_max
@@ -143,7 +147,8 @@ impl Transfer {
         }
     }
 
-    /// Asks for records that are due. Gives those up whose announcers are all gone, and returns their number.
+    /// Requests the records that are due. Abandons those whose announcers are all gone, and returns their
+    /// number.
     fn request_due(&mut self, now: Mono, roster: &Roster) -> usize {
         let mut under_way = self.wants.values().filter(|w| w.stream.is_some()).count();
         if under_way >= RECORDS_MAX {
@@ -173,7 +178,7 @@ impl Transfer {
         orphans
     }
 
-    /// Asks a member for a record. Returns whether the record is being fetched now.
+    /// Requests a record from one of its announcers. Returns whether the request is now in flight.
     fn start_want(&mut self, now: Mono, id: RumorId, roster: &Roster) -> bool {
         let Some(want) = self.wants.get_mut(&id) else { return false };
         let other = want.announcers.iter().rev().find(|a| want.last_source != Some(**a));
@@ -195,8 +200,8 @@ impl Transfer {
         true
     }
 
-    /// Counts strikes for a failed attempt to fetch a record. After a pause another announcer is asked; after too many strikes the record
-    /// is given up.
+    /// Adds strikes for a failed fetch, and schedules a retry, with another announcer if possible. Abandons
+    /// the record after too many strikes.
     pub(super) fn strike(&mut self, now: Mono, id: RumorId, strikes: u32) {
         let Some(want) = self.wants.get_mut(&id) else { return };
         let busy_alone = strikes < STRIKES_BROKEN && want.announcers.len() < 2;

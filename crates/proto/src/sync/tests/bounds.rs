@@ -1,4 +1,4 @@
-//! Limits of anti-entropy, and that a responder keeps no state.
+//! Tests the limits of anti-entropy, and that a responder keeps no state.
 
 use super::*;
 use crate::sync::fetch::{FetchQueue, QUICK};
@@ -22,7 +22,7 @@ fn few_records_are_asked_for_at_once_and_the_queue_has_an_end() {
     }
     let more = needs.pump(now + QUICK, |_| wait).remove(&peer).unwrap();
     assert_eq!(more, ids(768)[512..], "half of them came: as many more");
-    // If another peer announces a record later, that peer is asked instead. So each record is asked for once.
+    // A record that another peer announces later is reassigned to that peer, not requested twice.
     needs.add(MemberId(6), &requested[256..]);
     assert_eq!((needs.open(peer), needs.open(MemberId(6))), (1_000 - 512, 256));
     let late = now + QUICK + wait;
@@ -60,7 +60,7 @@ fn an_answer_has_at_most_eight_datagrams_and_the_rest_is_asked_for_again() {
     assert!(net.is_equal());
 }
 
-/// If the answer to a WALK is lost, a member that never got the request before gives the same answer.
+/// A fresh responder gives the same response to a WALK as one that has seen it before.
 #[test]
 fn a_walk_is_answered_from_the_view_alone() {
     let mut net = Net::new(2, 0.0, 22);

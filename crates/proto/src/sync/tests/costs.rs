@@ -1,8 +1,9 @@
-//! What sessions cost and that they end equal, with and without loss.
+//! Tests that sessions converge and what they cost, with and without packet loss.
 
 use super::*;
 
-/// Compares and repairs until both replicas are equal. Returns the number of rounds, datagrams, bytes and milliseconds.
+/// Compares and repairs until both replicas are equal. Returns the number of rounds, datagrams, bytes and
+/// milliseconds.
 fn repair(n: usize, d: usize, loss: f64, seed: u64) -> (usize, u64, u64, u64) {
     let mut net = Net::new(2, loss, seed);
     net.differ(n, d);
@@ -105,7 +106,7 @@ fn a_small_budget_only_slows_it_down() {
         net.run(Duration::from_secs(1));
         let seconds = (net.now_us - began) / 1_000_000;
         assert!(seconds < 60, "not equal after {seconds} s");
-        // Each side may use a quarter of its budget for repair, beside what other traffic leaves unused and what it saved before.
+        // Repair gets a quarter of each side's budget, plus unused bandwidth and the initial burst.
         assert!(net.bytes < (seconds + 1) * 250_000, "{} B in {seconds} s", net.bytes);
     }
     println!("2,000 differences at 100 kB/s: {} s, {} B", (net.now_us - began) / 1_000_000, net.bytes);
@@ -163,7 +164,7 @@ fn records_that_wait_for_bandwidth_are_sent_once() {
     assert!((5_000..5_050).contains(&sent), "{sent} records");
 }
 
-/// One member has written again what both had before they were apart.
+/// During a partition, one member overwrites keys that both had before.
 #[test]
 fn only_the_newer_version_is_sent() {
     for writer in [0, 1] {

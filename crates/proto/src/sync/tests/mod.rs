@@ -1,4 +1,4 @@
-//! Members with a store, a roster and anti-entropy over a lossy queue.
+//! The test harness: members with a store, a roster and anti-entropy, connected by a lossy network.
 
 mod bounds;
 mod costs;
@@ -21,7 +21,7 @@ use crate::time::{Stamp, Wall};
 use crate::wire::{Compared, ListRange, WalkItem, message_bytes};
 
 const START_MS: u64 = 1_700_000_000_000;
-/// Bytes that a datagram has beside its messages: header and seal.
+/// Bytes of header and encryption overhead in each datagram.
 const HEAD_BYTES: usize = 12 + 24;
 
 struct Peer {
@@ -32,7 +32,7 @@ struct Peer {
     sync: Sync,
     budget: Budget,
     ended: Vec<(Tree, u64, bool)>,
-    /// How many of these sessions count as a match.
+    /// How many of the ended sessions count as a match.
     completed: usize,
     beats: Vec<MemberId>,
 }
@@ -71,11 +71,11 @@ struct Net {
     now_us: u64,
     number: u64,
     loss: f64,
-    /// Chooses the next datagram to lose, by its sender and its messages.
+    /// Drops the next datagram for which this returns `true`, given its sender and messages.
     lose_next: Option<fn(usize, &[Message]) -> bool>,
-    /// The second up to which each responder takes the requester to know all of its entries.
+    /// The second up to which responders assume that the requester has all their entries.
     synced: Option<Second>,
-    /// Whether the peers refuse all entries that arrive.
+    /// Whether the peers reject every received entry.
     refuse: bool,
     rng: Rng,
     config: Config,
@@ -278,7 +278,7 @@ impl Net {
         }
     }
 
-    /// Runs until nothing is under way or the time is over.
+    /// Delivers datagrams and fires timers for `max` of virtual time.
     fn run(&mut self, max: Duration) {
         let end = self.now_us + max.as_micros() as u64;
         loop {
@@ -342,7 +342,8 @@ impl Net {
         assert!(matches!(merged, MergedEntry::Accepted { .. }), "{merged:?}");
     }
 
-    /// Gives both peers `n` common entries, then `d` differences: 2/5 are missing at each peer, 1/5 have different versions.
+    /// Gives both peers `n` common entries, then `d` differences: 2/5 are missing at each peer, 1/5 have
+    /// different versions.
     fn differ(&mut self, n: usize, d: usize) {
         for k in 0..n {
             let entry = entry(k, 0);

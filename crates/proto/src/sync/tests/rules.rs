@@ -1,4 +1,4 @@
-//! The rules one by one: settled, confirmed, held off, members, silence, faults.
+//! Tests the individual rules: settling, confirmation, hold-offs, member repair and faults.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn what_is_not_settled_is_left_alone() {
     net.differ(1_000, 0);
     let now = net.now();
     for k in 0..50u8 {
-        // New keys, and new versions of old ones, that only one peer has: rumors still carry them to the other.
+        // Only one peer has these new keys and new versions, as if gossip were still delivering them.
         let key = if k < 25 { vec![b'x', k] } else { entry(usize::from(k), 0).key.to_vec() };
         net.peers[0].store.set(now, &key, Arc::from(&b"young"[..]), None, MemberId(1000)).unwrap();
     }
@@ -46,7 +46,7 @@ fn a_difference_is_confirmed_before_a_session() {
     net.run(Duration::from_millis(500));
     assert!(net.is_equal());
     assert_eq!(net.peers[0].ended, [(Tree::Entries, 1, true)]);
-    // One second after a useful session the peer gets a BEAT.
+    // The peer gets an extra BEAT one second after a session that transferred records.
     net.run(Duration::from_secs(1));
     assert_eq!(net.peers[0].beats, [MemberId(1001)]);
     assert!(net.now_us - began < 3_000_000);
@@ -64,7 +64,7 @@ fn a_difference_is_confirmed_before_a_session() {
     assert_eq!((net.datagrams, net.peers[0].beats.len()), (0, 1));
 }
 
-/// A full store takes no part in comparisons: its sessions could not end.
+/// A member that reports no entry root, as the harness does for a full store, starts no session.
 #[test]
 fn a_full_store_is_not_compared() {
     let mut config = Config::lan();
@@ -214,7 +214,7 @@ fn a_silent_peer_ends_the_session_and_a_flood_is_dropped() {
     }
     assert_eq!(net.peers[1].sync.metrics().requests_dropped, 36);
 
-    // A request for a view that the log no longer reaches.
+    // A request for a second that the change log has forgotten gets BUSY.
     net.run(Duration::from_secs(2));
     net.loss = 0.0;
     let old = net.settled().minus(30);
@@ -279,7 +279,7 @@ fn a_peer_that_goes_takes_its_session_along() {
     assert_eq!(net.peers[0].sync.deadline(), Mono::FAR);
 }
 
-/// The peer announces its version of an entry that both have. It is the older one, so this member announces its own.
+/// The peer announces an older version of an entry, so this member announces its own.
 #[test]
 fn that_mine_is_newer_is_said_again_if_nobody_asks_for_it() {
     let mut net = Net::new(2, 0.0, 31);
@@ -298,8 +298,8 @@ fn that_mine_is_newer_is_said_again_if_nobody_asks_for_it() {
     assert_eq!(net.by_kind["ihave"].0, said, "and not for ever");
 }
 
-/// Both sides of a split wrote a key long ago; the newer version comes to the announcer before the older one is asked for, and
-/// the change log does not reach back that far.
+/// Both sides of a partition wrote a key long ago. The announcer receives the newer version before the older
+/// one is requested, and its change log has forgotten the older one.
 #[test]
 fn a_version_that_is_gone_is_asked_for_once() {
     let mut net = Net::new(2, 0.0, 32);
@@ -317,7 +317,7 @@ fn a_version_that_is_gone_is_asked_for_once() {
     assert!(net.is_equal());
 }
 
-/// A peer may get records that it wanted to ask for from another member, and then never asks.
+/// A peer may get the records from another member, and then never send the WANTs that it promised.
 #[test]
 fn a_session_that_only_waits_to_be_asked_ends_after_eight_waits() {
     let mut net = Net::new(2, 0.0, 33);
@@ -351,7 +351,7 @@ fn a_session_is_no_match_if_a_large_record_found_no_room() {
     }
 }
 
-/// Runs a session of member 0 with member 1 until it waits for records, and returns the IDs of those.
+/// Runs a session from member 0 to member 1 until it is waiting for records, and returns their IDs.
 fn await_records(net: &mut Net) -> Vec<RumorId> {
     net.differ(300, 0);
     let missing: Vec<_> = (400..410).map(|key| entry(key, 0)).collect();

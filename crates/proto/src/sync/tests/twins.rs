@@ -1,4 +1,4 @@
-//! Records that share the short hashes by which messages name them.
+//! Tests records whose short hashes collide.
 
 use super::*;
 use crate::record::Hashes;
@@ -8,7 +8,7 @@ fn entry_of(key: &str, version: u64) -> Arc<Entry> {
     Arc::new(Entry { key: key.as_bytes().into(), ..(*entry(0, version)).clone() })
 }
 
-/// Compares until the entries are equal, and returns how many sessions that took. The peers take turns.
+/// Runs sessions from alternating sides until the entries are equal, and returns how many it took.
 fn repair(net: &mut Net, most: usize) -> usize {
     for round in 0..most {
         if net.is_equal() {
@@ -21,7 +21,7 @@ fn repair(net: &mut Net, most: usize) -> usize {
     most
 }
 
-/// `twins` share the bucket and the tag of a LIST. One of them is on both sides, and the other one is missing at one side.
+/// The two keys have the same bucket and LIST tag. Both sides have one of them, and one side lacks the other.
 #[test]
 fn a_key_is_found_although_another_one_shares_its_short_hash() {
     let twins = ["key/00013225", "key/00047962"];
@@ -40,7 +40,7 @@ fn a_key_is_found_although_another_one_shares_its_short_hash() {
     }
 }
 
-/// Each side has one of two twins, and takes the other one for another version of its own.
+/// Each side has one of two colliding keys, and mistakes the other for a different version of its own.
 #[test]
 fn twins_of_which_each_side_has_one_cross_in_two_sessions() {
     let twins = ["key/00013225", "key/00047962"];
@@ -54,8 +54,8 @@ fn twins_of_which_each_side_has_one_cross_in_two_sessions() {
     }
 }
 
-/// With hashes of a few bits many records share all hashes that messages have of them. Comparisons find that something differs, but their
-/// lists are equal. Full sessions exchange such records.
+/// With very short hashes, many records look identical in messages. The roots differ but the lists are equal,
+/// so only a full session repairs them.
 #[test]
 fn records_with_equal_hashes_are_exchanged_whole() {
     let mut config = Config::lan();
@@ -71,7 +71,6 @@ fn records_with_equal_hashes_are_exchanged_whole() {
     }
 }
 
-/// Of two members that share all hashes of a LIST, the missing one is exchanged too.
 #[test]
 fn a_member_is_found_although_another_one_shares_its_short_hashes() {
     let hasher = RecordHasher::new("short").with_hashes(Hashes::Short);
@@ -96,7 +95,6 @@ fn a_member_is_found_although_another_one_shares_its_short_hashes() {
     assert_eq!(net.peers[0].roster.living(), 900);
 }
 
-/// A difference that no exchange removes is reported, with the member that has something else.
 #[test]
 fn what_stays_unequal_is_told() {
     let mut net = Net::new(2, 0.0, 3);
