@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::life::EntryMeta;
-use super::pages::Row;
+use super::table::Row;
 use super::{ENDED_BY_TIMER_MAX, EXPIRY_BATCH_INTERVAL, Store};
 use crate::entry::{Entry, Version};
 use crate::record::RecordHasher;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::life::{EntryMeta, tombstone_of};
-use super::pages::Row;
+use super::table::Row;
 use super::{ENDED_PER_CALL_MAX, Store};
 use crate::entry::{Entry, Version, ephemeral_ttl_ms};
 use crate::member::MemberId;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::Store;
-use super::pages::Row;
 use super::retention::Retention;
+use super::table::Row;
 use super::timeline::{KeyState, Phase};
 use crate::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::record::{EntryHash, RecordHasher};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::Store;
 use super::life::{EntryMeta, tombstone_of};
-use super::pages::Row;
 use super::retention::Retention;
+use super::table::Row;
 use crate::entry::{Entry, KEY_BYTES_MAX, Version};
 use crate::record::{EntryHash, RumorId};
 use crate::time::{CLOCK_AHEAD_MAX, Now, millis};

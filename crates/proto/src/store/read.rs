@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::life::EntryMeta;
-use super::pages::Row;
+use super::table::Row;
 use super::{RECORD_EXTRA_BYTES, Store};
 use crate::entry::{Entry, NAMESPACED, NAMESPACED_END, Version};
 use crate::record::{Record, RumorId, Tree};

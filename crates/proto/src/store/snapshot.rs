@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Store;
-use super::pages::Row;
+use super::table::Row;
 use crate::entry::{Entry, Key, is_ephemeral_ttl};
 use crate::time::Now;
 

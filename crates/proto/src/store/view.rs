@@ -5,7 +5,7 @@
 //! otherwise show the current versions. Sessions list only ranges whose digests differ, so the current
 //! versions add few writes that are still in flight.
 
-use super::pages::{Pages, Row};
+use super::table::{Pages, Row};
 use super::timeline::Timeline;
 use crate::merkle::{FANOUT, HashKey, MerkleTree};
 use crate::record::RumorId;

@@ -11,7 +11,7 @@ const NODE_MAX: usize = if cfg!(test) { 8 } else { 256 };
 
 /// The keys that have a value, in sorted order. The pages hold an entry for each.
 #[derive(Default)]
-pub(super) struct Keys {
+pub(in crate::store) struct Keys {
     root: Branch<Branch<Leaf>>,
     pub len: usize,
     /// How many of the keys belong to a namespace.

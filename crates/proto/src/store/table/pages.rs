@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use super::segments::Segments;
 use super::slots::Slots;
-use super::unsaved::Unsaved;
 use crate::entry::{Entry, Version};
 use crate::member::MemberId;
 use crate::record::{RecordHasher, RumorId};
+use crate::store::unsaved::Unsaved;
 use crate::time::Stamp;
 
 /// A page is split when its valid rows exceed this size. Rewriting a page takes well under a millisecond.
@@ -40,7 +40,7 @@ const VALUE_SHIFT: u32 = 13;
 
 /// An entry, borrowed from its page.
 #[derive(Clone, Copy)]
-pub(super) struct Row<'a> {
+pub(in crate::store) struct Row<'a> {
     pub key_hash: u64,
     /// The version's tag, which is part of its rumor ID.
     pub tag: u32,
@@ -150,7 +150,7 @@ impl Page {
 
 /// All entries, indexed by key hash. If two keys have the same hash, only one of them can be stored.
 #[derive(Default)]
-pub(super) struct Pages {
+pub(in crate::store) struct Pages {
     /// The pages in the order of their ranges, which cover all key hashes.
     pages: Vec<Page>,
     /// The first key hash of each page. Stored separately so that a search stays in the CPU cache.
@@ -165,7 +165,7 @@ pub(super) struct Pages {
 impl Pages {
     fn parse<'a>(&'a self, key_hash: u64, bytes: &'a [u8]) -> Option<Row<'a>> {
         #[cfg(test)]
-        super::READS.set(super::READS.get() + 1);
+        crate::store::READS.set(crate::store::READS.get() + 1);
         let number_at = |at| bytes_at(bytes, at).map(u64::from_le_bytes);
         let meta = meta_of(bytes)?;
         let (ttl_ms, at) =
