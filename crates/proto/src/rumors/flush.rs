@@ -1,6 +1,8 @@
 //! The flush (`R2`), which sends new rumors to a few random peers shortly after they are added. All peers
 //! normally get the same datagrams. A large flush is *striped* instead: each datagram goes to only one peer.
 
+use std::time::Duration;
+
 use super::Rumors;
 use super::content::{Content, WaitingParcel};
 use super::hot::{CLAIMS, Item, QUEUES, Rumor};
@@ -11,6 +13,10 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
+/// Minimum interval between two flushes of a queue.
+const FLUSH_GAP: Duration = Duration::from_millis(20);
+/// Maximum random delay before a flush.
+const FLUSH_JITTER: Duration = Duration::from_millis(5);
 /// A flush is striped if its full records need more than this many datagrams.
 const STRIPE_FROM_DATAGRAMS: usize = 4;
 
@@ -55,10 +61,10 @@ impl Lane {
 
     /// Schedules a flush, unless one is scheduled or in progress. It starts after a random delay of up to
     /// [`FLUSH_JITTER`], and at least [`FLUSH_GAP`] after the last one.
-    pub fn schedule(&mut self, now: Mono, gossip: &Gossip, rng: &mut Rng) {
+    pub fn schedule(&mut self, now: Mono, rng: &mut Rng) {
         if self.due == Mono::FAR && !self.active {
-            let after_gap = self.last_flush_at.map_or(Mono(0), |last| last + gossip.flush_gap);
-            self.due = after_gap.max(now + rng.up_to(gossip.flush_jitter));
+            let after_gap = self.last_flush_at.map_or(Mono(0), |last| last + FLUSH_GAP);
+            self.due = after_gap.max(now + rng.up_to(FLUSH_JITTER));
         }
     }
 

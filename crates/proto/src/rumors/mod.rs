@@ -42,6 +42,9 @@ use wants::Wants;
 /// The hop count sent with a requested record that is no longer hot (`R4`).
 pub const HOP_REQUESTED: u8 = 200;
 
+/// The number of full copies of a record that the cluster pushes, as a share of its live members.
+const PUSHED_SHARE: f64 = 0.7;
+
 /// Datagrams' worth of budget that flushes and ticks of entries leave for responses to WANTs, whose records
 /// are known to be missing. With 100 members, 400 updates/s, 100 kB/s and 5% loss, this reserve raises the
 /// share of completed updates from 92% to 100%.
@@ -133,7 +136,7 @@ impl Rumors {
             wants: Wants::new(config.limits.wants_max, config.rtt_initial),
             replies: VecDeque::new(),
             living: 1,
-            spread: Spread::new(1, config.gossip.flush_peers, config.gossip.pushed_share),
+            spread: Spread::new(1, config.gossip.flush_peers, PUSHED_SHARE),
             tick_phase: None,
             tick_due: Mono::FAR,
             tick_number: 1,
@@ -199,7 +202,7 @@ impl Rumors {
         let dropped = self.hot.insert(hot);
         self.record_shortage(now.mono, dropped);
         self.metrics.hot_dropped += dropped;
-        self.lanes[lane].schedule(now.mono, &self.gossip, rng);
+        self.lanes[lane].schedule(now.mono, rng);
         let interval = self.gossip.interval;
         let phase = *self.tick_phase.get_or_insert_with(|| rng.up_to(interval));
         if self.tick_due == Mono::FAR {
@@ -374,7 +377,7 @@ impl Rumors {
     ) -> Option<Parcel> {
         if roster.living() != self.living {
             self.living = roster.living();
-            self.spread = Spread::new(self.living, self.gossip.flush_peers, self.gossip.pushed_share);
+            self.spread = Spread::new(self.living, self.gossip.flush_peers, PUSHED_SHARE);
         }
         if let Some(reply) = self.replies.pop_front() {
             return Some(reply);

@@ -20,6 +20,11 @@ const CONFIRMS_MAX: usize = 64;
 const CONFIRM_AGE_MAX: Duration = Duration::from_secs(60);
 const HOLD_MIN: Duration = Duration::from_secs(10);
 const HOLD_MAX: Duration = Duration::from_secs(60);
+/// Minimum interval between the starts of two sessions.
+const SESSION_GAP: Duration = Duration::from_secs(1);
+/// Maximum random delay before a session.
+const SESSION_JITTER: Duration = Duration::from_millis(400);
+/// The gap and the jitter for a difference that needs no confirmation.
 const QUICK_INTERVAL: Duration = Duration::from_millis(50);
 const QUICK_JITTER: Duration = Duration::from_millis(20);
 /// Delay between a session that transferred records and the extra BEAT that rechecks its peer.
@@ -135,7 +140,7 @@ impl Schedule {
                 continue;
             }
             self.confirms.remove(&key);
-            let jitter = if quick { QUICK_JITTER } else { self.options.session_jitter };
+            let jitter = if quick { QUICK_JITTER } else { SESSION_JITTER };
             let at = now + rng.up_to(jitter);
             let Comparison { peer, reads_partial_lists, .. } = *c;
             let plan = Plan { tree, peer, settled, root, quick, far, full: false, reads_partial_lists, at };
@@ -181,7 +186,7 @@ impl Schedule {
     }
 
     fn gap_over(&self, quick: bool) -> Mono {
-        let gap = if quick { QUICK_INTERVAL } else { self.options.session_gap };
+        let gap = if quick { QUICK_INTERVAL } else { SESSION_GAP };
         self.last_start_at.map_or(Mono(0), |at| at + gap)
     }
 
