@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
+
 use super::neighbours::{IDS_MAX, PendingId};
 use super::records::RecordCopy;
 use super::underway::SentDatagram;
@@ -316,8 +318,9 @@ impl Relay {
             return self.give_back(to, copies);
         }
         let tries = copies.iter().map(|copy| copy.tries).max().unwrap_or(0);
-        let longer = 1 << tries.saturating_sub(1).min(2);
-        let wait = (neighbour.answer_timeout(round_trip) + self.pace.ack_delay(now)) * longer;
+        let timeout = neighbour.answer_timeout(round_trip) + self.pace.ack_delay(now);
+        // The first retransmission keeps the original timeout (`T7`).
+        let wait = Backoff::with_doublings(timeout, 2).delay(tries.saturating_sub(1).into());
         self.under_way.insert(number, wait, SentDatagram { to, sent_at: now, copies, ids });
     }
 

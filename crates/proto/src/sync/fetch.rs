@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use hearsay_base::Backoff;
+
 use crate::member::MemberId;
 use crate::record::RumorId;
 use crate::tables::{Timed, take_out};
@@ -208,7 +210,8 @@ impl FetchQueue {
                 pending.tries += 1;
                 pending.requested_at = now;
                 asks.entry(pending.peer).or_default().push(id);
-                self.pending.insert(id, now + wait * (1 << pending.tries), pending);
+                let timeout = Backoff::with_doublings(wait, TRIES).delay(pending.tries);
+                self.pending.insert(id, now + timeout, pending);
             } else if pending.trips < TRIPS || now.since(self.last_arrived_at) < IDLE_TIMEOUT {
                 self.queue.push_back((id, pending.trips.saturating_add(1)));
                 self.queued.insert(id, pending.peer);

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hearsay_base::Backoff;
+
 use crate::member::MemberId;
 use crate::record::RumorId;
 use crate::time::Mono;
@@ -68,7 +70,7 @@ impl Reannouncements {
                 return true;
             }
             announced.tries += 1;
-            announced.deadline = now + wait * (1 << announced.tries);
+            announced.deadline = now + Backoff::with_doublings(wait, TRIES).delay(announced.tries);
             if announced.tries <= TRIES {
                 fresh.entry(*peer).or_default().extend(&announced.ids);
             }

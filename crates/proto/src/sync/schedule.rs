@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
+
 use super::session::Findings;
 use super::unequal::Differences;
 use crate::config::{AntiEntropy, RepairRule};
@@ -18,8 +20,8 @@ use crate::wire::{Compared, Roots};
 const CONFIRMS_MAX: usize = 64;
 /// An unconfirmed difference is discarded after this time.
 const CONFIRM_AGE_MAX: Duration = Duration::from_secs(60);
-const HOLD_MIN: Duration = Duration::from_secs(10);
-const HOLD_MAX: Duration = Duration::from_secs(60);
+/// The hold-off after consecutive sessions that transfer nothing.
+const HOLD_OFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(60));
 /// Minimum interval between the starts of two sessions.
 const SESSION_GAP: Duration = Duration::from_secs(1);
 /// Maximum random delay before a session.
@@ -227,7 +229,7 @@ impl Schedule {
         let hold = &mut self.holds[tree as usize];
         // A full session always transfers records, so hold off until a comparison shows that it helped.
         if !is_transient && (full || moved == 0 && whole && !quick) {
-            hold.length = (hold.length * 2).clamp(HOLD_MIN, HOLD_MAX);
+            hold.length = HOLD_OFF.next(hold.length);
             hold.until = now + hold.length;
             hold.peer = Some(peer);
         } else if moved > 0 {

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use hearsay_base::Backoff;
+
 use super::lanes::Route;
 use super::passes::{Pass, Scope};
 use super::schedule::Plan;
@@ -472,7 +474,7 @@ impl Session {
             } else {
                 request.tries += 1;
             }
-            request.deadline = now + wait * (1 << request.tries);
+            request.deadline = now + Backoff::with_doublings(wait, TRIES).delay(request.tries);
             let message = match &mut request.requested {
                 RequestKind::Walk(positions) => {
                     let items = positions.iter().filter_map(|&(level, index)| {
