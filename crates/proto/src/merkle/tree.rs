@@ -75,12 +75,12 @@ fn above(level: u8, bucket: u16) -> usize {
 
 /// The sums of the buckets: a sorted map while few are used, an array once most are.
 #[derive(Clone, Debug)]
-enum Bottom {
+enum BucketSums {
     Sparse(BTreeMap<u16, u128>),
     Dense(Vec<u128>),
 }
 
-impl Bottom {
+impl BucketSums {
     fn change(&mut self, bucket: u16, amount: u128) {
         match self {
             Self::Sparse(sums) => {
@@ -125,7 +125,7 @@ pub struct MerkleTree {
     total: u128,
     /// The sums of levels 1 to 3, for as many levels as the tree's size requires.
     middle: Vec<Vec<u128>>,
-    bottom: Bottom,
+    bottom: BucketSums,
 }
 
 impl Default for MerkleTree {
@@ -138,7 +138,7 @@ impl MerkleTree {
     /// An empty tree; it holds no memory.
     #[must_use]
     pub fn new() -> Self {
-        Self { len: 0, total: 0, middle: Vec::new(), bottom: Bottom::Sparse(BTreeMap::new()) }
+        Self { len: 0, total: 0, middle: Vec::new(), bottom: BucketSums::Sparse(BTreeMap::new()) }
     }
 
     pub fn add(&mut self, bucket: u16, element: u128) {
@@ -166,8 +166,8 @@ impl MerkleTree {
     /// Reads a bucket's sum to prefetch it, if the tree is large. The returned value has no meaning.
     pub(crate) fn peek(&self, bucket: u16) -> u32 {
         match &self.bottom {
-            Bottom::Dense(sums) => sums.get(usize::from(bucket)).map_or(0, |sum| *sum as u32),
-            Bottom::Sparse(_) => 0,
+            BucketSums::Dense(sums) => sums.get(usize::from(bucket)).map_or(0, |sum| *sum as u32),
+            BucketSums::Sparse(_) => 0,
         }
     }
 
@@ -193,8 +193,8 @@ impl MerkleTree {
     #[must_use]
     pub fn levels(&self) -> u8 {
         match self.bottom {
-            Bottom::Dense(_) => LEVEL_MAX,
-            Bottom::Sparse(_) => self.middle.len() as u8,
+            BucketSums::Dense(_) => LEVEL_MAX,
+            BucketSums::Sparse(_) => self.middle.len() as u8,
         }
     }
 
@@ -212,8 +212,8 @@ impl MerkleTree {
         }
         let range = bucket_range(level, index);
         match &self.bottom {
-            Bottom::Sparse(sums) => sums.range(range).fold(0, |sum, (_, s)| sum.wrapping_add(*s)),
-            Bottom::Dense(sums) => sums
+            BucketSums::Sparse(sums) => sums.range(range).fold(0, |sum, (_, s)| sum.wrapping_add(*s)),
+            BucketSums::Dense(sums) => sums
                 .get(usize::from(*range.start())..=usize::from(*range.end()))
                 .unwrap_or(&[])
                 .iter()
@@ -260,7 +260,7 @@ impl MerkleTree {
             }
         });
         if level == LEVEL_MAX {
-            self.bottom = Bottom::Dense(sums);
+            self.bottom = BucketSums::Dense(sums);
         } else {
             self.middle.push(sums);
         }
@@ -276,6 +276,6 @@ impl MerkleTree {
         self.bottom.for_each(|bucket, sum| {
             sparse.insert(bucket, sum);
         });
-        self.bottom = Bottom::Sparse(sparse);
+        self.bottom = BucketSums::Sparse(sparse);
     }
 }

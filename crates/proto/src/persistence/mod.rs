@@ -36,11 +36,11 @@ fn cluster_row(id: u64) -> Arc<str> {
 }
 
 /// Describes a peer's row on disk.
-struct SavedMember {
+struct PeerRow {
     id: MemberId,
     revision: u64,
     /// Whether this process has seen the peer in its roster, as opposed to only loading its row.
-    met: bool,
+    is_seen: bool,
 }
 
 /// Tracks which rows are on disk or being written. Inactive until [`Persistence::start`].
@@ -49,7 +49,7 @@ pub struct Persistence {
     on: bool,
     seq: u64,
     /// The batch being written: its sequence number, and the value of `saved` once it completes.
-    under_way: Option<(u64, u64)>,
+    in_flight: Option<(u64, u64)>,
     /// The number of entry changes that are on disk.
     saved: u64,
     /// The value of `saved` that a caller is waiting for.
@@ -62,7 +62,7 @@ pub struct Persistence {
     members_since: Option<Mono>,
     /// The state of the roster ([`Roster::changes`]) that is on disk or being written.
     roster_changes: Option<u64>,
-    members: BTreeMap<Arc<str>, SavedMember>,
+    members: BTreeMap<Arc<str>, PeerRow>,
     /// Identities of the cluster that are on disk or being written.
     clusters: Vec<u64>,
     started: Mono,
@@ -102,7 +102,7 @@ impl Persistence {
             return false;
         }
         // Revision 0 forces the row to be rewritten once the peer is seen.
-        let saved = SavedMember { id: member.id, revision: 0, met: false };
+        let saved = PeerRow { id: member.id, revision: 0, is_seen: false };
         self.members.insert(member.name.clone(), saved);
         true
     }
@@ -181,7 +181,7 @@ impl Persistence {
 
     /// When the next batch is due, as of the last [`Persistence::record_changes`].
     pub fn deadline(&self, taken: u64) -> Mono {
-        if !self.on || self.under_way.is_some() {
+        if !self.on || self.in_flight.is_some() {
             return Mono::FAR;
         }
         if self.awaited > taken || self.urgent {
@@ -227,9 +227,9 @@ impl Persistence {
         let me = roster.my_id();
         for member in roster.iter().filter(|m| m.id() != me) {
             let profile = &member.profile;
-            let saved = SavedMember { id: profile.id, revision: profile.revision, met: true };
+            let saved = PeerRow { id: profile.id, revision: profile.revision, is_seen: true };
             let known = self.members.get(&profile.name);
-            if known.is_some_and(|k| k.met && (k.id, k.revision) == (saved.id, saved.revision)) {
+            if known.is_some_and(|k| k.is_seen && (k.id, k.revision) == (saved.id, saved.revision)) {
                 continue;
             }
             self.members.insert(profile.name.clone(), saved);
@@ -243,12 +243,12 @@ impl Persistence {
             }));
         }
         // Keep the row of a peer that this process has not seen for as long as a dead member is remembered.
-        let patient = now < self.started + self.forget_after;
+        let keeps_unseen = now < self.started + self.forget_after;
         self.members.retain(|name, saved| {
-            let keep = if saved.met {
+            let keep = if saved.is_seen {
                 roster.by_name(name).is_some_and(|member| member.id() != me)
             } else {
-                patient
+                keeps_unseen
             };
             if !keep {
                 writes.push(Write::NoMember(name.clone()));
@@ -261,7 +261,7 @@ impl Persistence {
     /// in this batch or earlier ones.
     pub fn finish_batch(&mut self, writes: Vec<Write>, changes_made: u64, taken: u64) -> Batch {
         self.seq += 1;
-        self.under_way = Some((self.seq, taken));
+        self.in_flight = Some((self.seq, taken));
         if changes_made == taken {
             self.waiting_since = None;
         }
@@ -271,7 +271,7 @@ impl Persistence {
     /// Records that the batch `seq` is durable, even across a power loss. Returns `false` if that batch is
     /// not being written.
     pub fn handle_persisted(&mut self, seq: u64) -> bool {
-        let Some((_, taken)) = self.under_way.take_if(|(under_way, _)| *under_way == seq) else {
+        let Some((_, taken)) = self.in_flight.take_if(|(in_flight, _)| *in_flight == seq) else {
             return false;
         };
         self.saved = self.saved.max(taken);

@@ -23,23 +23,23 @@ const PART_BYTES: usize = 16;
 /// ballot.
 const PARTS_MAX: usize = 20;
 
-/// The name of a vote's row. It includes `folder`, so that a copied directory cannot vote on behalf of the
+/// The name of a vote's row. It includes `directory_id`, so that a copied directory cannot vote on behalf of the
 /// process that uses the original.
-fn name(id: MemberId, folder: u64) -> Arc<str> {
-    format!("{MARK}{:016x}{folder:016x}", id.0).into()
+fn name(id: MemberId, directory_id: u64) -> Arc<str> {
+    format!("{MARK}{:016x}{directory_id:016x}", id.0).into()
 }
 
-fn part_name(id: MemberId, folder: u64, part: usize) -> Arc<str> {
-    format!("{}{part:02x}", name(id, folder)).into()
+fn part_name(id: MemberId, directory_id: u64, part: usize) -> Arc<str> {
+    format!("{}{part:02x}", name(id, directory_id)).into()
 }
 
 /// The writes that save this change.
-pub fn write(row: VoteRow, folder: u64, own: SocketAddr) -> Vec<Write> {
+pub fn write(row: VoteRow, directory_id: u64, own: SocketAddr) -> Vec<Write> {
     let SavedVote { vote, terms } = match row {
         VoteRow::Put(saved) => saved,
         VoteRow::Remove(id) => {
-            let parts = (0..PARTS_MAX).map(|part| part_name(id, folder, part));
-            return parts.chain([name(id, folder)]).map(Write::NoMember).collect();
+            let parts = (0..PARTS_MAX).map(|part| part_name(id, directory_id, part));
+            return parts.chain([name(id, directory_id)]).map(Write::NoMember).collect();
         }
     };
     let row = |name, first, second, liveness| {
@@ -48,13 +48,18 @@ pub fn write(row: VoteRow, folder: u64, own: SocketAddr) -> Vec<Write> {
         Write::Member(Acquaintance { name, generation, id: vote.id, incarnation, liveness, address: own })
     };
     let liveness = if vote.accepted { Liveness::Suspect } else { Liveness::Left };
-    let mut writes = vec![row(name(vote.id, folder), vote.number, vote.group, liveness)];
+    let mut writes = vec![row(name(vote.id, directory_id), vote.number, vote.group, liveness)];
     let mut bytes = Vec::new();
     terms.iter().for_each(|terms| terms.put(&mut bytes));
     bytes.resize(bytes.len().next_multiple_of(PART_BYTES), 0);
     for (part, bytes) in bytes.as_chunks().0.iter().enumerate() {
         let bits = u128::from_le_bytes(*bytes);
-        writes.push(row(part_name(vote.id, folder, part), bits as u64, (bits >> 64) as u64, Liveness::Left));
+        writes.push(row(
+            part_name(vote.id, directory_id, part),
+            bits as u64,
+            (bits >> 64) as u64,
+            Liveness::Left,
+        ));
     }
     writes
 }
@@ -73,8 +78,8 @@ pub struct Restored {
 
 impl Restored {
     /// Adds a row, unless it was written in another directory.
-    pub fn add(&mut self, row: &Acquaintance, folder: u64) {
-        let Some(suffix) = row.name.strip_prefix(&*name(row.id, folder)) else { return };
+    pub fn add(&mut self, row: &Acquaintance, directory_id: u64) {
+        let Some(suffix) = row.name.strip_prefix(&*name(row.id, directory_id)) else { return };
         let (id, first, second) = (row.id, row.generation.0, row.incarnation.0);
         if suffix.is_empty() {
             self.votes.push(LastVote {
@@ -141,9 +146,9 @@ mod tests {
         rows.into_values().collect()
     }
 
-    fn restore(rows: &[Acquaintance], folder: u64) -> Vec<SavedVote> {
+    fn restore(rows: &[Acquaintance], directory_id: u64) -> Vec<SavedVote> {
         let mut restored = Restored::default();
-        rows.iter().rev().for_each(|row| restored.add(row, folder));
+        rows.iter().rev().for_each(|row| restored.add(row, directory_id));
         restored.take()
     }
 

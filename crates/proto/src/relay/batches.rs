@@ -24,14 +24,14 @@ const BUSY_BYTES_PER_SECOND: f64 = 240_000.0;
 /// Minimum delay before a batch that is not full.
 const INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum bytes of batches queued, across all peers. When full, the oldest batch is left to anti-entropy.
-pub(super) const KEPT_BYTES_MAX: usize = 64 << 20;
+pub(super) const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Writes are backlogged once this many bytes are queued behind the oldest unsent local batch.
-const BACKLOG_BYTES: u64 = KEPT_BYTES_MAX as u64 / 2;
+const BACKLOG_BYTES: u64 = QUEUED_BYTES_MAX as u64 / 2;
 /// Bytes counted for each batch in addition to its entries, so that the number of small batches is limited
 /// too.
 const BATCH_OVERHEAD: usize = 512;
 /// A batch is dropped after this long in the queue, because anti-entropy is repairing its entries by then.
-const KEPT_FOR: Duration = Duration::from_secs(10);
+const QUEUE_TTL: Duration = Duration::from_secs(10);
 /// Maximum links. Further peers get their entries by datagram.
 pub(super) const LINKS_MAX: usize = 128;
 /// How many members at the start of a span are considered as the forwarder of a batch.
@@ -96,7 +96,7 @@ impl Batches {
 
     /// Whether batching is possible: all members support it, and one of the next members on the ring is
     /// reachable by stream.
-    fn are_possible(&mut self, now: Mono, roster: &Roster) -> bool {
+    fn can_batch(&mut self, now: Mono, roster: &Roster) -> bool {
         if self.supported.is_none_or(|(changes, _)| changes != roster.changes()) {
             let all = roster.living_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
             self.supported = Some((roster.changes(), all));
@@ -111,8 +111,8 @@ impl Batches {
     }
 
     /// Whether batching is possible, and the write rate justifies it after counting `queued` more bytes.
-    fn are_wanted(&mut self, now: Mono, queued: usize, roster: &Roster) -> bool {
-        self.written.per_second_with(now, queued) >= BUSY_BYTES_PER_SECOND && self.are_possible(now, roster)
+    fn should_batch(&mut self, now: Mono, queued: usize, roster: &Roster) -> bool {
+        self.written.per_second_with(now, queued) >= BUSY_BYTES_PER_SECOND && self.can_batch(now, roster)
     }
 
     fn probe(&mut self, now: Mono, id: MemberId) {
@@ -171,7 +171,7 @@ impl Batches {
         let (mut dropped, mut unsent, mut through) = (0, 0, None);
         while let Some(batch) = self.kept.front() {
             let is_needed = Arc::strong_count(batch) > 1;
-            if is_needed && self.kept_bytes <= KEPT_BYTES_MAX && now < batch.since + KEPT_FOR {
+            if is_needed && self.kept_bytes <= QUEUED_BYTES_MAX && now < batch.since + QUEUE_TTL {
                 break;
             }
             let was_unsent = self.unsent.remove(&batch.number).is_some();
@@ -208,7 +208,7 @@ fn all_others(roster: &Roster) -> Span {
 
 /// The ring indexes of the live members in a span.
 fn members_of(roster: &Roster, span: Span) -> Range<usize> {
-    let (first, count) = tree::living_members(roster, span);
+    let (first, count) = tree::live_members(roster, span);
     first..first + count
 }
 
@@ -220,7 +220,7 @@ impl Relay {
         if bytes > BATCH_BYTES_MAX {
             return false;
         }
-        let is_wanted = self.batches.are_wanted(now, self.own_entries.queued_bytes(), roster);
+        let is_wanted = self.batches.should_batch(now, self.own_entries.queued_bytes(), roster);
         if !is_wanted {
             self.batches.written.count(now, bytes);
         }
@@ -230,7 +230,7 @@ impl Relay {
     /// Packs the queued local writes into as many full batches as possible. Call this after
     /// [`Relay::put_entry`].
     pub fn make_full_batches(&mut self, now: Mono, roster: &Roster) {
-        while self.own_entries.queued_bytes() >= BATCH_BYTES_MAX && self.batches.are_possible(now, roster) {
+        while self.own_entries.queued_bytes() >= BATCH_BYTES_MAX && self.batches.can_batch(now, roster) {
             self.make_batch(now, roster);
         }
     }
@@ -313,7 +313,7 @@ impl Relay {
     ) {
         let queued = self.own_entries.queued_bytes();
         self.own_entries.is_for_batches =
-            self.own_entries.has_large || queued > 0 && self.batches.are_wanted(now, queued, roster);
+            self.own_entries.has_large || queued > 0 && self.batches.should_batch(now, queued, roster);
         if self.own_entries.is_for_batches && self.batches.next_at <= now {
             self.make_batch(now, roster);
         }
@@ -364,18 +364,18 @@ impl Relay {
     /// Splits the batches that no stream can carry into records for the datagram tree, at the pace of that
     /// tree.
     fn split_batches(&mut self, now: Mono, roster: &Roster) {
-        while self.neighbours.copies + self.to_pass_on.len() < DATAGRAM_COPIES_MAX
+        while self.peers.copies + self.forward_queue.len() < DATAGRAM_COPIES_MAX
             && let Some(Delivery { batch, span, .. }) = self.batches.by_datagram.pop_front()
         {
             self.batches.unsent.remove(&batch.number);
-            let is_silent = |id| self.neighbours.is_silent(now, id);
+            let is_silent = |id| self.peers.is_silent(now, id);
             if span.first == span.last && tree::member_at(roster, span.first).is_none_or(is_silent) {
                 continue;
             }
             for entry in decode_batch(&batch.entries).unwrap_or_default() {
                 let (id, record) = (roster.hasher().entry_rumor(&entry), Record::Entry(entry));
                 if self.carries(&record) {
-                    self.queue_to_pass_on(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));
+                    self.queue_forward(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));
                 }
             }
         }
@@ -385,12 +385,12 @@ impl Relay {
     pub(super) fn batches_deadline(&self, own_records_from: Mono) -> Mono {
         let batches = &self.batches;
         let has_next = self.own_entries.is_for_batches && self.own_entries.queued_bytes() > 0;
-        let has_room = self.neighbours.copies + self.to_pass_on.len() < DATAGRAM_COPIES_MAX;
+        let has_capacity = self.peers.copies + self.forward_queue.len() < DATAGRAM_COPIES_MAX;
         let due = [
             has_next.then_some(batches.next_at),
             (!batches.to_route.is_empty()).then_some(own_records_from),
-            (has_room && !batches.by_datagram.is_empty()).then_some(Mono(0)),
-            batches.kept.front().map(|batch| batch.since + KEPT_FOR),
+            (has_capacity && !batches.by_datagram.is_empty()).then_some(Mono(0)),
+            batches.kept.front().map(|batch| batch.since + QUEUE_TTL),
         ];
         due.into_iter().flatten().chain(batches.links.values().map(Link::deadline)).min().unwrap_or(Mono::FAR)
     }

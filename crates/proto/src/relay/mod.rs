@@ -7,14 +7,14 @@
 //! [`Relay::poll_datagram`] returns the datagrams to send. The rules are in `docs/protocol/spreading.md`.
 
 mod batches;
+mod in_flight;
 mod links;
-mod neighbours;
 mod outgoing;
 mod pace;
+mod peers;
 mod records;
-mod repeat;
+mod retransmit;
 mod tree;
-mod underway;
 
 #[cfg(test)]
 mod tests;
@@ -36,10 +36,10 @@ use crate::time::Mono;
 use crate::wire::{HEADER_BYTES, HEADER_RELAYS, Message, RelayGroup, Span, record_message_bytes};
 
 use batches::Batches;
-use neighbours::{Neighbours, PendingId};
+use in_flight::InFlight;
 use pace::Pace;
-use records::{Purpose, RecordCopy, RelayRecord, WaitingEntries};
-use underway::UnderWay;
+use peers::{PendingId, RelayPeers};
+use records::{Purpose, RecordCopy, RelayRecord, WriteQueue};
 
 const RELAY_BYTES: usize = 5;
 const GROUP_BYTES: usize = 1;
@@ -64,10 +64,10 @@ const SPANS_MAX: usize = 16_384;
 /// Maximum IDs queued for the ring successor. When full, the oldest is left to anti-entropy.
 const PENDING_IDS_MAX: usize = 16_384;
 /// Maximum records queued for forwarding. The queue is drained after each received datagram.
-const TO_PASS_ON_MAX: usize = 16_384;
+const FORWARD_QUEUE_MAX: usize = 16_384;
 /// Minimum interval between announcements of joining members. Records that are sent together share datagrams
 /// on every hop.
-const NEWCOMERS_INTERVAL: Duration = Duration::from_millis(20);
+const JOIN_ANNOUNCE_INTERVAL: Duration = Duration::from_millis(20);
 /// A writer that has used up its allowance delegates about one datagram of records to each spreader before
 /// picking another (`T4`).
 const SPREADER_BYTES: usize = 1_300;
@@ -109,23 +109,23 @@ struct Spreader {
 pub struct Relay {
     on: bool,
     width: usize,
-    room: usize,
+    max_payload: usize,
     /// Bytes of headers and encryption that each datagram adds to its payload.
     overhead: usize,
     members_max: usize,
-    neighbours: Neighbours,
-    under_way: UnderWay,
+    peers: RelayPeers,
+    in_flight: InFlight,
     pace: Pace,
-    own_entries: WaitingEntries,
+    own_entries: WriteQueue,
     batches: Batches,
     /// Records to forward, each with its target span. `None` marks this member's own record, which goes to
     /// the whole ring.
-    to_pass_on: VecDeque<(Arc<RelayRecord>, Option<Span>)>,
-    /// Records of the joining members that this member admitted. They are sent at `newcomers_at`.
-    newcomers: VecDeque<Arc<RelayRecord>>,
-    newcomers_at: Mono,
+    forward_queue: VecDeque<(Arc<RelayRecord>, Option<Span>)>,
+    /// Records of the joining members that this member admitted. They are sent at `announce_joins_at`.
+    joining_members: VecDeque<Arc<RelayRecord>>,
+    announce_joins_at: Mono,
     /// Copies that their receivers will not forward, so this member must.
-    returned: Vec<(MemberId, RecordCopy)>,
+    takeovers: Vec<(MemberId, RecordCopy)>,
     /// The spans of recently forwarded records, to detect duplicates (`T8`).
     spans: BTreeMap<RumorId, Span>,
     spans_by_age: VecDeque<(Mono, RumorId)>,
@@ -138,7 +138,7 @@ pub struct Relay {
     /// (`T12`).
     refusing: bool,
     /// Peers that do not use the relay tree (`T13`).
-    older_members: BTreeSet<MemberId>,
+    non_relaying_members: BTreeSet<MemberId>,
     /// Counters for the relay tree's traffic.
     pub metrics: RumorMetrics,
 }
@@ -154,11 +154,11 @@ impl Relay {
         Relay {
             on: gossip.has_tree(),
             width: gossip.relay_width,
-            room: config.base_room(),
+            max_payload: config.base_room(),
             overhead,
             members_max: config.limits.members_max,
             pace: Pace::new(config.datagram_rate()),
-            own_entries: WaitingEntries::new(config.limits.unflushed_max, ahead),
+            own_entries: WriteQueue::new(config.limits.unflushed_max, ahead),
             ..Relay::default()
         }
     }
@@ -170,7 +170,7 @@ impl Relay {
 
     /// Whether a record can use the tree (`T3`): it must fit in a datagram together with its RELAY.
     pub fn carries(&self, record: &Record) -> bool {
-        self.on && record_message_bytes(record) + RELAY_BYTES_MAX <= self.room
+        self.on && record_message_bytes(record) + RELAY_BYTES_MAX <= self.max_payload
     }
 
     /// The rate of records sent or received, whichever is higher, smoothed over 250 ms. Each record counts
@@ -189,7 +189,7 @@ impl Relay {
     /// already queued.
     pub fn put_entry(&mut self, now: Mono, record: Record, id: RumorId) -> bool {
         let relayed = RelayRecord::new(record, id, true, now);
-        let is_large = relayed.bytes + RELAY_BYTES_MAX > self.room;
+        let is_large = relayed.bytes + RELAY_BYTES_MAX > self.max_payload;
         let put = self.own_entries.put(relayed);
         self.own_entries.has_large |= put && is_large;
         self.metrics.unflushed_dropped += u64::from(!put);
@@ -206,22 +206,22 @@ impl Relay {
 
     /// Queues this member's own record for replication.
     pub fn put_me(&mut self, now: Mono, record: Record, id: RumorId) {
-        self.queue_to_pass_on(Arc::new(RelayRecord::new(record, id, true, now)), None);
+        self.queue_forward(Arc::new(RelayRecord::new(record, id, true, now)), None);
     }
 
     /// Queues the record of a joining member that this member admitted. Those admitted within 20 ms are sent
     /// together (`J1`).
     pub fn put_newcomer(&mut self, now: Mono, record: Record, id: RumorId) {
-        if self.newcomers.len() < TO_PASS_ON_MAX {
-            self.newcomers.push_back(Arc::new(RelayRecord::new(record, id, true, now)));
+        if self.joining_members.len() < FORWARD_QUEUE_MAX {
+            self.joining_members.push_back(Arc::new(RelayRecord::new(record, id, true, now)));
         } else {
             self.metrics.hot_dropped += 1;
         }
     }
 
-    fn queue_to_pass_on(&mut self, relayed: Arc<RelayRecord>, span: Option<Span>) {
-        if self.to_pass_on.len() < TO_PASS_ON_MAX {
-            self.to_pass_on.push_back((relayed, span));
+    fn queue_forward(&mut self, relayed: Arc<RelayRecord>, span: Option<Span>) {
+        if self.forward_queue.len() < FORWARD_QUEUE_MAX {
+            self.forward_queue.push_back((relayed, span));
         } else {
             self.metrics.hot_dropped += 1;
         }
@@ -231,15 +231,15 @@ impl Relay {
     pub fn handle_header(&mut self, from: MemberId, flags: u8) {
         self.arriving.clear();
         if flags & HEADER_RELAYS != 0 {
-            self.older_members.remove(&from);
-        } else if self.older_members.len() < self.members_max {
-            self.older_members.insert(from);
+            self.non_relaying_members.remove(&from);
+        } else if self.non_relaying_members.len() < self.members_max {
+            self.non_relaying_members.insert(from);
         }
     }
 
     /// Forgets a member whose ID has been retired.
     pub fn forget(&mut self, id: MemberId) {
-        self.older_members.remove(&id);
+        self.non_relaying_members.remove(&id);
     }
 
     /// Handles a RELAY, which gives the spans for the RECORDs that follow it in the datagram. `joining` means
@@ -258,10 +258,10 @@ impl Relay {
         self.refusing = joining && groups.iter().any(|group| group.span.is_some());
         self.arriving = groups.into();
         let ack_delay = self.pace.ack_delay(now);
-        if let Some(neighbour) = self.neighbours.get_or_add(now, from) {
-            neighbour.record_received();
-            neighbour.acknowledge(number, self.refusing);
-            self.neighbours.schedule(from, now + ack_delay);
+        if let Some(peer) = self.peers.get_or_add(now, from) {
+            peer.record_received();
+            peer.acknowledge(number, self.refusing);
+            self.peers.schedule(from, now + ack_delay);
         }
     }
 
@@ -307,7 +307,7 @@ impl Relay {
             self.spans_by_age.pop_front();
             self.spans.remove(&old);
         }
-        self.queue_to_pass_on(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));
+        self.queue_forward(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));
     }
 
     /// Queues an ID for the ring successor (`T11`).
@@ -321,91 +321,94 @@ impl Relay {
     /// Handles a RELAYED, which acknowledges the datagrams with these numbers. If `refused`, the peer will
     /// not forward their records, so this member takes over (`T12`).
     pub fn handle_relayed(&mut self, now: Mono, from: MemberId, refused: bool, numbers: &[u16]) {
-        if let Some(neighbour) = self.neighbours.get_mut(from) {
-            neighbour.record_received();
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.record_received();
         }
         for &number in numbers {
-            let Some(sent) = self.under_way.take_answered(from, number) else {
+            let Some(sent) = self.in_flight.take_acked(from, number) else {
                 // A late acknowledgement is still an RTT sample. Without it, every later datagram to an
                 // overloaded peer would time out too early.
-                if let (Some(took), Some(neighbour)) =
-                    (self.under_way.take_late_round_trip(now, from, number), self.neighbours.get_mut(from))
+                if let (Some(took), Some(peer)) =
+                    (self.in_flight.take_late_round_trip(now, from, number), self.peers.get_mut(from))
                 {
-                    neighbour.record_late_round_trip(took);
+                    peer.record_late_round_trip(took);
                 }
                 continue;
             };
-            if let Some(neighbour) = self.neighbours.get_mut(from) {
-                neighbour.record_round_trip(now.since(sent.sent_at));
-                if neighbour.has_ids() {
-                    self.neighbours.schedule(from, now);
+            if let Some(peer) = self.peers.get_mut(from) {
+                peer.record_round_trip(now.since(sent.sent_at));
+                if peer.has_ids() {
+                    self.peers.schedule(from, now);
                 }
             }
             if refused {
                 self.metrics.spans_refused += 1;
-                self.returned.extend(sent.copies.into_iter().map(|copy| (from, copy)));
+                self.takeovers.extend(sent.copies.into_iter().map(|copy| (from, copy)));
             }
         }
     }
 
     /// When to next call [`Relay::poll_datagram`]. See [`RelayContext`] for `own_records_from`.
     pub fn deadline(&self, own_records_from: Mono) -> Mono {
-        if !self.returned.is_empty() {
+        if !self.takeovers.is_empty() {
             return Mono(0);
         }
-        let begins = !self.to_pass_on.is_empty() || self.own_entries.is_ready();
+        let begins = !self.forward_queue.is_empty() || self.own_entries.is_ready();
         let own_records = if begins { own_records_from } else { Mono::FAR };
-        let told = self.pending_ids.front().map_or(Mono::FAR, |(at, ..)| *at + ID_DELAY_MAX);
-        let newcomers =
-            if self.newcomers.is_empty() { Mono::FAR } else { self.newcomers_at.max(own_records_from) };
-        let sent = self.neighbours.deadline().min(self.under_way.deadline());
-        sent.min(told).min(own_records).min(newcomers).min(self.batches_deadline(own_records_from))
+        let ids_due = self.pending_ids.front().map_or(Mono::FAR, |(at, ..)| *at + ID_DELAY_MAX);
+        let joining_members = if self.joining_members.is_empty() {
+            Mono::FAR
+        } else {
+            self.announce_joins_at.max(own_records_from)
+        };
+        let sent = self.peers.deadline().min(self.in_flight.deadline());
+        sent.min(ids_due).min(own_records).min(joining_members).min(self.batches_deadline(own_records_from))
     }
 
     /// Returns the next datagram that may be sent now. Call it until it returns `None`.
     pub fn poll_datagram(
         &mut self,
         now: Mono,
-        view: &RelayContext<'_>,
+        context: &RelayContext<'_>,
         budget: &mut Budget,
         rng: &mut Rng,
     ) -> Option<Datagram> {
         loop {
-            self.handle_unanswered(now, view, rng);
-            if view.own_records_from <= now {
-                self.choose_receivers(now, view, rng);
+            self.handle_timeouts(now, context, rng);
+            if context.own_records_from <= now {
+                self.choose_receivers(now, context, rng);
             }
-            self.send_ids(now, view);
-            let to = self.neighbours.next_due(now)?;
-            if let Some(datagram) = self.fill_datagram(now, to, view, budget) {
+            self.send_ids(now, context);
+            let to = self.peers.next_due(now)?;
+            if let Some(datagram) = self.fill_datagram(now, to, context, budget) {
                 return Some(datagram);
             }
         }
     }
 
     /// Assigns each queued record, local or forwarded, to the peers for its next hop.
-    fn choose_receivers(&mut self, now: Mono, view: &RelayContext<'_>, rng: &mut Rng) {
-        if !self.newcomers.is_empty() && self.newcomers_at <= now {
-            self.newcomers_at = now + NEWCOMERS_INTERVAL;
-            for relayed in std::mem::take(&mut self.newcomers) {
+    fn choose_receivers(&mut self, now: Mono, context: &RelayContext<'_>, rng: &mut Rng) {
+        if !self.joining_members.is_empty() && self.announce_joins_at <= now {
+            self.announce_joins_at = now + JOIN_ANNOUNCE_INTERVAL;
+            for relayed in std::mem::take(&mut self.joining_members) {
                 // The joining member may have died or left meanwhile.
-                if view.roster.is_living(relayed.author()) {
-                    self.spread(now, view, &relayed, rng);
+                if context.roster.is_living(relayed.author()) {
+                    self.spread(now, context, &relayed, rng);
                 }
             }
         }
-        while let Some((relayed, span)) = self.to_pass_on.pop_front() {
+        while let Some((relayed, span)) = self.forward_queue.pop_front() {
             match span {
-                Some(span) => self.pass_on(now, view, &relayed, span),
-                None => self.spread(now, view, &relayed, rng),
+                Some(span) => self.forward(now, context, &relayed, span),
+                None => self.spread(now, context, &relayed, rng),
             }
         }
         self.own_entries.drop_sent();
         while let Some(relayed) = self.own_entries.take_next() {
             self.batches.written.count(now, relayed.bytes);
             let is_fresh = now.since(relayed.since) <= RECHECK_FROM_AGE;
-            if is_fresh || !(view.is_replaced)(Tree::Entries, relayed.id, relayed.since) {
-                self.spread(now, view, &relayed, rng);
+            if is_fresh || !(context.is_replaced)(Tree::Entries, relayed.id, relayed.since) {
+                self.spread(now, context, &relayed, rng);
             }
             drop(relayed);
             self.own_entries.drop_sent();
@@ -414,43 +417,52 @@ impl Relay {
 
     /// Sends a local record to every block. If the writer's allowance is used up, sends it to a single
     /// spreader instead (`T4`).
-    fn spread(&mut self, now: Mono, view: &RelayContext<'_>, relayed: &Arc<RelayRecord>, rng: &mut Rng) {
+    fn spread(&mut self, now: Mono, context: &RelayContext<'_>, relayed: &Arc<RelayRecord>, rng: &mut Rng) {
         self.queue_id(now, relayed.record.tree(), relayed.id);
-        let ring = tree::ring_after(place_of(view.me));
-        let blocks = tree::blocks(view.roster, view.me, ring, self.width);
+        let ring = tree::ring_after(place_of(context.me));
+        let blocks = tree::blocks(context.roster, context.me, ring, self.width);
         if blocks.len() <= 2 || self.pace.take_allowance(now, (relayed.bytes + self.overhead) * blocks.len())
         {
-            self.send_to_blocks(now, view, relayed, &blocks);
+            self.send_to_blocks(now, context, relayed, &blocks);
             return;
         }
         let kept = self.spreader.filter(|spreader| {
             spreader.bytes_left >= relayed.bytes
-                && self.can_take_span(now, view, spreader.to)
+                && self.can_take_span(now, context, spreader.to)
                 && spreader.to != relayed.author()
         });
         let spreader = kept.or_else(|| {
-            let fit = |id| id != view.me && id != relayed.author() && self.can_take_span(now, view, id);
-            let to = view.roster.pick(rng, 1, fit).pop()?;
+            let fit = |id| id != context.me && id != relayed.author() && self.can_take_span(now, context, id);
+            let to = context.roster.pick(rng, 1, fit).pop()?;
             Some(Spreader { to, bytes_left: SPREADER_BYTES.max(relayed.bytes) })
         });
         match spreader {
             Some(Spreader { to, bytes_left }) => {
                 self.spreader = Some(Spreader { to, bytes_left: bytes_left - relayed.bytes });
-                self.send(now, to, RecordCopy::new(relayed, Purpose::Bring(tree::ring_after(place_of(to)))));
+                self.send(
+                    now,
+                    to,
+                    RecordCopy::new(relayed, Purpose::Forward(tree::ring_after(place_of(to)))),
+                );
             }
-            None => self.send_to_blocks(now, view, relayed, &blocks),
+            None => self.send_to_blocks(now, context, relayed, &blocks),
         }
     }
 
     /// Forwards a record to the members in `span`.
-    fn pass_on(&mut self, now: Mono, view: &RelayContext<'_>, relayed: &Arc<RelayRecord>, span: Span) {
+    fn forward(&mut self, now: Mono, context: &RelayContext<'_>, relayed: &Arc<RelayRecord>, span: Span) {
         if span.first != span.last {
-            self.send_to_blocks(now, view, relayed, &tree::blocks(view.roster, view.me, span, self.width));
-        } else if let Some(id) = tree::member_at(view.roster, span.first)
+            self.send_to_blocks(
+                now,
+                context,
+                relayed,
+                &tree::blocks(context.roster, context.me, span, self.width),
+            );
+        } else if let Some(id) = tree::member_at(context.roster, span.first)
             // Do not help with a target that is silent for this member too.
-            .filter(|id| *id != view.me && !self.neighbours.is_silent(now, *id))
+            .filter(|id| *id != context.me && !self.peers.is_silent(now, *id))
         {
-            self.send(now, id, RecordCopy::new(relayed, Purpose::Help));
+            self.send(now, id, RecordCopy::new(relayed, Purpose::StoreFromHelper));
         }
     }
 
@@ -458,30 +470,32 @@ impl Relay {
     fn send_to_blocks(
         &mut self,
         now: Mono,
-        view: &RelayContext<'_>,
+        context: &RelayContext<'_>,
         relayed: &Arc<RelayRecord>,
         blocks: &[tree::Block],
     ) {
         let author = relayed.author();
         for block in blocks {
-            let mut fit = block.candidates(view.roster).filter(|id| *id != author && *id != view.me);
+            let mut fit = block.candidates(context.roster).filter(|id| *id != author && *id != context.me);
             let Some(first) = fit.next() else { continue };
             if block.members == 1 {
-                self.send(now, first, RecordCopy::new(relayed, Purpose::Keep));
+                self.send(now, first, RecordCopy::new(relayed, Purpose::Store));
                 continue;
             }
-            let head = std::iter::once(first).chain(fit).find(|id| self.can_take_span(now, view, *id));
-            self.send(now, head.unwrap_or(first), RecordCopy::new(relayed, Purpose::Bring(block.span)));
+            let head = std::iter::once(first).chain(fit).find(|id| self.can_take_span(now, context, *id));
+            self.send(now, head.unwrap_or(first), RecordCopy::new(relayed, Purpose::Forward(block.span)));
         }
     }
 
     /// Whether a peer can forward records: it is live, uses the tree, and is not silent.
-    fn can_take_span(&self, now: Mono, view: &RelayContext<'_>, id: MemberId) -> bool {
-        view.roster.is_living(id) && !self.older_members.contains(&id) && !self.neighbours.is_silent(now, id)
+    fn can_take_span(&self, now: Mono, context: &RelayContext<'_>, id: MemberId) -> bool {
+        context.roster.is_living(id)
+            && !self.non_relaying_members.contains(&id)
+            && !self.peers.is_silent(now, id)
     }
 
     fn send(&mut self, now: Mono, to: MemberId, copy: RecordCopy) {
-        if !self.neighbours.push(now, to, copy, self.pace.interval(now)) {
+        if !self.peers.push(now, to, copy, self.pace.interval(now)) {
             self.metrics.hot_dropped += 1;
         }
     }
@@ -495,16 +509,16 @@ impl Relay {
     /// Whether every record that this member sent or forwarded has been acknowledged, and nothing is queued.
     pub fn is_done(&self) -> bool {
         self.on
-            && self.older_members.is_empty()
-            && self.waiting() + self.under_way.len() + self.to_pass_on.len() == 0
-            && self.newcomers.len() + self.returned.len() == 0
+            && self.non_relaying_members.is_empty()
+            && self.waiting() + self.in_flight.len() + self.forward_queue.len() == 0
+            && self.joining_members.len() + self.takeovers.len() == 0
             && self.batches.is_empty()
-            && self.neighbours.all_answer()
+            && self.peers.all_responsive()
     }
 
     /// The number of unsent local writes, plus the queued copies of all records.
     pub fn waiting(&self) -> usize {
-        self.own_entries.len() + self.neighbours.copies
+        self.own_entries.len() + self.peers.copies
     }
 
     /// Checks that the counters are consistent and the tables are within their limits. Used by tests.
@@ -513,20 +527,20 @@ impl Relay {
     /// Describes the first violation.
     pub fn audit(&self) -> Result<(), String> {
         let tables = [
-            ("relay neighbours", self.neighbours.len(), neighbours::NEIGHBOURS_MAX),
-            ("relay copies", self.neighbours.copies, neighbours::COPIES_MAX),
-            ("relay datagrams under way", self.under_way.len(), underway::UNDER_WAY_MAX),
+            ("relay neighbours", self.peers.len(), peers::PEERS_MAX),
+            ("relay copies", self.peers.copies, peers::COPIES_MAX),
+            ("relay datagrams under way", self.in_flight.len(), in_flight::IN_FLIGHT_MAX),
             ("relay spans", self.spans_by_age.len().max(self.spans.len()), SPANS_MAX),
-            ("bytes of batches", self.batches.kept_bytes, batches::KEPT_BYTES_MAX),
+            ("bytes of batches", self.batches.kept_bytes, batches::QUEUED_BYTES_MAX),
             ("links for batches", self.batches.links.len(), batches::LINKS_MAX),
             ("relay ids", self.pending_ids.len(), PENDING_IDS_MAX),
-            ("relay records taken", self.to_pass_on.len(), TO_PASS_ON_MAX),
-            ("newcomers to be told", self.newcomers.len(), TO_PASS_ON_MAX),
-            ("members of older versions", self.older_members.len(), self.members_max),
+            ("relay records taken", self.forward_queue.len(), FORWARD_QUEUE_MAX),
+            ("newcomers to be told", self.joining_members.len(), FORWARD_QUEUE_MAX),
+            ("members of older versions", self.non_relaying_members.len(), self.members_max),
         ];
         match tables.iter().find(|(_, len, max)| len > max) {
             Some((name, len, max)) => Err(format!("{name}: {len}, more than {max}")),
-            None => self.neighbours.audit(),
+            None => self.peers.audit(),
         }
     }
 }

@@ -53,23 +53,23 @@ impl RelayRecord {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Purpose {
     /// Store it without forwarding.
-    Keep,
-    /// Like `Keep`, but sent on another member's behalf, so a timeout does not involve further helpers
+    Store,
+    /// Like `Store`, but sent on another member's behalf, so a timeout does not involve further helpers
     /// (`T9`).
-    Help,
+    StoreFromHelper,
     /// Deliver it to the member at this place on the ring, which the sender cannot reach.
-    Reach(u32),
+    DeliverTo(u32),
     /// Forward it to all members in this span.
-    Bring(Span),
+    Forward(Span),
 }
 
 impl Purpose {
     /// The span that encodes this purpose in a RELAY.
     pub fn span(self) -> Option<Span> {
         match self {
-            Purpose::Keep | Purpose::Help => None,
-            Purpose::Reach(position) => Some(Span { first: position, last: position }),
-            Purpose::Bring(span) => Some(span),
+            Purpose::Store | Purpose::StoreFromHelper => None,
+            Purpose::DeliverTo(position) => Some(Span { first: position, last: position }),
+            Purpose::Forward(span) => Some(span),
         }
     }
 }
@@ -80,18 +80,18 @@ pub(super) struct RecordCopy {
     pub relayed: Arc<RelayRecord>,
     pub purpose: Purpose,
     /// The number of attempts that have timed out.
-    pub tries: u8,
+    pub attempts: u8,
 }
 
 impl RecordCopy {
     pub fn new(relayed: &Arc<RelayRecord>, purpose: Purpose) -> RecordCopy {
-        RecordCopy { relayed: relayed.clone(), purpose, tries: 0 }
+        RecordCopy { relayed: relayed.clone(), purpose, attempts: 0 }
     }
 }
 
 /// A FIFO queue of local writes, with one entry per key. Overwriting a queued key keeps its position.
 #[derive(Debug, Default)]
-pub(super) struct WaitingEntries {
+pub(super) struct WriteQueue {
     queue: VecDeque<RelayRecord>,
     queued_bytes: usize,
     /// An index of the queued entries, as (bucket, turn). An entry's position in `queue` is its turn minus
@@ -104,25 +104,25 @@ pub(super) struct WaitingEntries {
     pub has_large: bool,
     /// The entries that have moved on to the peers' send queues, in order. Each is dropped once a copy has
     /// been sent.
-    begun: VecDeque<Arc<RelayRecord>>,
-    begun_bytes: usize,
-    begun_max: usize,
+    released: VecDeque<Arc<RelayRecord>>,
+    released_bytes: usize,
+    released_max: usize,
     entries_max: usize,
 }
 
 /// Capacity that the queue keeps while it is empty.
-const ROOM_KEPT: usize = 4;
+const IDLE_CAPACITY: usize = 4;
 
 fn hash(bucket: u16) -> u64 {
     let spread = u64::from(bucket).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     spread ^ spread >> 32
 }
 
-impl WaitingEntries {
+impl WriteQueue {
     /// Creates a queue for up to `entries_max` entries. It releases entries to the peers' send queues while
-    /// fewer than `begun_max` released bytes are unsent.
-    pub fn new(entries_max: usize, begun_max: usize) -> WaitingEntries {
-        WaitingEntries { begun_max, entries_max, ..WaitingEntries::default() }
+    /// fewer than `released_max` released bytes are unsent.
+    pub fn new(entries_max: usize, released_max: usize) -> WriteQueue {
+        WriteQueue { released_max, entries_max, ..WriteQueue::default() }
     }
 
     /// Adds an entry, or replaces the one with the same key. Returns `false` if the queue is full.
@@ -152,9 +152,9 @@ impl WaitingEntries {
         self.queued_bytes
     }
 
-    /// Pops the next entry if it fits in `room` bytes.
-    pub fn take_fitting(&mut self, room: usize) -> Option<RelayRecord> {
-        self.queue.front().filter(|first| first.bytes <= room)?;
+    /// Pops the next entry if it fits in `max_bytes` bytes.
+    pub fn take_fitting(&mut self, max_bytes: usize) -> Option<RelayRecord> {
+        self.queue.front().filter(|first| first.bytes <= max_bytes)?;
         let first = self.queue.pop_front()?;
         if let Ok(found) = self.turns.find_entry(hash(first.id.bucket), |&(_, turn)| turn == self.first_turn)
         {
@@ -164,25 +164,28 @@ impl WaitingEntries {
         self.queued_bytes -= first.bytes;
         if self.queue.is_empty() {
             self.has_large = false;
-            self.queue.shrink_to(ROOM_KEPT);
-            self.turns.shrink_to(ROOM_KEPT, |&(bucket, _)| hash(bucket));
+            self.queue.shrink_to(IDLE_CAPACITY);
+            self.turns.shrink_to(IDLE_CAPACITY, |&(bucket, _)| hash(bucket));
         }
         Some(first)
     }
 
-    /// Drops the leading entries of `begun` that have been sent, or that have no queued copies left.
+    /// Drops the leading entries of `released` that have been sent, or that have no queued copies left.
     pub fn drop_sent(&mut self) {
-        while let Some(first) = self.begun.front()
+        while let Some(first) = self.released.front()
             && (first.is_sent.load(Ordering::Relaxed) || Arc::strong_count(first) == 1)
         {
-            self.begun_bytes -= first.bytes;
-            self.begun.pop_front();
+            self.released_bytes -= first.bytes;
+            self.released.pop_front();
         }
     }
 
     /// Whether the next entry may be released to the peers' send queues.
     pub fn is_ready(&self) -> bool {
-        !self.queue.is_empty() && !self.is_for_batches && !self.has_large && self.begun_bytes < self.begun_max
+        !self.queue.is_empty()
+            && !self.is_for_batches
+            && !self.has_large
+            && self.released_bytes < self.released_max
     }
 
     /// Releases the next entry, if that is allowed now.
@@ -191,19 +194,19 @@ impl WaitingEntries {
             return None;
         }
         let relayed = Arc::new(self.take_fitting(usize::MAX)?);
-        self.begun_bytes += relayed.bytes;
-        self.begun.push_back(relayed.clone());
+        self.released_bytes += relayed.bytes;
+        self.released.push_back(relayed.clone());
         Some(relayed)
     }
 
     /// The number of entries that have not been sent yet.
     pub fn len(&self) -> usize {
-        self.queue.len() + self.begun.len()
+        self.queue.len() + self.released.len()
     }
 
     /// The write time of the oldest unsent entry.
     pub fn oldest(&self) -> Option<Mono> {
-        let begun = self.begun.iter().find(|relayed| !relayed.is_sent.load(Ordering::Relaxed));
-        begun.map(Arc::as_ref).or(self.queue.front()).map(|relayed| relayed.since)
+        let released = self.released.iter().find(|relayed| !relayed.is_sent.load(Ordering::Relaxed));
+        released.map(Arc::as_ref).or(self.queue.front()).map(|relayed| relayed.since)
     }
 }

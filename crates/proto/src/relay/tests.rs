@@ -50,13 +50,13 @@ pub(super) fn entry(key: &str, version: u64, writer: MemberId) -> Record {
 
 /// Forwards a record from `centre` through a span, and counts each member's copies in `got`. Returns the
 /// depth of the tree.
-fn bring(roster: &Roster, centre: MemberId, span: Span, got: &mut BTreeMap<MemberId, usize>) -> usize {
+fn deliver(roster: &Roster, centre: MemberId, span: Span, got: &mut BTreeMap<MemberId, usize>) -> usize {
     let mut depth = 0;
     for block in tree::blocks(roster, centre, span, 3) {
         let head = block.candidates(roster).next().unwrap();
         *got.entry(head).or_default() += 1;
         if block.members > 1 {
-            depth = depth.max(bring(roster, head, block.span, got));
+            depth = depth.max(deliver(roster, head, block.span, got));
         }
     }
     depth + 1
@@ -67,19 +67,15 @@ fn the_tree_brings_a_record_to_everybody_once() {
     for count in (1..60).chain([100, 101, 1000]) {
         let members = ids(count, count as u64);
         let roster = roster(&members);
-        let (mut got, mut neighbours) = (BTreeMap::new(), BTreeSet::new());
-        let depth = bring(&roster, members[0], tree::ring_after(place_of(members[0])), &mut got);
+        let (mut got, mut peers) = (BTreeMap::new(), BTreeSet::new());
+        let depth = deliver(&roster, members[0], tree::ring_after(place_of(members[0])), &mut got);
         assert_eq!((got.len(), got.values().copied().max().unwrap_or(1)), (count - 1, 1), "{count} members");
         assert!(!got.contains_key(&members[0]));
         assert!(depth as f64 <= (count as f64).log(3.0) + 2.0, "{count} members, depth {depth}");
         for block in tree::blocks(&roster, members[0], tree::ring_after(place_of(members[0])), 3) {
-            neighbours.extend(block.candidates(&roster).next());
+            peers.extend(block.candidates(&roster).next());
         }
-        assert!(
-            neighbours.len() as f64 <= 2.0 * (count as f64).log(3.0) + 2.0,
-            "{count}: {}",
-            neighbours.len()
-        );
+        assert!(peers.len() as f64 <= 2.0 * (count as f64).log(3.0) + 2.0, "{count}: {}", peers.len());
     }
 }
 
@@ -120,7 +116,7 @@ fn a_member_cuts_the_span_of_another_as_that_would_itself() {
     let mut without = roster(&members);
     without.set_liveness(Mono(1), members[7], Liveness::Dead);
     let mut got = BTreeMap::new();
-    bring(&without, members[7], tree::ring_after(place_of(members[7])), &mut got);
+    deliver(&without, members[7], tree::ring_after(place_of(members[7])), &mut got);
     assert_eq!((got.len(), got.values().copied().max()), (199, Some(1)));
 }
 
@@ -138,7 +134,7 @@ fn places_that_two_members_share_and_spans_of_nobody_do_no_harm() {
         }
     }
     let mut got = BTreeMap::new();
-    bring(&roster, same[0], tree::ring_after(5), &mut got);
+    deliver(&roster, same[0], tree::ring_after(5), &mut got);
     assert_eq!(got.len(), 4);
 }
 
@@ -150,7 +146,7 @@ struct Cluster {
     budgets: Vec<Budget>,
     got: Vec<BTreeSet<RumorId>>,
     /// The record IDs announced to each member.
-    told_ids: Vec<BTreeSet<RumorId>>,
+    announced_ids: Vec<BTreeSet<RumorId>>,
     flying: BTreeMap<(u64, usize), (usize, Datagram)>,
     count: usize,
     /// Returns whether datagrams are lost between this sender and receiver.
@@ -175,7 +171,7 @@ impl Cluster {
             relays: (0..count).map(|_| Relay::new(config)).collect(),
             budgets: (0..count).map(|_| Budget::new(config.datagram_rate(), Mono(0))).collect(),
             got: vec![BTreeSet::new(); count],
-            told_ids: vec![BTreeSet::new(); count],
+            announced_ids: vec![BTreeSet::new(); count],
             members,
             flying: BTreeMap::new(),
             count: 0,
@@ -206,7 +202,7 @@ impl Cluster {
 
     fn drain(&mut self, site: usize) {
         let now = self.now;
-        let view = RelayContext {
+        let context = RelayContext {
             me: self.members[site],
             roster: &self.rosters[site],
             is_replaced: &|_, _, _| false,
@@ -214,9 +210,9 @@ impl Cluster {
             round_trip: Duration::from_millis(1),
         };
         while let Some(datagram) =
-            self.relays[site].poll_datagram(now, &view, &mut self.budgets[site], &mut self.rng)
+            self.relays[site].poll_datagram(now, &context, &mut self.budgets[site], &mut self.rng)
         {
-            assert!(datagram.to != view.me);
+            assert!(datagram.to != context.me);
             assert!(datagram.messages.iter().map(message_bytes).sum::<usize>() <= Config::lan().room());
             let to = self.members.iter().position(|id| *id == datagram.to).unwrap();
             self.datagrams += 1;
@@ -244,10 +240,10 @@ impl Cluster {
                 Message::Record { hop, record } => {
                     assert_eq!(hop, HOP_RELAYED);
                     let (id, span) = (self.id(&record), self.relays[site].next_record().unwrap());
-                    let news = self.got[site].insert(id);
-                    self.relays[site].handle_record(now, record, id, span, news);
+                    let is_new = self.got[site].insert(id);
+                    self.relays[site].handle_record(now, record, id, span, is_new);
                 }
-                Message::IHave { ids, .. } => self.told_ids[site].extend(ids),
+                Message::IHave { ids, .. } => self.announced_ids[site].extend(ids),
                 other => panic!("{other:?}"),
             }
         }
@@ -290,7 +286,10 @@ fn news_reaches_100_members_by_one_copy_each_in_a_few_hops() {
     let copies: u64 = cluster.relays.iter().map(|relay| relay.metrics.records_sent).sum();
     assert_eq!((copies, cluster.datagrams), (99, 198), "one copy each, each acknowledged");
     cluster.run(20_000);
-    assert!(cluster.told_ids.iter().all(|told| told.contains(&id)), "the safety net tells everybody its id");
+    assert!(
+        cluster.announced_ids.iter().all(|ids| ids.contains(&id)),
+        "the safety net tells everybody its id"
+    );
     assert!(
         cluster.relays.iter().all(|relay| relay.deadline(Mono(0)) == Mono::FAR),
         "nothing is due any more"
@@ -312,7 +311,7 @@ fn losses_and_broken_links_delay_it_for_some_ms() {
     let have: usize = broken.iter().map(|id| cluster.have(*id)).sum();
     assert!(have >= 60 * 20 - 6, "{have} of 1,200 by the help of others");
     cluster.run(2_000);
-    let known = |site: usize, id| cluster.got[site].contains(id) || cluster.told_ids[site].contains(id);
+    let known = |site: usize, id| cluster.got[site].contains(id) || cluster.announced_ids[site].contains(id);
     assert!(broken.iter().all(|id| (0..60).all(|site| known(site, id))), "the others are told its id");
 }
 
@@ -326,6 +325,6 @@ fn who_does_not_answer_costs_the_others_nothing_and_is_told_when_it_is_back() {
     cluster.run(3_000);
     cluster.broken = Box::new(|_, _| false);
     cluster.run(4_000);
-    assert!(ids.iter().all(|id| cluster.told_ids[7].contains(id) || cluster.got[7].contains(id)));
+    assert!(ids.iter().all(|id| cluster.announced_ids[7].contains(id) || cluster.got[7].contains(id)));
     assert!(cluster.datagrams < 60 * 40, "{}", cluster.datagrams);
 }

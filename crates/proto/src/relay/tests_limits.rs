@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::neighbours::{COPIES_MAX, IDS_MAX, NEIGHBOURS_MAX, Neighbours};
+use super::in_flight::{IN_FLIGHT_MAX, SentDatagram};
+use super::peers::{COPIES_MAX, IDS_MAX, PEERS_MAX, RelayPeers};
 use super::records::{Purpose, RecordCopy, RelayRecord};
 use super::tests::{entry, ids, roster};
-use super::underway::{SentDatagram, UNDER_WAY_MAX};
 use super::*;
 
 const WRITER: MemberId = MemberId(3);
@@ -19,11 +19,11 @@ fn relayed(tag: u32) -> Arc<RelayRecord> {
 }
 
 fn keep(tag: u32) -> RecordCopy {
-    RecordCopy::new(&relayed(tag), Purpose::Keep)
+    RecordCopy::new(&relayed(tag), Purpose::Store)
 }
 
 /// One member of a cluster of ten. It sends only when a test polls it.
-struct Site {
+struct TestMember {
     relay: Relay,
     members: Vec<MemberId>,
     roster: Roster,
@@ -31,10 +31,10 @@ struct Site {
     rng: Rng,
 }
 
-impl Site {
-    fn new(config: &Config) -> Site {
+impl TestMember {
+    fn new(config: &Config) -> TestMember {
         let members = ids(10, 4);
-        Site {
+        TestMember {
             relay: Relay::new(config),
             roster: roster(&members),
             members,
@@ -48,24 +48,24 @@ impl Site {
     }
 
     /// Whether the oldest pending ID may be sent to `to` at the time `ms`.
-    fn tells(&self, to: MemberId, ms: u64) -> bool {
+    fn may_send_id(&self, to: MemberId, ms: u64) -> bool {
         let (me, round_trip) = (self.members[0], Duration::from_millis(1));
         let roster = &self.roster;
-        let view =
+        let context =
             RelayContext { me, roster, is_replaced: &|_, _, _| false, round_trip, own_records_from: Mono(0) };
-        self.relay.may_send_oldest_id(Mono(ms * 1_000_000), &view, to)
+        self.relay.may_send_oldest_id(Mono(ms * 1_000_000), &context, to)
     }
 
     fn poll_with(&mut self, now: Mono, own_records_from: Mono) -> Option<Datagram> {
         let (me, round_trip) = (self.members[0], Duration::from_millis(1));
-        let view = RelayContext {
+        let context = RelayContext {
             me,
             roster: &self.roster,
             is_replaced: &|_, _, _| false,
             round_trip,
             own_records_from,
         };
-        self.relay.poll_datagram(now, &view, &mut self.budget, &mut self.rng)
+        self.relay.poll_datagram(now, &context, &mut self.budget, &mut self.rng)
     }
 }
 
@@ -82,43 +82,43 @@ fn beyond_the_own_entries_that_may_wait_the_rest_is_left_to_anti_entropy() {
 
 #[test]
 fn copies_for_all_neighbours_together_are_limited() {
-    let mut neighbours = Neighbours::default();
-    let mut push = |tag| neighbours.push(Mono(0), MemberId(u64::from(tag % 7)), keep(tag), Duration::ZERO);
+    let mut peers = RelayPeers::default();
+    let mut push = |tag| peers.push(Mono(0), MemberId(u64::from(tag % 7)), keep(tag), Duration::ZERO);
     assert!((0..COPIES_MAX as u32).all(&mut push) && !push(0));
-    assert_eq!(neighbours.copies, COPIES_MAX);
-    neighbours.forget_records(MemberId(1));
-    assert!(neighbours.push(Mono(0), MemberId(2), keep(0), Duration::ZERO));
-    neighbours.audit().unwrap();
+    assert_eq!(peers.copies, COPIES_MAX);
+    peers.forget_records(MemberId(1));
+    assert!(peers.push(Mono(0), MemberId(2), keep(0), Duration::ZERO));
+    peers.audit().unwrap();
 }
 
 #[test]
 fn of_too_many_neighbours_the_one_idle_for_the_longest_time_goes() {
-    let mut neighbours = Neighbours::default();
-    for number in 0..NEIGHBOURS_MAX as u64 {
-        assert!(neighbours.get_or_add(Mono(number), MemberId(number)).is_some());
+    let mut peers = RelayPeers::default();
+    for number in 0..PEERS_MAX as u64 {
+        assert!(peers.get_or_add(Mono(number), MemberId(number)).is_some());
     }
     // The first peer is busy, so the second is evicted.
-    assert!(neighbours.push(Mono(0), MemberId(0), keep(1), Duration::ZERO));
-    assert!(neighbours.get_or_add(Mono(5_000), MemberId(5_000)).is_some());
-    assert!(neighbours.get(MemberId(0)).is_some() && neighbours.get(MemberId(1)).is_none());
-    for number in 2..NEIGHBOURS_MAX as u64 {
-        neighbours.push(Mono(0), MemberId(number), keep(1), Duration::ZERO);
+    assert!(peers.push(Mono(0), MemberId(0), keep(1), Duration::ZERO));
+    assert!(peers.get_or_add(Mono(5_000), MemberId(5_000)).is_some());
+    assert!(peers.get(MemberId(0)).is_some() && peers.get(MemberId(1)).is_none());
+    for number in 2..PEERS_MAX as u64 {
+        peers.push(Mono(0), MemberId(number), keep(1), Duration::ZERO);
     }
-    neighbours.push(Mono(0), MemberId(5_000), keep(1), Duration::ZERO);
-    assert!(!neighbours.push(Mono(0), MemberId(6_000), keep(1), Duration::ZERO), "none is idle");
-    assert_eq!(neighbours.len(), NEIGHBOURS_MAX);
-    neighbours.audit().unwrap();
+    peers.push(Mono(0), MemberId(5_000), keep(1), Duration::ZERO);
+    assert!(!peers.push(Mono(0), MemberId(6_000), keep(1), Duration::ZERO), "none is idle");
+    assert_eq!(peers.len(), PEERS_MAX);
+    peers.audit().unwrap();
 }
 
 #[test]
 fn records_wait_while_too_many_datagrams_are_under_way() {
-    let mut site = Site::new(&Config::lan());
+    let mut site = TestMember::new(&Config::lan());
     let other = site.members[1];
     let wait = Duration::from_secs(5);
-    for _ in 0..UNDER_WAY_MAX {
-        let number = site.relay.under_way.free_number();
+    for _ in 0..IN_FLIGHT_MAX {
+        let number = site.relay.in_flight.free_number();
         let sent = SentDatagram { to: other, sent_at: Mono(0), copies: Vec::new(), ids: Vec::new() };
-        site.relay.under_way.insert(number, wait, sent);
+        site.relay.in_flight.insert(number, wait, sent);
     }
     assert!(site.relay.put_entry(Mono(1), entry("key", 1, site.members[0]), id(1)));
     assert_eq!(site.poll(Mono(1)), None);
@@ -133,7 +133,7 @@ fn records_wait_while_too_many_datagrams_are_under_way() {
 
 #[test]
 fn news_waits_until_the_list_of_members_is_here() {
-    let mut site = Site::new(&Config::lan());
+    let mut site = TestMember::new(&Config::lan());
     assert!(site.relay.put_entry(Mono(1), entry("key", 1, site.members[0]), id(1)));
     let list_comes = Mono(0) + Duration::from_millis(300);
     assert_eq!(site.poll_with(Mono(1), list_comes), None);
@@ -145,8 +145,8 @@ fn news_waits_until_the_list_of_members_is_here() {
 
 #[test]
 fn newcomers_that_come_soon_after_another_are_told_together() {
-    let mut site = Site::new(&Config::lan());
-    let put = |site: &mut Site, at, tag| {
+    let mut site = TestMember::new(&Config::lan());
+    let put = |site: &mut TestMember, at, tag| {
         let writer = site.members[5];
         site.relay.put_newcomer(Mono(at), entry(&format!("{tag}"), 1, writer), id(tag))
     };
@@ -159,7 +159,7 @@ fn newcomers_that_come_soon_after_another_are_told_together() {
     (2..6).for_each(|tag| put(&mut site, 2, tag));
     assert_eq!(site.poll(Mono(2)), None);
     let due = site.relay.deadline(Mono(0));
-    assert!(due > Mono(2) && due <= Mono(1) + NEWCOMERS_INTERVAL, "{due:?}");
+    assert!(due > Mono(2) && due <= Mono(1) + JOIN_ANNOUNCE_INTERVAL, "{due:?}");
     let records = |datagram: &Datagram| {
         datagram.messages.iter().filter(|m| matches!(m, Message::Record { .. })).count()
     };
@@ -169,55 +169,54 @@ fn newcomers_that_come_soon_after_another_are_told_together() {
 
 #[test]
 fn spans_ids_and_records_to_pass_on_are_limited() {
-    let mut site = Site::new(&Config::lan());
+    let mut site = TestMember::new(&Config::lan());
     let span = Some(Span { first: 1, last: 9 });
-    let count = SPANS_MAX.max(PENDING_IDS_MAX).max(TO_PASS_ON_MAX) as u32 + 10;
+    let count = SPANS_MAX.max(PENDING_IDS_MAX).max(FORWARD_QUEUE_MAX) as u32 + 10;
     for tag in 0..count {
         site.relay.handle_record(Mono(0), entry("key", 1, WRITER), id(tag), span, true);
     }
     site.relay.audit().unwrap();
     assert!(!site.relay.spans.contains_key(&id(0)) && site.relay.spans.contains_key(&id(count - 1)));
-    assert_eq!(site.relay.pending_ids.front().map(|told| told.2), Some(id(count - PENDING_IDS_MAX as u32)));
-    assert_eq!(site.relay.metrics.hot_dropped, u64::from(count) - TO_PASS_ON_MAX as u64);
+    assert_eq!(
+        site.relay.pending_ids.front().map(|pending| pending.2),
+        Some(id(count - PENDING_IDS_MAX as u32))
+    );
+    assert_eq!(site.relay.metrics.hot_dropped, u64::from(count) - FORWARD_QUEUE_MAX as u64);
 }
 
 #[test]
 fn a_neighbour_is_owed_a_limited_number_of_ids_and_acknowledgements() {
-    let mut site = Site::new(&Config::lan());
+    let mut site = TestMember::new(&Config::lan());
     let next = site.members[1];
-    let neighbour = site.relay.neighbours.get_or_add(Mono(0), next).unwrap();
-    (0..5_000).for_each(|number| neighbour.acknowledge(number, false));
-    assert_eq!(neighbour.queues().acks[0].len(), 1_024);
-    site.relay.neighbours.schedule(next, Mono(0));
+    let peer = site.relay.peers.get_or_add(Mono(0), next).unwrap();
+    (0..5_000).for_each(|number| peer.acknowledge(number, false));
+    assert_eq!(peer.queues().acks[0].len(), 1_024);
+    site.relay.peers.schedule(next, Mono(0));
     for tag in 0..2 * IDS_MAX as u32 {
         site.relay.queue_id(Mono(0), Tree::Entries, id(tag));
     }
     // The IDs move to the successor's queue once they are a second old.
     let later = Mono(0) + Duration::from_secs(2);
     site.poll(later);
-    let (members, neighbours) = (&site.members, &mut site.relay.neighbours);
-    let waiting = |id: &MemberId| neighbours.get_mut(*id).map_or(0, |n| n.queues().ids.len());
-    let most = members.iter().map(waiting).max();
-    assert!(most.is_some_and(|ids| ids > IDS_MAX / 2 && ids <= IDS_MAX), "{most:?}");
+    let (members, peers) = (&site.members, &mut site.relay.peers);
+    let waiting = |id: &MemberId| peers.get_mut(*id).map_or(0, |n| n.queues().ids.len());
+    let max = members.iter().map(waiting).max();
+    assert!(max.is_some_and(|ids| ids > IDS_MAX / 2 && ids <= IDS_MAX), "{max:?}");
     site.relay.audit().unwrap();
 }
 
 #[test]
 fn t11_ids_wait_for_a_member_that_answers_late_unless_too_many_wait() {
-    let mut site = Site::new(&Config::lan());
+    let mut site = TestMember::new(&Config::lan());
     let (quick, late) = (site.members[1], site.members[2]);
-    site.relay.neighbours.get_or_add(Mono(0), quick).unwrap().record_round_trip(Duration::from_millis(1));
+    site.relay.peers.get_or_add(Mono(0), quick).unwrap().record_round_trip(Duration::from_millis(1));
     // This peer's timeout is 603 ms.
-    site.relay
-        .neighbours
-        .get_or_add(Mono(0), late)
-        .unwrap()
-        .record_late_round_trip(Duration::from_millis(200));
+    site.relay.peers.get_or_add(Mono(0), late).unwrap().record_late_round_trip(Duration::from_millis(200));
     site.relay.queue_id(Mono(0), Tree::Entries, id(0));
-    assert_eq!([90, 110].map(|ms| site.tells(quick, ms)), [false, true]);
-    assert_eq!([110, 590, 610].map(|ms| site.tells(late, ms)), [false, false, true]);
+    assert_eq!([90, 110].map(|ms| site.may_send_id(quick, ms)), [false, true]);
+    assert_eq!([110, 590, 610].map(|ms| site.may_send_id(late, ms)), [false, false, true]);
     (0..IDS_MAX as u32 / 2).for_each(|tag| site.relay.queue_id(Mono(0), Tree::Entries, id(tag)));
-    assert_eq!([90, 110].map(|ms| site.tells(late, ms)), [false, true]);
+    assert_eq!([90, 110].map(|ms| site.may_send_id(late, ms)), [false, true]);
 }
 
 #[test]
@@ -227,32 +226,25 @@ fn members_of_older_versions_are_counted_no_further_than_members_at_all() {
     let mut relay = Relay::new(&config);
     (1..10).for_each(|id| relay.handle_header(MemberId(id), 0));
     relay.audit().unwrap();
-    assert_eq!(relay.older_members.len(), 4);
+    assert_eq!(relay.non_relaying_members.len(), 4);
     relay.handle_header(MemberId(2), HEADER_RELAYS);
-    assert_eq!(relay.older_members.len(), 3, "one that was upgraded is no longer among them");
+    assert_eq!(relay.non_relaying_members.len(), 3, "one that was upgraded is no longer among them");
     relay.forget(MemberId(3));
-    assert_eq!(relay.older_members.len(), 2, "nor is one whose id is not used any more");
+    assert_eq!(relay.non_relaying_members.len(), 2, "nor is one whose id is not used any more");
 }
 
 #[test]
 fn a_neighbour_that_answers_late_is_given_more_time_until_it_is_quick_again() {
-    let mut neighbour = neighbours::Neighbour::default();
+    let mut peer = peers::RelayPeer::default();
     let longest = Duration::from_millis(1);
-    (0..50).for_each(|_| neighbour.record_round_trip(Duration::from_millis(1)));
-    assert!(neighbour.answer_timeout(longest) < Duration::from_millis(6));
-    neighbour.record_late_round_trip(Duration::from_millis(200));
-    assert_eq!(neighbour.answer_timeout(longest), Duration::from_millis(603));
-    neighbour.record_late_round_trip(Duration::from_millis(150));
-    assert!(
-        neighbour.answer_timeout(longest) > Duration::from_millis(500),
-        "a shorter one does not start over"
-    );
-    neighbour.record_late_round_trip(Duration::from_secs(3));
-    assert_eq!(neighbour.answer_timeout(longest), Duration::from_millis(903));
-    (0..10).for_each(|_| neighbour.record_round_trip(Duration::from_millis(1)));
-    assert!(
-        neighbour.answer_timeout(longest) < Duration::from_millis(100),
-        "{:?}",
-        neighbour.answer_timeout(longest)
-    );
+    (0..50).for_each(|_| peer.record_round_trip(Duration::from_millis(1)));
+    assert!(peer.ack_timeout(longest) < Duration::from_millis(6));
+    peer.record_late_round_trip(Duration::from_millis(200));
+    assert_eq!(peer.ack_timeout(longest), Duration::from_millis(603));
+    peer.record_late_round_trip(Duration::from_millis(150));
+    assert!(peer.ack_timeout(longest) > Duration::from_millis(500), "a shorter one does not start over");
+    peer.record_late_round_trip(Duration::from_secs(3));
+    assert_eq!(peer.ack_timeout(longest), Duration::from_millis(903));
+    (0..10).for_each(|_| peer.record_round_trip(Duration::from_millis(1)));
+    assert!(peer.ack_timeout(longest) < Duration::from_millis(100), "{:?}", peer.ack_timeout(longest));
 }

@@ -41,7 +41,7 @@ pub(super) fn ring_after(place: u32) -> Span {
 }
 
 /// The ring index of the first live member in a span, and the number of live members in it.
-pub(super) fn living_members(roster: &Roster, span: Span) -> (usize, usize) {
+pub(super) fn live_members(roster: &Roster, span: Span) -> (usize, usize) {
     let n = roster.living();
     let first = roster.living_below(span.first);
     let end = span.last.checked_add(1).map_or(n, |next| roster.living_below(next));
@@ -51,7 +51,7 @@ pub(super) fn living_members(roster: &Roster, span: Span) -> (usize, usize) {
 
 /// The live member at exactly this place.
 pub(super) fn member_at(roster: &Roster, place: u32) -> Option<MemberId> {
-    match living_members(roster, Span { first: place, last: place }) {
+    match live_members(roster, Span { first: place, last: place }) {
         (_, 0) => None,
         (first, _) => roster.living_at(first),
     }
@@ -81,7 +81,7 @@ fn blocks_on_side(members: usize, largest: usize, width: usize) -> Vec<(usize, u
 /// Members with the same member list compute the same blocks, so one can take over from another (`T8`).
 pub(super) fn blocks(roster: &Roster, centre: MemberId, span: Span, width: usize) -> Vec<Block> {
     let n = roster.living();
-    let (first, count) = living_members(roster, span);
+    let (first, count) = live_members(roster, span);
     if count == 0 {
         return Vec::new();
     }

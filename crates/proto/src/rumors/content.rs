@@ -15,15 +15,15 @@ pub(super) fn ids_bytes(count: usize) -> usize {
     LIST_HEAD_BYTES + ID_BYTES * count
 }
 
-/// The number of IDs that fit in a message of `room` bytes.
-pub(super) fn ids_that_fit(room: usize) -> usize {
-    room.saturating_sub(LIST_HEAD_BYTES) / ID_BYTES
+/// The number of IDs that fit in a message of `max_bytes` bytes.
+pub(super) fn ids_that_fit(max_bytes: usize) -> usize {
+    max_bytes.saturating_sub(LIST_HEAD_BYTES) / ID_BYTES
 }
 
 /// A datagram under construction. It rejects items that do not fit.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Content {
-    room: usize,
+pub(super) struct PayloadBuilder {
+    max_payload: usize,
     pub bytes: usize,
     records: Vec<(u8, Record)>,
     ids: Vec<RumorId>,
@@ -31,9 +31,9 @@ pub(super) struct Content {
     claims: Vec<Claim>,
 }
 
-impl Content {
-    pub fn new(room: usize) -> Content {
-        Content { room, ..Content::default() }
+impl PayloadBuilder {
+    pub fn new(max_payload: usize) -> PayloadBuilder {
+        PayloadBuilder { max_payload, ..PayloadBuilder::default() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -53,7 +53,7 @@ impl Content {
     }
 
     pub fn fits_record(&self, bytes: usize) -> bool {
-        self.bytes + bytes <= self.room
+        self.bytes + bytes <= self.max_payload
     }
 
     /// Adds a record whose RECORD message takes `bytes`. Returns `false` if it does not fit.
@@ -69,7 +69,7 @@ impl Content {
     pub fn add_id(&mut self, id: RumorId, large: bool) -> bool {
         let list = if large { &mut self.large_ids } else { &mut self.ids };
         let bytes = ID_BYTES + if list.is_empty() { LIST_HEAD_BYTES } else { 0 };
-        let fits = self.bytes + bytes <= self.room;
+        let fits = self.bytes + bytes <= self.max_payload;
         if fits {
             list.push(id);
             self.bytes += bytes;
@@ -80,7 +80,7 @@ impl Content {
     pub fn add_claim(&mut self, claim: &Claim) -> bool {
         let head = if self.claims.is_empty() { LIST_HEAD_BYTES } else { 0 };
         let bytes = head + wire::claim_bytes(claim);
-        let fits = self.bytes + bytes <= self.room && self.claims.len() < CLAIMS_MAX;
+        let fits = self.bytes + bytes <= self.max_payload && self.claims.len() < CLAIMS_MAX;
         if fits {
             self.claims.push(claim.clone());
             self.bytes += bytes;
@@ -105,8 +105,8 @@ impl Content {
 }
 
 /// A datagram that is waiting for bandwidth.
-pub struct WaitingParcel {
+pub struct PendingPayload {
     pub to: Vec<MemberId>,
-    pub content: Content,
+    pub content: PayloadBuilder,
     pub class: Class,
 }

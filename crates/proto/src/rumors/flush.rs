@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::Rumors;
-use super::content::{Content, WaitingParcel};
+use super::content::{PayloadBuilder, PendingPayload};
 use super::hot::{CLAIMS, Item, QUEUES, Rumor};
 use crate::budget::{Budget, Class};
 use crate::config::Gossip;
@@ -21,7 +21,7 @@ const FLUSH_JITTER: Duration = Duration::from_millis(5);
 const STRIPE_FROM_DATAGRAMS: usize = 4;
 
 /// The send state for one class of rumors. Queue 0 has claims and member records, and queue 1 has entries.
-pub(super) struct Lane {
+pub(super) struct FlushQueue {
     pub class: Class,
     due: Mono,
     last_flush_at: Option<Mono>,
@@ -33,7 +33,7 @@ pub(super) struct Lane {
     striped: bool,
     /// Whether a datagram had to wait for bandwidth since `peers` were chosen.
     pub stalled: bool,
-    pub pending: Option<WaitingParcel>,
+    pub pending: Option<PendingPayload>,
     /// When the budget will allow `pending`.
     pub tokens_at: Mono,
     /// The sequence numbers of the rumors that the current tick still has to send, in reverse order.
@@ -42,9 +42,9 @@ pub(super) struct Lane {
     pub built_tick_last: bool,
 }
 
-impl Lane {
-    pub fn new(class: Class) -> Lane {
-        Lane {
+impl FlushQueue {
+    pub fn new(class: Class) -> FlushQueue {
+        FlushQueue {
             class,
             due: Mono::FAR,
             last_flush_at: None,
@@ -84,26 +84,26 @@ impl Lane {
     }
 }
 
-/// Adds a rumor to a datagram. A record is added in full if `whole`, and otherwise by ID. Returns `false` if
+/// Adds a rumor to a datagram. A record is added in full if `in_full`, and otherwise by ID. Returns `false` if
 /// it does not fit.
-pub(super) fn add_to_datagram(content: &mut Content, hot: &Rumor, whole: bool) -> bool {
-    match &hot.item {
+pub(super) fn add_to_datagram(content: &mut PayloadBuilder, rumor: &Rumor, in_full: bool) -> bool {
+    match &rumor.item {
         Item::Claim(claim) => content.add_claim(claim),
-        Item::Record(record, _) if whole && !hot.large => {
-            let bytes = hot.bytes as usize;
-            content.fits_record(bytes) && content.add_record(hot.hop, record.clone(), bytes)
+        Item::Record(record, _) if in_full && !rumor.large => {
+            let bytes = rumor.bytes as usize;
+            content.fits_record(bytes) && content.add_record(rumor.hop, record.clone(), bytes)
         }
-        Item::Record(_, id) => content.add_id(*id, hot.large),
+        Item::Record(_, id) => content.add_id(*id, rumor.large),
     }
 }
 
 impl Rumors {
     /// Starts a queue's flush when it is due, and ends it when the queue is empty. Returns whether there is a
     /// datagram to build.
-    pub(super) fn flush_is_ready(&mut self, lane: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
-        let waiting = self.hot.is_waiting(lane);
-        let payload = self.hot.payload_waiting(lane);
-        let state = &mut self.lanes[lane];
+    pub(super) fn flush_is_ready(&mut self, tree: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
+        let waiting = self.hot.is_waiting(tree);
+        let payload = self.hot.payload_waiting(tree);
+        let state = &mut self.flush_queues[tree];
         if !waiting {
             if state.active {
                 state.last_flush_at = Some(now);
@@ -120,7 +120,7 @@ impl Rumors {
             state.active = true;
             state.stalled = false;
             state.due = Mono::FAR;
-            state.striped = payload > STRIPE_FROM_DATAGRAMS * self.room;
+            state.striped = payload > STRIPE_FROM_DATAGRAMS * self.max_payload;
             state.peers = flush_peers(&self.gossip, roster, rng);
         }
         true
@@ -129,52 +129,52 @@ impl Rumors {
     /// Builds the next datagram of the current flush.
     pub(super) fn build_flush(
         &mut self,
-        lane: usize,
+        tree: usize,
         now: Mono,
         budget: &mut Budget,
         rng: &mut Rng,
-    ) -> WaitingParcel {
-        let mut content = Content::new(self.room);
-        let class = self.lanes[lane].class;
-        let peers = self.lanes[lane].peers.clone();
-        if lane == 0 {
+    ) -> PendingPayload {
+        let mut content = PayloadBuilder::new(self.max_payload);
+        let class = self.flush_queues[tree].class;
+        let peers = self.flush_queues[tree].peers.clone();
+        if tree == 0 {
             self.fill_queue(&mut content, CLAIMS);
         }
-        if self.lanes[lane].striped && !content.has_claims() {
-            let (whole, ids) = QUEUES[lane];
-            let older_ids = match (self.hot.first_waiting(whole), self.hot.first_waiting(ids)) {
+        if self.flush_queues[tree].striped && !content.has_claims() {
+            let (in_full, ids) = QUEUES[tree];
+            let older_ids = match (self.hot.first_waiting(in_full), self.hot.first_waiting(ids)) {
                 (Some(payload), Some(id)) => id < payload,
                 (None, _) => true,
                 (_, None) => false,
             };
             if older_ids {
                 self.fill_queue(&mut content, ids);
-                return WaitingParcel { to: peers, content, class };
+                return PendingPayload { to: peers, content, class };
             }
-            let full = !self.fill_queue(&mut content, whole);
+            let full = !self.fill_queue(&mut content, in_full);
             if full {
                 let one = rng.below(peers.len());
-                return WaitingParcel { to: peers.into_iter().skip(one).take(1).collect(), content, class };
+                return PendingPayload { to: peers.into_iter().skip(one).take(1).collect(), content, class };
             }
         }
-        self.fill_by_age(&mut content, lane);
-        let entries_may_ride = lane == 0
-            && self.lanes[1].pending.is_none()
-            && self.hot.payload_waiting(1) <= STRIPE_FROM_DATAGRAMS * self.room
-            && budget.available(now, Class::Entries) >= (self.room + self.overhead) * peers.len();
-        if entries_may_ride && self.hot.is_waiting(1) {
+        self.fill_by_age(&mut content, tree);
+        let may_piggyback_entries = tree == 0
+            && self.flush_queues[1].pending.is_none()
+            && self.hot.payload_waiting(1) <= STRIPE_FROM_DATAGRAMS * self.max_payload
+            && budget.available(now, Class::Entries) >= (self.max_payload + self.overhead) * peers.len();
+        if may_piggyback_entries && self.hot.is_waiting(1) {
             self.fill_by_age(&mut content, 1);
-            self.lanes[1].last_flush_at = Some(now);
+            self.flush_queues[1].last_flush_at = Some(now);
         }
-        WaitingParcel { to: peers, content, class }
+        PendingPayload { to: peers, content, class }
     }
 
     /// Adds as many unflushed records and IDs as fit, oldest first.
-    fn fill_by_age(&mut self, content: &mut Content, lane: usize) {
-        let (whole, ids) = QUEUES[lane];
+    fn fill_by_age(&mut self, content: &mut PayloadBuilder, tree: usize) {
+        let (in_full, ids) = QUEUES[tree];
         let (mut payloads_fit, mut ids_fit) = (true, true);
         loop {
-            let payload = self.hot.first_waiting(whole).filter(|_| payloads_fit);
+            let payload = self.hot.first_waiting(in_full).filter(|_| payloads_fit);
             let id = self.hot.first_waiting(ids).filter(|_| ids_fit);
             match (payload, id) {
                 (None, None) => return,
@@ -186,7 +186,7 @@ impl Rumors {
     }
 
     /// Adds rumors of a queue, oldest first. Returns false if one did not fit.
-    fn fill_queue(&mut self, content: &mut Content, queue: usize) -> bool {
+    fn fill_queue(&mut self, content: &mut PayloadBuilder, queue: usize) -> bool {
         while let Some(number) = self.hot.first_waiting(queue) {
             if !self.add_rumor(content, number) {
                 return false;
@@ -195,8 +195,8 @@ impl Rumors {
         true
     }
 
-    fn add_rumor(&mut self, content: &mut Content, number: u64) -> bool {
-        let fits = self.hot.get(number).is_none_or(|hot| add_to_datagram(content, hot, hot.whole));
+    fn add_rumor(&mut self, content: &mut PayloadBuilder, number: u64) -> bool {
+        let fits = self.hot.get(number).is_none_or(|rumor| add_to_datagram(content, rumor, rumor.in_full));
         if fits {
             self.metrics.hot_dropped += self.hot.mark_flushed(number);
         }

@@ -29,7 +29,7 @@ pub(super) struct Rumor {
     /// Whether it is too large for a datagram (`R6`).
     pub large: bool,
     /// Whether its first flush carries the full record instead of only the ID.
-    pub whole: bool,
+    pub in_full: bool,
     /// Whether this member wrote it.
     pub own: bool,
     pub flushed: bool,
@@ -64,7 +64,7 @@ impl Rumor {
             hop: 0,
             bytes: 0,
             large: false,
-            whole: true,
+            in_full: true,
             own: false,
             flushed: false,
             rounds: 0,
@@ -110,11 +110,11 @@ impl Rumor {
     }
 
     fn queue_index(&self) -> usize {
-        match (self.kind(), self.whole) {
+        match (self.kind(), self.in_full) {
             (CLAIM, _) => CLAIMS,
-            (MEMBER, true) => MEMBERS_WHOLE,
+            (MEMBER, true) => MEMBERS_FULL,
             (MEMBER, false) => MEMBERS_IDS,
-            (_, true) => ENTRIES_WHOLE,
+            (_, true) => ENTRIES_FULL,
             (_, false) => ENTRIES_IDS,
         }
     }
@@ -126,14 +126,14 @@ const ENTRY: usize = 2;
 
 // Indexes of the queues of rumors that wait for their first flush.
 pub(super) const CLAIMS: usize = 0;
-pub(super) const MEMBERS_WHOLE: usize = 1;
+pub(super) const MEMBERS_FULL: usize = 1;
 pub(super) const MEMBERS_IDS: usize = 2;
-pub(super) const ENTRIES_WHOLE: usize = 3;
+pub(super) const ENTRIES_FULL: usize = 3;
 pub(super) const ENTRIES_IDS: usize = 4;
 
 /// For members and for entries: the queue of records to send in full, and the queue of those to announce by
 /// ID.
-pub(super) const QUEUES: [(usize, usize); 2] = [(MEMBERS_WHOLE, MEMBERS_IDS), (ENTRIES_WHOLE, ENTRIES_IDS)];
+pub(super) const QUEUES: [(usize, usize); 2] = [(MEMBERS_FULL, MEMBERS_IDS), (ENTRIES_FULL, ENTRIES_IDS)];
 
 /// All hot rumors. The indexes refer to a rumor by its sequence number, which increases with each new rumor.
 #[derive(Default)]
@@ -169,14 +169,14 @@ impl HotList {
     }
 
     /// Whether a local write to `entry` can be queued for its first flush.
-    pub fn has_room_for_own(&self, entry: Subject<'_>) -> bool {
+    pub fn has_capacity_for_own(&self, entry: Subject<'_>) -> bool {
         self.own_waiting.len() < self.own_waiting_max
-            || self.about(entry).is_some_and(|number| self.own_waiting.contains(&number))
+            || self.find_by_subject(entry).is_some_and(|number| self.own_waiting.contains(&number))
     }
 
     /// The sequence number of the rumor about this subject.
-    fn about(&self, subject: Subject<'_>) -> Option<u64> {
-        let is_it = |number: &u64| self.all.get(number).is_some_and(|hot| hot.subject() == subject);
+    fn find_by_subject(&self, subject: Subject<'_>) -> Option<u64> {
+        let is_it = |number: &u64| self.all.get(number).is_some_and(|rumor| rumor.subject() == subject);
         self.by_subject.find(self.subject_hasher.hash_one(subject), is_it).copied()
     }
 
@@ -184,10 +184,10 @@ impl HotList {
     ///
     /// If the older rumor is still unflushed, the new one takes its place in the queue. Otherwise a key that
     /// is written constantly would never be sent.
-    pub fn insert(&mut self, mut hot: Rumor) -> u64 {
-        let number = match self.remove_about(hot.subject()) {
+    pub fn insert(&mut self, mut rumor: Rumor) -> u64 {
+        let number = match self.remove_by_subject(rumor.subject()) {
             Some((number, old)) if !old.flushed => {
-                hot.since = old.since;
+                rumor.since = old.since;
                 number
             }
             _ => {
@@ -195,21 +195,21 @@ impl HotList {
                 self.last_number
             }
         };
-        if let Item::Record(_, id) = &hot.item {
+        if let Item::Record(_, id) = &rumor.item {
             self.by_id.insert(*id, number);
         }
-        let (kind, queue) = (hot.kind(), hot.queue_index());
+        let (kind, queue) = (rumor.kind(), rumor.queue_index());
         self.waiting[queue].insert(number);
-        self.waiting_bytes[queue] += hot.bytes as usize;
-        if kind == ENTRY && hot.own {
+        self.waiting_bytes[queue] += rumor.bytes as usize;
+        if kind == ENTRY && rumor.own {
             self.own_waiting.insert(number);
         } else {
             self.by_age[kind].insert(number);
         }
-        let hash = self.subject_hasher.hash_one(hot.subject());
-        self.all.insert(number, Box::new(hot));
+        let hash = self.subject_hasher.hash_one(rumor.subject());
+        self.all.insert(number, Box::new(rumor));
         let (all, hasher) = (&self.all, &self.subject_hasher);
-        let hash_of = |number: &u64| all.get(number).map_or(0, |hot| hasher.hash_one(hot.subject()));
+        let hash_of = |number: &u64| all.get(number).map_or(0, |rumor| hasher.hash_one(rumor.subject()));
         self.by_subject.insert_unique(hash, number, hash_of);
         self.shrink(kind)
     }
@@ -227,9 +227,9 @@ impl HotList {
     /// Dequeues a rumor after its first flush. A local write now counts toward the size limit, so this
     /// returns the number of rumors evicted.
     pub fn mark_flushed(&mut self, number: u64) -> u64 {
-        let Some(hot) = self.all.get_mut(&number) else { return 0 };
-        hot.flushed = true;
-        let (queue, kind, bytes) = (hot.queue_index(), hot.kind(), hot.bytes);
+        let Some(rumor) = self.all.get_mut(&number) else { return 0 };
+        rumor.flushed = true;
+        let (queue, kind, bytes) = (rumor.queue_index(), rumor.kind(), rumor.bytes);
         if self.take_waiting(number, queue, bytes) {
             self.by_age[kind].insert(number);
             return self.shrink(kind);
@@ -245,43 +245,42 @@ impl HotList {
     }
 
     pub fn remove(&mut self, number: u64) -> Option<Rumor> {
-        let hot = *self.all.remove(&number)?;
-        let hash = self.subject_hasher.hash_one(hot.subject());
-        if let Ok(about) = self.by_subject.find_entry(hash, |other| *other == number) {
-            about.remove();
+        let rumor = *self.all.remove(&number)?;
+        let hash = self.subject_hasher.hash_one(rumor.subject());
+        if let Ok(find_by_subject) = self.by_subject.find_entry(hash, |other| *other == number) {
+            find_by_subject.remove();
         }
         if self.by_subject.is_empty() {
             self.by_subject = HashTable::new();
         }
         // If two records share an ID by chance, `by_id` points to the later one.
-        if let Item::Record(_, id) = &hot.item
+        if let Item::Record(_, id) = &rumor.item
             && self.by_id.get(id) == Some(&number)
         {
             self.by_id.remove(id);
         }
-        self.by_age[hot.kind()].remove(&number);
-        if !hot.flushed {
-            self.take_waiting(number, hot.queue_index(), hot.bytes);
+        self.by_age[rumor.kind()].remove(&number);
+        if !rumor.flushed {
+            self.take_waiting(number, rumor.queue_index(), rumor.bytes);
         }
-        Some(hot)
+        Some(rumor)
     }
 
     /// Removes the rumor about this subject, and returns it with its number.
-    pub fn remove_about(&mut self, subject: Subject<'_>) -> Option<(u64, Rumor)> {
-        let number = self.about(subject)?;
-        self.remove(number).map(|hot| (number, hot))
+    pub fn remove_by_subject(&mut self, subject: Subject<'_>) -> Option<(u64, Rumor)> {
+        let number = self.find_by_subject(subject)?;
+        self.remove(number).map(|rumor| (number, rumor))
     }
 
     /// The sequence numbers of the rumors about entries stamped at or before `stamp`.
     pub fn entries_until(&self, stamp: Stamp) -> Vec<u64> {
-        let old =
-            |hot: &Rumor| matches!(&hot.item, Item::Record(Record::Entry(e), _) if e.version.stamp <= stamp);
-        self.all.iter().filter(|(_, hot)| old(hot)).map(|(number, _)| *number).collect()
+        let old = |rumor: &Rumor| matches!(&rumor.item, Item::Record(Record::Entry(e), _) if e.version.stamp <= stamp);
+        self.all.iter().filter(|(_, rumor)| old(rumor)).map(|(number, _)| *number).collect()
     }
 
     /// Whether the rumor about this subject is the record with this ID.
     pub fn carries(&self, subject: Subject<'_>, id: RumorId) -> bool {
-        self.about(subject).is_some_and(|number| self.by_id.get(&id) == Some(&number))
+        self.find_by_subject(subject).is_some_and(|number| self.by_id.get(&id) == Some(&number))
     }
 
     pub fn get(&self, number: u64) -> Option<&Rumor> {
@@ -303,27 +302,27 @@ impl HotList {
     }
 
     /// The size of the unflushed records that will be sent in full, for members (0) or entries (1).
-    pub fn payload_waiting(&self, lane: usize) -> usize {
-        self.waiting_bytes[QUEUES[lane].0]
+    pub fn payload_waiting(&self, tree: usize) -> usize {
+        self.waiting_bytes[QUEUES[tree].0]
     }
 
     /// Whether any rumor awaits its first flush, for members (0) or entries (1).
-    pub fn is_waiting(&self, lane: usize) -> bool {
-        let (whole, ids) = QUEUES[lane];
-        !self.waiting[whole].is_empty()
+    pub fn is_waiting(&self, tree: usize) -> bool {
+        let (in_full, ids) = QUEUES[tree];
+        !self.waiting[in_full].is_empty()
             || !self.waiting[ids].is_empty()
-            || (lane == 0 && !self.waiting[CLAIMS].is_empty())
+            || (tree == 0 && !self.waiting[CLAIMS].is_empty())
     }
 
     /// The sequence numbers of the flushed rumors added at or before `before`, for members (0) or entries
     /// (1). They are ordered by kind (claims, member records, entries), then by fewest rounds, then by age.
-    pub fn for_tick(&self, lane: usize, before: Mono) -> Vec<u64> {
-        let kinds = if lane == 0 { CLAIM..=MEMBER } else { ENTRY..=ENTRY };
+    pub fn for_tick(&self, tree: usize, before: Mono) -> Vec<u64> {
+        let kinds = if tree == 0 { CLAIM..=MEMBER } else { ENTRY..=ENTRY };
         let mut chosen: Vec<(usize, u8, u64)> = kinds
             .flat_map(|kind| self.by_age[kind].iter().map(move |&number| (kind, number)))
             .filter_map(|(kind, number)| {
-                let hot = self.all.get(&number).filter(|hot| hot.flushed && hot.since <= before)?;
-                Some((kind, hot.rounds, number))
+                let rumor = self.all.get(&number).filter(|rumor| rumor.flushed && rumor.since <= before)?;
+                Some((kind, rumor.rounds, number))
             })
             .collect();
         chosen.sort_unstable();
@@ -331,7 +330,7 @@ impl HotList {
     }
 
     pub fn oldest_own_waiting(&self) -> Option<Mono> {
-        self.own_waiting.first().and_then(|number| self.all.get(number)).map(|hot| hot.since)
+        self.own_waiting.first().and_then(|number| self.all.get(number)).map(|rumor| rumor.since)
     }
 
     /// Whether any entry is hot.

@@ -34,8 +34,8 @@ use crate::roster::Roster;
 use crate::time::{Mono, Now, Stamp};
 use crate::wire::{HEADER_BYTES, Message, record_message_bytes};
 
-use content::{Content, WaitingParcel};
-use flush::Lane;
+use content::{PayloadBuilder, PendingPayload};
+use flush::FlushQueue;
 use hot::{HotList, Item, Rumor, Subject};
 use wants::Wants;
 
@@ -48,12 +48,12 @@ const PUSHED_SHARE: f64 = 0.7;
 /// Datagrams' worth of budget that flushes and ticks of entries leave for responses to WANTs, whose records
 /// are known to be missing. With 100 members, 400 updates/s, 100 kB/s and 5% loss, this reserve raises the
 /// share of completed updates from 92% to 100%.
-const RESERVED_FOR_ANSWERS: usize = 2;
+const RESERVED_FOR_RESPONSES: usize = 2;
 
 /// The messages of one datagram, and its destinations. It fits in [`Config::room`], and is already charged to
 /// the budget.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Parcel {
+pub struct DatagramPayload {
     /// The destinations, which all get the same messages. Never empty.
     pub to: Vec<MemberId>,
     pub messages: Vec<Message>,
@@ -65,15 +65,15 @@ pub struct Parcel {
 pub struct Rumors {
     gossip: Gossip,
     /// Maximum payload of a datagram.
-    room: usize,
+    max_payload: usize,
     /// Bytes charged for each datagram in addition to its payload.
     overhead: usize,
     hot: HotList,
-    lanes: [Lane; 2],
+    flush_queues: [FlushQueue; 2],
     wants: Wants,
     /// Responses to WANTs, already charged to the budget.
-    replies: VecDeque<Parcel>,
-    living: usize,
+    replies: VecDeque<DatagramPayload>,
+    live_count: usize,
     spread: Spread,
     /// The random phase of the ticks, chosen once when the first rumor is added.
     tick_phase: Option<Duration>,
@@ -82,7 +82,7 @@ pub struct Rumors {
     tick_peers: Vec<MemberId>,
     /// Whether the sender of the current datagram wants a SEEN for the rumors that were already known.
     sender_wants_feedback: bool,
-    shortage: Option<Shortage>,
+    backlog: Option<BacklogPeriod>,
     /// Counters for flushes, ticks, WANT and IHAVE.
     pub metrics: RumorMetrics,
 }
@@ -90,7 +90,7 @@ pub struct Rumors {
 /// A period in which rumors were repeatedly dropped, because bandwidth ran out or the hot list was full. It
 /// ends after [`BACKLOG_DELAY_MAX`] without a drop.
 #[derive(Clone, Copy)]
-struct Shortage {
+struct BacklogPeriod {
     since: Mono,
     latest: Mono,
 }
@@ -107,19 +107,19 @@ struct Spread {
 }
 
 impl Spread {
-    /// Chooses `levels` and `chance` so that a record is pushed about `share * living` times in total: f
+    /// Chooses `levels` and `chance` so that a record is pushed about `share * live_count` times in total: f
     /// times on the first hop, f^2 on the second, and so on. f is `flush_peers`, capped at the number of
     /// peers. `rounds` is ceil(ln N / 3) + 1.
-    fn new(living: usize, flush_peers: usize, share: f64) -> Spread {
-        let peers = flush_peers.min(living.saturating_sub(1)).max(1) as f64;
-        let mut left = share.max(0.0) * living as f64;
+    fn new(live_count: usize, flush_peers: usize, share: f64) -> Spread {
+        let peers = flush_peers.min(live_count.saturating_sub(1)).max(1) as f64;
+        let mut left = share.max(0.0) * live_count as f64;
         let (mut levels, mut level) = (0u8, peers);
         while left >= level && levels < 32 {
             left -= level;
             level *= peers;
             levels += 1;
         }
-        let rounds = (living.max(1) as f64).ln() / 3.0;
+        let rounds = (live_count.max(1) as f64).ln() / 3.0;
         Spread { levels, chance: (left / level).clamp(0.0, 1.0), rounds: rounds.ceil() as u8 + 1 }
     }
 }
@@ -129,20 +129,20 @@ impl Rumors {
     pub fn new(config: &Config) -> Rumors {
         Rumors {
             gossip: config.gossip,
-            room: config.room(),
+            max_payload: config.room(),
             overhead: HEADER_BYTES + config.seal_bytes + DATAGRAM_OVERHEAD,
             hot: HotList::new(&config.limits),
-            lanes: [Lane::new(Class::Members), Lane::new(Class::Entries)],
+            flush_queues: [FlushQueue::new(Class::Members), FlushQueue::new(Class::Entries)],
             wants: Wants::new(config.limits.wants_max, config.rtt_initial),
             replies: VecDeque::new(),
-            living: 1,
+            live_count: 1,
             spread: Spread::new(1, config.gossip.flush_peers, PUSHED_SHARE),
             tick_phase: None,
             tick_due: Mono::FAR,
             tick_number: 1,
             tick_peers: Vec::new(),
             sender_wants_feedback: false,
-            shortage: None,
+            backlog: None,
             metrics: RumorMetrics::default(),
         }
     }
@@ -174,7 +174,7 @@ impl Rumors {
         own: bool,
         rng: &mut Rng,
     ) -> bool {
-        if own && !self.hot.has_room_for_own(Subject::Entry(&entry.key)) {
+        if own && !self.hot.has_capacity_for_own(Subject::Entry(&entry.key)) {
             self.drop_entry(&entry.key);
             self.metrics.unflushed_dropped += 1;
             return false;
@@ -184,25 +184,25 @@ impl Rumors {
     }
 
     fn put_record(&mut self, now: Now, record: Record, id: RumorId, hop: u8, own: bool, rng: &mut Rng) {
-        let whole = match self.gossip.mode {
+        let in_full = match self.gossip.mode {
             Mode::Push => true,
             Mode::Pull => false,
             Mode::PushPull => {
                 hop < self.spread.levels || (hop == self.spread.levels && rng.chance(self.spread.chance))
             }
         };
-        let (lane, bytes) = (record.tree() as usize, record_message_bytes(&record));
-        let large = bytes > self.room;
-        let hot = Rumor::new(Item::Record(record, id), now.mono);
+        let (tree, bytes) = (record.tree() as usize, record_message_bytes(&record));
+        let large = bytes > self.max_payload;
+        let rumor = Rumor::new(Item::Record(record, id), now.mono);
         let bytes = bytes as u32;
-        self.insert(now, Rumor { hop, bytes, large, whole: whole && !large, own, ..hot }, lane, rng);
+        self.insert(now, Rumor { hop, bytes, large, in_full: in_full && !large, own, ..rumor }, tree, rng);
     }
 
-    fn insert(&mut self, now: Now, hot: Rumor, lane: usize, rng: &mut Rng) {
-        let dropped = self.hot.insert(hot);
-        self.record_shortage(now.mono, dropped);
+    fn insert(&mut self, now: Now, rumor: Rumor, tree: usize, rng: &mut Rng) {
+        let dropped = self.hot.insert(rumor);
+        self.record_backlog(now.mono, dropped);
         self.metrics.hot_dropped += dropped;
-        self.lanes[lane].schedule(now.mono, rng);
+        self.flush_queues[tree].schedule(now.mono, rng);
         let interval = self.gossip.interval;
         let phase = *self.tick_phase.get_or_insert_with(|| rng.up_to(interval));
         if self.tick_due == Mono::FAR {
@@ -212,19 +212,19 @@ impl Rumors {
 
     /// Records that `count` rumors were dropped or not sent, because bandwidth ran out or the hot list was
     /// full.
-    fn record_shortage(&mut self, now: Mono, count: u64) {
+    fn record_backlog(&mut self, now: Mono, count: u64) {
         if count > 0 {
             let since = self
-                .shortage
-                .filter(|shortage| now.since(shortage.latest) <= BACKLOG_DELAY_MAX)
+                .backlog
+                .filter(|backlog| now.since(backlog.latest) <= BACKLOG_DELAY_MAX)
                 .map_or(now, |s| s.since);
-            self.shortage = Some(Shortage { since, latest: now });
+            self.backlog = Some(BacklogPeriod { since, latest: now });
         }
     }
 
     /// Stops gossiping the claim about `id`.
     pub fn drop_claim(&mut self, id: MemberId) {
-        self.hot.remove_about(Subject::Claim(id));
+        self.hot.remove_by_subject(Subject::Claim(id));
     }
 
     /// Stops gossiping the entries stamped at or before `stamp` (`S7`).
@@ -239,7 +239,7 @@ impl Rumors {
     /// The old version can no longer be sent, so peers would keep requesting it. Each WANT extends a rumor by
     /// a round (`R3`), so it would stay hot forever.
     pub fn drop_entry(&mut self, key: &Key) {
-        self.hot.remove_about(Subject::Entry(key));
+        self.hot.remove_by_subject(Subject::Entry(key));
     }
 
     /// Stops gossiping the member record with this name, unless its ID is `id`. See [`Rumors::drop_entry`]
@@ -247,7 +247,7 @@ impl Rumors {
     pub fn drop_member(&mut self, name: &Arc<str>, id: RumorId) {
         let subject = Subject::Member(name);
         if !self.hot.carries(subject, id) {
-            self.hot.remove_about(subject);
+            self.hot.remove_by_subject(subject);
         }
     }
 
@@ -261,7 +261,7 @@ impl Rumors {
 
     /// Stops requesting a record that has arrived, whether or not it was new.
     pub fn handle_arrived(&mut self, _now: Now, id: RumorId) {
-        self.wants.stop_asking(id);
+        self.wants.cancel(id);
     }
 
     /// Whether peers should report with SEEN which of this member's rumors they already knew.
@@ -290,8 +290,8 @@ impl Rumors {
     pub fn handle_seen(&mut self, _now: Now, ids: &[RumorId]) {
         if self.wants_feedback() {
             for id in ids {
-                if let Some(hot) = self.hot.by_id_mut(*id) {
-                    hot.seen = hot.seen.saturating_add(1);
+                if let Some(rumor) = self.hot.by_id_mut(*id) {
+                    rumor.seen = rumor.seen.saturating_add(1);
                 }
             }
         }
@@ -307,44 +307,48 @@ impl Rumors {
         budget: &mut Budget,
         find: &mut dyn FnMut(RumorId) -> Option<Record>,
     ) {
-        let mut contents = [Content::new(self.room), Content::new(self.room)];
+        let mut contents = [PayloadBuilder::new(self.max_payload), PayloadBuilder::new(self.max_payload)];
         let mut answered = BTreeSet::new();
         let tick = self.tick_number;
         for &id in ids.iter().filter(|&&id| answered.insert(id)) {
-            let hot = self.hot.by_id_mut(id).and_then(|hot| {
-                hot.count_want(tick);
-                hot.as_record().map(|record| (hot.hop, record))
+            let rumor = self.hot.by_id_mut(id).and_then(|rumor| {
+                rumor.count_want(tick);
+                rumor.as_record().map(|record| (rumor.hop, record))
             });
-            let Some((hop, record)) = hot.or_else(|| find(id).map(|record| (HOP_REQUESTED, record))) else {
+            let Some((hop, record)) = rumor.or_else(|| find(id).map(|record| (HOP_REQUESTED, record))) else {
                 continue;
             };
-            let lane = record.tree() as usize;
+            let tree = record.tree() as usize;
             let bytes = record_message_bytes(&record);
-            if bytes > self.room {
+            if bytes > self.max_payload {
                 continue;
             }
-            if !contents[lane].fits_record(bytes) {
-                let full = std::mem::replace(&mut contents[lane], Content::new(self.room));
-                self.reply(now, from, lane, full, budget);
+            if !contents[tree].fits_record(bytes) {
+                let full = std::mem::replace(&mut contents[tree], PayloadBuilder::new(self.max_payload));
+                self.reply(now, from, tree, full, budget);
             }
-            contents[lane].add_record(hop, record, bytes);
+            contents[tree].add_record(hop, record, bytes);
         }
-        for (lane, content) in contents.into_iter().enumerate() {
-            self.reply(now, from, lane, content, budget);
+        for (tree, content) in contents.into_iter().enumerate() {
+            self.reply(now, from, tree, content, budget);
         }
     }
 
-    fn reply(&mut self, now: Now, to: MemberId, lane: usize, content: Content, budget: &mut Budget) {
+    fn reply(&mut self, now: Now, to: MemberId, tree: usize, content: PayloadBuilder, budget: &mut Budget) {
         if content.is_empty() {
             return;
         }
-        let class = self.lanes[lane].class;
+        let class = self.flush_queues[tree].class;
         let records = content.records() as u64;
         if budget.try_spend(now.mono, class, content.bytes + self.overhead) {
             self.metrics.records_sent += records;
-            self.replies.push_back(Parcel { to: vec![to], messages: content.into_messages(), class });
+            self.replies.push_back(DatagramPayload {
+                to: vec![to],
+                messages: content.into_messages(),
+                class,
+            });
         } else {
-            self.record_shortage(now.mono, records);
+            self.record_backlog(now.mono, records);
             self.metrics.wants_unanswered += records;
         }
     }
@@ -357,9 +361,9 @@ impl Rumors {
     /// When to next call [`Rumors::handle_timeout`] and [`Rumors::poll_datagram`]: for a flush, a tick, a
     /// WANT retry, or a budget refill.
     pub fn deadline(&self) -> Mono {
-        let lanes = self.lanes.iter().map(Lane::deadline).min().unwrap_or(Mono::FAR);
-        let asks = if self.wants.outbox_is_empty() { Mono::FAR } else { self.wants.tokens_at };
-        lanes.min(asks).min(self.wants.deadline()).min(self.tick_due)
+        let flush_queues = self.flush_queues.iter().map(FlushQueue::deadline).min().unwrap_or(Mono::FAR);
+        let requests = if self.wants.outbox_is_empty() { Mono::FAR } else { self.wants.tokens_at };
+        flush_queues.min(requests).min(self.wants.deadline()).min(self.tick_due)
     }
 
     /// Retries overdue WANTs (`R4`). Due flushes and ticks are sent by the next [`Rumors::poll_datagram`].
@@ -374,33 +378,33 @@ impl Rumors {
         roster: &Roster,
         budget: &mut Budget,
         rng: &mut Rng,
-    ) -> Option<Parcel> {
-        if roster.living() != self.living {
-            self.living = roster.living();
-            self.spread = Spread::new(self.living, self.gossip.flush_peers, PUSHED_SHARE);
+    ) -> Option<DatagramPayload> {
+        if roster.living() != self.live_count {
+            self.live_count = roster.living();
+            self.spread = Spread::new(self.live_count, self.gossip.flush_peers, PUSHED_SHARE);
         }
         if let Some(reply) = self.replies.pop_front() {
             return Some(reply);
         }
-        if let Some(parcel) = self.poll_wants(now.mono, budget) {
-            return Some(parcel);
+        if let Some(datagram) = self.poll_wants(now.mono, budget) {
+            return Some(datagram);
         }
         if now.mono >= self.tick_due {
             self.start_tick(now.mono, roster, rng);
         }
-        let [members, entries] = &mut self.lanes;
+        let [members, entries] = &mut self.flush_queues;
         if entries.is_due(now.mono) {
             members.bring_forward(now.mono);
         }
-        for lane in 0..self.lanes.len() {
-            if let Some(parcel) = self.poll_lane(lane, now.mono, roster, budget, rng) {
-                return Some(parcel);
+        for tree in 0..self.flush_queues.len() {
+            if let Some(datagram) = self.poll_queue(tree, now.mono, roster, budget, rng) {
+                return Some(datagram);
             }
         }
         None
     }
 
-    fn poll_wants(&mut self, now: Mono, budget: &mut Budget) -> Option<Parcel> {
+    fn poll_wants(&mut self, now: Mono, budget: &mut Budget) -> Option<DatagramPayload> {
         if self.wants.outbox_is_empty() {
             return None;
         }
@@ -411,32 +415,32 @@ impl Rumors {
             self.wants.tokens_at = budget.available_at(now, Class::Entries, least);
             return None;
         }
-        let asks = self.wants.poll(self.room.min(available - self.overhead))?;
-        budget.spend(now, Class::Entries, asks.bytes + self.overhead);
-        self.metrics.wants_sent += asks.wanted as u64;
-        Some(Parcel { to: vec![asks.to], messages: asks.messages, class: Class::Entries })
+        let requests = self.wants.poll(self.max_payload.min(available - self.overhead))?;
+        budget.spend(now, Class::Entries, requests.bytes + self.overhead);
+        self.metrics.wants_sent += requests.wanted as u64;
+        Some(DatagramPayload { to: vec![requests.to], messages: requests.messages, class: Class::Entries })
     }
 
-    fn poll_lane(
+    fn poll_queue(
         &mut self,
-        lane: usize,
+        tree: usize,
         now: Mono,
         roster: &Roster,
         budget: &mut Budget,
         rng: &mut Rng,
-    ) -> Option<Parcel> {
+    ) -> Option<DatagramPayload> {
         loop {
-            let mut pending = match self.lanes[lane].pending.take() {
+            let mut pending = match self.flush_queues[tree].pending.take() {
                 Some(pending) => pending,
                 None => {
-                    let flush = self.flush_is_ready(lane, now, roster, rng);
-                    let state = &mut self.lanes[lane];
+                    let flush = self.flush_is_ready(tree, now, roster, rng);
+                    let state = &mut self.flush_queues[tree];
                     // Alternate between flushes and ticks, so that neither starves the other when bandwidth
                     // is short.
                     state.built_tick_last = !state.tick.is_empty() && (!flush || !state.built_tick_last);
                     match state.built_tick_last {
-                        true => self.build_tick(lane, now, budget),
-                        false if flush => self.build_flush(lane, now, budget, rng),
+                        true => self.build_tick(tree, now, budget),
+                        false if flush => self.build_flush(tree, now, budget, rng),
                         false => return None,
                     }
                 }
@@ -447,12 +451,13 @@ impl Rumors {
             }
             let bytes = pending.content.bytes + self.overhead;
             let mut paid = 0;
-            let keep = if lane == 1 { RESERVED_FOR_ANSWERS * (self.room + self.overhead) } else { 0 };
+            let keep =
+                if tree == 1 { RESERVED_FOR_RESPONSES * (self.max_payload + self.overhead) } else { 0 };
             while paid < pending.to.len() && budget.try_spend_keeping(now, pending.class, bytes, keep) {
                 paid += 1;
             }
             if paid == 0 {
-                let state = &mut self.lanes[lane];
+                let state = &mut self.flush_queues[tree];
                 state.tokens_at = budget.available_at(now, pending.class, bytes + keep);
                 state.stalled = true;
                 state.pending = Some(pending);
@@ -463,12 +468,18 @@ impl Rumors {
             self.metrics.ids_sent += ids * paid as u64;
             let class = pending.class;
             if paid == pending.to.len() {
-                return Some(Parcel { to: pending.to, messages: pending.content.into_messages(), class });
+                return Some(DatagramPayload {
+                    to: pending.to,
+                    messages: pending.content.into_messages(),
+                    class,
+                });
             }
             let rest = pending.to.split_off(paid);
-            let parcel = Parcel { to: pending.to, messages: pending.content.clone().into_messages(), class };
-            self.lanes[lane].pending = Some(WaitingParcel { to: rest, content: pending.content, class });
-            return Some(parcel);
+            let datagram =
+                DatagramPayload { to: pending.to, messages: pending.content.clone().into_messages(), class };
+            self.flush_queues[tree].pending =
+                Some(PendingPayload { to: rest, content: pending.content, class });
+            return Some(datagram);
         }
     }
 
@@ -476,11 +487,11 @@ impl Rumors {
     /// write has awaited its first flush for over [`BACKLOG_DELAY_MAX`], or if WANTs have gone unanswered or
     /// rumors have been evicted for that long.
     pub fn backlogged(&self, now: Now) -> bool {
-        let lasting_shortage = self.shortage.is_some_and(|shortage| {
-            shortage.latest.since(shortage.since) > BACKLOG_DELAY_MAX
-                && now.mono.since(shortage.latest) <= BACKLOG_DELAY_MAX
+        let is_persistent = self.backlog.is_some_and(|backlog| {
+            backlog.latest.since(backlog.since) > BACKLOG_DELAY_MAX
+                && now.mono.since(backlog.latest) <= BACKLOG_DELAY_MAX
         });
-        lasting_shortage || self.backlog_age(now) > BACKLOG_DELAY_MAX
+        is_persistent || self.backlog_age(now) > BACKLOG_DELAY_MAX
     }
 
     /// How long the oldest local write has awaited its first flush, or zero if there is none.

@@ -9,7 +9,7 @@ use crate::member::{Accuser, Incarnation, Liveness};
 use crate::record::RecordHasher;
 use crate::wire::{self, Framing, HOP_COLD, message_bytes};
 
-struct Bench {
+struct Harness {
     rumors: Rumors,
     roster: Roster,
     budget: Budget,
@@ -18,49 +18,50 @@ struct Bench {
     config: Config,
 }
 
-fn bench_of(config: Config, living: u64) -> Bench {
-    let mut bench = Bench {
+fn harness_with(config: Config, live_count: u64) -> Harness {
+    let mut harness = Harness {
         rumors: Rumors::new(&config),
-        roster: roster(0, living),
+        roster: roster(0, live_count),
         budget: Budget::new(config.datagram_rate(), Mono(0)),
         rng: Rng::from_number(5),
         hasher: RecordHasher::new("test"),
         config,
     };
-    assert!(bench.poll(at(0)).is_empty());
-    bench
+    assert!(harness.poll(at(0)).is_empty());
+    harness
 }
 
-fn bench() -> Bench {
-    bench_of(Config::lan(), 100)
+fn harness() -> Harness {
+    harness_with(Config::lan(), 100)
 }
 
-impl Bench {
+impl Harness {
     /// Returns all datagrams that are due now, and checks that each one fits and encodes.
-    fn poll(&mut self, now: Now) -> Vec<Parcel> {
-        let mut parcels = Vec::new();
-        while let Some(parcel) = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng)
+    fn poll(&mut self, now: Now) -> Vec<DatagramPayload> {
+        let mut sent_datagrams = Vec::new();
+        while let Some(datagram) =
+            self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng)
         {
             let mut bytes = Vec::new();
-            for message in &parcel.messages {
+            for message in &datagram.messages {
                 assert!(wire::encode_message(message, &mut bytes, Framing::Datagram));
             }
-            assert_eq!(bytes.len(), parcel.messages.iter().map(message_bytes).sum::<usize>());
-            assert!(bytes.len() <= self.config.room() && !parcel.to.contains(&MemberId(1)));
-            assert_eq!(parcel.to.iter().collect::<BTreeSet<_>>().len(), parcel.to.len());
-            parcels.push(parcel);
+            assert_eq!(bytes.len(), datagram.messages.iter().map(message_bytes).sum::<usize>());
+            assert!(bytes.len() <= self.config.room() && !datagram.to.contains(&MemberId(1)));
+            assert_eq!(datagram.to.iter().collect::<BTreeSet<_>>().len(), datagram.to.len());
+            sent_datagrams.push(datagram);
         }
         assert!(self.rumors.deadline() > now.mono, "what is due has left");
-        parcels
+        sent_datagrams
     }
 
     /// Runs the timers until `until`, and returns each datagram with its send time in ms.
-    fn run(&mut self, until: Now) -> Vec<(f64, Parcel)> {
+    fn run(&mut self, until: Now) -> Vec<(f64, DatagramPayload)> {
         let mut all = Vec::new();
         while self.rumors.deadline() <= until.mono {
             let now = at(self.rumors.deadline().0.div_ceil(1000));
             self.rumors.handle_timeout(now, &self.roster, &mut self.rng);
-            all.extend(self.poll(now).into_iter().map(|parcel| (now.mono.0 as f64 / 1e6, parcel)));
+            all.extend(self.poll(now).into_iter().map(|datagram| (now.mono.0 as f64 / 1e6, datagram)));
         }
         all
     }
@@ -86,14 +87,14 @@ fn suspicion(id: u64) -> Claim {
     Claim { id: MemberId(id), incarnation: Incarnation(0), liveness: Liveness::Suspect, accusers }
 }
 
-fn whole(parcels: &[(f64, Parcel)]) -> usize {
+fn full_records(sent_datagrams: &[(f64, DatagramPayload)]) -> usize {
     let is = |m: &&Message| matches!(m, Message::Record { .. });
-    parcels.iter().map(|(_, p)| p.to.len() * p.messages.iter().filter(is).count()).sum()
+    sent_datagrams.iter().map(|(_, p)| p.to.len() * p.messages.iter().filter(is).count()).sum()
 }
 
-fn ids(parcels: &[(f64, Parcel)]) -> usize {
+fn ids(sent_datagrams: &[(f64, DatagramPayload)]) -> usize {
     let count = |m: &Message| if let Message::IHave { ids, .. } = m { ids.len() } else { 0 };
-    parcels.iter().map(|(_, p)| p.to.len() * p.messages.iter().map(count).sum::<usize>()).sum()
+    sent_datagrams.iter().map(|(_, p)| p.to.len() * p.messages.iter().map(count).sum::<usize>()).sum()
 }
 
 #[test]
@@ -115,14 +116,14 @@ fn payload_levels_spend_seven_tenths_of_n() {
 
 #[test]
 fn own_news_is_flushed_whole_to_four_and_then_announced_r_times_to_three() {
-    let mut b = bench();
+    let mut b = harness();
     b.put(at(1_000_000), &entry("k", 1), 0, true);
     let all = b.run(at(3_000_000));
     let (first, rest) = all.split_first().unwrap();
     assert!((1000.0..1005.1).contains(&first.0) && first.1.to.len() == 4 && first.1.class == Class::Entries);
     assert!(matches!(first.1.messages.as_slice(), [Message::Record { hop: 0, .. }]));
     assert_eq!(rest.len(), 3, "R = 3");
-    assert!(rest.iter().all(|(_, p)| p.to.len() == 3) && ids(rest) == 9 && whole(rest) == 0);
+    assert!(rest.iter().all(|(_, p)| p.to.len() == 3) && ids(rest) == 9 && full_records(rest) == 0);
     assert!(rest.first().unwrap().0 - 1000.0 >= 50.0, "not within 50 ms of birth");
     assert!(rest.windows(2).all(|w| (w[1].0 - w[0].0 - 200.0).abs() < 0.01));
     assert_eq!((b.rumors.hot(), b.rumors.deadline()), (0, Mono::FAR));
@@ -131,21 +132,21 @@ fn own_news_is_flushed_whole_to_four_and_then_announced_r_times_to_three() {
 #[test]
 fn far_hops_and_sessions_announce_ids_only() {
     for hop in [3, 150, HOP_COLD] {
-        let mut b = bench();
+        let mut b = harness();
         b.put(at(0), &entry("k", 1), hop, false);
         let all = b.run(at(3_000_000));
-        assert_eq!((whole(&all), ids(&all)), (0, 4 + 9));
+        assert_eq!((full_records(&all), ids(&all)), (0, 4 + 9));
     }
 }
 
 #[test]
 fn flushes_keep_their_gap() {
-    let mut b = bench();
+    let mut b = harness();
     let mut flushes = BTreeSet::new();
     for ms in 0..100u64 {
         b.put(at(ms * 1000), &entry(&format!("k{ms}"), 1), 0, true);
-        for (time, parcel) in b.run(at(ms * 1000 + 999)) {
-            if parcel.to.len() == 4 {
+        for (time, datagram) in b.run(at(ms * 1000 + 999)) {
+            if datagram.to.len() == 4 {
                 flushes.insert((time * 1000.0) as u64);
             }
         }
@@ -157,7 +158,7 @@ fn flushes_keep_their_gap() {
 
 #[test]
 fn newer_replaces_older_and_starts_anew() {
-    let mut b = bench();
+    let mut b = harness();
     b.put(at(0), &entry("k", 1), 0, true);
     b.run(at(500_000));
     assert!(b.knows(b.hasher.entry_rumor(&entry("k", 1))));
@@ -165,7 +166,7 @@ fn newer_replaces_older_and_starts_anew() {
     assert_eq!(b.rumors.hot(), 1);
     assert!(!b.knows(b.hasher.entry_rumor(&entry("k", 1))));
     let all = b.run(at(3_000_000));
-    assert_eq!((whole(&all), ids(&all)), (4, 9));
+    assert_eq!((full_records(&all), ids(&all)), (4, 9));
     for round in 0..3 {
         b.rumors.put_claim(at(3_000_000 + round), suspicion(7), &mut b.rng);
     }
@@ -180,7 +181,7 @@ fn claims_travel_whole_in_every_mode_and_before_records() {
     for mode in [Mode::Push, Mode::Pull, Mode::PushPull] {
         let mut config = Config::lan();
         config.gossip.mode = mode;
-        let mut b = bench_of(config, 100);
+        let mut b = harness_with(config, 100);
         let record = member(50);
         b.rumors.put_member(
             at(0),
@@ -205,32 +206,33 @@ fn claims_travel_whole_in_every_mode_and_before_records() {
             Mode::Pull => (0, 2 * 13),
             Mode::PushPull => (2 * 4, 2 * 9),
         };
-        assert_eq!((whole(&all), ids(&all)), expected, "{mode:?}");
+        assert_eq!((full_records(&all), ids(&all)), expected, "{mode:?}");
     }
 }
 
 #[test]
 fn much_payload_is_striped() {
-    let mut b = bench_of(Config { datagram_bytes_per_second_max: 10_000_000, ..Config::lan() }, 100);
+    let mut b = harness_with(Config { datagram_bytes_per_second_max: 10_000_000, ..Config::lan() }, 100);
     for i in 0..110 {
         b.put(at(0), &entry(&format!("k{i}"), 1), 0, true);
     }
     b.put(at(0), &entry("cold", 1), HOP_COLD, false);
-    let parcels = b.run(at(10_000));
-    let records = |p: &Parcel| p.messages.iter().filter(|m| matches!(m, Message::Record { .. })).count();
-    let striped = parcels.iter().filter(|(_, p)| p.to.len() == 1).count();
-    assert_eq!(parcels.iter().map(|(_, p)| records(p)).sum::<usize>(), 110);
-    assert!(striped >= 9 && parcels.len() <= striped + 2, "{striped} of {}", parcels.len());
-    assert!(parcels.iter().all(|(_, p)| p.to.len() == 4 || records(p) == 11));
-    assert_eq!(ids(&parcels), 4, "an id goes to four all the same");
+    let sent_datagrams = b.run(at(10_000));
+    let records =
+        |p: &DatagramPayload| p.messages.iter().filter(|m| matches!(m, Message::Record { .. })).count();
+    let striped = sent_datagrams.iter().filter(|(_, p)| p.to.len() == 1).count();
+    assert_eq!(sent_datagrams.iter().map(|(_, p)| records(p)).sum::<usize>(), 110);
+    assert!(striped >= 9 && sent_datagrams.len() <= striped + 2, "{striped} of {}", sent_datagrams.len());
+    assert!(sent_datagrams.iter().all(|(_, p)| p.to.len() == 4 || records(p) == 11));
+    assert_eq!(ids(&sent_datagrams), 4, "an id goes to four all the same");
 }
 
 #[test]
 fn refused_answers_and_overflow_are_a_backlog_if_they_last_a_second() {
-    let mut b = bench_of(Config { bytes_per_second_max: 10_000, ..Config::lan() }, 100);
+    let mut b = harness_with(Config { bytes_per_second_max: 10_000, ..Config::lan() }, 100);
     let stored = [entry("stored", 1)];
     let ids = [b.hasher.entry_rumor(&stored[0])];
-    let exhaust_and_ask = |b: &mut Bench, ms: u64| {
+    let exhaust_and_ask = |b: &mut Harness, ms: u64| {
         b.budget.spend(at(ms * 1_000).mono, Class::Members, 10_000);
         b.want(at(ms * 1_000), &ids, &stored);
         b.rumors.backlogged(at(ms * 1_000))
@@ -241,7 +243,7 @@ fn refused_answers_and_overflow_are_a_backlog_if_they_last_a_second() {
     assert!(b.rumors.backlogged(at(2_000_000)) && !b.rumors.backlogged(at(2_200_000)), "it ends");
     assert!(!exhaust_and_ask(&mut b, 5_000), "and begins anew");
     let limits = crate::config::Limits { hot_entries_max: 10, ..Config::lan().limits };
-    let mut b = bench_of(Config { limits, ..Config::lan() }, 100);
+    let mut b = harness_with(Config { limits, ..Config::lan() }, 100);
     for i in 0..150 {
         b.put(at(i * 10_000), &entry(&format!("k{i}"), 1), 9, false);
     }
@@ -250,7 +252,7 @@ fn refused_answers_and_overflow_are_a_backlog_if_they_last_a_second() {
 
 #[test]
 fn what_was_replaced_by_no_rumor_leaves_the_hot_list_and_is_asked_for_by_nobody() {
-    let mut b = bench();
+    let mut b = harness();
     let old = entry("k", 1);
     b.put(at(0), &old, 0, true);
     b.run(at(10_000));
@@ -262,13 +264,13 @@ fn what_was_replaced_by_no_rumor_leaves_the_hot_list_and_is_asked_for_by_nobody(
 
 #[test]
 fn what_does_not_fit_a_datagram_is_only_announced() {
-    let mut b = bench();
+    let mut b = harness();
     let large = Arc::new(Entry { value: vec![1; 5_000].into(), ..(*entry("big", 1)).clone() });
     b.put(at(0), &large, 0, true);
     let all = b.run(at(2_000_000));
     assert!(!all.is_empty());
-    for (_, parcel) in &all {
-        assert!(matches!(parcel.messages.as_slice(), [Message::IHave { large: true, repair: false, .. }]));
+    for (_, datagram) in &all {
+        assert!(matches!(datagram.messages.as_slice(), [Message::IHave { large: true, repair: false, .. }]));
     }
     b.want(at(2_000_000), &[b.hasher.entry_rumor(&large)], std::slice::from_ref(&large));
     assert!(b.poll(at(2_000_000)).is_empty());
@@ -276,7 +278,7 @@ fn what_does_not_fit_a_datagram_is_only_announced() {
 
 #[test]
 fn a_want_is_answered_from_the_hot_list_or_the_store_and_keeps_a_rumor_alive() {
-    let mut b = bench();
+    let mut b = harness();
     let (hot, cold) = (entry("hot", 1), entry("cold", 1));
     b.put(at(0), &hot, 2, false);
     let wanted = [b.hasher.entry_rumor(&hot), b.hasher.entry_rumor(&cold), RumorId { bucket: 1, tag: 1 }];
@@ -304,18 +306,19 @@ fn a_want_is_answered_from_the_hot_list_or_the_store_and_keeps_a_rumor_alive() {
 
 #[test]
 fn wants_are_repeated_to_the_latest_announcer_and_then_forgotten() {
-    let mut b = bench();
+    let mut b = harness();
     b.rumors.set_rtt(Duration::from_millis(10));
     let id = RumorId { bucket: 3, tag: 4 };
     b.rumors.handle_ihave(at(0), MemberId(5), &[id, id]);
-    let asked =
-        |all: &[(f64, Parcel)]| -> Vec<(f64, u64)> { all.iter().map(|(t, p)| (*t, p.to[0].0)).collect() };
+    let requested = |all: &[(f64, DatagramPayload)]| -> Vec<(f64, u64)> {
+        all.iter().map(|(t, p)| (*t, p.to[0].0)).collect()
+    };
     let first = b.poll(at(0));
     assert_eq!(first.len(), 1);
     assert_eq!(first[0].messages, [Message::Want { repair: false, large: false, ids: vec![id] }]);
     b.rumors.handle_ihave(at(10_000), MemberId(6), &[id]);
     assert!(b.poll(at(10_000)).is_empty(), "one WANT at a time");
-    assert_eq!(asked(&b.run(at(1_000_000))), [(31.0, 6), (62.0, 6), (93.0, 6)]);
+    assert_eq!(requested(&b.run(at(1_000_000))), [(31.0, 6), (62.0, 6), (93.0, 6)]);
     assert_eq!((b.rumors.wants.pending.len(), b.rumors.metrics.wants_given_up), (0, 1));
 
     b.rumors.handle_ihave(at(1_000_000), MemberId(5), &[id]);
@@ -330,7 +333,7 @@ fn wants_are_repeated_to_the_latest_announcer_and_then_forgotten() {
 
 #[test]
 fn without_tokens_entries_wait_but_members_do_not() {
-    let mut b = bench_of(Config { bytes_per_second_max: 20_000, ..Config::lan() }, 100);
+    let mut b = harness_with(Config { bytes_per_second_max: 20_000, ..Config::lan() }, 100);
     for i in 0..5_000 {
         let put = b.put(at(0), &entry(&format!("k{i}"), 1), 0, true);
         assert_eq!(put, i < 4_096);
@@ -355,16 +358,16 @@ fn without_tokens_entries_wait_but_members_do_not() {
 
 #[test]
 fn the_smallest_budget_still_moves_full_datagrams() {
-    let mut b = bench_of(Config { bytes_per_second_max: 10_000, ..Config::lan() }, 100);
+    let mut b = harness_with(Config { bytes_per_second_max: 10_000, ..Config::lan() }, 100);
     let big = Arc::new(Entry { value: vec![1; 1_130].into(), ..(*entry("big", 1)).clone() });
     b.put(at(0), &big, 0, true);
     let all = b.run(at(10_000_000));
-    assert_eq!(whole(&all), 4);
+    assert_eq!(full_records(&all), 4);
 }
 
 #[test]
 fn received_entries_beyond_the_cap_leave_the_hot_list_oldest_first() {
-    let mut b = bench_of(Config { bytes_per_second_max: 10_000, ..Config::lan() }, 100);
+    let mut b = harness_with(Config { bytes_per_second_max: 10_000, ..Config::lan() }, 100);
     for i in 0..5_000u64 {
         b.put(at(i), &entry(&format!("k{i}"), 1), 1, false);
     }
@@ -375,7 +378,7 @@ fn received_entries_beyond_the_cap_leave_the_hot_list_oldest_first() {
 
 #[test]
 fn alone_nothing_leaves_and_nothing_stays_hot() {
-    let mut b = bench_of(Config::lan(), 1);
+    let mut b = harness_with(Config::lan(), 1);
     for i in 0..3_000 {
         b.put(at(0), &entry(&format!("k{i}"), 1), 0, true);
     }
@@ -388,7 +391,7 @@ fn alone_nothing_leaves_and_nothing_stays_hot() {
 fn with_feedback_useless_contacts_cool_a_rumor_and_useful_ones_keep_it() {
     let mut config = Config::lan();
     config.gossip.interest = Interest::Demers { feedback: true, loss: Loss::Counter, k: 2 };
-    let mut b = bench_of(config, 100);
+    let mut b = harness_with(config, 100);
     let news = entry("k", 1);
     let id = b.hasher.entry_rumor(&news);
     b.put(at(0), &news, 0, true);
@@ -411,8 +414,11 @@ fn with_feedback_useless_contacts_cool_a_rumor_and_useful_ones_keep_it() {
     b.rumors.set_sender_feedback(true);
     b.rumors.handle_known_ids(MemberId(4), &[id]);
     b.rumors.handle_known_record(MemberId(4), id);
-    let told = b.poll(at(3_000_000));
-    assert_eq!((told.len(), &told[0].messages[..]), (1, &[Message::Seen(vec![id, id])][..]));
+    let feedback_sent = b.poll(at(3_000_000));
+    assert_eq!(
+        (feedback_sent.len(), &feedback_sent[0].messages[..]),
+        (1, &[Message::Seen(vec![id, id])][..])
+    );
     // A rumor goes cold even if no feedback ever arrives.
     b.put(at(3_000_000), &entry("k", 2), 0, true);
     b.run(at(20_000_000));

@@ -29,10 +29,10 @@ pub(super) fn member(number: u64) -> Member {
     }
 }
 
-pub(super) fn roster(me: u64, living: u64) -> Roster {
+pub(super) fn roster(me: u64, live_count: u64) -> Roster {
     let mut roster =
         Roster::new(RecordHasher::new("test"), member(me), 7, 16_384, Duration::from_secs(86_400));
-    for other in (0..living).filter(|&other| other != me) {
+    for other in (0..live_count).filter(|&other| other != me) {
         roster.merge(at(0), &member(other));
     }
     roster
@@ -55,7 +55,7 @@ pub(super) fn entry(key: &str, version: u64) -> Arc<Entry> {
     })
 }
 
-struct Site {
+struct TestMember {
     rumors: Rumors,
     roster: Roster,
     budget: Budget,
@@ -64,7 +64,7 @@ struct Site {
     timer: Mono,
 }
 
-enum Happens {
+enum Event {
     Arrival { to: usize, from: MemberId, messages: Vec<Message> },
     Timer { site: usize },
     Write { site: usize, count: usize },
@@ -72,9 +72,9 @@ enum Happens {
 }
 
 struct Cluster {
-    sites: Vec<Site>,
+    sites: Vec<TestMember>,
     agenda: BinaryHeap<Reverse<(Mono, usize)>>,
-    what: BTreeMap<usize, Happens>,
+    events: BTreeMap<usize, Event>,
     planned: usize,
     loss: f64,
     rng: Rng,
@@ -91,7 +91,7 @@ struct Cluster {
 
 impl Cluster {
     fn new(n: usize, loss: f64, config: &Config, seed: u64) -> Cluster {
-        let site = |me: usize| Site {
+        let site = |me: usize| TestMember {
             rumors: Rumors::new(config),
             roster: roster(me as u64, n as u64),
             budget: Budget::new(config.datagram_rate(), Mono(0)),
@@ -102,7 +102,7 @@ impl Cluster {
         let mut cluster = Cluster {
             sites: (0..n).map(site).collect(),
             agenda: BinaryHeap::new(),
-            what: BTreeMap::new(),
+            events: BTreeMap::new(),
             planned: 0,
             loss,
             rng: Rng::from_number(seed),
@@ -123,9 +123,9 @@ impl Cluster {
         cluster
     }
 
-    fn plan(&mut self, at: Mono, happens: Happens) {
+    fn plan(&mut self, at: Mono, event: Event) {
         self.planned += 1;
-        self.what.insert(self.planned, happens);
+        self.events.insert(self.planned, event);
         self.agenda.push(Reverse((at, self.planned)));
     }
 
@@ -133,22 +133,22 @@ impl Cluster {
         let now = self.now;
         loop {
             let s = &mut self.sites[site];
-            let Some(parcel) = s.rumors.poll_datagram(now, &s.roster, &mut s.budget, &mut self.rng) else {
+            let Some(datagram) = s.rumors.poll_datagram(now, &s.roster, &mut s.budget, &mut self.rng) else {
                 break;
             };
-            let bytes: usize = parcel.messages.iter().map(message_bytes).sum();
+            let bytes: usize = datagram.messages.iter().map(message_bytes).sum();
             assert!(bytes > 0 && bytes <= Config::lan().room(), "{bytes}");
-            assert!(!parcel.to.is_empty());
+            assert!(!datagram.to.is_empty());
             let from = s.roster.my_id();
-            for to in parcel.to {
+            for to in datagram.to {
                 let on_wire = (bytes + HEADER_BYTES + 24 + DATAGRAM_OVERHEAD) as u64;
                 self.bytes += on_wire;
                 self.datagrams += 1;
                 *self.seconds.entry((site, now.mono.0 / 1_000_000_000)).or_default() += on_wire;
                 if !self.rng.chance(self.loss) {
-                    let messages = parcel.messages.clone();
+                    let messages = datagram.messages.clone();
                     let at = now.mono + Duration::from_micros(300);
-                    self.plan(at, Happens::Arrival { to: to.0 as usize - 1, from, messages });
+                    self.plan(at, Event::Arrival { to: to.0 as usize - 1, from, messages });
                 }
             }
         }
@@ -156,7 +156,7 @@ impl Cluster {
         if deadline != Mono::FAR && (deadline < self.sites[site].timer || self.sites[site].timer <= now.mono)
         {
             self.sites[site].timer = deadline;
-            self.plan(deadline, Happens::Timer { site });
+            self.plan(deadline, Event::Timer { site });
         }
     }
 
@@ -229,17 +229,17 @@ impl Cluster {
 
     fn run(&mut self, until: Duration) {
         while let Some(Reverse((at, number))) = self.agenda.pop() {
-            let happens = self.what.remove(&number).unwrap();
+            let event = self.events.remove(&number).unwrap();
             if at.0 > until.as_nanos() as u64 {
                 break;
             }
             self.now = Now { mono: at, wall: Wall(at.0 / 1_000_000) };
-            let site = match happens {
-                Happens::Arrival { to, from, messages } => {
+            let site = match event {
+                Event::Arrival { to, from, messages } => {
                     self.arrive(to, from, messages);
                     to
                 }
-                Happens::Timer { site } => {
+                Event::Timer { site } => {
                     let s = &mut self.sites[site];
                     if s.timer != at {
                         continue;
@@ -248,11 +248,11 @@ impl Cluster {
                     s.rumors.handle_timeout(self.now, &s.roster, &mut self.rng);
                     site
                 }
-                Happens::Write { site, count } => {
+                Event::Write { site, count } => {
                     self.write(site, count);
                     site
                 }
-                Happens::MemberNews { site } => {
+                Event::MemberNews { site } => {
                     self.member_news(site);
                     site
                 }
@@ -318,7 +318,7 @@ fn single(n: usize, loss: f64, rumors: usize, config: &Config, seed: u64) -> (Cl
     for i in 0..rumors {
         let jitter = cluster.rng.below(1_000_000) as u64 * 1000;
         let site = cluster.rng.below(n);
-        cluster.plan(Mono((i as u64 * gap + 1_000) * 1_000_000 + jitter), Happens::Write { site, count: 1 });
+        cluster.plan(Mono((i as u64 * gap + 1_000) * 1_000_000 + jitter), Event::Write { site, count: 1 });
     }
     cluster.run(Duration::from_millis((rumors as u64 + 1) * gap));
     let figures = cluster.figures();
@@ -330,7 +330,7 @@ fn load(n: usize, loss: f64, per_second: u64, seconds: u64, config: &Config, see
     for _ in 0..per_second * seconds {
         let site = cluster.rng.below(n);
         let at = cluster.rng.below((seconds * 1_000_000_000) as usize) as u64;
-        cluster.plan(Mono(1_000_000 + at), Happens::Write { site, count: 1 });
+        cluster.plan(Mono(1_000_000 + at), Event::Write { site, count: 1 });
     }
     cluster
 }
@@ -369,7 +369,7 @@ fn slow_overload_delays_entries_but_never_members_news() {
     let mut cluster = load(100, 0.05, 1500, 1, &config, 4);
     for i in 0..30u64 {
         let site = cluster.rng.below(100);
-        cluster.plan(Mono((300 + i * 45) * 1_000_000), Happens::MemberNews { site });
+        cluster.plan(Mono((300 + i * 45) * 1_000_000), Event::MemberNews { site });
     }
     cluster.run(Duration::from_secs(4));
     let f = cluster.figures();

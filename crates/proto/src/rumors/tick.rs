@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::content::{Content, WaitingParcel};
+use super::content::{PayloadBuilder, PendingPayload};
 use super::demers::{Outcome, Rule};
 use super::flush::add_to_datagram;
 use super::hot::Item;
@@ -31,14 +31,14 @@ impl Rumors {
         self.tick_due = next_tick(now, self.tick_phase.unwrap_or_default(), self.gossip.interval);
         self.tick_peers = roster.pick_hearers(rng, self.gossip.fanout);
         let before = Mono(now.0.saturating_sub(TICK_FROM_AGE.as_nanos() as u64));
-        for lane in 0..self.lanes.len() {
-            let mut numbers = self.hot.for_tick(lane, before);
+        for tree in 0..self.flush_queues.len() {
+            let mut numbers = self.hot.for_tick(tree, before);
             if let Interest::Demers { feedback, loss, k } = self.gossip.interest {
                 let rule = Rule { feedback, loss, k };
                 numbers.retain(|&number| !self.goes_cold(number, rule, rng));
             }
             numbers.reverse();
-            self.lanes[lane].tick = numbers;
+            self.flush_queues[tree].tick = numbers;
         }
     }
 
@@ -46,21 +46,22 @@ impl Rumors {
     /// returns `true`.
     fn goes_cold(&mut self, number: u64, rule: Rule, rng: &mut Rng) -> bool {
         let pushed = self.gossip.mode == Mode::Push;
-        let Some(hot) = self.hot.get_mut(number).filter(|hot| !matches!(hot.item, Item::Claim(_))) else {
+        let Some(rumor) = self.hot.get_mut(number).filter(|rumor| !matches!(rumor.item, Item::Claim(_)))
+        else {
             return false;
         };
         let outcome = if !rule.feedback {
-            if hot.contacts > 0 { Outcome::Useless } else { Outcome::Nothing }
-        } else if hot.wants > 0 || (pushed && hot.seen < hot.contacts) {
+            if rumor.contacts > 0 { Outcome::Useless } else { Outcome::Nothing }
+        } else if rumor.wants > 0 || (pushed && rumor.seen < rumor.contacts) {
             // A pushed record was new to every receiver that did not report it with SEEN.
             Outcome::Useful
-        } else if hot.seen > 0 {
+        } else if rumor.seen > 0 {
             Outcome::Useless
         } else {
             Outcome::Nothing
         };
-        (hot.contacts, hot.wants, hot.seen) = (0, 0, 0);
-        let cold = rule.goes_cold(&mut hot.demers_count, outcome, rng) || hot.rounds >= ROUNDS_MAX;
+        (rumor.contacts, rumor.wants, rumor.seen) = (0, 0, 0);
+        let cold = rule.goes_cold(&mut rumor.demers_count, outcome, rng) || rumor.rounds >= ROUNDS_MAX;
         if cold {
             self.hot.remove(number);
         }
@@ -68,36 +69,37 @@ impl Rumors {
     }
 
     /// Builds the next datagram of the current tick.
-    pub(super) fn build_tick(&mut self, lane: usize, now: Mono, budget: &mut Budget) -> WaitingParcel {
-        let mut content = Content::new(self.room);
-        self.fill_tick(&mut content, lane);
-        let entries_may_ride = lane == 0
-            && self.lanes[1].pending.is_none()
-            && budget.available(now, Class::Entries) >= (self.room + self.overhead) * self.tick_peers.len();
-        if entries_may_ride {
+    pub(super) fn build_tick(&mut self, tree: usize, now: Mono, budget: &mut Budget) -> PendingPayload {
+        let mut content = PayloadBuilder::new(self.max_payload);
+        self.fill_tick(&mut content, tree);
+        let may_piggyback_entries = tree == 0
+            && self.flush_queues[1].pending.is_none()
+            && budget.available(now, Class::Entries)
+                >= (self.max_payload + self.overhead) * self.tick_peers.len();
+        if may_piggyback_entries {
             self.fill_tick(&mut content, 1);
         }
-        WaitingParcel { to: self.tick_peers.clone(), content, class: self.lanes[lane].class }
+        PendingPayload { to: self.tick_peers.clone(), content, class: self.flush_queues[tree].class }
     }
 
-    fn fill_tick(&mut self, content: &mut Content, lane: usize) {
-        let whole = self.gossip.mode == Mode::Push;
+    fn fill_tick(&mut self, content: &mut PayloadBuilder, tree: usize) {
+        let in_full = self.gossip.mode == Mode::Push;
         let demers = matches!(self.gossip.interest, Interest::Demers { .. });
-        while let Some(&number) = self.lanes[lane].tick.last() {
+        while let Some(&number) = self.flush_queues[tree].tick.last() {
             let contacts = self.tick_peers.len() as u8;
             let rounds = self.spread.rounds;
-            if let Some(hot) = self.hot.get_mut(number).filter(|hot| hot.flushed) {
-                if !add_to_datagram(content, hot, whole) {
+            if let Some(rumor) = self.hot.get_mut(number).filter(|rumor| rumor.flushed) {
+                if !add_to_datagram(content, rumor, in_full) {
                     return;
                 }
-                hot.rounds += 1;
-                hot.contacts = hot.contacts.saturating_add(contacts);
-                let adaptive = !demers || matches!(hot.item, Item::Claim(_));
-                if adaptive && hot.rounds >= rounds {
+                rumor.rounds += 1;
+                rumor.contacts = rumor.contacts.saturating_add(contacts);
+                let adaptive = !demers || matches!(rumor.item, Item::Claim(_));
+                if adaptive && rumor.rounds >= rounds {
                     self.hot.remove(number);
                 }
             }
-            self.lanes[lane].tick.pop();
+            self.flush_queues[tree].tick.pop();
         }
     }
 }

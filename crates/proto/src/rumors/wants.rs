@@ -12,7 +12,7 @@ use crate::wire::Message;
 
 /// Maximum retries of a WANT, at a fixed interval. With exponential backoff, records reached the last of 100
 /// members later at 20% loss (361 ms instead of 281 ms), and nothing improved under overload.
-const REPEATS_MAX: u8 = 3;
+const RETRIES_MAX: u8 = 3;
 /// Cap on the round-trip time that determines the retry interval.
 const RTT_MAX: Duration = Duration::from_secs(60);
 /// Maximum IDs queued for SEEN. Further IDs are dropped.
@@ -21,7 +21,7 @@ const SEEN_MAX: usize = 4_096;
 /// A requested record that has not arrived yet.
 pub(super) struct Want {
     target: MemberId,
-    repeats: u8,
+    retries: u8,
 }
 
 /// The IDs queued for one peer.
@@ -48,7 +48,7 @@ pub(super) struct Wants {
     seen_waiting: usize,
     pending_max: usize,
     /// How long to wait for a record before retrying its WANT.
-    repeat_after: Duration,
+    retry_after: Duration,
     /// When the budget will allow a datagram from `outbox` again.
     pub tokens_at: Mono,
 }
@@ -62,7 +62,7 @@ impl Wants {
 
     /// Sets the longest recent round-trip time. A WANT is retried after 1.1 times that, plus 20 ms.
     pub fn set_rtt(&mut self, rtt_max: Duration) {
-        self.repeat_after = answer_wait(rtt_max.min(RTT_MAX));
+        self.retry_after = answer_wait(rtt_max.min(RTT_MAX));
     }
 
     /// Requests a record that `from` announced. If it is already requested, `from` becomes the target of the
@@ -71,7 +71,7 @@ impl Wants {
         if let Some(want) = self.pending.get_mut(&id) {
             want.target = from;
         } else if self.pending.len() < self.pending_max {
-            self.pending.insert(id, now + self.repeat_after, Want { target: from, repeats: 0 });
+            self.pending.insert(id, now + self.retry_after, Want { target: from, retries: 0 });
             self.request(from, id);
         }
     }
@@ -92,7 +92,7 @@ impl Wants {
         }
     }
 
-    pub fn stop_asking(&mut self, id: RumorId) {
+    pub fn cancel(&mut self, id: RumorId) {
         self.pending.remove(&id);
     }
 
@@ -102,53 +102,58 @@ impl Wants {
 
     /// Retries the overdue WANTs. Returns the number of records abandoned.
     pub fn handle_timeout(&mut self, now: Mono) -> u64 {
-        let mut given_up = 0;
-        while let Some((id, _, Want { target, repeats })) = self.pending.take_due(now) {
-            if repeats >= REPEATS_MAX {
-                given_up += 1;
+        let mut abandoned = 0;
+        while let Some((id, _, Want { target, retries })) = self.pending.take_due(now) {
+            if retries >= RETRIES_MAX {
+                abandoned += 1;
                 continue;
             }
-            self.pending.insert(id, now + self.repeat_after, Want { target, repeats: repeats + 1 });
+            self.pending.insert(id, now + self.retry_after, Want { target, retries: retries + 1 });
             self.request(target, id);
         }
-        given_up
+        abandoned
     }
 
     pub fn outbox_is_empty(&self) -> bool {
         self.outbox.is_empty()
     }
 
-    /// Builds the next datagram, of up to `room` bytes. Skips records that have arrived meanwhile.
-    pub fn poll(&mut self, room: usize) -> Option<WantDatagram> {
+    /// Builds the next datagram, of up to `max_bytes` bytes. Skips records that have arrived meanwhile.
+    pub fn poll(&mut self, max_bytes: usize) -> Option<WantDatagram> {
         loop {
             let (&to, outgoing) = self.outbox.iter_mut().next()?;
             let pending = &self.pending;
             outgoing.wants.retain(|id| pending.contains(id));
-            let (wants, wants_bytes) = take_first(&mut outgoing.wants, room);
-            let (seen, seen_bytes) = take_first(&mut outgoing.seen, room.saturating_sub(wants_bytes));
+            let (wants, wants_bytes) = take_first(&mut outgoing.wants, max_bytes);
+            let (seen, seen_bytes) = take_first(&mut outgoing.seen, max_bytes.saturating_sub(wants_bytes));
             self.seen_waiting = self.seen_waiting.saturating_sub(seen.len());
             if outgoing.wants.is_empty() && outgoing.seen.is_empty() {
                 self.outbox.remove(&to);
             }
-            let asked = wants.len();
+            let requested = wants.len();
             let mut messages = Vec::with_capacity(2);
-            if asked > 0 {
+            if requested > 0 {
                 messages.push(Message::Want { repair: false, large: false, ids: wants });
             }
             if !seen.is_empty() {
                 messages.push(Message::Seen(seen));
             }
             if !messages.is_empty() {
-                return Some(WantDatagram { to, messages, bytes: wants_bytes + seen_bytes, wanted: asked });
+                return Some(WantDatagram {
+                    to,
+                    messages,
+                    bytes: wants_bytes + seen_bytes,
+                    wanted: requested,
+                });
             }
         }
     }
 }
 
-/// Takes as many IDs from the front of `ids` as fit in a message of `room` bytes. Returns them with the size
+/// Takes as many IDs from the front of `ids` as fit in a message of `max_bytes` bytes. Returns them with the size
 /// of that message.
-fn take_first(ids: &mut Vec<RumorId>, room: usize) -> (Vec<RumorId>, usize) {
-    let taken: Vec<RumorId> = ids.drain(..content::ids_that_fit(room).min(ids.len())).collect();
+fn take_first(ids: &mut Vec<RumorId>, max_bytes: usize) -> (Vec<RumorId>, usize) {
+    let taken: Vec<RumorId> = ids.drain(..content::ids_that_fit(max_bytes).min(ids.len())).collect();
     let bytes = if taken.is_empty() { 0 } else { content::ids_bytes(taken.len()) };
     (taken, bytes)
 }

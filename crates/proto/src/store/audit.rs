@@ -1,7 +1,7 @@
 //! A consistency check for tests: the indexes and counters must agree with the entries.
 
 use super::Store;
-use super::life::EntryMeta;
+use super::lifecycle::EntryMeta;
 use super::quotas::Quotas;
 use crate::merkle::{LEVEL_MAX, MerkleTree};
 use crate::record::RecordHasher;
@@ -39,22 +39,22 @@ impl Store {
             hidden += usize::from(self.is_listed(meta, row.key_hash) && self.is_hidden(&row));
             if let Some(end) = self.end_ms(meta) {
                 ending += 1;
-                if !self.ends.contains(&(end, row.key_hash)) && !self.is_overdue(meta, row.key_hash) {
+                if !self.expiries.contains(&(end, row.key_hash)) && !self.is_overdue(meta, row.key_hash) {
                     return Err(format!("the entry at {:016x} would not end", row.key_hash));
                 }
             }
             elements.push((RecordHasher::bucket(row.key_hash), state.sum()));
         }
         let counted = (rows, bytes, tombstones, listed, ending);
-        let kept = (
+        let stored = (
             self.pages.rows,
             self.bytes,
             self.tombstones,
             self.keys.len,
-            self.ends.len() + self.short.overdue(),
+            self.expiries.len() + self.short.overdue(),
         );
-        if counted != kept {
-            return Err(format!("rows, bytes, tombstones, keys, lifetimes: {kept:?}, counted {counted:?}"));
+        if counted != stored {
+            return Err(format!("rows, bytes, tombstones, keys, lifetimes: {stored:?}, counted {counted:?}"));
         }
         if quotas.usage() != self.quotas.usage() {
             return Err(format!("namespaces hold {:?}, counted {:?}", self.quotas.usage(), quotas.usage()));

@@ -33,11 +33,12 @@ fn value(key: &[u8], ttl_ms: u64) -> Arc<Entry> {
 
 /// Runs the store's timer until it is idle, and returns the entries that it reports.
 fn settle(store: &mut Store, now: Now) -> Vec<Arc<Entry>> {
-    let mut told = Vec::new();
+    let mut announced = Vec::new();
     for later in 0..20 {
-        told.extend(store.handle_timeout(Now { mono: now.mono + Duration::from_millis(5 * later), ..now }));
+        announced
+            .extend(store.handle_timeout(Now { mono: now.mono + Duration::from_millis(5 * later), ..now }));
     }
-    told
+    announced
 }
 
 #[test]
@@ -50,8 +51,8 @@ fn a_value_that_came_while_the_clock_was_ahead_is_back_when_it_is_right() {
     // Much later, but still within the TTL.
     settle(&mut s, at(600_000, HOUR_MS));
     s.set_clock_off(0);
-    let told = settle(&mut s, at(601_000, 0));
-    assert_eq!(told, std::slice::from_ref(&entry), "watchers get it");
+    let announced = settle(&mut s, at(601_000, 0));
+    assert_eq!(announced, std::slice::from_ref(&entry), "watchers get it");
     assert_eq!(s.get(at(602_000, 0), b"k"), Some(entry.clone()));
     s.audit().unwrap();
     // The root matches that of a member on which the value never expired.

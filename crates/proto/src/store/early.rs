@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::life::EntryMeta;
+use super::lifecycle::EntryMeta;
 use super::table::Row;
-use super::{ENDED_BY_TIMER_MAX, EXPIRY_BATCH_INTERVAL, Store};
+use super::{EXPIRED_BY_TIMER_MAX, EXPIRY_BATCH_INTERVAL, Store};
 use crate::entry::{Entry, Version};
 use crate::record::RecordHasher;
 use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, millis};
@@ -26,14 +26,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes per retained value, excluding its key and value.
 const RETAINED_OVERHEAD_BYTES: usize = 200;
 
-struct Ended {
+struct ExpiredValue {
     at: Mono,
     /// The expiry time, in wall-clock milliseconds.
     end: u64,
     entry: Arc<Entry>,
 }
 
-impl Ended {
+impl ExpiredValue {
     fn bytes(&self) -> usize {
         RETAINED_OVERHEAD_BYTES + self.entry.key.len() + self.entry.value.len()
     }
@@ -41,16 +41,16 @@ impl Ended {
 
 /// Values that expired while the clock was distrusted.
 #[derive(Default)]
-pub(super) struct EarlyEnds {
+pub(super) struct EarlyExpiries {
     /// The latest expired value of each key, by key hash. Earlier values cannot be revived.
-    retained: BTreeMap<u64, Ended>,
+    retained: BTreeMap<u64, ExpiredValue>,
     /// The retained values as (expiry time, key hash).
-    ends: BTreeSet<(u64, u64)>,
+    expiries: BTreeSet<(u64, u64)>,
     pub bytes: usize,
     /// Milliseconds by which the local clock is ahead of the peers' clocks, or 0 if within the tolerated
     /// skew.
     pub ahead_ms: u64,
-    doubt_until: Mono,
+    distrust_until: Mono,
     /// When to next look for values to discard. This is independent of the last call, or every write would
     /// postpone it.
     check_at: Mono,
@@ -58,44 +58,45 @@ pub(super) struct EarlyEnds {
     has_revived_ephemerals: bool,
 }
 
-impl EarlyEnds {
-    fn is_in_doubt(&self, now: Mono) -> bool {
-        self.ahead_ms > 0 || now < self.doubt_until
+impl EarlyExpiries {
+    fn distrusts_clock(&self, now: Mono) -> bool {
+        self.ahead_ms > 0 || now < self.distrust_until
     }
 
     /// Distrusts the wall clock if it has jumped forward between the calls at `last` and `now`.
     pub fn record_time(&mut self, last: Now, now: Now) {
         let expected = last.wall.0.saturating_add(millis(now.mono.since(last.mono)));
         if now.wall.0 > expected.saturating_add(millis(CLOCK_AHEAD_MAX)) {
-            self.doubt_until = now.mono + CLOCK_SETTLE_DELAY;
+            self.distrust_until = now.mono + CLOCK_SETTLE_DELAY;
         }
     }
 
-    fn keep(&mut self, key_hash: u64, ended: Ended) {
+    fn keep(&mut self, key_hash: u64, expired: ExpiredValue) {
         self.take(key_hash);
-        self.bytes += ended.bytes();
-        self.ends.insert((ended.end, key_hash));
-        self.retained.insert(key_hash, ended);
+        self.bytes += expired.bytes();
+        self.expiries.insert((expired.end, key_hash));
+        self.retained.insert(key_hash, expired);
     }
 
-    fn take(&mut self, key_hash: u64) -> Option<Ended> {
-        let ended = self.retained.remove(&key_hash)?;
-        self.bytes -= ended.bytes();
-        self.ends.remove(&(ended.end, key_hash));
-        Some(ended)
+    fn take(&mut self, key_hash: u64) -> Option<ExpiredValue> {
+        let expired = self.retained.remove(&key_hash)?;
+        self.bytes -= expired.bytes();
+        self.expiries.remove(&(expired.end, key_hash));
+        Some(expired)
     }
 
-    fn first(&self) -> Option<(u64, &Ended)> {
-        let (_, key_hash) = self.ends.first()?;
-        self.retained.get(key_hash).map(|ended| (*key_hash, ended))
+    fn first(&self) -> Option<(u64, &ExpiredValue)> {
+        let (_, key_hash) = self.expiries.first()?;
+        self.retained.get(key_hash).map(|expired| (*key_hash, expired))
     }
 
-    /// Discards up to `most` values that have certainly expired, and schedules the next check.
-    fn forget_ended(&mut self, now: Now, most: usize) {
+    /// Discards up to `max` values that have certainly expired, and schedules the next check.
+    fn discard_expired(&mut self, now: Now, max: usize) {
         self.check_at = now.mono + CHECK_INTERVAL;
-        for _ in 0..most {
-            let is_over = |ended: &Ended| {
-                ended.end.saturating_add(self.ahead_ms) <= now.wall.0 && ended.at + RETAINED_TTL <= now.mono
+        for _ in 0..max {
+            let is_over = |expired: &ExpiredValue| {
+                expired.end.saturating_add(self.ahead_ms) <= now.wall.0
+                    && expired.at + RETAINED_TTL <= now.mono
             };
             let Some((key_hash, _)) = self.first().filter(|(_, first)| is_over(first)) else { return };
             self.take(key_hash);
@@ -110,7 +111,7 @@ impl EarlyEnds {
 
     /// Whether a retained value is unexpired according to the current clock.
     pub fn has_early(&self, now: Now) -> bool {
-        self.ends.last().is_some_and(|(end, _)| *end > now.wall.0)
+        self.expiries.last().is_some_and(|(end, _)| *end > now.wall.0)
     }
 }
 
@@ -123,9 +124,9 @@ impl Store {
     }
 
     /// Whether this entry has expired by the local clock, but not by the peers' clocks.
-    pub(super) fn has_ended_early(&self, now: Now, row: &Row<'_>) -> bool {
+    pub(super) fn has_expired_early(&self, now: Now, row: &Row<'_>) -> bool {
         let end = row.ttl_ms.map_or(0, |ttl| EntryMeta::of_row(row).stamp_ms().saturating_add(ttl));
-        self.has_ended(now, row) && end.saturating_add(self.early.ahead_ms) > now.wall.0
+        self.has_expired(now, row) && end.saturating_add(self.early.ahead_ms) > now.wall.0
     }
 
     /// Whether ephemeral values were revived since the last call. If so, call [`Store::update_writers`].
@@ -133,29 +134,29 @@ impl Store {
         std::mem::take(&mut self.early.has_revived_ephemerals)
     }
 
-    /// Retains a value that has expired by the local clock, if that clock may be wrong. `is_long_over` means
+    /// Retains a value that has expired by the local clock, if that clock may be wrong. `is_long_expired` means
     /// that the value arrived, from a peer or from disk, so long after its expiry that the clocks probably
     /// differ.
-    pub(super) fn keep_ended(&mut self, key_hash: u64, entry: &Arc<Entry>, is_long_over: bool) {
+    pub(super) fn retain_expired(&mut self, key_hash: u64, entry: &Arc<Entry>, is_long_expired: bool) {
         let at = self.last_now.mono;
         let Some(end) = self.end_ms(EntryMeta::of(entry)) else { return };
-        let ended = Ended { at, end, entry: entry.clone() };
-        let fits = self.bytes + self.early.bytes + ended.bytes() <= self.limits.store_bytes_max;
-        if fits && (is_long_over || self.early.is_in_doubt(at)) {
-            self.early.keep(key_hash, ended);
+        let expired = ExpiredValue { at, end, entry: entry.clone() };
+        let fits = self.bytes + self.early.bytes + expired.bytes() <= self.limits.store_bytes_max;
+        if fits && (is_long_expired || self.early.distrusts_clock(at)) {
+            self.early.keep(key_hash, expired);
         }
     }
 
     /// Revives one batch of retained values that are unexpired according to the current clock.
     pub(super) fn revive(&mut self, now: Now) {
-        self.early.forget_ended(now, ENDED_BY_TIMER_MAX);
-        for _ in 0..ENDED_BY_TIMER_MAX {
+        self.early.discard_expired(now, EXPIRED_BY_TIMER_MAX);
+        for _ in 0..EXPIRED_BY_TIMER_MAX {
             if !self.early.has_early(now) {
                 return;
             }
-            let Some(&(_, key_hash)) = self.early.ends.last() else { return };
-            let Some(Ended { entry, .. }) = self.early.take(key_hash) else { return };
-            if !self.take_back_end(now, key_hash, entry.version) {
+            let Some(&(_, key_hash)) = self.early.expiries.last() else { return };
+            let Some(ExpiredValue { entry, .. }) = self.early.take(key_hash) else { return };
+            if !self.undo_expiry(now, key_hash, entry.version) {
                 continue;
             }
             self.accept(&self.hasher.version(key_hash, &entry.key, entry.version), &entry);
@@ -170,7 +171,7 @@ impl Store {
     /// Undoes a premature expiry. If the stored entry is the tombstone of `version`, and that version is
     /// unexpired by the current clock, removes the tombstone from the store and its history. Returns whether
     /// it did.
-    pub(super) fn take_back_end(&mut self, now: Now, key_hash: u64, version: Version) -> bool {
+    pub(super) fn undo_expiry(&mut self, now: Now, key_hash: u64, version: Version) -> bool {
         let Some(row) = self.pages.get(key_hash) else {
             // The clock was so far ahead that the tombstone is gone too, and the change log would reject the
             // value as old.
@@ -182,12 +183,12 @@ impl Store {
         };
         let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.began_ms(meta) > now.wall.0;
-        if !is_early || meta.version != version || self.lacks_early_ends {
+        if !is_early || meta.version != version || self.lacks_revival {
             return false;
         }
         let state = self.state_of(&self.hasher.version(key_hash, row.key, version), meta);
         if let Some(end) = self.end_ms(meta) {
-            self.ends.remove(&(end, key_hash));
+            self.expiries.remove(&(end, key_hash));
         }
         self.quotas.count(row.key, true, bytes, false);
         self.forget_overdue(meta, key_hash);

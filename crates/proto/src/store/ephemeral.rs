@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::life::{EntryMeta, tombstone_of};
+use super::lifecycle::{EntryMeta, tombstone_of};
 use super::table::Row;
-use super::{ENDED_PER_CALL_MAX, Store};
+use super::{EXPIRED_PER_CALL_MAX, Store};
 use crate::entry::{Entry, Version, ephemeral_ttl_ms};
 use crate::member::MemberId;
 use crate::output::CallError;
@@ -19,7 +19,7 @@ use crate::time::{Mono, Now, Stamp};
 /// The key hashes of one writer's ephemeral values.
 #[derive(Default)]
 struct Writer {
-    living: bool,
+    is_live: bool,
     /// The values that watchers know of. Their keys are in the sorted key index.
     visible: BTreeSet<u64>,
     /// The values that watchers have not seen, or have seen expire.
@@ -34,7 +34,7 @@ impl Writer {
     /// Returns the values whose visibility change has not been announced to watchers, and the set that they
     /// move to once it is.
     fn unannounced(&mut self) -> (&mut BTreeSet<u64>, &mut BTreeSet<u64>) {
-        if self.living {
+        if self.is_live {
             (&mut self.invisible, &mut self.visible)
         } else {
             (&mut self.visible, &mut self.invisible)
@@ -64,7 +64,7 @@ impl Ephemerals {
 
     /// Whether reads return this entry: its writer is live, and it has been announced to watchers.
     pub fn shows(&self, writer: MemberId, key_hash: u64) -> bool {
-        self.writers.get(&writer).is_some_and(|w| w.living && w.visible.contains(&key_hash))
+        self.writers.get(&writer).is_some_and(|w| w.is_live && w.visible.contains(&key_hash))
     }
 
     /// Whether watchers believe that this entry has a value.
@@ -80,9 +80,9 @@ impl Ephemerals {
     /// Adds an entry. Returns whether its writer is live, in which case the caller must notify watchers
     /// immediately.
     fn insert(&mut self, writer: MemberId, key_hash: u64, end: u64) -> bool {
-        let living = self.expected.is_some_and(|expected| expected == (writer, true));
-        let of = self.writers.entry(writer).or_insert(Writer { living, ..Writer::default() });
-        if of.living {
+        let is_live = self.expected.is_some_and(|expected| expected == (writer, true));
+        let of = self.writers.entry(writer).or_insert(Writer { is_live, ..Writer::default() });
+        if of.is_live {
             of.visible.insert(key_hash);
         } else {
             of.invisible.insert(key_hash);
@@ -90,13 +90,13 @@ impl Ephemerals {
         if writer == self.me {
             self.own.insert((end, key_hash));
         }
-        of.living
+        of.is_live
     }
 
     fn remove(&mut self, writer: MemberId, key_hash: u64, end: u64) {
         let Some(of) = self.writers.get_mut(&writer) else { return };
-        let was_told = of.visible.remove(&key_hash);
-        self.hidden -= usize::from(was_told && !of.living);
+        let was_announced = of.visible.remove(&key_hash);
+        self.hidden -= usize::from(was_announced && !of.is_live);
         of.invisible.remove(&key_hash);
         self.own.remove(&(end, key_hash));
         if of.len() == 0 {
@@ -105,10 +105,10 @@ impl Ephemerals {
         }
     }
 
-    fn set_living(&mut self, writer: MemberId, living: bool) {
-        let Some(of) = self.writers.get_mut(&writer).filter(|of| of.living != living) else { return };
-        of.living = living;
-        if living {
+    fn set_live(&mut self, writer: MemberId, is_live: bool) {
+        let Some(of) = self.writers.get_mut(&writer).filter(|of| of.is_live != is_live) else { return };
+        of.is_live = is_live;
+        if is_live {
             self.hidden -= of.visible.len();
         } else {
             self.hidden += of.visible.len();
@@ -120,30 +120,30 @@ impl Ephemerals {
         }
     }
 
-    /// Takes up to `most` visibility changes to announce, as (key hash, is now visible).
-    fn take_announcements(&mut self, most: usize) -> Vec<(u64, bool)> {
-        let mut turned = Vec::new();
-        while turned.len() < most
+    /// Takes up to `max` visibility changes to announce, as (key hash, is now visible).
+    fn take_announcements(&mut self, max: usize) -> Vec<(u64, bool)> {
+        let mut changes = Vec::new();
+        while changes.len() < max
             && let Some(&id) = self.to_announce.first()
         {
             let Some(of) = self.writers.get_mut(&id) else {
                 self.to_announce.remove(&id);
                 continue;
             };
-            let living = of.living;
+            let is_live = of.is_live;
             let (from, to) = of.unannounced();
-            while turned.len() < most
+            while changes.len() < max
                 && let Some(key_hash) = from.pop_first()
             {
                 to.insert(key_hash);
-                self.hidden -= usize::from(!living);
-                turned.push((key_hash, living));
+                self.hidden -= usize::from(!is_live);
+                changes.push((key_hash, is_live));
             }
             if from.is_empty() {
                 self.to_announce.remove(&id);
             }
         }
-        turned
+        changes
     }
 
     /// Forgets all entries, but keeps each writer's liveness. Returns the key hashes that watchers know of,
@@ -163,9 +163,9 @@ impl Ephemerals {
 
 impl Store {
     /// Sets whether the writer of the next merged entry is live. Must be called before each merge.
-    pub fn expect_writer(&mut self, writer: MemberId, is_living: bool) {
-        self.ephemerals.set_living(writer, is_living);
-        self.ephemerals.expected = Some((writer, is_living));
+    pub fn expect_writer(&mut self, writer: MemberId, is_live: bool) {
+        self.ephemerals.set_live(writer, is_live);
+        self.ephemerals.expected = Some((writer, is_live));
     }
 
     /// Sets the member ID of future local writes.
@@ -191,19 +191,19 @@ impl Store {
         self.write(now, Entry { key: key.into(), value, version, tombstone: false, ttl_ms })
     }
 
-    /// Hides or shows each writer's values according to `is_living`. [`Store::take_announcements`] then
+    /// Hides or shows each writer's values according to `is_live`. [`Store::take_announcements`] then
     /// returns the changes for watchers.
-    pub fn update_writers(&mut self, is_living: &dyn Fn(MemberId) -> bool) {
+    pub fn update_writers(&mut self, is_live: &dyn Fn(MemberId) -> bool) {
         let writers: Vec<MemberId> = self.ephemerals.writers.keys().copied().collect();
-        writers.into_iter().for_each(|id| self.ephemerals.set_living(id, is_living(id)));
+        writers.into_iter().for_each(|id| self.ephemerals.set_live(id, is_live(id)));
     }
 
     /// Takes up to about a thousand changes for watchers: the entries of writers that are live again, and
     /// tombstones for the entries of writers that are gone.
     pub fn take_announcements(&mut self) -> Vec<Arc<Entry>> {
-        let turned = self.ephemerals.take_announcements(ENDED_PER_CALL_MAX);
-        let mut visible = Vec::with_capacity(turned.len());
-        for (key_hash, shows) in turned {
+        let changes = self.ephemerals.take_announcements(EXPIRED_PER_CALL_MAX);
+        let mut visible = Vec::with_capacity(changes.len());
+        for (key_hash, shows) in changes {
             let Some(entry) = self.pages.get(key_hash).map(|row| row.entry()) else { continue };
             if shows {
                 self.keys.insert(&entry.key, key_hash, &self.pages);
@@ -272,12 +272,12 @@ impl Store {
         self.last_now.mono + Duration::from_millis(due.saturating_sub(self.last_now.wall.0))
     }
 
-    /// Renews up to `most` of this member's ephemeral entries that are halfway through their TTL. A renewal
+    /// Renews up to `max` of this member's ephemeral entries that are halfway through their TTL. A renewal
     /// takes the very next version, so it loses to any write made since the value was set.
-    pub fn renew(&mut self, now: Now, most: usize) -> Vec<Arc<Entry>> {
+    pub fn renew(&mut self, now: Now, max: usize) -> Vec<Arc<Entry>> {
         self.advance_to(now);
         let due = now.wall.0.saturating_add(self.tombstone_lifetime_ms / 2);
-        let key_hashes = self.ephemerals.own.iter().take_while(|(end, _)| *end <= due).take(most);
+        let key_hashes = self.ephemerals.own.iter().take_while(|(end, _)| *end <= due).take(max);
         let key_hashes: Vec<u64> = key_hashes.map(|(_, key_hash)| *key_hash).collect();
         let mut renewed = Vec::with_capacity(key_hashes.len());
         for key_hash in key_hashes {

@@ -6,13 +6,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::Store;
-use super::life::EntryMeta;
+use super::lifecycle::EntryMeta;
 use crate::time::{Mono, millis};
 
-/// The warning starts at this share of a limit, and clears below `RELIEVED_PERCENT`. The gap prevents
+/// The warning starts at this share of a limit, and clears below `CLEAR_PERCENT`. The gap prevents
 /// flapping.
-const CLOSE_PERCENT: u128 = 80;
-const RELIEVED_PERCENT: u128 = 75;
+const WARN_PERCENT: u128 = 80;
+const CLEAR_PERCENT: u128 = 75;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(300);
 /// Samples kept for the forecast. It uses the slowest growth between them, so that a burst or an initial
 /// state transfer causes no warning.
@@ -42,15 +42,15 @@ struct Level {
 
 /// Tracks recent usage to forecast when the store fills up. Each array is `[entries, bytes]`.
 #[derive(Default)]
-pub(super) struct FillWatch {
+pub(super) struct FillForecast {
     /// Usage by tombstones that are kept for the full grace period. Short tombstones level off by themselves.
-    lasting: [usize; 2],
+    long_tombstones: [usize; 2],
     samples: VecDeque<(Mono, [Level; 2])>,
     next_sample_at: Mono,
     is_close: [Cell<bool>; 2],
 }
 
-impl FillWatch {
+impl FillForecast {
     /// The slowest and the latest growth per millisecond caused by tombstones. Deleting an existing key adds
     /// a tombstone, but does not count as growth.
     fn growth(&self, now: Mono, unit: usize) -> (f64, f64) {
@@ -68,16 +68,16 @@ impl FillWatch {
 
 impl Store {
     /// Updates the usage by full-grace-period tombstones when an entry is added or removed.
-    pub(super) fn count_lasting(&mut self, meta: EntryMeta, bytes: usize, added: bool) {
+    pub(super) fn count_long_tombstones(&mut self, meta: EntryMeta, bytes: usize, added: bool) {
         if meta.tombstone && self.retention_ms(meta) == self.tombstone_lifetime_ms {
-            for (total, amount) in self.fill.lasting.iter_mut().zip([1, bytes]) {
+            for (total, amount) in self.fill.long_tombstones.iter_mut().zip([1, bytes]) {
                 *total = if added { *total + amount } else { *total - amount };
             }
         }
     }
 
     fn levels(&self) -> [Level; 2] {
-        let [entries, bytes] = self.fill.lasting;
+        let [entries, bytes] = self.fill.long_tombstones;
         [
             Level { used: self.pages.rows, by_tombstones: entries },
             Level { used: self.bytes, by_tombstones: bytes },
@@ -106,7 +106,7 @@ impl Store {
         limits.into_iter().zip(self.levels()).enumerate().find_map(|(unit, ((limit, max), level))| {
             let Level { used, by_tombstones } = level;
             let is_close = &self.fill.is_close[unit];
-            let percent = if is_close.get() { RELIEVED_PERCENT } else { CLOSE_PERCENT };
+            let percent = if is_close.get() { CLEAR_PERCENT } else { WARN_PERCENT };
             is_close.set(used as u128 * 100 >= max as u128 * percent);
             let (slowest, latest) = self.fill.growth(now, unit);
             let plateau = (used - by_tombstones) as f64 + slowest * self.tombstone_lifetime_ms as f64;

@@ -6,7 +6,7 @@ use super::Store;
 /// Approximate bytes per entry in pages and indexes, excluding its key and value.
 const ROW_OVERHEAD_BYTES: usize = 56;
 /// Approximate bytes per item in the expiry queue.
-const END_BYTES: usize = 28;
+const EXPIRY_BYTES: usize = 28;
 
 /// The store's approximate memory use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -29,14 +29,14 @@ pub(super) struct MemoryState {
     /// Whether the host has no memory left for further entries.
     pub is_exhausted: bool,
     /// Whether an entry was rejected because memory is exhausted.
-    pub has_refused: bool,
+    pub has_rejected: bool,
     pub intake: Intake,
     pub peak_bytes: usize,
 }
 
 impl Store {
     pub(super) fn heap_bytes(&self) -> usize {
-        let indexes = self.pages.rows * ROW_OVERHEAD_BYTES + self.ends.len() * END_BYTES;
+        let indexes = self.pages.rows * ROW_OVERHEAD_BYTES + self.expiries.len() * EXPIRY_BYTES;
         self.bytes + indexes + self.early.bytes + self.timeline.heap_bytes()
     }
 
@@ -60,13 +60,13 @@ impl Store {
 
     /// Whether memory is exhausted and has caused an entry to be rejected.
     pub fn lacks_memory(&self) -> bool {
-        self.memory.has_refused
+        self.memory.has_rejected
     }
 
     /// While memory is exhausted, the store rejects merges that would grow it, as if it were full. The
     /// runtime checks local writes itself.
     pub fn set_memory_exhausted(&mut self, is_exhausted: bool) {
         self.memory.is_exhausted = is_exhausted;
-        self.memory.has_refused &= is_exhausted;
+        self.memory.has_rejected &= is_exhausted;
     }
 }

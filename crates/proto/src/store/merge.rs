@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Store;
-use super::life::{EntryMeta, tombstone_of};
+use super::lifecycle::{EntryMeta, tombstone_of};
 use super::retention::Retention;
 use super::table::Row;
 use crate::entry::{Entry, KEY_BYTES_MAX, Version};
@@ -96,7 +96,7 @@ impl Store {
             return MergedEntry::Refused(RefusedEntry::Ahead);
         }
         let merged = self.merge_checked(now, entry, hash, meta);
-        self.end_overdue(now);
+        self.expire_overdue(now);
         merged
     }
 
@@ -116,13 +116,13 @@ impl Store {
             // `Known` counts too: a peer whose clock is ahead may have sent the tombstone first, so this is
             // the only copy of the value.
             if matches!(merged, MergedEntry::Accepted { .. } | MergedEntry::Known) {
-                let is_long_over =
+                let is_long_expired =
                     end.is_some_and(|end| end.saturating_add(millis(CLOCK_AHEAD_MAX)) <= now.wall.0);
-                self.keep_ended(key_hash, entry, is_long_over);
+                self.retain_expired(key_hash, entry, is_long_expired);
             }
             return merged;
         }
-        if end.is_some() && self.take_back_end(now, key_hash, meta.version) {
+        if end.is_some() && self.undo_expiry(now, key_hash, meta.version) {
             return self.store_winner(hash, entry.clone(), None);
         }
         self.merge_current(now, entry, hash)
@@ -172,12 +172,12 @@ impl Store {
 
     fn store_winner(&mut self, hash: &EntryHash, entry: Arc<Entry>, before: Option<Replaced>) -> MergedEntry {
         let (held, bytes) = (self.pages.get(hash.key_hash), entry.key.len() + entry.value.len());
-        if !self.has_room(held, bytes) {
-            self.refused = true;
+        if !self.has_capacity(held, bytes) {
+            self.rejected_remote = true;
             return MergedEntry::Refused(RefusedEntry::Full);
         }
         if self.memory.is_exhausted && held.is_none_or(|row| row.bytes() < bytes) {
-            self.memory.has_refused = true;
+            self.memory.has_rejected = true;
             return MergedEntry::Refused(RefusedEntry::Full);
         }
         self.memory.intake.entries = self.memory.intake.entries.saturating_add(1);

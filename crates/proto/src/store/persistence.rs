@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::life::EntryMeta;
+use super::lifecycle::EntryMeta;
 use super::unsaved::Unsaved;
 use super::{MergedEntry, RefusedEntry, Store};
 use crate::entry::Entry;

@@ -16,7 +16,7 @@ const NAME_BYTES_MAX: usize = 64;
 const CLAIMS: &[u8] = b"hearsay/claims";
 /// A quota that has rejected a write is reported until usage falls below this share, so that the report does
 /// not flap as keys expire.
-const RELIEVED_PERCENT: usize = 90;
+const CLEAR_PERCENT: usize = 90;
 /// A namespace is named as the cause of a full store if it takes at least this share of a limit.
 const FILLING_PERCENT: usize = 25;
 
@@ -99,7 +99,7 @@ impl Account {
         // A value is only ever removed to be replaced, so usage is final after the addition that follows.
         if let Some(quota) = self.quota.filter(|_| self.is_reached && (added || tombstone)) {
             let used = percent(usage.entries, quota.entries_max).max(percent(usage.bytes, quota.bytes_max));
-            self.is_reached = used >= RELIEVED_PERCENT;
+            self.is_reached = used >= CLEAR_PERCENT;
         }
     }
 }

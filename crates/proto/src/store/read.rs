@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::life::EntryMeta;
+use super::lifecycle::EntryMeta;
 use super::table::Row;
 use super::{RECORD_EXTRA_BYTES, Store};
 use crate::entry::{Entry, NAMESPACED, NAMESPACED_END, Version};
@@ -20,11 +20,11 @@ impl Store {
     }
 
     pub(super) fn shows(&self, now: Now, row: &Row<'_>) -> bool {
-        !self.has_ended(now, row) && !self.is_hidden(row)
+        !self.has_expired(now, row) && !self.is_hidden(row)
     }
 
     /// Whether the row is a tombstone or has expired.
-    pub(super) fn has_ended(&self, now: Now, row: &Row<'_>) -> bool {
+    pub(super) fn has_expired(&self, now: Now, row: &Row<'_>) -> bool {
         row.tombstone || self.end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= now.wall.0)
     }
 
@@ -51,7 +51,7 @@ impl Store {
     /// The rumor ID of an entry. This normally takes three hashes, but only one for a stored version, and
     /// none for the last local write.
     pub fn rumor_of(&self, entry: &Entry) -> RumorId {
-        let last = self.pages.get(self.last_written).filter(|row| row.key == &*entry.key);
+        let last = self.pages.get(self.last_written_hash).filter(|row| row.key == &*entry.key);
         let held = last.or_else(|| self.row_of(&entry.key)).filter(|row| row.version == entry.version);
         held.map_or_else(|| self.hasher.entry_rumor(entry), |row| row.rumor())
     }
@@ -147,14 +147,14 @@ impl Store {
     pub fn page(&self, from: u64, bytes_max: usize) -> Page {
         let (records, claims) = (Vec::new(), Vec::new());
         let mut page = Page { tree: Tree::Entries, from, next: from, last: true, records, claims };
-        let mut room = bytes_max.saturating_sub(PAGE_EXTRA_BYTES);
+        let mut bytes_left = bytes_max.saturating_sub(PAGE_EXTRA_BYTES);
         for row in self.pages.range(from, u64::MAX) {
             let bytes = row.bytes() + RECORD_EXTRA_BYTES;
-            if !page.records.is_empty() && bytes > room {
+            if !page.records.is_empty() && bytes > bytes_left {
                 page.last = false;
                 break;
             }
-            room = room.saturating_sub(bytes);
+            bytes_left = bytes_left.saturating_sub(bytes);
             page.next = row.key_hash.saturating_add(1);
             page.records.push(Record::Entry(row.entry()));
         }

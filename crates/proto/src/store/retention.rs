@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Store;
-use super::life::EntryMeta;
+use super::lifecycle::EntryMeta;
 use super::quotas::namespace_of;
 use crate::config::{Config, RepairRule};
 use crate::entry::{Entry, Version, is_ephemeral_ttl};
@@ -122,7 +122,7 @@ impl ShortTombstones {
     }
 
     /// When the next overdue tombstone is to be removed, in wall-clock milliseconds.
-    pub fn next_end_ms(&self) -> Option<u64> {
+    pub fn next_expiry_ms(&self) -> Option<u64> {
         self.overdue.first().map(|(end, _)| if self.keeps_all { *end } else { 0 })
     }
 }
@@ -218,7 +218,7 @@ impl Store {
 
     /// Pops the key hash of an overdue tombstone that is due for removal before `limit_ms`.
     pub(super) fn take_overdue(&mut self, limit_ms: u64) -> Option<u64> {
-        self.short.next_end_ms().filter(|end| *end < limit_ms)?;
+        self.short.next_expiry_ms().filter(|end| *end < limit_ms)?;
         self.short.overdue.pop_first().map(|(_, key_hash)| key_hash)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::timeline::SUMS_SECS;
 use super::view::View;
-use super::{ENDED_PER_CALL_MAX, Store};
+use super::{EXPIRED_PER_CALL_MAX, Store};
 use crate::entry::Entry;
 use crate::replica::Replica;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
@@ -18,17 +18,17 @@ impl Store {
     /// Expires the entries that are due by the end of the second `settled`. Returns `false` if some remain,
     /// either because there are too many for one call or because the local clock has not reached their
     /// expiry. A peer whose clock is ahead must not make values expire early here.
-    pub(super) fn end_second(&mut self, now: Now, settled: Second) -> bool {
+    pub(super) fn expire_through(&mut self, now: Now, settled: Second) -> bool {
         let limit = (u64::from(settled.0) + 1) * 1000;
-        self.end_before(limit.min(now.wall.0.saturating_add(1)), ENDED_PER_CALL_MAX);
-        self.next_end_ms().is_none_or(|end| end >= limit)
+        self.expire_before(limit.min(now.wall.0.saturating_add(1)), EXPIRED_PER_CALL_MAX);
+        self.next_expiry_ms().is_none_or(|end| end >= limit)
     }
 
     /// The Merkle root at the end of the second `settled`. Returns `None` if that second is over 75 s in the
     /// past or over 10 s in the future, or if it has unprocessed expiries.
     pub fn settled_root(&mut self, now: Now, settled: Second) -> Option<u32> {
         self.advance_to(now);
-        if !self.is_in_range(now, settled) || !self.end_second(now, settled) {
+        if !self.is_in_range(now, settled) || !self.expire_through(now, settled) {
             return None;
         }
         let total = self.tree.total().wrapping_sub(self.timeline.sum_after(settled));
@@ -45,7 +45,7 @@ impl Store {
     pub fn view(&mut self, now: Now, settled: Second) -> Option<Box<dyn Replica + '_>> {
         self.advance_to(now);
         let is_known = self.is_in_range(now, settled) && self.timeline.reaches_back_to(settled);
-        if !is_known || !self.end_second(now, settled) {
+        if !is_known || !self.expire_through(now, settled) {
             return None;
         }
         Some(Box::new(View {

@@ -120,7 +120,7 @@ impl Store {
     }
 
     fn snapshot_entry(&self, at: Now, row: &Row<'_>) -> Option<Arc<Entry>> {
-        (!self.has_ended(at, row) && !is_ephemeral_ttl(row.ttl_ms)).then(|| row.entry())
+        (!self.has_expired(at, row) && !is_ephemeral_ttl(row.ttl_ms)).then(|| row.entry())
     }
 
     /// Must be called before the entry of a key is added or replaced.

@@ -177,13 +177,13 @@ impl Timeline {
             }
         }
         let old = if may_have_changes { self.take_changes(key_hash) } else { Vec::new() };
-        let whole = old.last().is_none_or(|(_, c)| {
+        let is_complete = old.last().is_none_or(|(_, c)| {
             Some(c.after) == current || (!c.after.is_counted() && current.is_none_or(|f| !f.is_counted()))
         });
         let mut events: Vec<(u32, KeyState, u32)> =
             old.iter().map(|(s, c)| (*s, c.after, c.replaced_tag)).collect();
         let mut base = old.first().map_or(current, |(_, c)| c.before);
-        if !whole {
+        if !is_complete {
             // The log has dropped one of this key's changes, so its history cannot be rebuilt. Keep the old
             // changes in the sums, but not in the log.
             for (second, change) in &old {

@@ -15,22 +15,22 @@ use crate::tables::{Timed, take_out};
 use crate::time::Mono;
 
 /// Maximum retries of a WANT before its record moves to the back of the queue.
-const TRIES: u32 = 3;
+const RETRIES_MAX: u32 = 3;
 /// A record is abandoned once it has been requeued this many times, and no record at all has arrived for
 /// [`IDLE_TIMEOUT`].
-const TRIPS: u8 = 2;
+const REQUEUES_MAX: u8 = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The fetch window doubles if half of it is answered within this time.
-pub(super) const QUICK: Duration = Duration::from_millis(50);
+pub(super) const GROW_WITHIN: Duration = Duration::from_millis(50);
 /// The maximum window, as a multiple of the minimum.
 const WINDOW_GROWTH_MAX: usize = 8;
 
 struct Pending {
     peer: MemberId,
     requested_at: Mono,
-    tries: u32,
-    trips: u8,
+    retries: u32,
+    requeues: u8,
 }
 
 /// The IDs to request with WANT, grouped by peer.
@@ -38,7 +38,7 @@ pub(super) type WantsByMember = BTreeMap<MemberId, Vec<RumorId>>;
 
 /// A peer's progress in sending the requested records.
 #[derive(Clone, Copy)]
-struct Answers {
+struct PeerProgress {
     /// When the last record arrived.
     last: Mono,
     /// The latest request time among the records that have arrived. Peers send in request order, so any
@@ -53,7 +53,7 @@ pub(super) struct FetchQueue {
     pending_max: usize,
     /// When records were last taken from the queue.
     pumped_at: Mono,
-    answers: BTreeMap<MemberId, Answers>,
+    progress: BTreeMap<MemberId, PeerProgress>,
     queue_max: usize,
     queue: VecDeque<(RumorId, u8)>,
     queued: BTreeMap<RumorId, MemberId>,
@@ -89,12 +89,12 @@ impl FetchQueue {
         *open = if more { *open + 1 } else { open.saturating_sub(1) };
         if *open == 0 {
             take_out(&mut self.open, &peer);
-            take_out(&mut self.answers, &peer);
+            take_out(&mut self.progress, &peer);
         }
     }
 
     /// Whether the queue is so long that sessions should stop looking for more records.
-    pub fn is_crowded(&self) -> bool {
+    pub fn is_backlogged(&self) -> bool {
         self.queued.len() > self.queue_max / 2
     }
 
@@ -136,7 +136,11 @@ impl FetchQueue {
         for &id in ids {
             if self.queue.is_empty() && self.pending.len() < self.pending_max && !self.retarget(peer, id) {
                 self.count(peer, true);
-                self.pending.insert(id, now + wait, Pending { peer, requested_at: now, tries: 0, trips: 0 });
+                self.pending.insert(
+                    id,
+                    now + wait,
+                    Pending { peer, requested_at: now, retries: 0, requeues: 0 },
+                );
                 requested.push(id);
             } else {
                 self.add(peer, &[id]);
@@ -148,32 +152,36 @@ impl FetchQueue {
     /// Refills the window from the queue. Waits until half of the window is free, so that each WANT carries
     /// many IDs.
     pub fn pump(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
-        let mut asks = WantsByMember::new();
+        let mut wants = WantsByMember::new();
         if self.pending.len() > self.pending_max / 2 {
-            return asks;
+            return wants;
         }
         if !self.queue.is_empty() {
-            if now.since(self.pumped_at) < QUICK {
+            if now.since(self.pumped_at) < GROW_WITHIN {
                 self.pending_max = (self.pending_max * 2).min(self.pending_min * WINDOW_GROWTH_MAX);
             }
             self.pumped_at = now;
         }
         while self.pending.len() < self.pending_max {
-            let Some((id, trips)) = self.queue.pop_front() else { break };
+            let Some((id, requeues)) = self.queue.pop_front() else { break };
             let Some(peer) = take_out(&mut self.queued, &id) else { continue };
-            self.pending.insert(id, now + wait(peer), Pending { peer, requested_at: now, tries: 0, trips });
-            asks.entry(peer).or_default().push(id);
+            self.pending.insert(
+                id,
+                now + wait(peer),
+                Pending { peer, requested_at: now, retries: 0, requeues },
+            );
+            wants.entry(peer).or_default().push(id);
         }
-        asks
+        wants
     }
 
     /// Marks a record as received. Returns the peer that it was expected from, if it was requested or queued.
     pub fn arrived(&mut self, now: Mono, id: RumorId) -> Option<MemberId> {
         let peer = match self.pending.remove(&id) {
             Some(pending) => {
-                let new = Answers { last: now, up_to: pending.requested_at };
-                let answers = self.answers.entry(pending.peer).or_insert(new);
-                (answers.last, answers.up_to) = (now, answers.up_to.max(pending.requested_at));
+                let new = PeerProgress { last: now, up_to: pending.requested_at };
+                let progress = self.progress.entry(pending.peer).or_insert(new);
+                (progress.last, progress.up_to) = (now, progress.up_to.max(pending.requested_at));
                 pending.peer
             }
             None => take_out(&mut self.queued, &id)?,
@@ -185,7 +193,7 @@ impl FetchQueue {
 
     /// Handles a peer's response that it lacks the record. Drops the record and returns `true` if it is still
     /// assigned to that peer.
-    pub fn refused(&mut self, now: Mono, peer: MemberId, id: RumorId) -> bool {
+    pub fn handle_missing(&mut self, now: Mono, peer: MemberId, id: RumorId) -> bool {
         let requested = self.pending.get(&id).map(|p| p.peer).or(self.queued.get(&id).copied());
         requested == Some(peer) && self.arrived(now, id).is_some()
     }
@@ -196,31 +204,32 @@ impl FetchQueue {
 
     /// Returns the overdue records to request again.
     pub fn handle_timeout(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
-        let mut asks = WantsByMember::new();
+        let mut wants = WantsByMember::new();
         while let Some((id, _, mut pending)) = self.pending.take_due(now) {
-            let (answers, wait) = (self.answers.get(&pending.peer).copied(), wait(pending.peer));
-            if let Some(answers) = answers.filter(|a| a.up_to <= pending.requested_at && now < a.last + wait)
+            let (progress, wait) = (self.progress.get(&pending.peer).copied(), wait(pending.peer));
+            if let Some(progress) =
+                progress.filter(|a| a.up_to <= pending.requested_at && now < a.last + wait)
             {
                 // The peer is still sending records from earlier requests.
-                self.pending.insert(id, answers.last + wait, pending);
+                self.pending.insert(id, progress.last + wait, pending);
                 continue;
             }
             self.pending_max = self.pending_min;
-            if pending.tries < TRIES {
-                pending.tries += 1;
+            if pending.retries < RETRIES_MAX {
+                pending.retries += 1;
                 pending.requested_at = now;
-                asks.entry(pending.peer).or_default().push(id);
-                let timeout = Backoff::with_doublings(wait, TRIES).delay(pending.tries);
+                wants.entry(pending.peer).or_default().push(id);
+                let timeout = Backoff::with_doublings(wait, RETRIES_MAX).delay(pending.retries);
                 self.pending.insert(id, now + timeout, pending);
-            } else if pending.trips < TRIPS || now.since(self.last_arrived_at) < IDLE_TIMEOUT {
-                self.queue.push_back((id, pending.trips.saturating_add(1)));
+            } else if pending.requeues < REQUEUES_MAX || now.since(self.last_arrived_at) < IDLE_TIMEOUT {
+                self.queue.push_back((id, pending.requeues.saturating_add(1)));
                 self.queued.insert(id, pending.peer);
             } else {
                 self.abandoned += u64::from(Some(pending.peer) == self.session_peer);
                 self.count(pending.peer, false);
             }
         }
-        asks
+        wants
     }
 
     /// Drops the records that are assigned to this peer.
@@ -234,6 +243,6 @@ impl FetchQueue {
         let queued = &self.queued;
         self.queue.retain(|(id, _)| queued.contains_key(id));
         take_out(&mut self.open, &peer);
-        take_out(&mut self.answers, &peer);
+        take_out(&mut self.progress, &peer);
     }
 }

@@ -9,7 +9,7 @@ use crate::roster::Roster;
 use crate::wire::ListTag;
 
 #[derive(Clone, Copy, Debug)]
-struct Living {
+struct LiveMember {
     element: u128,
     key_hash: u64,
     /// The hash that represents this version in a LIST.
@@ -17,7 +17,7 @@ struct Living {
     id: MemberId,
 }
 
-impl Living {
+impl LiveMember {
     fn tag(&self) -> ListTag {
         ListTag::new(self.key_hash, self.version)
     }
@@ -38,7 +38,7 @@ impl Living {
 pub struct MemberIndex {
     /// [`Roster::changes`] of the last build.
     built: Option<u64>,
-    living: Vec<Living>,
+    members: Vec<LiveMember>,
     /// Whether a session has used the index since the last comparison that found the members equal.
     pub is_used: bool,
 }
@@ -59,23 +59,23 @@ impl MemberIndex {
         }
         let hasher = roster.hasher();
         self.built = Some(roster.changes());
-        self.living.clear();
-        self.living.reserve_exact(roster.living());
-        self.living.extend(roster.living_ids().filter_map(|id| {
+        self.members.clear();
+        self.members.reserve_exact(roster.living());
+        self.members.extend(roster.living_ids().filter_map(|id| {
             let (profile, (incarnation, _)) = (roster.profile(id)?, roster.live(id)?);
             let element = hasher.member_element(id, hasher.profile_hash(profile), incarnation.0);
             let (key_hash, version) =
                 (hasher.key_hash(profile.name.as_bytes()), hasher.member_version(element));
-            Some(Living { element, key_hash, version, id })
+            Some(LiveMember { element, key_hash, version, id })
         }));
-        self.living.sort_unstable_by_key(Living::tag);
+        self.members.sort_unstable_by_key(LiveMember::tag);
     }
 
     /// The live members in the buckets `first..=last`.
-    fn range(&self, first: u16, last: u16) -> &[Living] {
-        let from = self.living.partition_point(|living| RecordHasher::bucket(living.key_hash) < first);
-        let to = self.living.partition_point(|living| RecordHasher::bucket(living.key_hash) <= last);
-        self.living.get(from..to).unwrap_or_default()
+    fn range(&self, first: u16, last: u16) -> &[LiveMember] {
+        let from = self.members.partition_point(|live| RecordHasher::bucket(live.key_hash) < first);
+        let to = self.members.partition_point(|live| RecordHasher::bucket(live.key_hash) <= last);
+        self.members.get(from..to).unwrap_or_default()
     }
 
     /// A view of the current live members.
@@ -88,11 +88,11 @@ impl MemberIndex {
     /// an offer (`S6`).
     pub fn find(&mut self, roster: &Roster, id: RumorId) -> Vec<Found> {
         self.build(roster);
-        let members = self.range(id.bucket, id.bucket).iter().filter_map(|living| {
-            if living.rumor(roster) == Some(id) {
-                roster.get(living.id).map(|member| Found::Record(Record::Member(member)))
-            } else if living.tag().version == id.tag {
-                living.offer(roster).map(Found::Offer)
+        let members = self.range(id.bucket, id.bucket).iter().filter_map(|live| {
+            if live.rumor(roster) == Some(id) {
+                roster.get(live.id).map(|member| Found::Record(Record::Member(member)))
+            } else if live.tag().version == id.tag {
+                live.offer(roster).map(Found::Offer)
             } else {
                 None
             }
@@ -109,22 +109,22 @@ pub struct MemberView<'a> {
 
 impl Replica for MemberView<'_> {
     fn count(&self) -> usize {
-        self.index.living.len()
+        self.index.members.len()
     }
 
     fn digests(&self, salt: u32, level: u8, index: u16) -> Option<[u32; FANOUT]> {
         child_digests(self.roster.hasher().key(), salt, level, index, |level, index| {
             let (first, last) = bucket_range(level, index).into_inner();
-            self.index.range(first, last).iter().fold(0, |sum, living| sum.wrapping_add(living.element))
+            self.index.range(first, last).iter().fold(0, |sum, live| sum.wrapping_add(live.element))
         })
     }
 
     fn list(&self, first: u16, last: u16) -> Vec<ListTag> {
-        self.index.range(first, last).iter().map(Living::tag).collect()
+        self.index.range(first, last).iter().map(LiveMember::tag).collect()
     }
 
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer)) {
-        let same = self.index.range(tag.bucket, tag.bucket).iter().filter(|living| living.tag() == *tag);
-        same.filter_map(|living| living.offer(self.roster)).for_each(take);
+        let same = self.index.range(tag.bucket, tag.bucket).iter().filter(|live| live.tag() == *tag);
+        same.filter_map(|live| live.offer(self.roster)).for_each(take);
     }
 }

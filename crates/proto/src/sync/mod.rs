@@ -1,36 +1,36 @@
 //! Anti-entropy (`S1` to `S6`, `S9`): compares the Merkle roots of two members, finds the records that
 //! differ, and transfers them.
 
+mod divergence;
 mod fetch;
 mod lag;
-mod lanes;
 mod outgoing;
 mod passes;
 mod reannounce;
 mod respond;
 mod schedule;
 mod session;
-mod unequal;
+mod streams;
 
 #[cfg(test)]
 mod tests;
 
 pub mod members;
 
+pub use divergence::Unequal;
 pub use lag::Lag;
-pub use unequal::Unequal;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use self::fetch::{FetchQueue, WantsByMember};
-use self::lanes::{Lane, record_wait};
 use self::outgoing::Outgoing;
 use self::passes::Scope;
 use self::reannounce::Reannouncements;
 pub use self::schedule::Comparison;
 use self::schedule::{Plan, Schedule};
 use self::session::{Findings, Session};
+use self::streams::{SyncStream, record_timeout};
 
 use crate::budget::Budget;
 use crate::config::Config;
@@ -57,9 +57,9 @@ pub enum SyncAction {
         tree: Tree,
         peer: MemberId,
         /// The number of records and claims exchanged, in both directions.
-        moved: u64,
+        transferred: u64,
         /// `false` if the session, or part of it, was abandoned after a BUSY or a timeout.
-        whole: bool,
+        uninterrupted: bool,
         /// The second as of which entries were compared.
         settled: Second,
         /// Every difference found was exchanged, so the two members count as synchronized (`S7`).
@@ -83,19 +83,19 @@ pub struct Mine {
 
 /// Compares a BEAT's roots with the local ones (`S1`), and returns the results for (members, entries). A
 /// member that is still joining has no roots.
-pub fn compare(theirs: Option<&Roots>, mine: Option<&Mine>) -> (Compared, Compared) {
-    let (Some(theirs), Some(mine)) = (theirs, mine) else { return (Compared::Not, Compared::Not) };
-    let (a, b) = (usize::from(theirs.living), mine.living.min(usize::from(u16::MAX)));
+pub fn compare(remote: Option<&Roots>, local: Option<&Mine>) -> (Compared, Compared) {
+    let (Some(remote), Some(local)) = (remote, local) else { return (Compared::Not, Compared::Not) };
+    let (a, b) = (usize::from(remote.living), local.living.min(usize::from(u16::MAX)));
     let members = if a.abs_diff(b) > 8.max(a.max(b) / 20) {
         Compared::Far
-    } else if theirs.members == mine.members {
+    } else if remote.members == local.members {
         Compared::Equal
     } else {
         Compared::Differ
     };
-    let entries = match mine.entries {
+    let entries = match local.entries {
         None => Compared::Not,
-        Some(root) if root == theirs.entries => Compared::Equal,
+        Some(root) if root == remote.entries => Compared::Equal,
         Some(_) => Compared::Differ,
     };
     (members, entries)
@@ -155,14 +155,14 @@ const SERVED_MAX: u32 = 2_048;
 /// A peer is assumed to be running a session with this member for this long after its last request.
 const PEER_SESSION_TTL: Duration = Duration::from_millis(200);
 /// Maximum entries received in one session that are gossiped to other members (`S5`).
-const LEARNT_MAX: usize = 4_096;
+const GOSSIPED_MAX: usize = 4_096;
 
 /// The anti-entropy state machine. It confirms differences, runs at most one session as requester, and
 /// fetches the missing records. It serves peers' sessions without keeping state for them.
 pub struct Sync {
-    room: usize,
+    max_payload: usize,
     /// The response timeout for requests sent by datagram.
-    datagram_wait: Duration,
+    datagram_timeout: Duration,
     schedule: Schedule,
     /// Tracks how long this member has been behind. The engine records comparisons and matches in it.
     pub lag: Lag,
@@ -170,9 +170,9 @@ pub struct Sync {
     fetches: FetchQueue,
     /// The send queue for peers without a stream.
     outgoing: Outgoing,
-    lanes: BTreeMap<MemberId, Lane>,
-    failed_lanes: Recent<MemberId>,
-    learnt: usize,
+    sync_streams: BTreeMap<MemberId, SyncStream>,
+    failed_streams: Recent<MemberId>,
+    gossiped: usize,
     /// Whether this member is too full to accept new keys.
     skips_missing: bool,
     /// Local versions that turned out newer than the records fetched from a peer, to be announced to that
@@ -193,16 +193,16 @@ impl Sync {
     /// Creates an idle state machine. `rng` picks the first sequence number.
     pub fn new(config: &Config, rng: &mut Rng) -> Sync {
         Sync {
-            room: config.base_room(),
-            datagram_wait: answer_wait(config.rtt_initial),
+            max_payload: config.base_room(),
+            datagram_timeout: answer_wait(config.rtt_initial),
             schedule: Schedule::new(config.anti_entropy),
             lag: Lag::default(),
             session: None,
             fetches: FetchQueue::new(config.limits.wants_max, config.limits.needs_max),
             outgoing: Outgoing::new(config),
-            lanes: BTreeMap::new(),
-            failed_lanes: Recent::new(lanes::FAILED_MAX, lanes::FAILED_FOR),
-            learnt: 0,
+            sync_streams: BTreeMap::new(),
+            failed_streams: Recent::new(streams::FAILED_MAX, streams::FAILED_FOR),
+            gossiped: 0,
             skips_missing: false,
             reannounced: Reannouncements::default(),
             seq: rng.u32(),
@@ -216,7 +216,7 @@ impl Sync {
 
     /// Sets the longest recent round-trip time, which determines the response timeout ([`answer_wait`]).
     pub fn set_rtt(&mut self, rtt_max: Duration) {
-        self.datagram_wait = answer_wait(rtt_max);
+        self.datagram_timeout = answer_wait(rtt_max);
     }
 
     /// Sets whether sessions skip the keys that this member lacks, because it is full (`S12`).
@@ -242,22 +242,22 @@ impl Sync {
         self.metrics.requests_dropped += u64::from(!self.outgoing_to(to).push(to, messages));
     }
 
-    fn request(&mut self, asks: WantsByMember) {
-        self.send_ids(asks, |ids| Message::Want { repair: true, large: false, ids });
+    fn request(&mut self, wants: WantsByMember) {
+        self.send_ids(wants, |ids| Message::Want { repair: true, large: false, ids });
     }
 
     /// Sends each peer its list of IDs, split into as many messages as needed.
     fn send_ids(&mut self, lists: WantsByMember, message: fn(Vec<RumorId>) -> Message) {
         for (peer, ids) in lists {
-            let most = (self.room_to(peer).saturating_sub(4) / 6).max(1);
-            for ids in ids.chunks(most) {
+            let max = (self.max_payload_to(peer).saturating_sub(4) / 6).max(1);
+            for ids in ids.chunks(max) {
                 self.send(peer, vec![message(ids.to_vec())]);
             }
         }
     }
 
     /// Counts a request against the peer's rate limit, and returns whether it may be served.
-    fn admits(&mut self, now: Now, from: MemberId, tree: Tree) -> bool {
+    fn check_rate_limit(&mut self, now: Now, from: MemberId, tree: Tree) -> bool {
         self.last_requester[tree as usize] = Some((from, now.mono));
         let second = now.mono.0 / 1_000_000_000;
         if second != self.served_second {
@@ -297,35 +297,38 @@ impl Sync {
             _ => return,
         };
         scope.skips_wants |= tree == Tree::Entries && self.skips_missing;
-        if !self.admits(now, from, tree) {
+        if !self.check_rate_limit(now, from, tree) {
             return;
         }
-        if is_list && self.fetches.is_crowded() {
+        if is_list && self.fetches.is_backlogged() {
             // The fetch queue might overflow with this list's records. Drop the request; the peer retries.
             self.metrics.requests_dropped += 1;
             return;
         }
-        let head = respond::Head { seq, tree, settled, synced, scope, options: self.schedule.options };
-        let (wait, room) = (record_wait(&self.lanes, self.datagram_wait)(from), self.room_to(from));
+        let context =
+            respond::RequestContext { seq, tree, settled, synced, scope, options: self.schedule.options };
+        let (wait, max_payload) =
+            (record_timeout(&self.sync_streams, self.datagram_timeout)(from), self.max_payload_to(from));
         // One response is enough on a stream, because the requester immediately requests the rest.
-        let answers_max = if self.lanes.contains_key(&from) { 1 } else { respond::ANSWERS_MAX };
-        let needs = &mut self.fetches;
+        let responses_max =
+            if self.sync_streams.contains_key(&from) { 1 } else { respond::RESPONSE_DATAGRAMS_MAX };
+        let fetches = &mut self.fetches;
         let mut admit = |ids: &[RumorId]| match tree {
-            Tree::Entries => needs.admit(now.mono, wait, from, ids),
+            Tree::Entries => fetches.admit(now.mono, wait, from, ids),
             Tree::Members => ids.to_vec(),
         };
-        let parcels = match (replicas.view(now, tree, settled), message) {
+        let payloads = match (replicas.view(now, tree, settled), message) {
             (Some(view), Message::Walk { salt, items, .. }) => {
-                respond::walk(&head, &*view, *salt, items, room)
+                respond::walk(&context, &*view, *salt, items, max_payload)
             }
             (Some(view), Message::List { ranges, .. } | Message::PartialList { ranges, .. }) => {
-                respond::list(&head, &*view, ranges, room, answers_max, &mut admit)
+                respond::list(&context, &*view, ranges, max_payload, responses_max, &mut admit)
             }
             _ => vec![vec![Message::Busy { tree: Some(tree), id: None }]],
         };
-        parcels.into_iter().for_each(|parcel| self.send(from, parcel));
+        payloads.into_iter().for_each(|payload| self.send(from, payload));
         if is_list {
-            self.pump_needs(now);
+            self.pump_fetches(now);
         }
     }
 
@@ -339,7 +342,7 @@ impl Sync {
         replicas: &mut dyn Replicas,
     ) {
         self.advance(now);
-        let (crowded, wait) = (self.is_crowded(), self.wait());
+        let (backlogged, wait) = (self.is_backlogged(), self.wait());
         let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) else { return };
         // Ignore late responses to an earlier session before building a view, because they can name any
         // second.
@@ -353,7 +356,7 @@ impl Sync {
         if handled.is_none() {
             return self.end(now, false);
         }
-        if !crowded && !session.is_found() {
+        if !backlogged && !session.is_search_done() {
             let Some(view) = replicas.view(now, tree, session.settled) else { return self.end(now, false) };
             let requests = session.pump(now.mono, wait, &*view);
             self.send_requests(requests);
@@ -364,9 +367,9 @@ impl Sync {
     /// Queues the session's requests, and the unsolicited records that a full session pushes to the peer.
     fn send_requests(&mut self, requests: Vec<Message>) {
         let Some(session) = &mut self.session else { return };
-        let (peer, unasked) = (session.plan.peer, std::mem::take(&mut session.unasked));
+        let (peer, unsolicited) = (session.plan.peer, std::mem::take(&mut session.unsolicited));
         requests.into_iter().for_each(|request| self.send(peer, vec![request]));
-        for id in unasked {
+        for id in unsolicited {
             self.metrics.requests_dropped += u64::from(!self.outgoing_to(peer).request(peer, id));
         }
     }
@@ -378,9 +381,10 @@ impl Sync {
     }
 
     /// Whether the send or fetch queue is so long that the session should pause.
-    fn is_crowded(&self) -> bool {
-        let lane = self.session.as_ref().and_then(|session| self.lanes.get(&session.plan.peer));
-        lane.map_or(&self.outgoing, |lane| &lane.outgoing).is_crowded() || self.fetches.is_crowded()
+    fn is_backlogged(&self) -> bool {
+        let sync_stream = self.session.as_ref().and_then(|session| self.sync_streams.get(&session.plan.peer));
+        sync_stream.map_or(&self.outgoing, |sync_stream| &sync_stream.outgoing).is_backlogged()
+            || self.fetches.is_backlogged()
     }
 
     pub fn handle_busy(&mut self, now: Now, from: MemberId, tree: Tree) {
@@ -392,13 +396,13 @@ impl Sync {
     /// Handles a BUSY that names a record, which means that the peer has replaced it. The next comparison
     /// finds the replacement.
     pub fn handle_missing(&mut self, now: Now, from: MemberId, id: RumorId) {
-        if !self.fetches.refused(now.mono, from, id) {
+        if !self.fetches.handle_missing(now.mono, from, id) {
             return;
         }
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
-            session.whole = false;
+            session.uninterrupted = false;
         }
-        self.pump_needs(now);
+        self.pump_fetches(now);
         self.check_finished(now);
     }
 
@@ -432,10 +436,10 @@ impl Sync {
         let dropped = self.fetches.dropped;
         self.fetches.add(from, &unknown);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
-            session.whole &= self.fetches.dropped == dropped;
+            session.uninterrupted &= self.fetches.dropped == dropped;
             session.announced += unknown.len() as u64;
         }
-        self.pump_needs(now);
+        self.pump_fetches(now);
         if large {
             self.check_finished(now);
         }
@@ -452,33 +456,33 @@ impl Sync {
         }
     }
 
-    fn pump_needs(&mut self, now: Now) {
-        let asks = self.fetches.pump(now.mono, record_wait(&self.lanes, self.datagram_wait));
-        self.request(asks);
+    fn pump_fetches(&mut self, now: Now) {
+        let wants = self.fetches.pump(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
+        self.request(wants);
     }
 
     /// Handles any received RECORD, whether or not anti-entropy requested it.
     pub fn handle_arrived(&mut self, now: Now, id: RumorId, fate: Fate) -> Arrived {
         let Some(peer) = self.fetches.arrived(now.mono, id) else { return Arrived::default() };
-        let news = fate == Fate::Stored;
+        let is_new = fate == Fate::Stored;
         self.metrics.records_received += 1;
         self.handle_reply(now, peer);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == peer) {
-            session.moved += u64::from(news);
+            session.transferred += u64::from(is_new);
             session.progressed_at = now.mono;
         }
         // The request may have gone to another peer that announced the record too.
         if let Some(session) = &mut self.session {
             session.findings.has_rejected |= matches!(fate, Fate::Rejected | Fate::NoRoom);
-            session.findings.lacks_room |= fate == Fate::NoRoom;
+            session.findings.is_store_full |= fate == Fate::NoRoom;
         }
-        self.pump_needs(now);
+        self.pump_fetches(now);
         self.check_finished(now);
         if self.session.is_none() && self.fetches.is_empty() {
-            self.learnt = 0;
+            self.gossiped = 0;
         }
-        self.learnt += usize::from(news);
-        Arrived { wanted: true, hot: news && self.learnt <= LEARNT_MAX }
+        self.gossiped += usize::from(is_new);
+        Arrived { wanted: true, hot: is_new && self.gossiped <= GOSSIPED_MAX }
     }
 
     /// Announces the local version `newer` to `from`, which has sent or offered an older one.
@@ -492,7 +496,7 @@ impl Sync {
     pub fn handle_claim(&mut self, now: Now, from: MemberId) {
         self.handle_reply(now, from);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
-            session.moved += 1;
+            session.transferred += 1;
         }
     }
 
@@ -500,7 +504,7 @@ impl Sync {
     /// session has ended.
     pub fn handle_streamed(&mut self, from: MemberId, tree: Tree) {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from && s.plan.tree == tree) {
-            session.moved += 1;
+            session.transferred += 1;
         }
         self.schedule.release(tree);
         self.schedule.differences.record_progress(tree);
@@ -511,7 +515,7 @@ impl Sync {
     pub fn handle_no_room(&mut self) {
         // Large records arrive by stream, so `handle_arrived` does not see them.
         if let Some(session) = &mut self.session {
-            (session.findings.has_rejected, session.findings.lacks_room) = (true, true);
+            (session.findings.has_rejected, session.findings.is_store_full) = (true, true);
         }
         self.schedule.release(Tree::Entries);
         self.schedule.differences.record_progress(Tree::Entries);
@@ -537,7 +541,7 @@ impl Sync {
         self.fetches.forget(id);
         self.reannounced.forget(id);
         self.outgoing.forget(id);
-        self.lanes.remove(&id);
+        self.sync_streams.remove(&id);
         if self.session.as_ref().is_some_and(|s| s.plan.peer == id) {
             self.end(now, false);
         }
@@ -550,8 +554,8 @@ impl Sync {
 
     /// When [`Sync::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
-        let crowded = self.is_crowded();
-        let session = self.session.as_ref().map_or(Mono::FAR, |s| s.deadline(crowded).min(self.ends(s)));
+        let backlogged = self.is_backlogged();
+        let session = self.session.as_ref().map_or(Mono::FAR, |s| s.deadline(backlogged).min(self.ends(s)));
         let sessions = session.min(self.schedule.deadline(self.session.is_some()));
         sessions.min(self.fetches.deadline()).min(self.reannounced.deadline()).min(self.outgoing.deadline())
     }
@@ -564,13 +568,14 @@ impl Sync {
         }
         self.reannounced.handle_timeout(now.mono, self.wait());
         let abandoned = self.fetches.abandoned;
-        let asks = self.fetches.handle_timeout(now.mono, record_wait(&self.lanes, self.datagram_wait));
+        let wants =
+            self.fetches.handle_timeout(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
         if let Some(session) = &mut self.session {
-            session.whole &= self.fetches.abandoned == abandoned;
+            session.uninterrupted &= self.fetches.abandoned == abandoned;
         }
-        self.request(asks);
-        self.pump_needs(now);
-        self.repeat(now, replicas);
+        self.request(wants);
+        self.pump_fetches(now);
+        self.retry_requests(now, replicas);
         self.check_finished(now);
         self.start(now, replicas, rng);
     }
@@ -585,11 +590,11 @@ impl Sync {
         }
     }
 
-    fn repeat(&mut self, now: Now, replicas: &mut dyn Replicas) {
+    fn retry_requests(&mut self, now: Now, replicas: &mut dyn Replicas) {
         self.advance(now);
-        let (crowded, wait) = (self.is_crowded(), self.wait());
+        let (backlogged, wait) = (self.is_backlogged(), self.wait());
         let Some(session) = self.session.as_mut() else { return };
-        if session.deadline(crowded) > now.mono || session.is_found() {
+        if session.deadline(backlogged) > now.mono || session.is_search_done() {
             return;
         }
         let Some(view) = replicas.view(now, session.plan.tree, session.settled) else {
@@ -597,7 +602,7 @@ impl Sync {
         };
         let repeated = session.handle_timeout(now.mono, wait, &*view);
         let Some(mut requests) = repeated else { return self.end(now, false) };
-        if !crowded {
+        if !backlogged {
             requests.extend(session.pump(now.mono, wait, &*view));
         }
         self.send_requests(requests);
@@ -624,13 +629,16 @@ impl Sync {
                 continue;
             }
             let Some(view) = replicas.view(now, plan.tree, plan.settled) else { continue };
-            let mut session = Session::new(now.mono, plan, rng.u32(), self.seq, self.room, &*view);
-            session.findings =
-                Findings { is_busy: has_changed, is_unsettled: has_changed, ..Findings::default() };
+            let mut session = Session::new(now.mono, plan, rng.u32(), self.seq, self.max_payload, &*view);
+            session.findings = Findings {
+                has_concurrent_writes: has_changed,
+                is_unsettled: has_changed,
+                ..Findings::default()
+            };
             let requests = session.pump(now.mono, self.wait(), &*view);
             self.schedule.last_start_at = Some(now.mono);
             self.metrics.sessions += 1;
-            self.learnt = 0;
+            self.gossiped = 0;
             self.fetches.session_peer = Some(plan.peer);
             self.session = Some(session);
             self.send_requests(requests);
@@ -643,31 +651,31 @@ impl Sync {
 
     fn check_finished(&mut self, now: Now) {
         if let Some(session) = self.session.as_ref().filter(|s| self.ends(s) <= now.mono) {
-            self.end(now, session.whole);
+            self.end(now, session.uninterrupted);
         }
     }
 
-    fn end(&mut self, now: Now, whole: bool) {
+    fn end(&mut self, now: Now, uninterrupted: bool) {
         let Some(session) = self.session.take() else { return };
         self.fetches.session_peer = None;
-        let Findings { is_busy, has_rejected, lacks_room, .. } = session.findings;
-        let complete = whole
-            && !lacks_room
-            && session.is_found()
-            && session.served >= session.promised
+        let Findings { has_concurrent_writes, has_rejected, is_store_full, .. } = session.findings;
+        let complete = uninterrupted
+            && !is_store_full
+            && session.is_search_done()
+            && session.served >= session.wants_expected
             && self.fetches.open(session.plan.peer) == 0;
-        let Session { plan, moved, seq, findings, .. } = session;
+        let Session { plan, transferred, seq, findings, .. } = session;
         self.seq = seq;
-        self.metrics.sessions_failed += u64::from(!whole);
-        self.metrics.sessions_useless += u64::from(whole && moved == 0);
-        self.schedule.ended(now.mono, &plan, moved, whole, &findings);
-        let caught_up = complete && !plan.full && !has_rejected && (moved > 0 || is_busy);
+        self.metrics.sessions_failed += u64::from(!uninterrupted);
+        self.metrics.sessions_useless += u64::from(uninterrupted && transferred == 0);
+        self.schedule.ended(now.mono, &plan, transferred, uninterrupted, &findings);
+        let caught_up = complete && !plan.full && !has_rejected && (transferred > 0 || has_concurrent_writes);
         let Plan { tree, peer, settled, .. } = plan;
         self.actions.push_back(SyncAction::SessionEnded {
             tree,
             peer,
-            moved,
-            whole,
+            transferred,
+            uninterrupted,
             settled,
             complete,
             caught_up,

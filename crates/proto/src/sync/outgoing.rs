@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::lanes::FRAME_ROOM;
+use super::streams::FRAME_PAYLOAD_MAX;
 use super::{Found, RepairSource, Sync, SyncAction};
 use crate::budget::{Budget, Class, DATAGRAM_OVERHEAD};
 use crate::config::Config;
@@ -16,14 +16,14 @@ use crate::wire::{HEADER_BYTES, HOP_COLD, Message, message_bytes};
 /// retries.
 const QUEUE_SHARE: u64 = 8;
 /// Maximum bytes of requests and responses queued for a stream.
-const LANE_BYTES_MAX: usize = 2 << 20;
+const STREAM_QUEUE_BYTES_MAX: usize = 2 << 20;
 /// Maximum records queued for sending, across all peers. Further requests are dropped, and the peer retries.
 const REQUESTED_MAX: usize = 16_384;
 /// A session sends no new requests while at least this many datagrams are queued.
-const CROWDED: usize = 4;
+const BACKLOG_THRESHOLD: usize = 4;
 
 /// The messages of one queued datagram.
-struct Parcel {
+struct DatagramPayload {
     to: MemberId,
     messages: Vec<Message>,
     bytes: usize,
@@ -32,12 +32,12 @@ struct Parcel {
 #[derive(Default)]
 pub(super) struct Outgoing {
     /// Maximum payload of a datagram.
-    room: usize,
+    max_payload: usize,
     /// Bytes that each datagram adds to its payload.
     overhead: usize,
     queue_bytes_max: usize,
-    parcels: VecDeque<Parcel>,
-    parcels_bytes: usize,
+    payloads: VecDeque<DatagramPayload>,
+    payload_bytes: usize,
     /// The records that peers have requested, in request order. `requested` has the same records, for
     /// deduplication.
     order: VecDeque<(MemberId, RumorId)>,
@@ -49,7 +49,7 @@ pub(super) struct Outgoing {
 impl Outgoing {
     pub fn new(config: &Config) -> Outgoing {
         Outgoing {
-            room: config.base_room(),
+            max_payload: config.base_room(),
             overhead: HEADER_BYTES + config.seal_bytes + DATAGRAM_OVERHEAD,
             queue_bytes_max: usize::try_from(config.datagram_rate() / QUEUE_SHARE).unwrap_or(usize::MAX),
             ..Outgoing::default()
@@ -57,32 +57,36 @@ impl Outgoing {
     }
 
     /// Creates the queue for a stream, which is drained as fast as the stream accepts frames.
-    pub fn of_lane() -> Outgoing {
-        Outgoing { room: FRAME_ROOM, queue_bytes_max: LANE_BYTES_MAX, ..Outgoing::default() }
+    pub fn for_stream() -> Outgoing {
+        Outgoing {
+            max_payload: FRAME_PAYLOAD_MAX,
+            queue_bytes_max: STREAM_QUEUE_BYTES_MAX,
+            ..Outgoing::default()
+        }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.parcels.is_empty() && self.order.is_empty()
+        self.payloads.is_empty() && self.order.is_empty()
     }
 
     /// Queues messages that must share a datagram. Returns `false` if the queue is full.
     pub fn push(&mut self, to: MemberId, mut messages: Vec<Message>) -> bool {
         let more = messages.iter().map(message_bytes).sum::<usize>();
         let bytes = more + self.overhead;
-        if !self.parcels.is_empty() && self.parcels_bytes + bytes > self.queue_bytes_max {
+        if !self.payloads.is_empty() && self.payload_bytes + bytes > self.queue_bytes_max {
             return false;
         }
-        if let Some(last) = self.parcels.back_mut()
+        if let Some(last) = self.payloads.back_mut()
             && last.to == to
-            && last.bytes + more <= self.room + self.overhead
+            && last.bytes + more <= self.max_payload + self.overhead
         {
             last.messages.append(&mut messages);
             last.bytes += more;
-            self.parcels_bytes += more;
+            self.payload_bytes += more;
             return true;
         }
-        self.parcels_bytes += bytes;
-        self.parcels.push_back(Parcel { to, messages, bytes });
+        self.payload_bytes += bytes;
+        self.payloads.push_back(DatagramPayload { to, messages, bytes });
         true
     }
 
@@ -99,14 +103,14 @@ impl Outgoing {
     }
 
     /// Whether the queue is so long that the session should pause.
-    pub fn is_crowded(&self) -> bool {
-        self.parcels.len() >= CROWDED
+    pub fn is_backlogged(&self) -> bool {
+        self.payloads.len() >= BACKLOG_THRESHOLD
     }
 
     /// Drops everything that is queued for this peer.
     pub fn forget(&mut self, peer: MemberId) {
-        self.parcels.retain(|parcel| parcel.to != peer);
-        self.parcels_bytes = self.parcels.iter().map(|parcel| parcel.bytes).sum();
+        self.payloads.retain(|payload| payload.to != peer);
+        self.payload_bytes = self.payloads.iter().map(|payload| payload.bytes).sum();
         self.order.retain(|(to, _)| *to != peer);
         self.requested.retain(|(to, _)| *to != peer);
     }
@@ -126,10 +130,10 @@ impl Outgoing {
     }
 
     /// Pops the next datagram of requests or responses.
-    pub fn pop_parcel(&mut self) -> Option<Vec<Message>> {
-        let parcel = self.parcels.pop_front()?;
-        self.parcels_bytes -= parcel.bytes;
-        Some(parcel.messages)
+    pub fn pop_payload(&mut self) -> Option<Vec<Message>> {
+        let payload = self.payloads.pop_front()?;
+        self.payload_bytes -= payload.bytes;
+        Some(payload.messages)
     }
 }
 
@@ -140,8 +144,8 @@ impl Sync {
         self.reannounced.record_requested(from, ids);
         // Until the peer uses the stream, respond by datagram. Its short timeout would expire before a frame
         // arrived.
-        let lane = self.lanes.get_mut(&from).filter(|lane| lane.has_received);
-        let outgoing = lane.map_or(&mut self.outgoing, |lane| &mut lane.outgoing);
+        let sync_stream = self.sync_streams.get_mut(&from).filter(|sync_stream| sync_stream.has_received);
+        let outgoing = sync_stream.map_or(&mut self.outgoing, |sync_stream| &mut sync_stream.outgoing);
         for &id in ids {
             self.metrics.requests_dropped += u64::from(!outgoing.request(from, id));
         }
@@ -154,14 +158,15 @@ impl Sync {
         budget: &mut Budget,
         source: &mut RepairSource<'_>,
     ) -> Option<SyncAction> {
-        let (to, messages) = if let Some(&Parcel { to, bytes, .. }) = self.outgoing.parcels.front() {
+        let (to, messages) = if let Some(&DatagramPayload { to, bytes, .. }) = self.outgoing.payloads.front()
+        {
             self.outgoing.may_send(now.mono, budget, bytes).then_some(())?;
-            (to, self.outgoing.pop_parcel()?)
+            (to, self.outgoing.pop_payload()?)
         } else {
             let &(to, _) = self.outgoing.order.front()?;
-            let room = (source.room)(to).max(self.room);
-            self.outgoing.may_send(now.mono, budget, room + self.outgoing.overhead).then_some(())?;
-            (to, self.take_records(now, to, room, false, source))
+            let max_payload = (source.room)(to).max(self.max_payload);
+            self.outgoing.may_send(now.mono, budget, max_payload + self.outgoing.overhead).then_some(())?;
+            (to, self.take_records(now, to, max_payload, false, source))
         };
         self.count_sent(&messages);
         Some(SyncAction::Send { to, messages })
@@ -171,35 +176,35 @@ impl Sync {
         self.metrics.bytes_sent += messages.iter().map(message_bytes).sum::<usize>() as u64;
     }
 
-    /// Dequeues as many records for `to` as fit in `room` bytes, from its stream's queue or the datagram
+    /// Dequeues as many records for `to` as fit in `max_payload` bytes, from its stream's queue or the datagram
     /// queue.
     pub(super) fn take_records(
         &mut self,
         now: Now,
         to: MemberId,
-        room: usize,
-        is_lane: bool,
+        max_payload: usize,
+        is_stream: bool,
         source: &mut RepairSource<'_>,
     ) -> Vec<Message> {
-        let lane = self.lanes.get_mut(&to).filter(|_| is_lane);
-        let outgoing = lane.map_or(&mut self.outgoing, |lane| &mut lane.outgoing);
+        let sync_stream = self.sync_streams.get_mut(&to).filter(|_| is_stream);
+        let outgoing = sync_stream.map_or(&mut self.outgoing, |sync_stream| &mut sync_stream.outgoing);
         let (mut messages, mut large) = (Vec::new(), Vec::new());
-        let (mut bytes, mut moved, mut gone) = (0, 0, 0);
+        let (mut bytes, mut transferred, mut gone) = (0, 0, 0);
         while let Some(&(_, id)) = outgoing.order.front().filter(|(peer, _)| *peer == to) {
-            let mut answers = answers(id, source).into_iter();
-            let Some(mut answer) = answers.next() else { break };
-            let more: usize = answer.iter().map(message_bytes).sum();
-            let is_large = more > self.room;
+            let mut responses = responses(id, source).into_iter();
+            let Some(mut response) = responses.next() else { break };
+            let more: usize = response.iter().map(message_bytes).sum();
+            let is_large = more > self.max_payload;
             let more = if is_large { LARGE_BYTES } else { more };
-            if bytes + more > room {
+            if bytes + more > max_payload {
                 break;
             }
             bytes += more;
             outgoing.order.pop_front();
             outgoing.requested.remove(&(to, id));
-            for other in answers {
+            for other in responses {
                 // Another record has the same ID. Send both, because the peer may want either.
-                let fits = other.iter().map(message_bytes).sum::<usize>() <= self.room;
+                let fits = other.iter().map(message_bytes).sum::<usize>() <= self.max_payload;
                 let other = if fits { other } else { vec![large_offer(vec![id])] };
                 self.metrics.requests_dropped += u64::from(!outgoing.push(to, other));
             }
@@ -207,19 +212,19 @@ impl Sync {
                 large.push(id);
                 continue;
             }
-            match answer.first() {
+            match response.first() {
                 Some(Message::Busy { .. }) => gone += 1,
-                _ => moved += 1,
+                _ => transferred += 1,
             }
-            messages.append(&mut answer);
+            messages.append(&mut response);
         }
-        let served = moved + gone + large.len() as u64;
+        let served = transferred + gone + large.len() as u64;
         if !large.is_empty() {
             messages.push(large_offer(large));
         }
-        self.metrics.records_sent += moved;
+        self.metrics.records_sent += transferred;
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == to) {
-            session.moved += moved;
+            session.transferred += transferred;
             session.served += served;
             session.progressed_at = now.mono;
             let written = messages.iter().filter_map(|message| match message {
@@ -242,7 +247,7 @@ fn large_offer(ids: Vec<RumorId>) -> Message {
 
 /// Builds the responses to a request for `id`, one for each record with that ID. The caller replaces a
 /// response that is too large for a datagram with an announcement.
-fn answers(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Message>> {
+fn responses(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Message>> {
     let found = (source.find)(id);
     let busy = || Message::Busy { tree: None, id: Some(id) };
     if found.is_empty() {
@@ -250,7 +255,7 @@ fn answers(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Message>> {
         // retries.
         return vec![vec![busy()]];
     }
-    let answer = |found| match found {
+    let response = |found| match found {
         Found::Record(record) => vec![Message::Record { hop: HOP_COLD, record }],
         // The successor has a different ID, so BUSY is needed to complete the peer's request.
         Found::Successor(record) => vec![Message::Record { hop: HOP_COLD, record }, busy()],
@@ -260,5 +265,5 @@ fn answers(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Message>> {
             [ihave].into_iter().chain(claims).collect()
         }
     };
-    found.into_iter().map(answer).collect()
+    found.into_iter().map(response).collect()
 }

@@ -11,14 +11,14 @@ use crate::record::RumorId;
 use crate::time::Mono;
 
 /// Maximum retries of an announcement.
-const TRIES: u32 = 3;
+const RETRIES_MAX: u32 = 3;
 /// Maximum IDs tracked for retries, across all peers. Further IDs are announced only once.
 const IDS_MAX: usize = 4_096;
 
 struct Announced {
     ids: BTreeSet<RumorId>,
     deadline: Mono,
-    tries: u32,
+    retries: u32,
 }
 
 #[derive(Default)]
@@ -34,10 +34,10 @@ impl Reannouncements {
         self.fresh.entry(peer).or_default().push(id);
         let known: usize = self.announced.values().map(|a| a.ids.len()).sum();
         if known < IDS_MAX {
-            let new = Announced { ids: BTreeSet::new(), deadline: Mono::FAR, tries: 0 };
+            let new = Announced { ids: BTreeSet::new(), deadline: Mono::FAR, retries: 0 };
             let announced = self.announced.entry(peer).or_insert_with(|| new);
             announced.ids.insert(id);
-            (announced.deadline, announced.tries) = (now + wait, 0);
+            (announced.deadline, announced.retries) = (now + wait, 0);
         }
     }
 
@@ -61,7 +61,7 @@ impl Reannouncements {
         self.announced.values().map(|a| a.deadline).min().unwrap_or(Mono::FAR)
     }
 
-    /// Retries the announcements that are overdue. Stops after [`TRIES`], because the peer may have received
+    /// Retries the announcements that are overdue. Stops after [`RETRIES_MAX`], because the peer may have received
     /// the versions another way.
     pub fn handle_timeout(&mut self, now: Mono, wait: Duration) {
         let fresh = &mut self.fresh;
@@ -69,12 +69,12 @@ impl Reannouncements {
             if announced.deadline > now {
                 return true;
             }
-            announced.tries += 1;
-            announced.deadline = now + Backoff::with_doublings(wait, TRIES).delay(announced.tries);
-            if announced.tries <= TRIES {
+            announced.retries += 1;
+            announced.deadline = now + Backoff::with_doublings(wait, RETRIES_MAX).delay(announced.retries);
+            if announced.retries <= RETRIES_MAX {
                 fresh.entry(*peer).or_default().extend(&announced.ids);
             }
-            announced.tries <= TRIES
+            announced.retries <= RETRIES_MAX
         });
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use hearsay_base::Backoff;
 
+use super::divergence::Differences;
 use super::session::Findings;
-use super::unequal::Differences;
 use crate::config::{AntiEntropy, RepairRule};
 use crate::member::MemberId;
 use crate::record::Tree;
@@ -30,8 +30,8 @@ const SESSION_JITTER: Duration = Duration::from_millis(400);
 const QUICK_INTERVAL: Duration = Duration::from_millis(50);
 const QUICK_JITTER: Duration = Duration::from_millis(20);
 /// Delay between a session that transferred records and the extra BEAT that rechecks its peer.
-const ECHO_DELAY: Duration = Duration::from_secs(1);
-const ECHOES_MAX: usize = 64;
+const RECHECK_DELAY: Duration = Duration::from_secs(1);
+const RECHECKS_MAX: usize = 64;
 
 /// The result of a root comparison, as seen by the sender of the BEAT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,7 +79,7 @@ struct Confirm {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Hold {
+struct HoldOff {
     until: Mono,
     length: Duration,
     /// The peer of the session that caused the hold-off.
@@ -90,8 +90,8 @@ pub(super) struct Schedule {
     pub options: AntiEntropy,
     confirms: BTreeMap<(MemberId, Tree), Confirm>,
     plans: [Option<Plan>; 2],
-    holds: [Hold; 2],
-    echoes: Vec<(Mono, MemberId)>,
+    holds: [HoldOff; 2],
+    rechecks: Vec<(Mono, MemberId)>,
     pub last_start_at: Option<Mono>,
     /// The peers that differed at their last comparison.
     pub differences: Differences,
@@ -103,8 +103,8 @@ impl Schedule {
             options,
             confirms: BTreeMap::new(),
             plans: [None; 2],
-            holds: [Hold::default(); 2],
-            echoes: Vec::new(),
+            holds: [HoldOff::default(); 2],
+            rechecks: Vec::new(),
             last_start_at: None,
             differences: Differences::default(),
         }
@@ -134,7 +134,7 @@ impl Schedule {
                     self.plans[tree as usize].take_if(|plan| plan.peer == c.peer);
                     continue;
                 }
-                Compared::Differ | Compared::Far => self.differences.record_unequal(now, c.peer, tree),
+                Compared::Differ | Compared::Far => self.differences.record_difference(now, c.peer, tree),
             }
             let far = result == Compared::Far;
             let quick = far || c.quick;
@@ -180,7 +180,7 @@ impl Schedule {
 
     /// Ends the hold-off of this tree.
     pub fn release(&mut self, tree: Tree) {
-        self.holds[tree as usize] = Hold::default();
+        self.holds[tree as usize] = HoldOff::default();
     }
 
     pub fn is_held(&self, now: Mono, tree: Tree) -> bool {
@@ -219,26 +219,34 @@ impl Schedule {
     }
 
     /// Updates the hold-off after a session, and schedules the recheck of its peer.
-    pub fn ended(&mut self, now: Mono, plan: &Plan, moved: u64, whole: bool, findings: &Findings) {
+    pub fn ended(
+        &mut self,
+        now: Mono,
+        plan: &Plan,
+        transferred: u64,
+        uninterrupted: bool,
+        findings: &Findings,
+    ) {
         let Plan { tree, peer, quick, full, .. } = *plan;
         // If this member is full, the engine paces its sessions and reports the difference.
-        if findings.lacks_room {
+        if findings.is_store_full {
             return;
         }
-        let is_transient = (whole || full) && self.differences.record_session(now, plan, moved, findings);
+        let is_transient =
+            (uninterrupted || full) && self.differences.record_session(now, plan, transferred, findings);
         let hold = &mut self.holds[tree as usize];
         // A full session always transfers records, so hold off until a comparison shows that it helped.
-        if !is_transient && (full || moved == 0 && whole && !quick) {
+        if !is_transient && (full || transferred == 0 && uninterrupted && !quick) {
             hold.length = HOLD_OFF.next(hold.length);
             hold.until = now + hold.length;
             hold.peer = Some(peer);
-        } else if moved > 0 {
-            *hold = Hold::default();
-        } else if !whole {
+        } else if transferred > 0 {
+            *hold = HoldOff::default();
+        } else if !uninterrupted {
             self.last_start_at = Some(now);
         }
-        if (full || moved > 0) && self.echoes.len() < ECHOES_MAX {
-            self.echoes.push((now + ECHO_DELAY, peer));
+        if (full || transferred > 0) && self.rechecks.len() < RECHECKS_MAX {
+            self.rechecks.push((now + RECHECK_DELAY, peer));
         }
     }
 
@@ -246,7 +254,7 @@ impl Schedule {
     pub fn due_beats(&mut self, now: Mono) -> Vec<MemberId> {
         let mut peers: Vec<MemberId> =
             self.confirms.iter().filter(|(_, c)| c.due <= now).map(|((peer, _), _)| *peer).collect();
-        peers.extend(self.echoes.extract_if(.., |(at, _)| *at <= now).map(|(_, peer)| peer));
+        peers.extend(self.rechecks.extract_if(.., |(at, _)| *at <= now).map(|(_, peer)| peer));
         peers.sort_unstable();
         peers.dedup();
         for ((peer, _), confirm) in &mut self.confirms {
@@ -260,7 +268,7 @@ impl Schedule {
     pub fn forget(&mut self, peer: MemberId) {
         self.differences.forget(peer);
         self.confirms.retain(|(p, _), _| *p != peer);
-        self.echoes.retain(|(_, p)| *p != peer);
+        self.rechecks.retain(|(_, p)| *p != peer);
         self.plans.iter_mut().for_each(|plan| {
             plan.take_if(|p| p.peer == peer);
         });
@@ -268,9 +276,9 @@ impl Schedule {
 
     pub fn deadline(&self, running: bool) -> Mono {
         let confirms = self.confirms.values().map(|c| c.due);
-        let echoes = self.echoes.iter().map(|(at, _)| *at);
+        let rechecks = self.rechecks.iter().map(|(at, _)| *at);
         let starts = self.plans.iter().flatten().filter(|_| !running);
         let starts = starts.map(|plan| plan.at.max(self.gap_over(plan.quick)));
-        confirms.chain(echoes).chain(starts).min().unwrap_or(Mono::FAR)
+        confirms.chain(rechecks).chain(starts).min().unwrap_or(Mono::FAR)
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hearsay_base::Backoff;
 
-use super::lanes::Route;
 use super::passes::{Pass, Scope};
 use super::schedule::Plan;
+use super::streams::Route;
 use crate::merkle::{BUCKETS, LEVEL_MAX, bucket_range, differing, list_level};
 use crate::record::{RumorId, Tree};
 use crate::replica::{Replica, WRITTEN_SINCE};
@@ -19,21 +19,21 @@ use crate::wire::{DiffItem, ListRange, Message, WalkItem, message_bytes};
 const WINDOW: usize = 32;
 /// Maximum requests in flight on a stream. Each response announces up to 4,000 records, which must all fit in
 /// the fetch queue.
-const LANE_WINDOW: usize = 8;
+const STREAM_WINDOW: usize = 8;
 /// Maximum request size and burst size on a stream. Both limit how long repair holds the engine's mutex.
-const LANE_ROOM: usize = 12_000;
-const LANE_BURST: u32 = 2;
+const STREAM_REQUEST_BYTES_MAX: usize = 12_000;
+const STREAM_BURST: u32 = 2;
 /// A session switches to a stream once the nodes to compare and the records that the peer will request add up
 /// to this number.
-const LARGE_FROM: usize = 1_024;
+const STREAM_THRESHOLD: usize = 1_024;
 /// Requests are paced so that the peer can serve them all: a burst of `BURST`, then one every
 /// `BURST_INTERVAL`.
 const BURST: u32 = 16;
 const BURST_INTERVAL: Duration = Duration::from_micros(500);
 /// Maximum retries of a request, with exponential backoff.
-const TRIES: u32 = 3;
+const RETRIES_MAX: u32 = 3;
 /// How often a request's retries start over while the peer is responsive but the session makes no progress.
-const ROUNDS: u32 = 4;
+const ROUNDS_MAX: u32 = 4;
 const WALK_HEAD: usize = 16;
 const WALK_ITEM: usize = 67;
 const LIST_HEAD: usize = 12;
@@ -47,7 +47,7 @@ const FULL_BUCKETS_MAX: usize = 64;
 const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
 /// A session that is waiting only for the peer's WANTs ends after this many response timeouts (W). The peer
 /// retries a WANT after 1, 2 and 4 W, so by then it has the records from other members.
-const UNASKED_WAITS: u32 = 8;
+const WANT_WAITS: u32 = 8;
 
 /// After this many seconds, a session advances the second that it compares, because members can reconstruct
 /// only recent trees.
@@ -58,14 +58,14 @@ const ADVANCE_AFTER_SECS: u64 = 3;
 pub(super) struct Findings {
     /// The differing ranges are being written to. Members skip versions of such keys, so the roots can differ
     /// although nothing is missing.
-    pub is_busy: bool,
+    pub has_concurrent_writes: bool,
     /// Entries with old stamps, such as defaults, were in flight, so the age of a record does not show that
     /// it was missed.
     pub is_unsettled: bool,
     /// This member rejected a record that it had requested.
     pub has_rejected: bool,
     /// A record was rejected because this member is full.
-    pub lacks_room: bool,
+    pub is_store_full: bool,
     /// The write time of the oldest entry that the peer requested.
     pub oldest_sent: Option<Second>,
 }
@@ -80,7 +80,7 @@ struct Request {
     requested: RequestKind,
     since: Mono,
     deadline: Mono,
-    tries: u32,
+    retries: u32,
     rounds: u32,
 }
 
@@ -93,18 +93,18 @@ pub(super) struct Session {
     pub settled: Second,
     started_at: Mono,
     /// Records that a full session pushes to the peer without a request.
-    pub unasked: Vec<RumorId>,
+    pub unsolicited: Vec<RumorId>,
     /// How many buckets may still be exchanged in a full session.
     buckets_left: usize,
     /// Number of records and claims that were exchanged, in both directions.
-    pub moved: u64,
+    pub transferred: u64,
     /// `false` once any request has been abandoned.
-    pub whole: bool,
+    pub uninterrupted: bool,
     salt: u32,
     /// Sequence number of the next request.
     pub seq: u32,
     /// Maximum size of a message in a datagram.
-    datagram_room: usize,
+    datagram_payload_max: usize,
     list_level: u8,
     walks: VecDeque<(u8, u16)>,
     lists: VecDeque<(u16, u16)>,
@@ -112,7 +112,7 @@ pub(super) struct Session {
     /// When another burst may be sent.
     next_burst_at: Mono,
     /// The number of records that the peer has said it will request.
-    pub promised: u64,
+    pub wants_expected: u64,
     /// The number of records that the peer has requested so far.
     pub served: u64,
     /// When the peer last sent a message for this session.
@@ -127,7 +127,14 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub fn new(now: Mono, plan: Plan, salt: u32, seq: u32, room: usize, view: &dyn Replica) -> Session {
+    pub fn new(
+        now: Mono,
+        plan: Plan,
+        salt: u32,
+        seq: u32,
+        max_payload: usize,
+        view: &dyn Replica,
+    ) -> Session {
         let list_level = match plan {
             Plan { full: true, .. } => LEVEL_MAX,
             Plan { far: true, .. } => 0,
@@ -139,19 +146,19 @@ impl Session {
             findings: Findings::default(),
             settled: plan.settled,
             started_at: now,
-            unasked: Vec::new(),
+            unsolicited: Vec::new(),
             buckets_left: FULL_BUCKETS_MAX,
-            moved: 0,
-            whole: true,
+            transferred: 0,
+            uninterrupted: true,
             salt,
             seq,
-            datagram_room: room,
+            datagram_payload_max: max_payload,
             list_level,
             walks: VecDeque::new(),
             lists: VecDeque::new(),
             requests: BTreeMap::new(),
             next_burst_at: now,
-            promised: 0,
+            wants_expected: 0,
             served: 0,
             received_at: now,
             progressed_at: now,
@@ -178,8 +185,8 @@ impl Session {
             return;
         }
         self.skips_missing = skips_missing;
-        self.findings.lacks_room |= skips_missing;
-        if self.pass.is_split_due(now.since(self.started_at), self.announced + self.promised) {
+        self.findings.is_store_full |= skips_missing;
+        if self.pass.is_split_due(now.since(self.started_at), self.announced + self.wants_expected) {
             let unanswered = self.requests.values().flat_map(|request| match &request.requested {
                 RequestKind::List(left) => left.as_slice(),
                 RequestKind::Walk(_) => &[],
@@ -190,20 +197,21 @@ impl Session {
 
     /// Whether the session has found enough differences to justify opening a stream (`S9`).
     pub fn is_large(&self) -> bool {
-        let open = self.walks.len() + self.lists.len() + self.promised.saturating_sub(self.served) as usize;
-        self.plan.tree == Tree::Entries && !self.plan.full && open >= LARGE_FROM
+        let open =
+            self.walks.len() + self.lists.len() + self.wants_expected.saturating_sub(self.served) as usize;
+        self.plan.tree == Tree::Entries && !self.plan.full && open >= STREAM_THRESHOLD
     }
 
-    fn room(&self) -> usize {
-        if self.route == Route::Lane { LANE_ROOM } else { self.datagram_room }
+    fn max_payload(&self) -> usize {
+        if self.route == Route::Stream { STREAM_REQUEST_BYTES_MAX } else { self.datagram_payload_max }
     }
 
     fn window(&self) -> usize {
-        if self.route == Route::Lane { LANE_WINDOW } else { WINDOW }
+        if self.route == Route::Stream { STREAM_WINDOW } else { WINDOW }
     }
 
     /// Whether the search is finished: every request has a response, and nothing is left to compare.
-    pub fn is_found(&self) -> bool {
+    pub fn is_search_done(&self) -> bool {
         self.is_pass_done() && !self.pass.has_later()
     }
 
@@ -214,12 +222,12 @@ impl Session {
     /// When the session ends if nothing more arrives, or [`Mono::FAR`] while it is still searching. `open` is
     /// the number of records still expected from the peer.
     pub fn ends(&self, wait: Duration, open: usize) -> Mono {
-        if !self.is_found() {
+        if !self.is_search_done() {
             Mono::FAR
         } else if open > 0 {
             self.received_at + QUIET_TIMEOUT
-        } else if self.served < self.promised {
-            self.received_at + QUIET_TIMEOUT.min(wait * UNASKED_WAITS)
+        } else if self.served < self.wants_expected {
+            self.received_at + QUIET_TIMEOUT.min(wait * WANT_WAITS)
         } else {
             self.received_at
         }
@@ -235,7 +243,7 @@ impl Session {
             let Some((message, requested)) = self.next(view) else { break };
             self.record_sent(
                 now,
-                Request { requested, since: now, deadline: now + wait, tries: 0, rounds: 0 },
+                Request { requested, since: now, deadline: now + wait, retries: 0, rounds: 0 },
             );
             messages.push(message);
         }
@@ -244,7 +252,7 @@ impl Session {
 
     /// When pacing allows the next new request.
     fn next_request(&self) -> Mono {
-        let burst = if self.route == Route::Lane { LANE_BURST } else { BURST };
+        let burst = if self.route == Route::Stream { STREAM_BURST } else { BURST };
         Mono(self.next_burst_at.0.saturating_sub((BURST_INTERVAL * (burst - 1)).as_nanos() as u64))
     }
 
@@ -258,7 +266,7 @@ impl Session {
     fn next(&mut self, view: &dyn Replica) -> Option<(Message, RequestKind)> {
         let mut items = Vec::new();
         let mut positions = Vec::new();
-        while WALK_HEAD + (items.len() + 1) * WALK_ITEM <= self.room() {
+        while WALK_HEAD + (items.len() + 1) * WALK_ITEM <= self.max_payload() {
             let Some((level, index)) = self.walks.pop_front() else { break };
             if let Some(children) = view.digests(self.salt, level, index) {
                 items.push(WalkItem { level, index, children });
@@ -269,7 +277,8 @@ impl Session {
             return Some((self.walk(items), RequestKind::Walk(positions)));
         }
         let ranges = self.ranges(view);
-        self.findings.is_busy |= ranges.iter().flat_map(|r| &r.tags).any(|t| t.version == WRITTEN_SINCE);
+        self.findings.has_concurrent_writes |=
+            ranges.iter().flat_map(|r| &r.tags).any(|t| t.version == WRITTEN_SINCE);
         let left: Vec<Vec<(u16, u16)>> = ranges.iter().map(|r| vec![(r.first, r.last)]).collect();
         (!ranges.is_empty()).then(|| (self.list(ranges), RequestKind::List(left)))
     }
@@ -294,7 +303,7 @@ impl Session {
     /// different cannot starve the others.
     fn next_to_exchange(&mut self) -> Option<(u16, u16)> {
         if self.buckets_left == 0 {
-            self.whole &= self.lists.is_empty();
+            self.uninterrupted &= self.lists.is_empty();
             self.lists.clear();
         }
         let any = self.salt as usize % self.lists.len().max(1);
@@ -308,11 +317,11 @@ impl Session {
     fn ranges(&mut self, view: &dyn Replica) -> Vec<ListRange> {
         let mut ranges = Vec::new();
         if self.plan.full {
-            while LIST_HEAD + (ranges.len() + 1) * RANGE_HEAD <= self.room() {
+            while LIST_HEAD + (ranges.len() + 1) * RANGE_HEAD <= self.max_payload() {
                 let Some((first, last)) = self.next_to_exchange() else { break };
-                let mut mine = view.list(first, last);
-                mine.dedup();
-                mine.iter().for_each(|tag| view.offers(tag, &mut |offer| self.unasked.push(offer.id)));
+                let mut local = view.list(first, last);
+                local.dedup();
+                local.iter().for_each(|tag| view.offers(tag, &mut |offer| self.unsolicited.push(offer.id)));
                 ranges.push(ListRange { first, last, tags: Vec::new() });
             }
             return ranges;
@@ -328,7 +337,7 @@ impl Session {
             let (head, each) = if first == last { (RANGE_HEAD, 6) } else { (RANGE_HEAD + 1, 7) };
             // In a sparse range, the encoded gap between two buckets takes more than one byte.
             let long = if first == last { 0 } else { (usize::from(last - first) / 128).min(tags.len()) + 4 };
-            let fit = self.room().saturating_sub(bytes + head + long) / each;
+            let fit = self.max_payload().saturating_sub(bytes + head + long) / each;
             if tags.len() <= fit {
                 bytes += head + long + each * tags.len();
                 ranges.push(ListRange { first, last, tags });
@@ -378,7 +387,7 @@ impl Session {
         (self.received_at, self.progressed_at) = (now, now);
         request.deadline = now + wait;
         request.since = now;
-        request.tries = 0;
+        request.retries = 0;
         let done = match &mut request.requested {
             RequestKind::Walk(positions) => {
                 for item in items {
@@ -401,7 +410,7 @@ impl Session {
                     match item.level {
                         3 => {
                             (k, first) = (usize::from(item.index), None);
-                            self.promised += u64::from(item.bitmap);
+                            self.wants_expected += u64::from(item.bitmap);
                             if items.get(n + 1).is_none_or(|next| next.level == 3) {
                                 settle(k, 0, u16::MAX);
                             }
@@ -411,7 +420,7 @@ impl Session {
                     }
                 }
                 // On a stream, a LIST gets only one response, so request the rest immediately.
-                if self.route == Route::Lane {
+                if self.route == Route::Stream {
                     left.drain(..).flatten().rev().for_each(|range| self.lists.push_front(range));
                 }
                 left.iter().all(Vec::is_empty)
@@ -426,13 +435,13 @@ impl Session {
         let level = item.level + 1;
         let mut digests = item.children.iter();
         for i in (0..16u16).filter(|i| item.bitmap >> i & 1 == 1) {
-            let (child, theirs) = (item.index << 4 | i, digests.next());
-            let mine = if level < self.list_level { view.digests(self.salt, level, child) } else { None };
-            let Some((theirs, mine)) = theirs.zip(mine) else {
+            let (child, remote) = (item.index << 4 | i, digests.next());
+            let local = if level < self.list_level { view.digests(self.salt, level, child) } else { None };
+            let Some((remote, local)) = remote.zip(local) else {
                 self.expand_node(level, child);
                 continue;
             };
-            let bits = differing(&mine, theirs);
+            let bits = differing(&local, remote);
             for j in (0..16u16).filter(|j| bits >> j & 1 == 1) {
                 self.expand_node(level + 1, child << 4 | j);
             }
@@ -458,23 +467,23 @@ impl Session {
         let mut messages = Vec::new();
         for old in due {
             let Some(mut request) = self.requests.remove(&old) else { continue };
-            if request.tries >= TRIES {
+            if request.retries >= RETRIES_MAX {
                 if self.received_at <= request.since {
                     return None;
                 }
                 // A peer that is short of bandwidth drops requests. Abandoning them would skip the same keys
                 // in every session.
                 request.rounds = if self.progressed_at > request.since { 0 } else { request.rounds + 1 };
-                request.tries = 0;
+                request.retries = 0;
                 request.since = now;
-                if request.rounds > ROUNDS {
-                    self.whole = false;
+                if request.rounds > ROUNDS_MAX {
+                    self.uninterrupted = false;
                     continue;
                 }
             } else {
-                request.tries += 1;
+                request.retries += 1;
             }
-            request.deadline = now + Backoff::with_doublings(wait, TRIES).delay(request.tries);
+            request.deadline = now + Backoff::with_doublings(wait, RETRIES_MAX).delay(request.retries);
             let message = match &mut request.requested {
                 RequestKind::Walk(positions) => {
                     let items = positions.iter().filter_map(|&(level, index)| {
@@ -493,7 +502,7 @@ impl Session {
                     self.list(ranges.collect())
                 }
             };
-            if message_bytes(&message) > self.room() {
+            if message_bytes(&message) > self.max_payload() {
                 // The ranges have been fragmented or have grown, so queue them for new requests.
                 if let RequestKind::List(left) = request.requested {
                     self.lists.extend(left.into_iter().flatten());
@@ -507,12 +516,12 @@ impl Session {
     }
 
     /// When the next request times out, or pacing allows a new one. New requests are ignored while the queues
-    /// are `crowded`.
-    pub fn deadline(&self, crowded: bool) -> Mono {
+    /// are `backlogged`.
+    pub fn deadline(&self, backlogged: bool) -> Mono {
         let requests = self.requests.values().map(|r| r.deadline);
         let held_back =
             self.requests.len() < self.window() && !(self.walks.is_empty() && self.lists.is_empty());
-        let held_back = (held_back || self.is_pass_done() && self.pass.has_later()) && !crowded;
+        let held_back = (held_back || self.is_pass_done() && self.pass.has_later()) && !backlogged;
         requests.chain(held_back.then(|| self.next_request())).min().unwrap_or(Mono::FAR)
     }
 }

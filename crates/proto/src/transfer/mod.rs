@@ -79,7 +79,7 @@ const ACCEPTED_MAX: usize = 256;
 const RECORDS_MAX: usize = 4;
 /// A backlog ends after this long without a send being blocked. Blocked sends retry at least every 50 ms, so
 /// by then all have completed.
-const SHORTAGE_TTL: Duration = Duration::from_millis(200);
+const BACKLOG_TTL: Duration = Duration::from_millis(200);
 /// Maximum PULLs served concurrently.
 const PULLS_SERVED_MAX: usize = 16;
 /// Maximum messages queued on one stream.
@@ -120,8 +120,8 @@ pub struct Transfer {
     wake_at: Mono,
     pull_rate: Bucket,
     large_rate: LargeRate,
-    /// The first and the latest time that a send was blocked, in a period without a gap of [`SHORTAGE_TTL`].
-    short: Option<(Mono, Mono)>,
+    /// The first and the latest time that a send was blocked, in a period without a gap of [`BACKLOG_TTL`].
+    backlog: Option<(Mono, Mono)>,
     /// Counts the frames sent for large records and messages, to schedule the streams fairly.
     turns: u64,
     /// If set, large records are served only to this peer.
@@ -166,7 +166,7 @@ impl Transfer {
     /// would be delayed too.
     pub fn is_backlogged(&self, now: Mono) -> bool {
         let lasts = |(since, latest): (Mono, Mono)| latest.since(since) > BACKLOG_DELAY_MAX;
-        self.short.is_some_and(|short| lasts(short) && now.since(short.1) <= SHORTAGE_TTL)
+        self.backlog.is_some_and(|period| lasts(period) && now.since(period.1) <= BACKLOG_TTL)
     }
 
     /// Serves large records only to `member`, or to all peers again if `None`. The other peers then get the
@@ -205,8 +205,8 @@ impl Transfer {
     /// stream is not reported, because the peer retries.
     pub fn answer(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
         let theirs = |s: &Stream| !s.opened_here && s.peer == Some(to) && s.queue.len() < QUEUE_MAX;
-        let asked = self.streams.iter().filter(|(_, s)| theirs(s)).max_by_key(|(_, s)| s.active_at);
-        match asked.map(|(stream, _)| *stream) {
+        let requested = self.streams.iter().filter(|(_, s)| theirs(s)).max_by_key(|(_, s)| s.active_at);
+        match requested.map(|(stream, _)| *stream) {
             Some(stream) => self.queue(now.mono, stream, QueuedItem::Answer(message)),
             None => self.send(now, to, message, roster),
         }
@@ -314,7 +314,7 @@ impl Transfer {
     /// Handles a closed or broken stream, and fails or reschedules the work that was on it.
     pub fn handle_closed(&mut self, now: Now, stream: StreamId, roster: &Roster) {
         let Some(s) = self.remove(stream) else { return };
-        self.pass_on(stream, &[], Some(Forwarding::Broken));
+        self.forward(stream, &[], Some(Forwarding::Broken));
         for &id in &s.requested {
             self.strike(now.mono, id, STRIKES_BROKEN);
         }

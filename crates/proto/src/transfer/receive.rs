@@ -59,12 +59,12 @@ impl Transfer {
         s.active_at = now.mono;
         match message {
             Message::Want { repair, ids, .. } => {
-                let mut room = RECORDS_MAX.saturating_sub(records_served);
+                let mut free_slots = RECORDS_MAX.saturating_sub(records_served);
                 for id in ids {
                     if s.queue.len() >= QUEUE_MAX {
                         self.metrics.dropped += 1;
-                    } else if room > 0 {
-                        room -= 1;
+                    } else if free_slots > 0 {
+                        free_slots -= 1;
                         s.queue.push_back(QueuedItem::Record { id, repair });
                     } else {
                         s.queue.push_back(QueuedItem::Control(Message::Busy { tree: None, id: Some(id) }));
@@ -110,7 +110,7 @@ impl Transfer {
                 self.strike(now.mono, id, 1);
                 self.start_wants(now.mono, roster);
             }
-            Message::Part { last, bytes } => match self.put_together(stream, last, &bytes, roster) {
+            Message::Part { last, bytes } => match self.reassemble(stream, last, &bytes, roster) {
                 Ok(Some(message)) => return self.handle_message(now, stream, from, message, roster),
                 Ok(None) => {}
                 Err(TooLong) => self.refuse(now, stream, roster),
@@ -131,7 +131,7 @@ impl Transfer {
 
     /// Buffers a part of a message, and forwards it to the peers that requested the same record. Returns the
     /// message once it is complete, unless it cannot be decoded.
-    fn put_together(
+    fn reassemble(
         &mut self,
         stream: StreamId,
         last: bool,
@@ -150,7 +150,7 @@ impl Transfer {
         }
         s.parts.extend_from_slice(bytes);
         if !last {
-            self.pass_on(stream, bytes, Some(Forwarding::From(stream)));
+            self.forward(stream, bytes, Some(Forwarding::From(stream)));
             return Ok(None);
         }
         let (whole, coming) = (std::mem::take(&mut s.parts), s.arriving_record.take());
@@ -159,9 +159,9 @@ impl Transfer {
         let message = message.filter(|m| !matches!(m, Message::Part { .. }));
         match &message {
             Some(Message::Record { record, .. }) if coming == Some(roster.hasher().rumor(record)) => {
-                self.pass_on(stream, bytes, None);
+                self.forward(stream, bytes, None);
             }
-            _ => self.pass_on(stream, &[], Some(Forwarding::Broken)),
+            _ => self.forward(stream, &[], Some(Forwarding::Broken)),
         }
         self.metrics.dropped += u64::from(message.is_none());
         Ok(message)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::stream::{Forwarding, QueuedItem, Sending, Stream};
 use super::wants::{BUSY_RETRY_DELAY, RETRY_DELAY};
-use super::{QUEUE_MAX, SHORTAGE_TTL, StreamSource, Transfer, TransferAction};
+use super::{BACKLOG_TTL, QUEUE_MAX, StreamSource, Transfer, TransferAction};
 use crate::bucket::Bucket;
 use crate::budget::{Budget, Class};
 use crate::output::StreamId;
@@ -35,7 +35,7 @@ const LARGE_SHARE: f64 = 1.0 / 8.0;
 
 /// The share of the budget's burst that is reserved for other traffic, once large records exceed their
 /// guaranteed share.
-const SHARE_LEFT_TO_OTHERS: f64 = 1.0 / 4.0;
+const RESERVED_SHARE: f64 = 1.0 / 4.0;
 
 /// Overhead of a frame that fits in one TCP segment: header, encryption, length, and the TCP and IP headers.
 const FRAME_OVERHEAD: usize = 96;
@@ -95,8 +95,8 @@ impl LargeRate {
         bytes: usize,
     ) -> Result<(), Duration> {
         self.share.fill(now);
-        let kept = (budget.burst_bytes() * SHARE_LEFT_TO_OTHERS) as usize;
-        let cost = on_the_wire(bytes);
+        let kept = (budget.burst_bytes() * RESERVED_SHARE) as usize;
+        let cost = wire_bytes(bytes);
         if budget.bulk_wait(now) == Some(Duration::ZERO) {
             budget.spend_bulk(now, cost);
             return Ok(());
@@ -121,7 +121,7 @@ impl LargeRate {
 }
 
 /// The size of a frame on the wire, including encryption and the TCP and IP headers.
-fn on_the_wire(bytes: usize) -> usize {
+fn wire_bytes(bytes: usize) -> usize {
     bytes + FRAME_OVERHEAD + bytes / SEGMENT_BYTES * SEGMENT_OVERHEAD
 }
 
@@ -135,7 +135,7 @@ enum NextStep {
 
 /// Sends a request or rejection immediately. It is never delayed, but its cost delays other traffic.
 fn control(now: Mono, budget: &mut Budget, message: Message) -> NextStep {
-    budget.spend(now, Class::Repair, on_the_wire(message_bytes(&message)));
+    budget.spend(now, Class::Repair, wire_bytes(message_bytes(&message)));
     NextStep::Frame(message)
 }
 
@@ -228,7 +228,7 @@ impl Transfer {
         }
         let Some(messages) = s.bulk.take() else { return NextStep::Nothing };
         // A message takes two more bytes in a frame than in a datagram.
-        budget.spend_bulk(now, on_the_wire(messages.iter().map(|m| message_bytes(m) + 2).sum()));
+        budget.spend_bulk(now, wire_bytes(messages.iter().map(|m| message_bytes(m) + 2).sum()));
         self.turns += 1;
         s.turn = self.turns;
         NextStep::Bulk(messages)
@@ -248,7 +248,7 @@ impl Transfer {
             return control(now.mono, budget, refused);
         }
         if s.sending.is_some() {
-            match self.send_piece(now, s, budget) {
+            match self.send_part(now, s, budget) {
                 NextStep::Wait(tokens) => wait = Some(tokens),
                 NextStep::Nothing => {}
                 frame => return frame,
@@ -265,7 +265,7 @@ impl Transfer {
         if left > 0.0 {
             self.pull_rate.left -= bytes as f64;
         } else {
-            budget.spend_bulk(now.mono, on_the_wire(bytes));
+            budget.spend_bulk(now.mono, wire_bytes(bytes));
         }
         NextStep::Frame(page)
     }
@@ -281,12 +281,12 @@ impl Transfer {
             QueuedItem::Answer(message) => (message, None, None, Class::Members),
             QueuedItem::Record { id, repair } => {
                 let busy = Message::Busy { tree: None, id: Some(id) };
-                if self.is_long_under_way(now.mono, id) {
+                if self.is_busy_sending(now.mono, id) {
                     self.metrics.busy_sent += 1;
                     return Some(busy);
                 }
                 let Some((hop, record)) = source.record(id) else {
-                    s.sending = self.relay_of(id, &busy);
+                    s.sending = self.start_forwarding(id, &busy);
                     self.metrics.busy_sent += u64::from(s.sending.is_none());
                     return s.sending.is_none().then_some(busy);
                 };
@@ -313,26 +313,26 @@ impl Transfer {
             self.metrics.dropped += 1;
             return None;
         }
-        s.sending = Some(Sending { message, record, relay: None, to, class, bytes, sent: 0 });
+        s.sending = Some(Sending { message, record, upstream: None, to, class, bytes, sent: 0 });
         None
     }
 
     /// Whether much of this record remains to be sent to another peer that is actively reading it.
-    fn is_long_under_way(&self, now: Mono, id: RumorId) -> bool {
-        let short = self.large_rate.bytes_until_retry();
+    fn is_busy_sending(&self, now: Mono, id: RumorId) -> bool {
+        let threshold = self.large_rate.bytes_until_retry();
         let taking = self.streams.values().filter(|s| now < s.active_at + BUSY_RETRY_DELAY);
         let mut sent = taking.filter_map(|s| s.sending.as_ref());
-        sent.any(|s| s.record == Some(id) && (s.relay.is_some() || s.left() > short))
+        sent.any(|s| s.record == Some(id) && (s.upstream.is_some() || s.remaining() > threshold))
     }
 
     /// Starts forwarding a record that is still arriving: first the buffered parts, then the rest as they
     /// come. `busy` is sent if the upstream transfer fails.
-    fn relay_of(&self, id: RumorId, busy: &Message) -> Option<Sending> {
+    fn start_forwarding(&self, id: RumorId, busy: &Message) -> Option<Sending> {
         let (&stream, from) = self.streams.iter().find(|(_, s)| s.arriving_record == Some(id))?;
         Some(Sending {
             message: busy.clone(),
             record: Some(id),
-            relay: Some(Forwarding::From(stream)),
+            upstream: Some(Forwarding::From(stream)),
             to: None,
             class: Class::Entries,
             bytes: from.parts.clone(),
@@ -341,13 +341,13 @@ impl Transfer {
     }
 
     /// Forwards bytes from the stream `from` to the peers that are fetching the same record from this member.
-    /// `relay` is the new upstream state, or `None` if these are the last bytes.
-    pub(super) fn pass_on(&mut self, from: StreamId, bytes: &[u8], relay: Option<Forwarding>) {
+    /// `upstream` is the new upstream state, or `None` if these are the last bytes.
+    pub(super) fn forward(&mut self, from: StreamId, bytes: &[u8], upstream: Option<Forwarding>) {
         let ready = &mut self.ready;
         for (&stream, s) in &mut self.streams {
-            if let Some(sending) = s.sending.as_mut().filter(|s| s.relay == Some(Forwarding::From(from))) {
+            if let Some(sending) = s.sending.as_mut().filter(|s| s.upstream == Some(Forwarding::From(from))) {
                 sending.bytes.extend_from_slice(bytes);
-                sending.relay.clone_from(&relay);
+                sending.upstream.clone_from(&upstream);
                 ready.insert(stream);
             }
         }
@@ -355,29 +355,29 @@ impl Transfer {
 
     /// Sends the next part of the current record or message, or all of it if it is short. Returns how long to
     /// wait if the budget is exhausted.
-    fn send_piece(&mut self, now: Now, s: &mut Stream, budget: &mut Budget) -> NextStep {
+    fn send_part(&mut self, now: Now, s: &mut Stream, budget: &mut Budget) -> NextStep {
         let Some(mut sending) = s.sending.take() else { return NextStep::Nothing };
-        if sending.relay == Some(Forwarding::Broken) {
+        if sending.upstream == Some(Forwarding::Broken) {
             s.queue.push_front(QueuedItem::Control(sending.message));
             return NextStep::Frame(Message::Part { last: true, bytes: Vec::new().into() });
         }
-        let left = sending.left();
+        let left = sending.remaining();
         let whole = sending.bytes.is_empty();
-        if left == 0 && sending.relay.is_some() {
+        if left == 0 && sending.upstream.is_some() {
             s.sending = Some(sending);
             return NextStep::Nothing;
         }
         let bytes =
             if whole { message_bytes(&sending.message) } else { left.min(self.large_rate.part_bytes) };
         if let Err(wait) = self.large_rate.try_pay(now.mono, budget, sending.class, bytes) {
-            let lasting = self.short.filter(|(_, latest)| now.mono.since(*latest) <= SHORTAGE_TTL);
-            self.short = Some((lasting.map_or(now.mono, |(since, _)| since), now.mono));
+            let lasting = self.backlog.filter(|(_, latest)| now.mono.since(*latest) <= BACKLOG_TTL);
+            self.backlog = Some((lasting.map_or(now.mono, |(since, _)| since), now.mono));
             s.sending = Some(sending);
             return NextStep::Wait(wait);
         }
         self.turns += 1;
         s.turn = self.turns;
-        let last = whole || (bytes == left && sending.relay.is_none());
+        let last = whole || (bytes == left && sending.upstream.is_none());
         if last && sending.record.is_some() {
             self.metrics.records_sent += 1;
             s.sending_record = true;
@@ -386,10 +386,10 @@ impl Transfer {
             return NextStep::Frame(sending.message);
         }
         let end = sending.sent + bytes;
-        let piece = sending.bytes.get(sending.sent..end).unwrap_or_default().into();
+        let part = sending.bytes.get(sending.sent..end).unwrap_or_default().into();
         sending.sent = end;
         s.sending = (!last).then_some(sending);
-        NextStep::Frame(Message::Part { last, bytes: piece })
+        NextStep::Frame(Message::Part { last, bytes: part })
     }
 
     /// Picks the ready stream with the fewest bytes left to send. A peer with a complete record can serve it
@@ -400,7 +400,7 @@ impl Transfer {
     fn next_ready(&mut self) -> Option<StreamId> {
         let by_turn = self.turns.is_multiple_of(TURN_EVERY);
         let key = |id: &StreamId| {
-            self.streams.get(id).map_or((0, 0), |s| (if by_turn { 0 } else { s.left() }, s.turn))
+            self.streams.get(id).map_or((0, 0), |s| (if by_turn { 0 } else { s.remaining() }, s.turn))
         };
         let next = self.ready.iter().copied().min_by_key(|id| (key(id), *id))?;
         self.ready.remove(&next);

@@ -29,7 +29,7 @@ pub(super) struct Sending {
     pub(super) message: Message,
     pub(super) record: Option<RumorId>,
     /// Set if the record is being forwarded while it is still arriving.
-    pub(super) relay: Option<Forwarding>,
+    pub(super) upstream: Option<Forwarding>,
     /// The recipient, if this is a message from `Transfer::send`.
     pub(super) to: Option<MemberId>,
     pub(super) class: Class,
@@ -41,7 +41,7 @@ pub(super) struct Sending {
 
 impl Sending {
     /// The number of bytes still to send, or 0 if the message is not split into parts.
-    pub(super) fn left(&self) -> usize {
+    pub(super) fn remaining(&self) -> usize {
         self.bytes.len().saturating_sub(self.sent)
     }
 }
@@ -80,7 +80,7 @@ pub(super) struct Stream {
     pub(super) arriving_record: Option<RumorId>,
     /// The ID and key of the last entry received. Other keys' entries with the same ID may follow it
     /// unrequested.
-    taken: Option<(RumorId, Arc<[u8]>)>,
+    last_entry: Option<(RumorId, Arc<[u8]>)>,
     /// The turn in which this stream last sent a part. The stream with the smallest turn has waited longest.
     pub(super) turn: u64,
     /// The PULL being served on this stream: the tree, and the key hash at which the next page starts.
@@ -94,17 +94,17 @@ impl Stream {
     /// Removes and returns the request that this record answers. The request may be for an older version,
     /// because peers send the newest that they have.
     pub(super) fn take_request(&mut self, id: RumorId, record: &Record) -> Option<RumorId> {
-        let came = match record {
+        let entry_key = match record {
             Record::Entry(entry) => Some((id, entry.key.clone())),
             Record::Member(_) => None,
         };
-        let is_namesake =
-            self.taken.as_ref().zip(came.as_ref()).is_some_and(|(a, b)| a.0 == b.0 && a.1 != b.1);
+        let is_collision =
+            self.last_entry.as_ref().zip(entry_key.as_ref()).is_some_and(|(a, b)| a.0 == b.0 && a.1 != b.1);
         let older = || self.requested.range(ids_of_bucket(id.bucket)).next().copied();
-        let asked = self.requested.get(&id).copied().or_else(older).or(is_namesake.then_some(id))?;
-        self.requested.remove(&asked);
-        self.taken = came;
-        Some(asked)
+        let requested = self.requested.get(&id).copied().or_else(older).or(is_collision.then_some(id))?;
+        self.requested.remove(&requested);
+        self.last_entry = entry_key;
+        Some(requested)
     }
 
     pub(super) fn new(now: Mono, address: SocketAddr, opened_here: bool) -> Stream {
@@ -121,7 +121,7 @@ impl Stream {
             was_bulk: false,
             parts: Vec::new(),
             arriving_record: None,
-            taken: None,
+            last_entry: None,
             turn: 0,
             pull_served: None,
             requested: BTreeSet::new(),
@@ -157,8 +157,8 @@ impl Stream {
     }
 
     /// The unsent bytes of the message that is being sent in parts.
-    pub(super) fn left(&self) -> usize {
-        self.sending.as_ref().map_or(0, Sending::left)
+    pub(super) fn remaining(&self) -> usize {
+        self.sending.as_ref().map_or(0, Sending::remaining)
     }
 
     /// Whether there is nothing to send and no outstanding request.

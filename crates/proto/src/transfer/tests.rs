@@ -40,13 +40,13 @@ fn entry(n: u64, bytes: usize) -> Arc<Entry> {
 
 /// A fake [`StreamSource`], with entries by ID and a configurable number of pages.
 #[derive(Default)]
-struct Shelf {
+struct FakeSource {
     records: BTreeMap<RumorId, Arc<Entry>>,
     pages: u64,
     page_bytes: usize,
 }
 
-impl StreamSource for Shelf {
+impl StreamSource for FakeSource {
     fn record(&mut self, id: RumorId) -> Option<(u8, Record)> {
         self.records.get(&id).map(|e| (3, Record::Entry(e.clone())))
     }
@@ -58,15 +58,15 @@ impl StreamSource for Shelf {
 }
 
 /// One member under test.
-struct Side {
+struct TestMember {
     transfer: Transfer,
     roster: Roster,
     budget: Budget,
-    shelf: Shelf,
+    source: FakeSource,
 }
 
-impl Side {
-    fn new(n: u64, others: u64) -> Side {
+impl TestMember {
+    fn new(n: u64, others: u64) -> TestMember {
         let config = Config { bytes_per_second_max: 256_000, ..Config::lan() };
         let hasher = RecordHasher::new("test");
         let mut roster = Roster::new(hasher, member(n), 1, 1_000, Duration::from_secs(86_400));
@@ -74,18 +74,18 @@ impl Side {
             roster.merge(at(0), &member(other));
         }
         let budget = Budget::new(config.bytes_per_second_max, at(0).mono);
-        Side { transfer: Transfer::new(&config, at(0)), roster, budget, shelf: Shelf::default() }
+        TestMember { transfer: Transfer::new(&config, at(0)), roster, budget, source: FakeSource::default() }
     }
 
     fn put(&mut self, e: &Arc<Entry>) -> RumorId {
         let id = self.roster.hasher().entry_rumor(e);
-        self.shelf.records.insert(id, e.clone());
+        self.source.records.insert(id, e.clone());
         id
     }
 
     fn polled(&mut self, ms: u64) -> Vec<TransferAction> {
         let mut actions = Vec::new();
-        while let Some(a) = self.transfer.poll_action(at(ms), &mut self.budget, &mut self.shelf) {
+        while let Some(a) = self.transfer.poll_action(at(ms), &mut self.budget, &mut self.source) {
             actions.push(a);
         }
         actions
@@ -122,7 +122,7 @@ fn frames(actions: Vec<TransferAction>) -> Vec<Message> {
 
 /// Runs a member with streams that are always writable. Returns its reassembled messages, each with the time
 /// of its last part.
-fn sent_by(side: &mut Side, from_ms: u64, to_ms: u64) -> Vec<(u64, StreamId, Message)> {
+fn sent_by(side: &mut TestMember, from_ms: u64, to_ms: u64) -> Vec<(u64, StreamId, Message)> {
     let mut parts: BTreeMap<StreamId, Vec<u8>> = BTreeMap::new();
     let mut sent = Vec::new();
     for ms in from_ms..to_ms {
@@ -166,7 +166,7 @@ fn busy(id: RumorId) -> Message {
 
 #[test]
 fn a_large_record_is_asked_for_once_over_one_stream_and_arrives() {
-    let (mut a, mut b) = (Side::new(1, 3), Side::new(2, 3));
+    let (mut a, mut b) = (TestMember::new(1, 3), TestMember::new(2, 3));
     let e = entry(1, 500_000);
     let id = b.put(&e);
     a.announced(0, 2, id);
@@ -186,10 +186,10 @@ fn a_large_record_is_asked_for_once_over_one_stream_and_arrives() {
         if b.transfer.deadline() <= at(ms).mono {
             b.timeout(ms);
         }
-        for piece in frames(b.polled(ms)) {
-            assert!(matches!(&piece, Message::Part { bytes, .. } if bytes.len() <= 8_000));
+        for part in frames(b.polled(ms)) {
+            assert!(matches!(&part, Message::Part { bytes, .. } if bytes.len() <= 8_000));
             b.transfer.handle_writable(at(ms), theirs);
-            got.push(a.message(ms, stream, 2, piece));
+            got.push(a.message(ms, stream, 2, part));
         }
     }
     assert_eq!(got.pop(), Some(Delivered::Record { hop: 3, record, repair: false }));
@@ -202,7 +202,7 @@ fn a_large_record_is_asked_for_once_over_one_stream_and_arrives() {
 
 #[test]
 fn a_newer_version_answers_the_request_for_the_one_that_it_replaced() {
-    let (mut a, mut b) = (Side::new(1, 3), Side::new(2, 3));
+    let (mut a, mut b) = (TestMember::new(1, 3), TestMember::new(2, 3));
     let old = entry(1, 2_000);
     let id = b.put(&old);
     a.announced(0, 2, id);
@@ -211,7 +211,7 @@ fn a_newer_version_answers_the_request_for_the_one_that_it_replaced() {
     assert_eq!(frames(a.polled(1)), [want(id)]);
     let version = Version { stamp: Stamp(50), writer: MemberId(9) };
     let newer = Arc::new(Entry { version, ..(*old).clone() });
-    b.shelf.records.insert(id, newer.clone());
+    b.source.records.insert(id, newer.clone());
     b.transfer.handle_accepted(at(1), StreamId(1), address(1));
     b.message(1, StreamId(1), 1, want(id));
     let sent: Vec<Message> = sent_by(&mut b, 1, 1_000).into_iter().map(|(.., m)| m).collect();
@@ -225,19 +225,19 @@ fn a_newer_version_answers_the_request_for_the_one_that_it_replaced() {
 
 #[test]
 fn at_most_four_records_come_at_once_and_streams_are_reused() {
-    let mut a = Side::new(1, 3);
+    let mut a = TestMember::new(1, 3);
     let ids: Vec<RumorId> = (0..10).map(|n| RumorId { bucket: 1, tag: n }).collect();
     ids.iter().for_each(|&id| a.announced(0, 2, id));
     let open = opened(&a.polled(0));
     assert_eq!(open.len(), 1);
     let stream = open[0].0;
     a.transfer.handle_opened(at(1), stream);
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for ms in 2..20 {
-        asked.extend(frames(a.polled(ms)));
+        requested.extend(frames(a.polled(ms)));
         a.transfer.handle_writable(at(ms), stream);
     }
-    assert_eq!(asked, ids[..4].iter().map(|&id| want(id)).collect::<Vec<_>>());
+    assert_eq!(requested, ids[..4].iter().map(|&id| want(id)).collect::<Vec<_>>());
     // When one record arrives by another route, the next is requested.
     a.transfer.handle_arrived(at(20), ids[1], &a.roster);
     assert_eq!(frames(a.polled(20)), [want(ids[4])]);
@@ -245,7 +245,7 @@ fn at_most_four_records_come_at_once_and_streams_are_reused() {
 
 #[test]
 fn beyond_four_records_the_server_is_busy_and_sends_one_frame_at_a_time() {
-    let mut b = Side::new(2, 9);
+    let mut b = TestMember::new(2, 9);
     let ids: Vec<RumorId> = (0..6).map(|n| b.put(&entry(n, 5_000))).collect();
     for (n, &id) in ids.iter().enumerate() {
         let stream = StreamId(1 + 2 * n as u64);
@@ -267,7 +267,7 @@ fn beyond_four_records_the_server_is_busy_and_sends_one_frame_at_a_time() {
 
 #[test]
 fn after_busy_or_a_break_the_latest_other_announcer_is_asked_a_quarter_second_later() {
-    let mut a = Side::new(1, 4);
+    let mut a = TestMember::new(1, 4);
     let id = RumorId { bucket: 1, tag: 1 };
     a.announced(0, 2, id);
     let first = opened(&a.polled(0))[0];
@@ -296,8 +296,8 @@ fn after_busy_or_a_break_the_latest_other_announcer_is_asked_a_quarter_second_la
 
 /// Sets up member 1 in the middle of fetching a record from member 2. Returns the member, the record's ID,
 /// the stream, and the last three parts, which are not delivered yet.
-fn half_way(bytes: usize) -> (Side, RumorId, StreamId, Vec<Message>) {
-    let (mut a, mut b) = (Side::new(1, 9), Side::new(2, 9));
+fn partly_fetched(bytes: usize) -> (TestMember, RumorId, StreamId, Vec<Message>) {
+    let (mut a, mut b) = (TestMember::new(1, 9), TestMember::new(2, 9));
     let id = b.put(&entry(1, bytes));
     a.announced(0, 2, id);
     let up = opened(&a.polled(0))[0].0;
@@ -313,8 +313,8 @@ fn half_way(bytes: usize) -> (Side, RumorId, StreamId, Vec<Message>) {
         b.transfer.handle_writable(at(ms), StreamId(1));
     }
     let rest = pieces.split_off(pieces.len() - 3);
-    for piece in pieces {
-        assert_eq!(a.message(4_000, up, 2, piece), Delivered::Nothing);
+    for part in pieces {
+        assert_eq!(a.message(4_000, up, 2, part), Delivered::Nothing);
     }
     let began = TransferAction::Began { id };
     assert_eq!(a.polled(4_000).iter().filter(|x| **x == began).count(), 1, "announced once");
@@ -323,22 +323,22 @@ fn half_way(bytes: usize) -> (Side, RumorId, StreamId, Vec<Message>) {
 
 #[test]
 fn a_record_is_passed_on_while_it_comes() {
-    let (mut a, id, up, rest) = half_way(500_000);
+    let (mut a, id, up, rest) = partly_fetched(500_000);
     a.transfer.handle_accepted(at(4_000), StreamId(1), address(3));
     a.message(4_000, StreamId(1), 3, want(id));
-    let mut c = Side::new(3, 9);
+    let mut c = TestMember::new(3, 9);
     c.announced(4_000, 1, id);
     let theirs = opened(&c.polled(4_000))[0].0;
     c.transfer.handle_opened(at(4_000), theirs);
     c.polled(4_000);
     let mut got = Vec::new();
-    let mut run = |a: &mut Side, from_ms: u64| {
+    let mut run = |a: &mut TestMember, from_ms: u64| {
         let mut pieces = 0;
         for ms in from_ms..from_ms + 4_000 {
             a.timeout(ms);
-            for piece in frames(a.polled(ms)) {
+            for part in frames(a.polled(ms)) {
                 a.transfer.handle_writable(at(ms), StreamId(1));
-                got.push(c.message(ms, theirs, 1, piece));
+                got.push(c.message(ms, theirs, 1, part));
                 pieces += 1;
             }
         }
@@ -347,8 +347,8 @@ fn a_record_is_passed_on_while_it_comes() {
     let (before, last) = run(&mut a, 4_000);
     assert!(before >= 60 && last == Some(Delivered::Nothing), "what came so far: {before}");
     let mut whole = Vec::new();
-    for piece in rest {
-        whole.push(a.message(8_000, up, 2, piece));
+    for part in rest {
+        whole.push(a.message(8_000, up, 2, part));
     }
     assert!(matches!(whole.last(), Some(Delivered::Record { .. })));
     let (after, last) = run(&mut a, 8_000);
@@ -363,7 +363,7 @@ fn a_record_is_passed_on_while_it_comes() {
 fn a_record_that_ceases_to_come_or_proves_another_is_broken_off_and_busy_told() {
     let end = Message::Part { last: true, bytes: Vec::new().into() };
     for closed in [true, false] {
-        let (mut a, id, up, _) = half_way(500_000);
+        let (mut a, id, up, _) = partly_fetched(500_000);
         a.transfer.handle_accepted(at(4_000), StreamId(1), address(3));
         a.message(4_000, StreamId(1), 3, want(id));
         assert!(matches!(&frames(a.polled(4_000))[..], [Message::Part { last: false, .. }]));
@@ -384,7 +384,7 @@ fn a_record_that_ceases_to_come_or_proves_another_is_broken_off_and_busy_told() 
         }
         assert_eq!(sent, [end.clone(), busy(id)], "closed: {closed}");
         // The requester starts over with another announcer.
-        let mut c = Side::new(3, 9);
+        let mut c = TestMember::new(3, 9);
         c.announced(0, 1, id);
         let theirs = opened(&c.polled(0))[0].0;
         c.message(1, theirs, 1, Message::Part { last: false, bytes: vec![7; 100].into() });
@@ -400,7 +400,7 @@ fn a_record_that_ceases_to_come_or_proves_another_is_broken_off_and_busy_told() 
 #[test]
 fn who_still_gets_much_of_a_record_serves_it_to_the_next() {
     for (bytes, refused) in [(200_000, true), (40_000, false)] {
-        let mut b = Side::new(2, 9);
+        let mut b = TestMember::new(2, 9);
         let id = b.put(&entry(1, bytes));
         for n in 0..2 {
             b.transfer.handle_accepted(at(0), StreamId(1 + 2 * n), address(3 + n));
@@ -412,7 +412,7 @@ fn who_still_gets_much_of_a_record_serves_it_to_the_next() {
 
 #[test]
 fn neither_who_takes_nothing_nor_who_died_holds_others_up() {
-    let mut b = Side::new(2, 9);
+    let mut b = TestMember::new(2, 9);
     let id = b.put(&entry(1, 200_000));
     for n in 0..2 {
         b.transfer.handle_accepted(at(0), StreamId(1 + 2 * n), address(3 + n));
@@ -428,7 +428,7 @@ fn neither_who_takes_nothing_nor_who_died_holds_others_up() {
         "the first took nothing for a second"
     );
     // The record is requested from member 2, which dies. Member 4 has it too.
-    let mut a = Side::new(1, 9);
+    let mut a = TestMember::new(1, 9);
     a.announced(0, 2, id);
     a.announced(0, 4, id);
     assert_eq!(opened(&a.polled(0))[0].1, address(2));
@@ -440,7 +440,7 @@ fn neither_who_takes_nothing_nor_who_died_holds_others_up() {
 
 #[test]
 fn a_member_that_sends_nothing_for_15_s_is_left_for_another() {
-    let mut a = Side::new(1, 4);
+    let mut a = TestMember::new(1, 4);
     let id = RumorId { bucket: 1, tag: 1 };
     a.announced(0, 2, id);
     let silent = opened(&a.polled(0))[0];
@@ -458,7 +458,7 @@ fn a_member_that_sends_nothing_for_15_s_is_left_for_another() {
 
 #[test]
 fn a_record_that_nobody_gives_is_given_up() {
-    let mut a = Side::new(1, 2);
+    let mut a = TestMember::new(1, 2);
     let id = RumorId { bucket: 1, tag: 1 };
     a.announced(0, 2, id);
     let mut tries = 0;
@@ -484,7 +484,7 @@ fn a_record_that_nobody_gives_is_given_up() {
 
 #[test]
 fn a_record_that_has_probably_been_replaced_is_given_up_after_thirty_tries() {
-    let mut a = Side::new(1, 2);
+    let mut a = TestMember::new(1, 2);
     let id = RumorId { bucket: 1, tag: 1 };
     a.announced(0, 2, id);
     let stream = opened(&a.polled(0))[0].0;
@@ -505,7 +505,7 @@ fn a_record_that_has_probably_been_replaced_is_given_up_after_thirty_tries() {
 
 #[test]
 fn a_record_no_longer_held_is_answered_by_busy() {
-    let mut b = Side::new(2, 3);
+    let mut b = TestMember::new(2, 3);
     let id = RumorId { bucket: 1, tag: 1 };
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
     b.message(0, StreamId(1), 1, want(id));
@@ -514,7 +514,7 @@ fn a_record_no_longer_held_is_answered_by_busy() {
 
 #[test]
 fn requests_and_refusals_count_towards_the_budget() {
-    let mut b = Side::new(2, 3);
+    let mut b = TestMember::new(2, 3);
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
     let before = b.budget.available(at(0).mono, Class::Members);
     b.message(0, StreamId(1), 1, want(RumorId { bucket: 1, tag: 1 }));
@@ -526,7 +526,7 @@ fn requests_and_refusals_count_towards_the_budget() {
 
 #[test]
 fn large_records_leave_piece_by_piece_one_after_the_other_and_within_the_budget() {
-    let mut b = Side::new(2, 9);
+    let mut b = TestMember::new(2, 9);
     let ids: Vec<RumorId> = (0..3).map(|n| b.put(&entry(n, 300_000))).collect();
     for (n, &id) in (0..).zip(&ids) {
         b.transfer.handle_accepted(at(0), StreamId(1 + 2 * n), address(3 + n));
@@ -541,7 +541,7 @@ fn large_records_leave_piece_by_piece_one_after_the_other_and_within_the_budget(
 
 #[test]
 fn a_transfer_leaves_tokens_to_small_rumors_and_keeps_a_share_when_they_take_all() {
-    let mut b = Side::new(2, 9);
+    let mut b = TestMember::new(2, 9);
     let id = b.put(&entry(1, 200_000));
     b.transfer.handle_accepted(at(0), StreamId(1), address(3));
     b.message(0, StreamId(1), 3, want(id));
@@ -554,7 +554,7 @@ fn a_transfer_leaves_tokens_to_small_rumors_and_keeps_a_share_when_they_take_all
         assert!(b.budget.available(at(ms).mono, Class::Entries) >= 16_000, "room for small ones at {ms}");
     }
     // Now small rumors consume all the available budget.
-    let mut b = Side::new(2, 9);
+    let mut b = TestMember::new(2, 9);
     b.put(&entry(1, 200_000));
     b.transfer.handle_accepted(at(0), StreamId(1), address(3));
     b.message(0, StreamId(1), 3, want(id));
@@ -577,7 +577,7 @@ fn a_transfer_leaves_tokens_to_small_rumors_and_keeps_a_share_when_they_take_all
 
 #[test]
 fn pieces_that_are_too_long_or_make_nothing_cost_the_stream_or_themselves() {
-    let mut a = Side::new(1, 3);
+    let mut a = TestMember::new(1, 3);
     a.transfer.handle_accepted(at(0), StreamId(1), address(2));
     let part = |last, bytes: usize| Message::Part { last, bytes: vec![255; bytes].into() };
     assert_eq!(a.message(0, StreamId(1), 2, part(true, 100)), Delivered::Nothing);
@@ -590,8 +590,8 @@ fn pieces_that_are_too_long_or_make_nothing_cost_the_stream_or_themselves() {
 
 #[test]
 fn a_pull_runs_to_its_end_at_ten_megabytes_per_second() {
-    let mut b = Side::new(2, 3);
-    (b.shelf.pages, b.shelf.page_bytes) = (400, 60_000);
+    let mut b = TestMember::new(2, 3);
+    (b.source.pages, b.source.page_bytes) = (400, 60_000);
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
     b.message(0, StreamId(1), 1, Message::Pull { tree: Tree::Entries, cursor: 0 });
     let (mut bytes, mut pages, mut ended) = (0, Vec::new(), 0);
@@ -614,8 +614,8 @@ fn a_pull_runs_to_its_end_at_ten_megabytes_per_second() {
 
 #[test]
 fn back_pressure_holds_pages_and_a_dead_reader_is_let_go() {
-    let mut b = Side::new(2, 3);
-    (b.shelf.pages, b.shelf.page_bytes) = (400, 60_000);
+    let mut b = TestMember::new(2, 3);
+    (b.source.pages, b.source.page_bytes) = (400, 60_000);
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
     b.message(0, StreamId(1), 1, Message::Pull { tree: Tree::Entries, cursor: 7 });
     assert_eq!(frames(b.polled(0)).len(), 1);
@@ -633,8 +633,8 @@ fn back_pressure_holds_pages_and_a_dead_reader_is_let_go() {
 #[test]
 fn one_pull_too_many_is_refused_and_the_asker_told() {
     const MAX: u64 = PULLS_SERVED_MAX as u64;
-    let (mut a, mut b) = (Side::new(1, 9), Side::new(2, 9 + MAX));
-    (b.shelf.pages, b.shelf.page_bytes) = (100, 1_000);
+    let (mut a, mut b) = (TestMember::new(1, 9), TestMember::new(2, 9 + MAX));
+    (b.source.pages, b.source.page_bytes) = (100, 1_000);
     for n in 0..=MAX {
         b.transfer.handle_accepted(at(0), StreamId(1 + 2 * n), address(3 + n));
         b.message(0, StreamId(1 + 2 * n), 3 + n, Message::Pull { tree: Tree::Entries, cursor: 0 });
@@ -661,7 +661,7 @@ fn one_pull_too_many_is_refused_and_the_asker_told() {
 
 #[test]
 fn idle_streams_close_after_ten_seconds() {
-    let mut a = Side::new(1, 3);
+    let mut a = TestMember::new(1, 3);
     a.transfer.pull(at(0), Tree::Entries, address(2), 0, &a.roster);
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(100), stream);
@@ -685,7 +685,7 @@ fn idle_streams_close_after_ten_seconds() {
 
 #[test]
 fn messages_are_pushed_and_reported_if_they_could_not_be() {
-    let mut a = Side::new(1, 3);
+    let mut a = TestMember::new(1, 3);
     let mail =
         Message::DirectTo { to: MemberId(2), seq: 1, topic: "t".into(), payload: vec![0; 100_000].into() };
     a.transfer.send(at(0), MemberId(2), mail.clone(), &a.roster);
@@ -702,7 +702,7 @@ fn messages_are_pushed_and_reported_if_they_could_not_be() {
     assert_eq!(a.polled(3), [failed]);
     a.transfer.send(at(4), MemberId(77), mail.clone(), &a.roster);
     assert_eq!(a.polled(4), [TransferAction::SendFailed { to: MemberId(77), message: mail.clone() }]);
-    let mut b = Side::new(2, 3);
+    let mut b = TestMember::new(2, 3);
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
     assert_eq!(b.message(0, StreamId(1), 1, mail.clone()), Delivered::Message(mail.clone()));
     // A stream belongs to one member.
@@ -712,7 +712,7 @@ fn messages_are_pushed_and_reported_if_they_could_not_be() {
 
 #[test]
 fn an_answer_goes_back_on_the_stream_by_which_it_was_asked_for() {
-    let mut b = Side::new(2, 3);
+    let mut b = TestMember::new(2, 3);
     let history = |living| Message::History { living, table: Vec::new() };
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
     b.message(0, StreamId(1), 1, history(1));
@@ -727,7 +727,7 @@ fn an_answer_goes_back_on_the_stream_by_which_it_was_asked_for() {
 
 #[test]
 fn every_table_has_its_limit() {
-    let mut a = Side::new(1, 3);
+    let mut a = TestMember::new(1, 3);
     for n in 0..300u64 {
         a.transfer.handle_accepted(at(0), StreamId(1 + 2 * n), address(2));
     }
@@ -738,7 +738,7 @@ fn every_table_has_its_limit() {
     ids.iter().for_each(|&id| a.announced(0, 2, id));
     assert_eq!(a.transfer.wants.len(), Config::lan().limits.wants_max);
     // With 64 busy streams, opening another fails. Once they are idle, one is evicted instead.
-    let mut a = Side::new(1, 200);
+    let mut a = TestMember::new(1, 200);
     for n in 2..=66u64 {
         let mail =
             Message::DirectTo { to: MemberId(2), seq: 1, topic: "t".into(), payload: vec![0; 10].into() };
@@ -761,78 +761,78 @@ fn every_table_has_its_limit() {
 
 #[test]
 fn whoever_sends_again_and_again_finds_out_that_a_stream_is_broken() {
-    let mut a = Side::new(1, 2);
-    let heard = Message::History { living: 1, table: Vec::new() };
-    a.transfer.send(at(0), MemberId(2), heard.clone(), &a.roster);
+    let mut a = TestMember::new(1, 2);
+    let history = Message::History { living: 1, table: Vec::new() };
+    a.transfer.send(at(0), MemberId(2), history.clone(), &a.roster);
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(1), stream);
-    assert_eq!(frames(a.polled(1)), std::slice::from_ref(&heard));
+    assert_eq!(frames(a.polled(1)), std::slice::from_ref(&history));
     // The frame is never written, and no error is reported.
     for ms in (10_000..60_000).step_by(10_000) {
-        a.transfer.send(at(ms), MemberId(2), heard.clone(), &a.roster);
+        a.transfer.send(at(ms), MemberId(2), history.clone(), &a.roster);
         a.timeout(ms);
         assert!(a.polled(ms).is_empty());
     }
     a.timeout(60_001);
     assert_eq!(a.polled(60_001).first(), Some(&TransferAction::Close { stream }));
-    a.transfer.send(at(60_002), MemberId(2), heard, &a.roster);
+    a.transfer.send(at(60_002), MemberId(2), history, &a.roster);
     assert_eq!(opened(&a.polled(60_002)).len(), 1, "over a new one");
 }
 
 #[test]
 fn what_a_session_finds_waits_for_its_turn_and_is_not_dropped() {
-    let mut a = Side::new(1, 3);
-    let most = Config::lan().limits.wants_max;
+    let mut a = TestMember::new(1, 3);
+    let max = Config::lan().limits.wants_max;
     let ids: Vec<RumorId> =
-        (0..3 * most as u64).map(|n| a.roster.hasher().entry_rumor(&entry(n, 10_000))).collect();
+        (0..3 * max as u64).map(|n| a.roster.hasher().entry_rumor(&entry(n, 10_000))).collect();
     for &id in &ids {
         a.transfer.handle_announced(at(0), MemberId(2), id, true, &a.roster);
     }
     assert_eq!(a.transfer.metrics.dropped, 0);
-    let mut asked = 0;
+    let mut requested = 0;
     for (n, &id) in ids.iter().enumerate() {
         assert!(a.transfer.is_repaired_by(MemberId(2)), "{n} have come");
-        asked += usize::from(a.transfer.wants.contains_key(&id));
+        requested += usize::from(a.transfer.wants.contains_key(&id));
         a.transfer.handle_arrived(at(1), id, &a.roster);
     }
-    assert!(asked >= most, "{asked}");
+    assert!(requested >= max, "{requested}");
     assert!(!a.transfer.is_repaired_by(MemberId(2)));
     // Records from rumors are dropped instead, because they will be announced again.
-    (0..=most).for_each(|n| a.announced(2, 2, ids[n]));
+    (0..=max).for_each(|n| a.announced(2, 2, ids[n]));
     assert_eq!(a.transfer.metrics.dropped, 1);
 }
 
 #[test]
 fn a_record_is_outstanding_for_a_session_whoever_else_has_announced_it() {
-    let mut a = Side::new(1, 3);
-    let most = Config::lan().limits.wants_max;
+    let mut a = TestMember::new(1, 3);
+    let max = Config::lan().limits.wants_max;
     let ids: Vec<RumorId> =
-        (0..=most as u64).map(|n| a.roster.hasher().entry_rumor(&entry(n, 10_000))).collect();
+        (0..=max as u64).map(|n| a.roster.hasher().entry_rumor(&entry(n, 10_000))).collect();
     a.announced(0, 3, ids[0]);
     a.transfer.handle_announced(at(0), MemberId(2), ids[0], true, &a.roster);
     assert!(a.transfer.is_repaired_by(MemberId(2)), "a rumor announced it first");
     a.transfer.handle_arrived(at(1), ids[0], &a.roster);
-    ids[..most].iter().for_each(|id| a.announced(1, 3, *id));
+    ids[..max].iter().for_each(|id| a.announced(1, 3, *id));
     for peer in [2, 3] {
-        a.transfer.handle_announced(at(1), MemberId(peer), ids[most], true, &a.roster);
+        a.transfer.handle_announced(at(1), MemberId(peer), ids[max], true, &a.roster);
     }
     assert!(a.transfer.is_repaired_by(MemberId(2)), "it waits, and another session announced it last");
 }
 
 #[test]
 fn records_whose_announcers_are_gone_are_given_up_at_once() {
-    let mut a = Side::new(1, 3);
-    let most = Config::lan().limits.wants_max;
-    for n in 0..2 * most as u64 {
+    let mut a = TestMember::new(1, 3);
+    let max = Config::lan().limits.wants_max;
+    for n in 0..2 * max as u64 {
         let id = a.roster.hasher().entry_rumor(&entry(n, 10_000));
         a.transfer.handle_announced(at(0), MemberId(2), id, true, &a.roster);
     }
     a.roster.set_liveness(at(0).mono, MemberId(2), Liveness::Dead);
     a.transfer.handle_dead(at(0), address(2), &a.roster);
-    let mut told = a.polled(0);
+    let mut actions = a.polled(0);
     a.timeout(250);
-    told.extend(a.polled(250));
-    assert!(told.contains(&TransferAction::SourcesGone), "others may have them");
+    actions.extend(a.polled(250));
+    assert!(actions.contains(&TransferAction::SourcesGone), "others may have them");
     assert!(!a.transfer.is_repaired_by(MemberId(2)));
     assert_eq!(a.transfer.deadline(), Mono::FAR, "nothing is left to do");
 }

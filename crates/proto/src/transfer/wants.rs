@@ -124,8 +124,8 @@ impl Transfer {
 
     /// When the next record should be requested.
     pub(super) fn next_want(&self) -> Mono {
-        let under_way = self.wants.values().filter(|w| w.stream.is_some()).count();
-        let waiting = self.wants.values().filter(|w| w.stream.is_none() && under_way < RECORDS_MAX);
+        let in_flight = self.wants.values().filter(|w| w.stream.is_some()).count();
+        let waiting = self.wants.values().filter(|w| w.stream.is_none() && in_flight < RECORDS_MAX);
         waiting.map(|w| w.request_at).min().unwrap_or(Mono::FAR)
     }
 
@@ -150,8 +150,8 @@ impl Transfer {
     /// Requests the records that are due. Abandons those whose announcers are all gone, and returns their
     /// number.
     fn request_due(&mut self, now: Mono, roster: &Roster) -> usize {
-        let mut under_way = self.wants.values().filter(|w| w.stream.is_some()).count();
-        if under_way >= RECORDS_MAX {
+        let mut in_flight = self.wants.values().filter(|w| w.stream.is_some()).count();
+        if in_flight >= RECORDS_MAX {
             return 0;
         }
         let mut due: Vec<(Mono, RumorId)> = self
@@ -163,16 +163,16 @@ impl Transfer {
         due.sort_unstable();
         let mut orphans = 0;
         for (_, id) in due {
-            if under_way >= RECORDS_MAX {
+            if in_flight >= RECORDS_MAX {
                 break;
             }
             let Some(want) = self.wants.get_mut(&id) else { continue };
             want.announcers.retain(|&a| roster.is_living(a) || want.leaver == Some(a));
             if want.announcers.is_empty() {
-                self.give_up(id);
+                self.abandon(id);
                 orphans += 1;
             } else {
-                under_way += usize::from(self.start_want(now, id, roster));
+                in_flight += usize::from(self.start_want(now, id, roster));
             }
         }
         orphans
@@ -217,11 +217,11 @@ impl Transfer {
         want.request_at = now + pause;
         want.strikes += if want.replaced { strikes.max(cost) } else { strikes };
         if want.strikes >= STRIKES_MAX {
-            self.give_up(id);
+            self.abandon(id);
         }
     }
 
-    fn give_up(&mut self, id: RumorId) {
+    fn abandon(&mut self, id: RumorId) {
         self.wants.remove(&id);
         self.metrics.given_up += 1;
         self.actions.push_back(TransferAction::GaveUp { id });

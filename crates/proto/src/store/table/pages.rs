@@ -257,7 +257,7 @@ impl Pages {
         let is_new =
             self.pages[index].put(key_hash, [&head, ttl.as_ref().map_or(&[], |ttl| ttl), &entry.key, value]);
         self.rows += usize::from(is_new);
-        self.tidy(index);
+        self.split_or_compact(index);
     }
 
     /// Removes the entry at this key hash.
@@ -271,7 +271,7 @@ impl Pages {
         let Some(offset) = page.slots.remove(key_hash) else { return };
         page.outdated += page.row_at(offset).map_or(0, <[u8]>::len);
         self.rows -= 1;
-        self.tidy(index);
+        self.split_or_compact(index);
     }
 
     /// Reallocates about `bytes_max` bytes of large values, starting at the key hash `from`. Returns the key
@@ -290,7 +290,7 @@ impl Pages {
 
     /// Splits the page if it is too large, or compacts it if it has too many outdated bytes. Compaction
     /// merges it with the previous page if both are small.
-    fn tidy(&mut self, index: usize) {
+    fn split_or_compact(&mut self, index: usize) {
         let page = &self.pages[index];
         let is_full = page.valid_bytes() > PAGE_BYTES && page.slots.len() > 1;
         if !is_full && page.outdated <= page.bytes.len / OUTDATED_SHARE {

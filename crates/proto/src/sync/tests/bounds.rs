@@ -1,7 +1,7 @@
 //! Tests the limits of anti-entropy, and that a responder keeps no state.
 
 use super::*;
-use crate::sync::fetch::{FetchQueue, QUICK};
+use crate::sync::fetch::{FetchQueue, GROW_WITHIN};
 
 fn ids(count: u32) -> Vec<RumorId> {
     (0..count).map(|tag| RumorId { bucket: (tag % 7) as u16, tag }).collect()
@@ -11,22 +11,22 @@ fn ids(count: u32) -> Vec<RumorId> {
 fn few_records_are_asked_for_at_once_and_the_queue_has_an_end() {
     let (peer, wait) = (MemberId(5), Duration::from_millis(20));
     let now = Mono(1_000_000_000);
-    let mut needs = FetchQueue::new(512, 1_000);
-    needs.add(peer, &ids(2_000));
-    assert_eq!((needs.open(peer), needs.dropped), (1_000, 1_000), "the newest are dropped");
-    let requested = needs.pump(now, |_| wait).remove(&peer).unwrap();
+    let mut fetches = FetchQueue::new(512, 1_000);
+    fetches.add(peer, &ids(2_000));
+    assert_eq!((fetches.open(peer), fetches.dropped), (1_000, 1_000), "the newest are dropped");
+    let requested = fetches.pump(now, |_| wait).remove(&peer).unwrap();
     assert_eq!(requested, ids(512));
-    assert!(needs.pump(now, |_| wait).is_empty());
+    assert!(fetches.pump(now, |_| wait).is_empty());
     for id in &requested[..256] {
-        assert_eq!(needs.arrived(now, *id), Some(peer));
+        assert_eq!(fetches.arrived(now, *id), Some(peer));
     }
-    let more = needs.pump(now + QUICK, |_| wait).remove(&peer).unwrap();
+    let more = fetches.pump(now + GROW_WITHIN, |_| wait).remove(&peer).unwrap();
     assert_eq!(more, ids(768)[512..], "half of them came: as many more");
     // A record that another peer announces later is reassigned to that peer, not requested twice.
-    needs.add(MemberId(6), &requested[256..]);
-    assert_eq!((needs.open(peer), needs.open(MemberId(6))), (1_000 - 512, 256));
-    let late = now + QUICK + wait;
-    let again = needs.handle_timeout(late, |_| wait);
+    fetches.add(MemberId(6), &requested[256..]);
+    assert_eq!((fetches.open(peer), fetches.open(MemberId(6))), (1_000 - 512, 256));
+    let late = now + GROW_WITHIN + wait;
+    let again = fetches.handle_timeout(late, |_| wait);
     assert_eq!((again.get(&peer).unwrap().len(), again.get(&MemberId(6)).unwrap().len()), (256, 256));
 }
 
@@ -39,7 +39,7 @@ fn an_answer_has_at_most_eight_datagrams_and_the_rest_is_asked_for_again() {
     let (now, settled, from) = (net.now(), net.settled(), net.peers[0].id);
     let everything = vec![ListRange { first: 0, last: u16::MAX, tags: Vec::new() }];
     let p = &mut net.peers[1];
-    let mut both = Both(&mut p.store, &p.roster, &mut p.index);
+    let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
     let list = Message::List { seq: 1, tree: Tree::Entries, settled, ranges: everything };
     p.sync.handle_message(now, from, &list, None, &mut both);
     let mut offered = 0;
@@ -79,7 +79,7 @@ fn a_walk_is_answered_from_the_view_alone() {
     let mut answers = Vec::new();
     for _ in 0..2 {
         for _ in 0..2 {
-            let mut both = Both(&mut p.store, &p.roster, &mut p.index);
+            let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
             p.sync.handle_message(now, from, &walk, None, &mut both);
             answers.push(p.poll_action(now, net.config.room()).unwrap());
         }
@@ -108,5 +108,8 @@ fn one_session_runs_at_a_time_quick_ones_at_once() {
     assert!(net.datagrams > 0, "a quick session starts within 20 ms");
     net.run(Duration::from_secs(30));
     let metrics = net.peers[0].sync.metrics();
-    assert!(metrics.sessions >= 1 && net.peers[0].ended.iter().all(|(_, _, whole)| *whole), "{metrics:?}");
+    assert!(
+        metrics.sessions >= 1 && net.peers[0].ended.iter().all(|(_, _, uninterrupted)| *uninterrupted),
+        "{metrics:?}"
+    );
 }

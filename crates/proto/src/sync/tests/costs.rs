@@ -35,11 +35,11 @@ fn slow_sessions_make_two_replicas_equal() {
 #[test]
 fn slow_what_a_session_costs() {
     println!("N = 10^5, d: datagrams, bytes");
-    for (d, most) in [(10, 3_800), (100, 30_000), (1000, 250_000)] {
+    for (d, max) in [(10, 3_800), (100, 30_000), (1000, 250_000)] {
         let (rounds, datagrams, bytes, ms) = repair(100_000, d, 0.0, 1);
         println!("{d}: {datagrams}, {bytes}, {ms} ms");
         assert_eq!(rounds, 1);
-        assert!(bytes < most * 3 / 2, "{d}: {bytes}");
+        assert!(bytes < max * 3 / 2, "{d}: {bytes}");
     }
 }
 

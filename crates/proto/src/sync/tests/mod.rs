@@ -1,9 +1,9 @@
 //! The test harness: members with a store, a roster and anti-entropy, connected by a lossy network.
 
 mod bounds;
+mod collisions;
 mod costs;
 mod rules;
-mod twins;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,19 +38,19 @@ struct Peer {
 }
 
 impl Peer {
-    fn poll_action(&mut self, now: Now, room: usize) -> Option<SyncAction> {
+    fn poll_action(&mut self, now: Now, max_payload: usize) -> Option<SyncAction> {
         let mut find = |id| {
             let entries = self.store.find_all(id).into_iter().map(Record::Entry).map(Found::Record);
             entries.chain(self.index.find(&self.roster, id)).collect()
         };
-        let mut source = RepairSource { find: &mut find, room: &mut |_| room };
+        let mut source = RepairSource { find: &mut find, room: &mut |_| max_payload };
         self.sync.poll_action(now, &mut self.budget, &mut source)
     }
 }
 
-struct Both<'a>(&'a mut Store, &'a Roster, &'a mut MemberIndex);
+struct TestReplicas<'a>(&'a mut Store, &'a Roster, &'a mut MemberIndex);
 
-impl Replicas for Both<'_> {
+impl Replicas for TestReplicas<'_> {
     fn root(&mut self, now: Now, tree: Tree, settled: Second) -> Option<u32> {
         match tree {
             Tree::Members => Some(self.1.root()),
@@ -198,8 +198,8 @@ impl Net {
     }
 
     fn drain(&mut self, i: usize) {
-        let (now, room) = (self.now(), self.config.room());
-        while let Some(action) = self.peers[i].poll_action(now, room) {
+        let (now, max_payload) = (self.now(), self.config.room());
+        while let Some(action) = self.peers[i].poll_action(now, max_payload) {
             match action {
                 SyncAction::Send { to, messages } => {
                     let bytes: usize = messages.iter().map(message_bytes).sum::<usize>() + HEAD_BYTES + 28;
@@ -210,9 +210,9 @@ impl Net {
                     self.send(i, to, messages);
                 }
                 SyncAction::ConfirmBeat { to } => self.peers[i].beats.push(to),
-                SyncAction::SessionEnded { tree, moved, whole, complete, .. } => {
+                SyncAction::SessionEnded { tree, transferred, uninterrupted, complete, .. } => {
                     self.peers[i].completed += usize::from(complete);
-                    self.peers[i].ended.push((tree, moved, whole))
+                    self.peers[i].ended.push((tree, transferred, uninterrupted))
                 }
             }
         }
@@ -222,7 +222,7 @@ impl Net {
         let now = self.now();
         let from_id = self.peers[from].id;
         let p = &mut self.peers[to];
-        let mut both = Both(&mut p.store, &p.roster, &mut p.index);
+        let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
         match message {
             Message::Walk { .. }
             | Message::Diff { .. }
@@ -263,8 +263,8 @@ impl Net {
             }
             Message::Record { record: Record::Member(member), .. } => {
                 let id = self.hasher.member_rumor(&member.profile);
-                let news = p.roster.merge(now, &member) != Merged::Unchanged;
-                p.sync.handle_arrived(now, id, Fate::of(news));
+                let is_new = p.roster.merge(now, &member) != Merged::Unchanged;
+                p.sync.handle_arrived(now, id, Fate::of(is_new));
             }
             Message::Claims(claims) => {
                 for claim in claims {
@@ -302,7 +302,7 @@ impl Net {
             } else {
                 let now = self.now();
                 let p = &mut self.peers[i];
-                let mut both = Both(&mut p.store, &p.roster, &mut p.index);
+                let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
                 p.sync.handle_timeout(now, &mut both, &mut self.rng);
                 self.drain(i);
             }
@@ -312,16 +312,16 @@ impl Net {
     /// Peer `a` compares its roots with those of peer `b`, as a BEAT and its ACK do.
     fn compare(&mut self, a: usize, b: usize, quick: bool) -> (Compared, Compared) {
         let (now, settled) = (self.now(), self.settled());
-        let mine = |p: &mut Peer| Mine {
+        let local = |p: &mut Peer| Mine {
             members: p.roster.root(),
             living: p.roster.living(),
             entries: p.store.settled_root(now, settled).filter(|_| !p.store.is_full()),
         };
-        let own = mine(&mut self.peers[a]);
+        let own = local(&mut self.peers[a]);
         let roots =
             Roots { members: own.members, entries: own.entries.unwrap_or(0), living: own.living as u16 };
-        let theirs = mine(&mut self.peers[b]);
-        let (members, entries) = compare(Some(&roots), Some(&theirs));
+        let remote = local(&mut self.peers[b]);
+        let (members, entries) = compare(Some(&roots), Some(&remote));
         let comparison = Comparison {
             peer: self.peers[b].id,
             sent_at: now.mono,

@@ -172,7 +172,12 @@ fn members_cross_by_claim_and_record() {
         assert_eq!(net.peers[0].roster.living(), 322);
         if loss == 0.0 {
             assert_eq!(rounds, 1);
-            assert!(net.peers[0].ended.iter().any(|(tree, moved, _)| *tree == Tree::Members && *moved > 20));
+            assert!(
+                net.peers[0]
+                    .ended
+                    .iter()
+                    .any(|(tree, transferred, _)| *tree == Tree::Members && *transferred > 20)
+            );
         }
     }
 }
@@ -219,9 +224,9 @@ fn a_silent_peer_ends_the_session_and_a_flood_is_dropped() {
     net.loss = 0.0;
     let old = net.settled().minus(30);
     net.receive(0, 1, Message::List { seq: 1, tree: Tree::Entries, settled: old, ranges: Vec::new() });
-    let (now, room) = (net.now(), net.config.room());
+    let (now, max_payload) = (net.now(), net.config.room());
     assert_eq!(
-        net.peers[1].poll_action(now, room),
+        net.peers[1].poll_action(now, max_payload),
         Some(SyncAction::Send {
             to: MemberId(1000),
             messages: vec![Message::Busy { tree: Some(Tree::Entries), id: None }],
@@ -293,9 +298,9 @@ fn that_mine_is_newer_is_said_again_if_nobody_asks_for_it() {
     net.run(Duration::from_secs(1));
     assert!(net.lose_next.is_none(), "it was said");
     assert!(net.is_equal());
-    let said = net.by_kind["ihave"].0;
+    let announced = net.by_kind["ihave"].0;
     net.run(Duration::from_secs(5));
-    assert_eq!(net.by_kind["ihave"].0, said, "and not for ever");
+    assert_eq!(net.by_kind["ihave"].0, announced, "and not for ever");
 }
 
 /// Both sides of a partition wrote a key long ago. The announcer receives the newer version before the older
@@ -326,7 +331,7 @@ fn a_session_that_only_waits_to_be_asked_ends_after_eight_waits() {
     while net.peers[0].sync.session.is_none() {
         net.run(Duration::from_millis(1));
     }
-    net.peers[0].sync.session.as_mut().unwrap().promised += 10;
+    net.peers[0].sync.session.as_mut().unwrap().wants_expected += 10;
     let last = 8 * net.peers[0].sync.wait();
     net.run(last - Duration::from_millis(10));
     assert!(net.is_equal() && net.peers[0].sync.session.is_some());
@@ -336,18 +341,18 @@ fn a_session_that_only_waits_to_be_asked_ends_after_eight_waits() {
 
 #[test]
 fn a_session_is_no_match_if_a_large_record_found_no_room() {
-    for lacks_room in [false, true] {
+    for is_store_full in [false, true] {
         let mut net = Net::new(2, 0.0, 15);
         net.differ(1_000, 10);
         net.compare(0, 1, true);
         while net.peers[0].sync.session.is_none() {
             net.run(Duration::from_micros(100));
         }
-        if lacks_room {
+        if is_store_full {
             net.peers[0].sync.handle_no_room();
         }
         net.run(Duration::from_secs(1));
-        assert_eq!((net.peers[0].ended.len(), net.peers[0].completed), (1, usize::from(!lacks_room)));
+        assert_eq!((net.peers[0].ended.len(), net.peers[0].completed), (1, usize::from(!is_store_full)));
     }
 }
 

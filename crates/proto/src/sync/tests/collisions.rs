@@ -9,32 +9,32 @@ fn entry_of(key: &str, version: u64) -> Arc<Entry> {
 }
 
 /// Runs sessions from alternating sides until the entries are equal, and returns how many it took.
-fn repair(net: &mut Net, most: usize) -> usize {
-    for round in 0..most {
+fn repair(net: &mut Net, max: usize) -> usize {
+    for round in 0..max {
         if net.is_equal() {
             return round;
         }
         net.compare(round % 2, (round + 1) % 2, true);
         net.run(Duration::from_secs(12));
     }
-    assert!(net.is_equal(), "unequal after {most} sessions: {:?}", net.peers[0].store.len());
-    most
+    assert!(net.is_equal(), "unequal after {max} sessions: {:?}", net.peers[0].store.len());
+    max
 }
 
 /// The two keys have the same bucket and LIST tag. Both sides have one of them, and one side lacks the other.
 #[test]
 fn a_key_is_found_although_another_one_shares_its_short_hash() {
-    let twins = ["key/00013225", "key/00047962"];
+    let collisions = ["key/00013225", "key/00047962"];
     let hasher = RecordHasher::new("");
-    let key_hashes = twins.map(|key| hasher.key_hash(key.as_bytes()) >> 32);
+    let key_hashes = collisions.map(|key| hasher.key_hash(key.as_bytes()) >> 32);
     assert_eq!(key_hashes[0], key_hashes[1], "they are twins");
     for (held, missing) in [(0, 1), (1, 0)] {
         for lacks in 0..2 {
             let mut net = Net::hashed(Config::lan(), 2, 0.0, 1, hasher.clone());
             for peer in 0..2 {
-                net.put(peer, &entry_of(twins[held], 0));
+                net.put(peer, &entry_of(collisions[held], 0));
             }
-            net.put(1 - lacks, &entry_of(twins[missing], 0));
+            net.put(1 - lacks, &entry_of(collisions[missing], 0));
             assert_eq!(repair(&mut net, 1), 1);
         }
     }
@@ -43,12 +43,12 @@ fn a_key_is_found_although_another_one_shares_its_short_hash() {
 /// Each side has one of two colliding keys, and mistakes the other for a different version of its own.
 #[test]
 fn twins_of_which_each_side_has_one_cross_in_two_sessions() {
-    let twins = ["key/00013225", "key/00047962"];
+    let collisions = ["key/00013225", "key/00047962"];
     for synced in [None, Some(Wall(START_MS).second())] {
         let mut net = Net::hashed(Config::lan(), 2, 0.0, 2, RecordHasher::new(""));
         net.synced = synced;
-        net.put(0, &entry_of(twins[0], 0));
-        net.put(1, &entry_of(twins[1], 0));
+        net.put(0, &entry_of(collisions[0], 0));
+        net.put(1, &entry_of(collisions[1], 0));
         assert!(repair(&mut net, 3) <= 2);
         assert_eq!(net.peers[0].store.len(), 2);
     }
@@ -76,18 +76,18 @@ fn a_member_is_found_although_another_one_shares_its_short_hashes() {
     let hasher = RecordHasher::new("short").with_hashes(Hashes::Short);
     let mut net = Net::hashed(Config::lan(), 2, 0.0, 5, hasher.clone());
     let mut known = std::collections::BTreeSet::new();
-    let mut twins = 0;
+    let mut collisions = 0;
     for other in (2..900).map(member) {
         let element = hasher.member_element(other.id(), hasher.profile_hash(&other.profile), 0);
         let key_hash = hasher.key_hash(other.name().as_bytes());
         let is_twin = !known.insert(ListTag::new(key_hash, hasher.member_version(element)));
-        twins += usize::from(is_twin);
+        collisions += usize::from(is_twin);
         let now = net.now();
         for peer in &mut net.peers[usize::from(is_twin)..] {
             peer.roster.merge(now, &other);
         }
     }
-    assert!((1..20).contains(&twins), "{twins} twins");
+    assert!((1..20).contains(&collisions), "{collisions} twins");
     for round in 0..10 {
         net.compare(round % 2, (round + 1) % 2, true);
         net.run(Duration::from_secs(12));
@@ -104,9 +104,12 @@ fn what_stays_unequal_is_told() {
         net.compare(0, 1, false);
         net.run(Duration::from_secs(2));
     }
-    let told = net.peers[0].sync.unequal(net.now());
-    assert_eq!(told.iter().map(|u| (u.peer, u.tree)).collect::<Vec<_>>(), [(MemberId(1001), Tree::Entries)]);
-    assert!(told[0].lasting >= Duration::from_secs(60));
+    let reported = net.peers[0].sync.unequal(net.now());
+    assert_eq!(
+        reported.iter().map(|u| (u.peer, u.tree)).collect::<Vec<_>>(),
+        [(MemberId(1001), Tree::Entries)]
+    );
+    assert!(reported[0].lasting >= Duration::from_secs(60));
     net.refuse = false;
     for _ in 0..60 {
         net.compare(0, 1, false);

@@ -144,10 +144,10 @@ impl Store {
         self.count(meta, bytes, true);
         self.quotas.count(&entry.key, meta.tombstone, bytes, true);
         if let Some(end) = held.and_then(|(held, ..)| self.end_ms(held)) {
-            self.ends.remove(&(end, key_hash));
+            self.expiries.remove(&(end, key_hash));
         }
         if let Some(end) = self.end_ms(meta) {
-            self.ends.insert((end, key_hash));
+            self.expiries.insert((end, key_hash));
         }
         self.timeline.insert(key_hash, current, &states);
         if meta.tombstone {
@@ -158,14 +158,14 @@ impl Store {
     }
 
     /// When the next entry becomes a tombstone or is removed, in wall-clock milliseconds.
-    pub(super) fn next_end_ms(&self) -> Option<u64> {
-        self.ends.first().map(|(end, _)| *end).into_iter().chain(self.short.next_end_ms()).min()
+    pub(super) fn next_expiry_ms(&self) -> Option<u64> {
+        self.expiries.first().map(|(end, _)| *end).into_iter().chain(self.short.next_expiry_ms()).min()
     }
 
     /// Pops the key hash of an entry whose phase ends before `limit_ms`.
-    fn take_ended(&mut self, limit_ms: u64) -> Option<u64> {
-        if self.ends.first().is_some_and(|(end, _)| *end < limit_ms) {
-            return self.ends.pop_first().map(|(_, key_hash)| key_hash);
+    fn pop_expired(&mut self, limit_ms: u64) -> Option<u64> {
+        if self.expiries.first().is_some_and(|(end, _)| *end < limit_ms) {
+            return self.expiries.pop_first().map(|(_, key_hash)| key_hash);
         }
         self.take_overdue(limit_ms)
     }
@@ -180,16 +180,16 @@ impl Store {
             self.bytes -= bytes;
             self.tombstones -= one;
         }
-        self.count_lasting(meta, bytes, added);
-        self.refused &= added;
-        self.refuses_own &= added;
+        self.count_long_tombstones(meta, bytes, added);
+        self.rejected_remote &= added;
+        self.rejected_local &= added;
     }
 
-    /// Processes up to `most` expiries that are due before `limit_ms` (wall clock), earliest first. Values
+    /// Processes up to `max` expiries that are due before `limit_ms` (wall clock), earliest first. Values
     /// become tombstones, and tombstones are removed. Returns whether more may be due.
-    pub(super) fn end_before(&mut self, limit_ms: u64, most: usize) -> bool {
-        for _ in 0..most {
-            let Some(key_hash) = self.take_ended(limit_ms) else { return false };
+    pub(super) fn expire_before(&mut self, limit_ms: u64, max: usize) -> bool {
+        for _ in 0..max {
+            let Some(key_hash) = self.pop_expired(limit_ms) else { return false };
             let Some(row) = self.pages.get(key_hash) else { continue };
             let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
             let end = self.effective_end_ms(meta).unwrap_or(0);
@@ -197,7 +197,7 @@ impl Store {
                 // An overdue tombstone can still be within its retention as of a settled second, or after the
                 // clock has stepped back.
                 if self.end_ms(meta) == Some(end) {
-                    self.ends.insert((end, key_hash));
+                    self.expiries.insert((end, key_hash));
                 } else {
                     self.short.keep_overdue(end, key_hash);
                 }
@@ -215,7 +215,7 @@ impl Store {
             } else {
                 let entry = row.entry();
                 let tombstone = tombstone_of(&entry);
-                self.keep_ended(key_hash, &entry, false);
+                self.retain_expired(key_hash, &entry, false);
                 let is_visible =
                     !meta.is_ephemeral() || self.ephemerals.is_visible(meta.version.writer, key_hash);
                 self.accept(&hash, &tombstone);

@@ -14,9 +14,9 @@ use crate::time::{Mono, Now};
 use crate::wire::Message;
 
 /// Maximum payload of a frame.
-pub(super) const FRAME_ROOM: usize = 24_000;
+pub(super) const FRAME_PAYLOAD_MAX: usize = 24_000;
 /// Maximum open streams. A further peer's stream is closed, and that peer continues by datagram.
-const LANES_MAX: usize = 16;
+const STREAMS_MAX: usize = 16;
 /// A stream is closed after this much silence, unless the local session uses it or records are outstanding.
 const IDLE: Duration = Duration::from_secs(1);
 /// Minimum response timeout while a stream is open, because frames are never lost but can queue behind each
@@ -26,14 +26,14 @@ const WAIT_MIN: Duration = Duration::from_millis(250);
 /// would deliver it twice.
 const RECORD_WAIT_MIN: Duration = Duration::from_secs(4);
 /// A session switches to a stream once this many records are waiting to be fetched.
-const FETCHED_MIN: usize = 1_024;
+const FETCH_STREAM_THRESHOLD: usize = 1_024;
 /// Maximum peers remembered as having a failed stream.
 pub(super) const FAILED_MAX: usize = 64;
 /// How long sessions with a peer use datagrams after its stream has failed.
 pub(super) const FAILED_FOR: Duration = Duration::from_secs(30);
 
 /// A stream that carries all anti-entropy messages to one peer.
-pub(super) struct Lane {
+pub(super) struct SyncStream {
     stream: StreamId,
     pub outgoing: Outgoing,
     active_at: Mono,
@@ -47,49 +47,56 @@ pub(super) enum Route {
     Datagrams,
     /// The session continues by datagram until this stream connects, which never happens if TCP is blocked.
     Connecting(StreamId),
-    Lane,
+    Stream,
     /// No stream is available for this session.
     DatagramsOnly,
 }
 
 /// Returns the timeout for a requested record, as a function of the peer.
-pub(super) fn record_wait(
-    lanes: &BTreeMap<MemberId, Lane>,
-    datagram_wait: Duration,
+pub(super) fn record_timeout(
+    sync_streams: &BTreeMap<MemberId, SyncStream>,
+    datagram_timeout: Duration,
 ) -> impl Fn(MemberId) -> Duration {
-    move |peer| if lanes.contains_key(&peer) { datagram_wait.max(RECORD_WAIT_MIN) } else { datagram_wait }
+    move |peer| {
+        if sync_streams.contains_key(&peer) {
+            datagram_timeout.max(RECORD_WAIT_MIN)
+        } else {
+            datagram_timeout
+        }
+    }
 }
 
 impl Sync {
     /// Registers a received frame, so that responses use the same stream. Returns `false` if too many streams
     /// are open.
     pub fn handle_frame(&mut self, now: Now, from: MemberId, stream: StreamId) -> bool {
-        self.lane_to(now.mono, from, stream).map(|lane| lane.has_received = true).is_some()
+        self.stream_to(now.mono, from, stream).map(|sync_stream| sync_stream.has_received = true).is_some()
     }
 
-    fn lane_to(&mut self, now: Mono, peer: MemberId, stream: StreamId) -> Option<&mut Lane> {
-        if self.lanes.len() >= LANES_MAX && !self.lanes.contains_key(&peer) {
+    fn stream_to(&mut self, now: Mono, peer: MemberId, stream: StreamId) -> Option<&mut SyncStream> {
+        if self.sync_streams.len() >= STREAMS_MAX && !self.sync_streams.contains_key(&peer) {
             return None;
         }
-        let new = || Lane { stream, outgoing: Outgoing::of_lane(), active_at: now, has_received: false };
-        let lane = self.lanes.entry(peer).or_insert_with(new);
-        lane.active_at = now;
-        Some(lane)
+        let new =
+            || SyncStream { stream, outgoing: Outgoing::for_stream(), active_at: now, has_received: false };
+        let sync_stream = self.sync_streams.entry(peer).or_insert_with(new);
+        sync_stream.active_at = now;
+        Some(sync_stream)
     }
 
     /// The response timeout.
     pub(super) fn wait(&self) -> Duration {
-        if self.lanes.is_empty() { self.datagram_wait } else { self.datagram_wait.max(WAIT_MIN) }
+        if self.sync_streams.is_empty() { self.datagram_timeout } else { self.datagram_timeout.max(WAIT_MIN) }
     }
 
     /// The queue of messages for this peer.
     pub(super) fn outgoing_to(&mut self, peer: MemberId) -> &mut Outgoing {
-        self.lanes.get_mut(&peer).map_or(&mut self.outgoing, |lane| &mut lane.outgoing)
+        self.sync_streams.get_mut(&peer).map_or(&mut self.outgoing, |sync_stream| &mut sync_stream.outgoing)
     }
 
     /// Maximum payload of a datagram or frame to this peer.
-    pub(super) fn room_to(&self, peer: MemberId) -> usize {
-        if self.lanes.contains_key(&peer) { FRAME_ROOM } else { self.room }
+    pub(super) fn max_payload_to(&self, peer: MemberId) -> usize {
+        if self.sync_streams.contains_key(&peer) { FRAME_PAYLOAD_MAX } else { self.max_payload }
     }
 
     /// Opens and closes streams, and sends the next frame on each. Returns whether new actions may be
@@ -100,26 +107,28 @@ impl Sync {
         streams: &mut dyn BulkStreams,
         source: &mut RepairSource<'_>,
     ) -> bool {
-        self.open_lane(now.mono, streams);
+        self.open_stream(now.mono, streams);
         let mut has_acted = false;
-        for peer in self.lanes.keys().copied().collect::<Vec<_>>() {
+        for peer in self.sync_streams.keys().copied().collect::<Vec<_>>() {
             let is_used =
-                self.session.as_ref().is_some_and(|s| s.plan.peer == peer && s.route == Route::Lane);
-            let Some(lane) = self.lanes.get_mut(&peer) else { continue };
-            let (stream, state) = (lane.stream, streams.state(lane.stream));
-            let is_needed = is_used || !lane.outgoing.is_empty() || self.fetches.open(peer) > 0;
-            if state == StreamState::Closed || !is_needed && lane.active_at + IDLE <= now.mono {
-                if take_out(&mut self.lanes, &peer).is_some_and(|lane| !lane.has_received) {
-                    self.failed_lanes.insert(now.mono, peer, ());
+                self.session.as_ref().is_some_and(|s| s.plan.peer == peer && s.route == Route::Stream);
+            let Some(sync_stream) = self.sync_streams.get_mut(&peer) else { continue };
+            let (stream, state) = (sync_stream.stream, streams.state(sync_stream.stream));
+            let is_needed = is_used || !sync_stream.outgoing.is_empty() || self.fetches.open(peer) > 0;
+            if state == StreamState::Closed || !is_needed && sync_stream.active_at + IDLE <= now.mono {
+                if take_out(&mut self.sync_streams, &peer)
+                    .is_some_and(|sync_stream| !sync_stream.has_received)
+                {
+                    self.failed_streams.insert(now.mono, peer, ());
                 }
                 if is_used {
                     self.end(now, false);
                     has_acted = true;
                 }
-            } else if state == StreamState::Ready && !lane.outgoing.is_empty() {
-                let messages = match lane.outgoing.pop_parcel() {
+            } else if state == StreamState::Ready && !sync_stream.outgoing.is_empty() {
+                let messages = match sync_stream.outgoing.pop_payload() {
                     Some(messages) => messages,
-                    None => self.take_records(now, peer, FRAME_ROOM, true, source),
+                    None => self.take_records(now, peer, FRAME_PAYLOAD_MAX, true, source),
                 };
                 self.count_sent(&messages);
                 streams.send(stream, std::iter::once(Message::Repair).chain(messages).collect());
@@ -130,12 +139,12 @@ impl Sync {
     }
 
     /// Switches the local session to a stream if it has enough work left.
-    fn open_lane(&mut self, now: Mono, streams: &mut dyn BulkStreams) {
+    fn open_stream(&mut self, now: Mono, streams: &mut dyn BulkStreams) {
         let Some(session) = &self.session else { return };
         let peer = session.plan.peer;
         let route = match session.route {
-            Route::Datagrams if session.is_large() || self.fetches.open(peer) >= FETCHED_MIN => {
-                let has_failed = self.failed_lanes.contains(now, &peer);
+            Route::Datagrams if session.is_large() || self.fetches.open(peer) >= FETCH_STREAM_THRESHOLD => {
+                let has_failed = self.failed_streams.contains(now, &peer);
                 let stream = if has_failed { None } else { streams.open(peer, REPAIRS_BY_STREAM) };
                 stream.map_or(Route::DatagramsOnly, Route::Connecting)
             }
@@ -145,7 +154,7 @@ impl Sync {
             Route::Connecting(stream) => match streams.state(stream) {
                 StreamState::Connecting => route,
                 StreamState::Closed => Route::DatagramsOnly,
-                _ => self.lane_to(now, peer, stream).map_or(Route::DatagramsOnly, |_| Route::Lane),
+                _ => self.stream_to(now, peer, stream).map_or(Route::DatagramsOnly, |_| Route::Stream),
             },
             route => route,
         };

@@ -70,14 +70,14 @@ pub(super) struct Differences {
 
 impl Differences {
     /// Records that the ACK to a local heartbeat reported a difference.
-    pub fn record_unequal(&mut self, now: Mono, peer: MemberId, tree: Tree) {
-        let known = self.see(now, (peer, tree));
+    pub fn record_difference(&mut self, now: Mono, peer: MemberId, tree: Tree) {
+        let known = self.observe(now, (peer, tree));
         known.compare_at = known.compare_at.max(now + COMPARE_INTERVAL);
     }
 
     /// Records a difference in the peer's heartbeat. Returns whether to send the peer a heartbeat too.
     pub fn record_heartbeat(&mut self, now: Mono, peer: MemberId, tree: Tree) -> bool {
-        let known = self.see(now, (peer, tree));
+        let known = self.observe(now, (peer, tree));
         let is_due = known.compare_at <= now;
         if is_due {
             known.compare_at = now + COMPARE_INTERVAL;
@@ -85,7 +85,7 @@ impl Differences {
         is_due
     }
 
-    fn see(&mut self, now: Mono, key: (MemberId, Tree)) -> &mut Difference {
+    fn observe(&mut self, now: Mono, key: (MemberId, Tree)) -> &mut Difference {
         self.all.retain(|_, known| known.seen_at + DIFFERENCE_TTL > now);
         make_room(&mut self.all, &key, PEERS_MAX, |known| known.seen_at);
         let compare_at = now + COMPARE_DELAY;
@@ -111,8 +111,10 @@ impl Differences {
 
     /// Records a session that finished its search. Returns whether the difference was transient: under load
     /// the roots may never be equal, even though each session repairs everything that it finds.
-    pub fn record_session(&mut self, now: Mono, plan: &Plan, moved: u64, findings: &Findings) -> bool {
-        let Some(known) = self.all.get_mut(&(plan.peer, plan.tree)) else { return findings.is_busy };
+    pub fn record_session(&mut self, now: Mono, plan: &Plan, transferred: u64, findings: &Findings) -> bool {
+        let Some(known) = self.all.get_mut(&(plan.peer, plan.tree)) else {
+            return findings.has_concurrent_writes;
+        };
         if plan.full {
             (known.sessions, known.useless) = (0, 0);
             known.full_sessions += 1;
@@ -122,7 +124,7 @@ impl Differences {
         let previous = known.repaired_until.replace(plan.settled);
         let is_repeated = !findings.is_unsettled
             && findings.oldest_sent.zip(previous).is_some_and(|(sent, until)| sent <= until);
-        let is_explained = findings.is_busy || previous.is_some() && moved > 0;
+        let is_explained = findings.has_concurrent_writes || previous.is_some() && transferred > 0;
         let is_transient =
             plan.tree == Tree::Entries && is_explained && !is_repeated && !findings.has_rejected;
         if is_transient {
@@ -131,7 +133,7 @@ impl Differences {
         } else {
             known.busy_full_at = None;
             known.sessions += 1;
-            known.useless += u32::from(moved == 0);
+            known.useless += u32::from(transferred == 0);
         }
         is_transient
     }
@@ -152,8 +154,9 @@ impl Differences {
     /// Whether the next session with this peer should be a full one.
     pub fn needs_full(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
         self.all.get(&(peer, tree)).is_some_and(|known| {
-            let stays = known.useless > 0 || known.sessions >= SESSIONS_MAX;
-            stays && known.since + FULL_SESSION_DELAY <= now || known.busy_full_at.is_some_and(|at| at <= now)
+            let persists = known.useless > 0 || known.sessions >= SESSIONS_MAX;
+            persists && known.since + FULL_SESSION_DELAY <= now
+                || known.busy_full_at.is_some_and(|at| at <= now)
         })
     }
 
@@ -178,7 +181,7 @@ impl Differences {
         let mut old: Vec<Unequal> = old
             .map(|(&(peer, tree), known)| Unequal { peer, tree, lasting: now.since(known.since) })
             .collect();
-        old.sort_by_key(|unequal| std::cmp::Reverse(unequal.lasting));
+        old.sort_by_key(|divergence| std::cmp::Reverse(divergence.lasting));
         old
     }
 }

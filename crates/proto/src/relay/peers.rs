@@ -12,7 +12,7 @@ use crate::time::Mono;
 
 /// Maximum peers tracked. A member sends to about 2 log3 N peers, plus one spreader if it writes a lot. When
 /// full, the longest-idle peer is evicted. If none is idle, copies for new peers are dropped.
-pub(super) const NEIGHBOURS_MAX: usize = 1_024;
+pub(super) const PEERS_MAX: usize = 1_024;
 /// Maximum record copies queued, across all peers. Further copies are dropped, and left to the ring's IDs and
 /// anti-entropy.
 pub(super) const COPIES_MAX: usize = 16_384;
@@ -26,7 +26,7 @@ pub(super) const SILENT_AFTER: u8 = 4;
 const SILENT_TTL: Duration = Duration::from_secs(2);
 /// Maximum retransmission timeout, even for an overloaded peer. Two of these fit in the time for which a
 /// record is retransmitted.
-const TIME_OUT_MAX: Duration = Duration::from_millis(900);
+const TIMEOUT_MAX: Duration = Duration::from_millis(900);
 /// An overload has ended if the smoothed RTT exceeds four times the sum of the latest sample and this margin,
 /// in microseconds.
 const RECOVERY_MARGIN: u32 = 10_000;
@@ -50,7 +50,7 @@ pub(super) struct Queues {
 /// The state for one peer. Its queues are allocated on demand, because a member of a large cluster tracks
 /// many peers.
 #[derive(Debug, Default)]
-pub(super) struct Neighbour {
+pub(super) struct RelayPeer {
     /// `None` while nothing is queued.
     queues: Option<Box<Queues>>,
     /// When the last datagram with records or IDs was sent.
@@ -59,11 +59,11 @@ pub(super) struct Neighbour {
     /// The smoothed round-trip time and its mean deviation, in microseconds.
     round_trip: Option<(u32, u32)>,
     /// The number of consecutive timeouts.
-    unanswered: u8,
+    timeouts: u8,
     silent_until: Mono,
 }
 
-impl Neighbour {
+impl RelayPeer {
     /// Returns the send queues, allocating them if necessary.
     pub fn queues(&mut self) -> &mut Queues {
         self.queues.get_or_insert_default()
@@ -71,7 +71,7 @@ impl Neighbour {
 
     /// Marks the peer as responsive, after a RELAY or RELAYED from it.
     pub fn record_received(&mut self) {
-        self.unanswered = 0;
+        self.timeouts = 0;
         self.silent_until = Mono(0);
     }
 
@@ -101,8 +101,8 @@ impl Neighbour {
 
     /// Records a timeout. Returns whether the peer is now considered silent.
     pub fn record_timeout(&mut self, now: Mono) -> bool {
-        self.unanswered = self.unanswered.saturating_add(1);
-        let silent = self.unanswered >= SILENT_AFTER;
+        self.timeouts = self.timeouts.saturating_add(1);
+        let silent = self.timeouts >= SILENT_AFTER;
         if silent {
             self.silent_until = now + SILENT_TTL;
         }
@@ -115,10 +115,10 @@ impl Neighbour {
 
     /// The retransmission timeout (`T7`), excluding the peer's acknowledgement delay. `longest`, the longest
     /// recent RTT to any member, is used until this peer has responded.
-    pub fn answer_timeout(&self, longest: Duration) -> Duration {
+    pub fn ack_timeout(&self, longest: Duration) -> Duration {
         let micros = |(mean, variation)| Duration::from_micros(u64::from(mean) + u64::from(variation) * 4);
         let wait = self.round_trip.map_or(longest.mul_f64(1.5), micros);
-        wait.min(TIME_OUT_MAX) + Duration::from_millis(3)
+        wait.min(TIMEOUT_MAX) + Duration::from_millis(3)
     }
 
     /// Queues the acknowledgement of a datagram. `refused` means that this member will not forward its
@@ -156,45 +156,45 @@ impl Neighbour {
 
 /// All tracked peers.
 #[derive(Debug, Default)]
-pub(super) struct Neighbours {
+pub(super) struct RelayPeers {
     /// Each peer's deadline is the send time of its next datagram.
-    all: Timed<MemberId, Neighbour>,
+    all: Timed<MemberId, RelayPeer>,
     /// The number of record copies queued, across all peers.
     pub copies: usize,
 }
 
-impl Neighbours {
-    pub fn get(&self, id: MemberId) -> Option<&Neighbour> {
+impl RelayPeers {
+    pub fn get(&self, id: MemberId) -> Option<&RelayPeer> {
         self.all.get(&id)
     }
 
-    pub fn get_mut(&mut self, id: MemberId) -> Option<&mut Neighbour> {
+    pub fn get_mut(&mut self, id: MemberId) -> Option<&mut RelayPeer> {
         self.all.get_mut(&id)
     }
 
     /// Returns a peer's state, creating it if necessary. Returns `None` if the table is full and no peer is
     /// idle.
-    pub fn get_or_add(&mut self, now: Mono, id: MemberId) -> Option<&mut Neighbour> {
+    pub fn get_or_add(&mut self, now: Mono, id: MemberId) -> Option<&mut RelayPeer> {
         if !self.all.contains(&id) {
-            if self.all.len() >= NEIGHBOURS_MAX {
-                let idle = self.all.iter().filter(|(_, neighbour)| neighbour.is_idle());
-                let oldest = idle.min_by_key(|(_, neighbour)| neighbour.last_used_at).map(|(id, _)| *id)?;
+            if self.all.len() >= PEERS_MAX {
+                let idle = self.all.iter().filter(|(_, peer)| peer.is_idle());
+                let oldest = idle.min_by_key(|(_, peer)| peer.last_used_at).map(|(id, _)| *id)?;
                 self.all.remove(&oldest);
             }
-            self.all.insert(id, Mono::FAR, Neighbour::default());
+            self.all.insert(id, Mono::FAR, RelayPeer::default());
         }
-        let neighbour = self.all.get_mut(&id)?;
-        neighbour.last_used_at = now;
-        Some(neighbour)
+        let peer = self.all.get_mut(&id)?;
+        peer.last_used_at = now;
+        Some(peer)
     }
 
     pub fn is_silent(&self, now: Mono, id: MemberId) -> bool {
-        self.all.get(&id).is_some_and(|neighbour| neighbour.is_silent(now))
+        self.all.get(&id).is_some_and(|peer| peer.is_silent(now))
     }
 
     /// Whether no peer has reached the timeout count that makes it silent.
-    pub fn all_answer(&self) -> bool {
-        self.all.iter().all(|(_, neighbour)| neighbour.unanswered < SILENT_AFTER)
+    pub fn all_responsive(&self) -> bool {
+        self.all.iter().all(|(_, peer)| peer.timeouts < SILENT_AFTER)
     }
 
     /// Queues a copy, at the front if it is a retransmission. Returns `false` if a limit is reached.
@@ -202,17 +202,17 @@ impl Neighbours {
         if self.copies >= COPIES_MAX {
             return false;
         }
-        let Some(neighbour) = self.get_or_add(now, id) else { return false };
-        let silent = neighbour.is_silent(now);
-        let queue = &mut neighbour.queues().copies[copy.relayed.record.tree() as usize];
-        if copy.tries > 0 {
+        let Some(peer) = self.get_or_add(now, id) else { return false };
+        let silent = peer.is_silent(now);
+        let queue = &mut peer.queues().copies[copy.relayed.record.tree() as usize];
+        if copy.attempts > 0 {
             queue.push_front(copy);
         } else {
             // A silent peer gets only one attempt before helpers are used.
-            queue.push_back(RecordCopy { tries: u8::from(silent), ..copy });
+            queue.push_back(RecordCopy { attempts: u8::from(silent), ..copy });
         }
         let interval = if silent { SILENT_INTERVAL } else { interval };
-        let at = neighbour.last_sent_at.map_or(now, |last| now.max(last + interval));
+        let at = peer.last_sent_at.map_or(now, |last| now.max(last + interval));
         self.copies += 1;
         self.schedule(id, at);
         true
@@ -220,17 +220,17 @@ impl Neighbours {
 
     /// Returns copies that could not be sent to the front of their queue.
     pub fn put_back(&mut self, id: MemberId, tree: Tree, copies: Vec<RecordCopy>) {
-        if let Some(neighbour) = self.all.get_mut(&id) {
+        if let Some(peer) = self.all.get_mut(&id) {
             self.copies += copies.len();
-            let queue = &mut neighbour.queues().copies[tree as usize];
+            let queue = &mut peer.queues().copies[tree as usize];
             copies.into_iter().rev().for_each(|copy| queue.push_front(copy));
         }
     }
 
     /// Clears the records and IDs that are queued for a peer, and returns the records.
     pub fn forget_records(&mut self, id: MemberId) -> Vec<RecordCopy> {
-        let Some(neighbour) = self.all.get_mut(&id) else { return Vec::new() };
-        let queues = neighbour.queues();
+        let Some(peer) = self.all.get_mut(&id) else { return Vec::new() };
+        let queues = peer.queues();
         queues.ids.clear();
         let copies: Vec<RecordCopy> = queues.copies.iter_mut().flat_map(|queue| queue.drain(..)).collect();
         self.copies -= copies.len();
@@ -244,8 +244,8 @@ impl Neighbours {
 
     /// Frees a peer's queues if they are empty.
     pub fn free_queues(&mut self, id: MemberId) {
-        if let Some(neighbour) = self.all.get_mut(&id).filter(|neighbour| neighbour.is_idle()) {
-            neighbour.queues = None;
+        if let Some(peer) = self.all.get_mut(&id).filter(|peer| peer.is_idle()) {
+            peer.queues = None;
         }
     }
 
@@ -271,7 +271,7 @@ impl Neighbours {
 
     /// Checks that the total is correct, and that every non-empty queue has a deadline. Used by tests.
     pub fn audit(&self) -> Result<(), String> {
-        let copies: usize = self.all.iter().map(|(_, neighbour)| neighbour.copies()).sum();
+        let copies: usize = self.all.iter().map(|(_, peer)| peer.copies()).sum();
         let forgotten = self.all.iter().find(|(id, n)| !n.is_idle() && self.all.due(id) == Mono::FAR);
         match forgotten {
             Some((id, _)) => Err(format!("something waits for {id:?} and is never due")),

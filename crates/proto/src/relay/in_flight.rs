@@ -3,21 +3,21 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::neighbours::PendingId;
+use super::peers::PendingId;
 use super::records::RecordCopy;
 use crate::member::MemberId;
 use crate::tables::Timed;
 use crate::time::Mono;
 
 /// Maximum datagrams in flight. When full, records wait until one is acknowledged or times out.
-pub(super) const UNDER_WAY_MAX: usize = 4_096;
+pub(super) const IN_FLIGHT_MAX: usize = 4_096;
 /// If a timeout is noticed this late, this member is overloaded: the acknowledgement may be unread in its
 /// socket, or the peer may be overloaded too. The timeout is then extended by the lateness.
-const PROLONG_FROM: Duration = Duration::from_millis(20);
+const EXTEND_IF_LATE_BY: Duration = Duration::from_millis(20);
 /// A timeout is never extended beyond this age of the datagram.
-const PROLONG_UNTIL: Duration = Duration::from_secs(1);
+const EXTEND_UNTIL_AGE: Duration = Duration::from_secs(1);
 /// Maximum timed-out datagrams remembered, because a late acknowledgement is still an RTT sample.
-const GIVEN_UP_MAX: usize = 256;
+const TIMED_OUT_MAX: usize = 256;
 /// Later acknowledgements are ignored, because the datagram number may have been reused.
 const LATE_ACK_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -32,23 +32,23 @@ pub(super) struct SentDatagram {
 
 /// All unacknowledged datagrams, by number.
 #[derive(Debug, Default)]
-pub(super) struct UnderWay {
+pub(super) struct InFlight {
     by_number: Timed<u16, SentDatagram>,
     /// The most recent datagrams that timed out, as (number, receiver, send time).
-    given_up: VecDeque<(u16, MemberId, Mono)>,
+    timed_out: VecDeque<(u16, MemberId, Mono)>,
     last_number: u16,
 }
 
-impl UnderWay {
+impl InFlight {
     pub fn is_full(&self) -> bool {
-        self.by_number.len() >= UNDER_WAY_MAX
+        self.by_number.len() >= IN_FLIGHT_MAX
     }
 
     pub fn len(&self) -> usize {
         self.by_number.len()
     }
 
-    /// Returns an unused datagram number. One always exists, because at most [`UNDER_WAY_MAX`] are in use.
+    /// Returns an unused datagram number. One always exists, because at most [`IN_FLIGHT_MAX`] are in use.
     pub fn free_number(&mut self) -> u16 {
         loop {
             self.last_number = self.last_number.wrapping_add(1);
@@ -64,7 +64,7 @@ impl UnderWay {
     }
 
     /// Removes and returns the datagram that `from` acknowledged.
-    pub fn take_answered(&mut self, from: MemberId, number: u16) -> Option<SentDatagram> {
+    pub fn take_acked(&mut self, from: MemberId, number: u16) -> Option<SentDatagram> {
         self.by_number.get(&number).filter(|sent| sent.to == from)?;
         self.by_number.remove(&number)
     }
@@ -74,23 +74,24 @@ impl UnderWay {
         let (number, sent) = loop {
             let (number, due, sent) = self.by_number.take_due(now)?;
             let late = now.since(due);
-            if late < PROLONG_FROM || now.since(sent.sent_at) >= PROLONG_UNTIL {
+            if late < EXTEND_IF_LATE_BY || now.since(sent.sent_at) >= EXTEND_UNTIL_AGE {
                 break (number, sent);
             }
-            let until = (now + late).min(sent.sent_at + PROLONG_UNTIL);
+            let until = (now + late).min(sent.sent_at + EXTEND_UNTIL_AGE);
             self.by_number.insert(number, until, sent);
         };
-        if self.given_up.len() >= GIVEN_UP_MAX {
-            self.given_up.pop_front();
+        if self.timed_out.len() >= TIMED_OUT_MAX {
+            self.timed_out.pop_front();
         }
-        self.given_up.push_back((number, sent.to, sent.sent_at));
+        self.timed_out.push_back((number, sent.to, sent.sent_at));
         Some(sent)
     }
 
     /// Returns the round-trip time of a datagram that `from` acknowledged after it had timed out.
     pub fn take_late_round_trip(&mut self, now: Mono, from: MemberId, number: u16) -> Option<Duration> {
-        let place = self.given_up.iter().position(|(given_up, to, _)| (*given_up, *to) == (number, from))?;
-        let (.., at) = self.given_up.remove(place)?;
+        let place =
+            self.timed_out.iter().position(|(timed_out, to, _)| (*timed_out, *to) == (number, from))?;
+        let (.., at) = self.timed_out.remove(place)?;
         Some(now.since(at)).filter(|took| *took <= LATE_ACK_TIMEOUT)
     }
 
@@ -113,42 +114,42 @@ mod tests {
         SentDatagram { to: TO, sent_at: ms(0), copies: Vec::new(), ids: Vec::new() }
     }
 
-    fn sent_at_0(number: u16) -> UnderWay {
-        let mut under_way = UnderWay::default();
-        under_way.insert(number, Duration::from_millis(10), sent());
-        under_way
+    fn sent_at_0(number: u16) -> InFlight {
+        let mut in_flight = InFlight::default();
+        in_flight.insert(number, Duration::from_millis(10), sent());
+        in_flight
     }
 
     #[test]
     fn who_looks_late_waits_for_as_long_again() {
-        let mut under_way = sent_at_0(1);
-        assert!(under_way.take_expired(ms(60)).is_none(), "50 ms late: its answer may lie in the own socket");
-        assert_eq!(under_way.deadline(), ms(110));
-        assert!(under_way.take_answered(TO, 1).is_some());
+        let mut in_flight = sent_at_0(1);
+        assert!(in_flight.take_expired(ms(60)).is_none(), "50 ms late: its answer may lie in the own socket");
+        assert_eq!(in_flight.deadline(), ms(110));
+        assert!(in_flight.take_acked(TO, 1).is_some());
         assert!(sent_at_0(1).take_expired(ms(15)).is_some(), "in time: no answer has come");
-        let mut under_way = sent_at_0(1);
-        assert!(under_way.take_expired(ms(100)).is_none() && under_way.take_expired(ms(400)).is_none());
-        assert!(under_way.take_expired(ms(1_200)).is_some(), "however late, it is given up after a second");
+        let mut in_flight = sent_at_0(1);
+        assert!(in_flight.take_expired(ms(100)).is_none() && in_flight.take_expired(ms(400)).is_none());
+        assert!(in_flight.take_expired(ms(1_200)).is_some(), "however late, it is given up after a second");
     }
 
     #[test]
     fn a_late_answer_tells_once_how_long_it_took() {
-        let mut under_way = sent_at_0(1);
-        assert!(under_way.take_expired(ms(12)).is_some());
-        assert_eq!(under_way.take_late_round_trip(ms(300), MemberId(8), 1), None, "another member");
-        assert_eq!(under_way.take_late_round_trip(ms(300), TO, 1), Some(Duration::from_millis(300)));
-        assert_eq!(under_way.take_late_round_trip(ms(300), TO, 1), None, "twice");
-        let mut under_way = sent_at_0(1);
-        assert!(under_way.take_expired(ms(12)).is_some());
+        let mut in_flight = sent_at_0(1);
+        assert!(in_flight.take_expired(ms(12)).is_some());
+        assert_eq!(in_flight.take_late_round_trip(ms(300), MemberId(8), 1), None, "another member");
+        assert_eq!(in_flight.take_late_round_trip(ms(300), TO, 1), Some(Duration::from_millis(300)));
+        assert_eq!(in_flight.take_late_round_trip(ms(300), TO, 1), None, "twice");
+        let mut in_flight = sent_at_0(1);
+        assert!(in_flight.take_expired(ms(12)).is_some());
         assert_eq!(
-            under_way.take_late_round_trip(ms(5_000), TO, 1),
+            in_flight.take_late_round_trip(ms(5_000), TO, 1),
             None,
             "its number may belong to another by now"
         );
         (0..1_000).for_each(|number| {
-            under_way.insert(number, Duration::ZERO, sent());
-            assert!(under_way.take_expired(ms(1)).is_some());
+            in_flight.insert(number, Duration::ZERO, sent());
+            assert!(in_flight.take_expired(ms(1)).is_some());
         });
-        assert_eq!(under_way.given_up.len(), GIVEN_UP_MAX);
+        assert_eq!(in_flight.timed_out.len(), TIMED_OUT_MAX);
     }
 }
