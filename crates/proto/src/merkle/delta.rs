@@ -129,7 +129,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn sums_equal_those_of_a_tree_and_memory_is_bounded() {
+    fn sums_match_a_tree_and_memory_is_bounded() {
         let mut rng = Rng::from_number(1);
         let (mut delta, mut tree) = (Delta::default(), MerkleTree::new());
         for count in 1..=20_000u32 {

@@ -82,7 +82,7 @@ fn ranges_tile_the_buckets() {
 }
 
 #[test]
-fn list_level_is_the_rule_of_s4() {
+fn list_level_follows_rule_s4() {
     for (n, level) in [
         (0, 0),
         (16, 0),
@@ -189,7 +189,7 @@ proptest! {
 
     /// Compares the tree after random steps with a map of its elements, from which each sum is computed.
     #[test]
-    fn slow_the_tree_agrees_with_a_recount(steps in steps(), probe in any::<u16>()) {
+    fn slow_tree_sums_match_a_recomputation(steps in steps(), probe in any::<u16>()) {
         let key = key();
         let mut held: BTreeMap<(u16, u32), (u16, u128)> = BTreeMap::new();
         let mut tree = MerkleTree::new();
@@ -287,7 +287,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_maps_and_only_they_have_equal_roots(
+    fn map_roots_are_equal_only_for_equal_content(
         steps in proptest::collection::vec((0..400u16, 0..4u8), 0..600), swap in any::<u64>()
     ) {
         let mut map = MerkleMap::new();
@@ -323,7 +323,7 @@ proptest! {
     }
 
     #[test]
-    fn the_diff_is_that_of_two_maps(
+    fn diff_returns_exactly_the_differing_keys(
         ours in proptest::collection::btree_map(0..2000u16, 0..3u8, 0..400),
         theirs in proptest::collection::btree_map(0..2000u16, 0..3u8, 0..400)
     ) {
@@ -342,7 +342,7 @@ proptest! {
 }
 
 #[test]
-fn the_diff_is_a_walk() {
+fn diff_skips_equal_subtrees() {
     let mut ours = MerkleMap::new();
     for name in 0..100_000u32 {
         ours.set(&name.to_be_bytes(), b"value");

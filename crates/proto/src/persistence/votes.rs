@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_is_read_in_its_own_folder_only() {
+    fn vote_is_restored_only_in_its_own_directory() {
         for is_largest in [false, true] {
             let rows = rows_after([VoteRow::Put(saved(is_largest))]);
             assert!(rows.iter().all(|row| is_vote(row) && row.address == own()));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_row_of_a_release_that_saved_no_terms_keeps_its_meaning() {
+    fn vote_row_without_terms_stays_compatible_with_older_releases() {
         let row = Acquaintance {
             name: "\u{2}00000000000000050000000000000001".into(),
             generation: Generation(7),

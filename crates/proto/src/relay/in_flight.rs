@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn who_looks_late_waits_for_as_long_again() {
+    fn timeout_noticed_late_is_extended_by_the_lateness() {
         let mut in_flight = sent_at_0(1);
         assert!(in_flight.take_expired(ms(60)).is_none(), "50 ms late: its answer may lie in the own socket");
         assert_eq!(in_flight.deadline(), ms(110));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_tells_once_how_long_it_took() {
+    fn late_acknowledgement_yields_one_rtt_sample() {
         let mut in_flight = sent_at_0(1);
         assert!(in_flight.take_expired(ms(12)).is_some());
         assert_eq!(in_flight.take_late_round_trip(ms(300), MemberId(8), 1), None, "another member");

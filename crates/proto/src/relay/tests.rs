@@ -63,7 +63,7 @@ fn deliver(roster: &Roster, centre: MemberId, span: Span, got: &mut BTreeMap<Mem
 }
 
 #[test]
-fn the_tree_brings_a_record_to_everybody_once() {
+fn tree_delivers_a_record_to_every_member_exactly_once() {
     for count in (1..60).chain([100, 101, 1000]) {
         let members = ids(count, count as u64);
         let roster = roster(&members);
@@ -97,7 +97,7 @@ fn spans_leave_no_gap_for_a_member_that_the_sender_does_not_know() {
 }
 
 #[test]
-fn a_member_cuts_the_span_of_another_as_that_would_itself() {
+fn members_compute_the_same_blocks_for_a_span() {
     let members = ids(200, 3);
     let (mine, theirs) = (roster(&members), {
         let mut other = members.clone();
@@ -121,7 +121,7 @@ fn a_member_cuts_the_span_of_another_as_that_would_itself() {
 }
 
 #[test]
-fn places_that_two_members_share_and_spans_of_nobody_do_no_harm() {
+fn blocks_tolerate_shared_places_and_empty_spans() {
     let same =
         [MemberId(5), MemberId(1 << 40 | 9), MemberId(2 << 40 | 9), MemberId(3 << 40 | 9), MemberId(77)];
     let roster = roster(&same);
@@ -277,7 +277,7 @@ impl Cluster {
 }
 
 #[test]
-fn news_reaches_100_members_by_one_copy_each_in_a_few_hops() {
+fn write_reaches_100_members_with_one_copy_each() {
     let mut cluster = Cluster::new(100, &Config::lan());
     let id = cluster.write(3, "a");
     cluster.run(2);
@@ -297,7 +297,7 @@ fn news_reaches_100_members_by_one_copy_each_in_a_few_hops() {
 }
 
 #[test]
-fn losses_and_broken_links_delay_it_for_some_ms() {
+fn writes_arrive_despite_loss_and_broken_links() {
     let mut cluster = Cluster::new(60, &Config::lan());
     cluster.loss = 0.2;
     let lossy: Vec<RumorId> = (0..20).map(|n| cluster.write(n, &format!("k{n}"))).collect();
@@ -316,7 +316,7 @@ fn losses_and_broken_links_delay_it_for_some_ms() {
 }
 
 #[test]
-fn who_does_not_answer_costs_the_others_nothing_and_is_told_when_it_is_back() {
+fn unreachable_member_delays_no_others_and_catches_up_on_return() {
     let mut cluster = Cluster::new(60, &Config::lan());
     cluster.broken = Box::new(|from, to| from == 7 || to == 7);
     let ids: Vec<RumorId> = (0..10).map(|n| cluster.write(n * 5, &format!("k{n}"))).collect();

@@ -70,7 +70,7 @@ impl TestMember {
 }
 
 #[test]
-fn beyond_the_own_entries_that_may_wait_the_rest_is_left_to_anti_entropy() {
+fn put_entry_rejects_new_keys_when_the_queue_is_full() {
     let mut config = Config::lan();
     config.limits.unflushed_max = 8;
     let mut relay = Relay::new(&config);
@@ -81,7 +81,7 @@ fn beyond_the_own_entries_that_may_wait_the_rest_is_left_to_anti_entropy() {
 }
 
 #[test]
-fn copies_for_all_neighbours_together_are_limited() {
+fn queued_copies_are_limited_across_all_peers() {
     let mut peers = RelayPeers::default();
     let mut push = |tag| peers.push(Mono(0), MemberId(u64::from(tag % 7)), keep(tag), Duration::ZERO);
     assert!((0..COPIES_MAX as u32).all(&mut push) && !push(0));
@@ -92,7 +92,7 @@ fn copies_for_all_neighbours_together_are_limited() {
 }
 
 #[test]
-fn of_too_many_neighbours_the_one_idle_for_the_longest_time_goes() {
+fn full_peer_table_evicts_the_longest_idle_peer() {
     let mut peers = RelayPeers::default();
     for number in 0..PEERS_MAX as u64 {
         assert!(peers.get_or_add(Mono(number), MemberId(number)).is_some());
@@ -111,7 +111,7 @@ fn of_too_many_neighbours_the_one_idle_for_the_longest_time_goes() {
 }
 
 #[test]
-fn records_wait_while_too_many_datagrams_are_under_way() {
+fn records_wait_while_too_many_datagrams_are_in_flight() {
     let mut site = TestMember::new(&Config::lan());
     let other = site.members[1];
     let wait = Duration::from_secs(5);
@@ -132,7 +132,7 @@ fn records_wait_while_too_many_datagrams_are_under_way() {
 }
 
 #[test]
-fn news_waits_until_the_list_of_members_is_here() {
+fn local_writes_wait_until_the_member_list_has_arrived() {
     let mut site = TestMember::new(&Config::lan());
     assert!(site.relay.put_entry(Mono(1), entry("key", 1, site.members[0]), id(1)));
     let list_comes = Mono(0) + Duration::from_millis(300);
@@ -144,7 +144,7 @@ fn news_waits_until_the_list_of_members_is_here() {
 }
 
 #[test]
-fn newcomers_that_come_soon_after_another_are_told_together() {
+fn joining_members_are_announced_together() {
     let mut site = TestMember::new(&Config::lan());
     let put = |site: &mut TestMember, at, tag| {
         let writer = site.members[5];
@@ -168,7 +168,7 @@ fn newcomers_that_come_soon_after_another_are_told_together() {
 }
 
 #[test]
-fn spans_ids_and_records_to_pass_on_are_limited() {
+fn spans_pending_ids_and_the_forward_queue_are_bounded() {
     let mut site = TestMember::new(&Config::lan());
     let span = Some(Span { first: 1, last: 9 });
     let count = SPANS_MAX.max(PENDING_IDS_MAX).max(FORWARD_QUEUE_MAX) as u32 + 10;
@@ -185,7 +185,7 @@ fn spans_ids_and_records_to_pass_on_are_limited() {
 }
 
 #[test]
-fn a_neighbour_is_owed_a_limited_number_of_ids_and_acknowledgements() {
+fn queued_ids_and_acknowledgements_are_limited_per_peer() {
     let mut site = TestMember::new(&Config::lan());
     let next = site.members[1];
     let peer = site.relay.peers.get_or_add(Mono(0), next).unwrap();
@@ -206,7 +206,7 @@ fn a_neighbour_is_owed_a_limited_number_of_ids_and_acknowledgements() {
 }
 
 #[test]
-fn t11_ids_wait_for_a_member_that_answers_late_unless_too_many_wait() {
+fn ids_for_a_slow_peer_are_delayed_unless_too_many_are_pending() {
     let mut site = TestMember::new(&Config::lan());
     let (quick, late) = (site.members[1], site.members[2]);
     site.relay.peers.get_or_add(Mono(0), quick).unwrap().record_round_trip(Duration::from_millis(1));
@@ -220,7 +220,7 @@ fn t11_ids_wait_for_a_member_that_answers_late_unless_too_many_wait() {
 }
 
 #[test]
-fn members_of_older_versions_are_counted_no_further_than_members_at_all() {
+fn non_relaying_members_are_limited_to_members_max() {
     let mut config = Config::lan();
     config.limits.members_max = 4;
     let mut relay = Relay::new(&config);
@@ -234,7 +234,7 @@ fn members_of_older_versions_are_counted_no_further_than_members_at_all() {
 }
 
 #[test]
-fn a_neighbour_that_answers_late_is_given_more_time_until_it_is_quick_again() {
+fn timeout_grows_after_late_acknowledgements_and_then_recovers() {
     let mut peer = peers::RelayPeer::default();
     let longest = Duration::from_millis(1);
     (0..50).for_each(|_| peer.record_round_trip(Duration::from_millis(1)));

@@ -98,7 +98,7 @@ fn ids(sent_datagrams: &[(f64, DatagramPayload)]) -> usize {
 }
 
 #[test]
-fn payload_levels_spend_seven_tenths_of_n() {
+fn spread_pushes_a_record_to_seven_tenths_of_the_members() {
     let spread = |n| Spread::new(n, 4, 0.7);
     assert_eq!((spread(100).levels, spread(100).rounds), (2, 3));
     assert!((spread(100).chance - 50.0 / 64.0).abs() < 1e-9);
@@ -115,7 +115,7 @@ fn payload_levels_spend_seven_tenths_of_n() {
 }
 
 #[test]
-fn own_news_is_flushed_whole_to_four_and_then_announced_r_times_to_three() {
+fn local_write_is_flushed_to_four_peers_then_announced_to_three_per_tick() {
     let mut b = harness();
     b.put(at(1_000_000), &entry("k", 1), 0, true);
     let all = b.run(at(3_000_000));
@@ -130,7 +130,7 @@ fn own_news_is_flushed_whole_to_four_and_then_announced_r_times_to_three() {
 }
 
 #[test]
-fn far_hops_and_sessions_announce_ids_only() {
+fn distant_hops_and_repaired_entries_are_announced_by_id_only() {
     for hop in [3, 150, HOP_COLD] {
         let mut b = harness();
         b.put(at(0), &entry("k", 1), hop, false);
@@ -140,7 +140,7 @@ fn far_hops_and_sessions_announce_ids_only() {
 }
 
 #[test]
-fn flushes_keep_their_gap() {
+fn flushes_respect_the_minimum_gap() {
     let mut b = harness();
     let mut flushes = BTreeSet::new();
     for ms in 0..100u64 {
@@ -157,7 +157,7 @@ fn flushes_keep_their_gap() {
 }
 
 #[test]
-fn newer_replaces_older_and_starts_anew() {
+fn newer_version_replaces_the_rumor_and_restarts_its_rounds() {
     let mut b = harness();
     b.put(at(0), &entry("k", 1), 0, true);
     b.run(at(500_000));
@@ -177,7 +177,7 @@ fn newer_replaces_older_and_starts_anew() {
 }
 
 #[test]
-fn claims_travel_whole_in_every_mode_and_before_records() {
+fn claims_are_sent_in_full_in_every_mode_and_before_records() {
     for mode in [Mode::Push, Mode::Pull, Mode::PushPull] {
         let mut config = Config::lan();
         config.gossip.mode = mode;
@@ -211,7 +211,7 @@ fn claims_travel_whole_in_every_mode_and_before_records() {
 }
 
 #[test]
-fn much_payload_is_striped() {
+fn large_flush_is_striped_across_peers() {
     let mut b = harness_with(Config { datagram_bytes_per_second_max: 10_000_000, ..Config::lan() }, 100);
     for i in 0..110 {
         b.put(at(0), &entry(&format!("k{i}"), 1), 0, true);
@@ -228,7 +228,7 @@ fn much_payload_is_striped() {
 }
 
 #[test]
-fn refused_answers_and_overflow_are_a_backlog_if_they_last_a_second() {
+fn unanswered_wants_or_evictions_report_a_backlog_after_one_second() {
     let mut b = harness_with(Config { bytes_per_second_max: 10_000, ..Config::lan() }, 100);
     let stored = [entry("stored", 1)];
     let ids = [b.hasher.entry_rumor(&stored[0])];
@@ -251,7 +251,7 @@ fn refused_answers_and_overflow_are_a_backlog_if_they_last_a_second() {
 }
 
 #[test]
-fn what_was_replaced_by_no_rumor_leaves_the_hot_list_and_is_asked_for_by_nobody() {
+fn drop_entry_stops_announcing_the_old_version() {
     let mut b = harness();
     let old = entry("k", 1);
     b.put(at(0), &old, 0, true);
@@ -263,7 +263,7 @@ fn what_was_replaced_by_no_rumor_leaves_the_hot_list_and_is_asked_for_by_nobody(
 }
 
 #[test]
-fn what_does_not_fit_a_datagram_is_only_announced() {
+fn record_too_large_for_a_datagram_is_only_announced() {
     let mut b = harness();
     let large = Arc::new(Entry { value: vec![1; 5_000].into(), ..(*entry("big", 1)).clone() });
     b.put(at(0), &large, 0, true);
@@ -277,7 +277,7 @@ fn what_does_not_fit_a_datagram_is_only_announced() {
 }
 
 #[test]
-fn a_want_is_answered_from_the_hot_list_or_the_store_and_keeps_a_rumor_alive() {
+fn want_is_served_from_the_hot_list_or_store_and_extends_the_rumor() {
     let mut b = harness();
     let (hot, cold) = (entry("hot", 1), entry("cold", 1));
     b.put(at(0), &hot, 2, false);
@@ -305,7 +305,7 @@ fn a_want_is_answered_from_the_hot_list_or_the_store_and_keeps_a_rumor_alive() {
 }
 
 #[test]
-fn wants_are_repeated_to_the_latest_announcer_and_then_forgotten() {
+fn want_is_retried_with_the_latest_announcer_and_then_abandoned() {
     let mut b = harness();
     b.rumors.set_rtt(Duration::from_millis(10));
     let id = RumorId { bucket: 3, tag: 4 };
@@ -332,7 +332,7 @@ fn wants_are_repeated_to_the_latest_announcer_and_then_forgotten() {
 }
 
 #[test]
-fn without_tokens_entries_wait_but_members_do_not() {
+fn exhausted_budget_delays_entries_but_not_claims() {
     let mut b = harness_with(Config { bytes_per_second_max: 20_000, ..Config::lan() }, 100);
     for i in 0..5_000 {
         let put = b.put(at(0), &entry(&format!("k{i}"), 1), 0, true);
@@ -357,7 +357,7 @@ fn without_tokens_entries_wait_but_members_do_not() {
 }
 
 #[test]
-fn the_smallest_budget_still_moves_full_datagrams() {
+fn smallest_budget_still_sends_full_datagrams() {
     let mut b = harness_with(Config { bytes_per_second_max: 10_000, ..Config::lan() }, 100);
     let big = Arc::new(Entry { value: vec![1; 1_130].into(), ..(*entry("big", 1)).clone() });
     b.put(at(0), &big, 0, true);
@@ -366,7 +366,7 @@ fn the_smallest_budget_still_moves_full_datagrams() {
 }
 
 #[test]
-fn received_entries_beyond_the_cap_leave_the_hot_list_oldest_first() {
+fn full_hot_list_evicts_the_oldest_received_entries() {
     let mut b = harness_with(Config { bytes_per_second_max: 10_000, ..Config::lan() }, 100);
     for i in 0..5_000u64 {
         b.put(at(i), &entry(&format!("k{i}"), 1), 1, false);
@@ -377,7 +377,7 @@ fn received_entries_beyond_the_cap_leave_the_hot_list_oldest_first() {
 }
 
 #[test]
-fn alone_nothing_leaves_and_nothing_stays_hot() {
+fn member_without_peers_sends_nothing_and_keeps_no_rumors() {
     let mut b = harness_with(Config::lan(), 1);
     for i in 0..3_000 {
         b.put(at(0), &entry(&format!("k{i}"), 1), 0, true);
@@ -388,7 +388,7 @@ fn alone_nothing_leaves_and_nothing_stays_hot() {
 }
 
 #[test]
-fn with_feedback_useless_contacts_cool_a_rumor_and_useful_ones_keep_it() {
+fn with_feedback_a_rumor_stays_hot_until_contacts_are_useless() {
     let mut config = Config::lan();
     config.gossip.interest = Interest::Demers { feedback: true, loss: Loss::Counter, k: 2 };
     let mut b = harness_with(config, 100);

@@ -336,7 +336,7 @@ fn load(n: usize, loss: f64, per_second: u64, seconds: u64, config: &Config, see
 }
 
 #[test]
-fn a_rumor_reaches_all_of_100_soon_and_cheaply() {
+fn rumor_reaches_100_members_within_the_latency_and_traffic_targets() {
     let (cluster, f) = single(100, 0.0, 60, &Config::lan(), 1);
     assert_eq!(f.complete, 1.0, "{f:?}");
     // The byte limit is 950 B (measured with 24 B headers) plus 10%, plus 12 B for each of 14.4 datagrams,
@@ -347,7 +347,7 @@ fn a_rumor_reaches_all_of_100_soon_and_cheaply() {
 }
 
 #[test]
-fn two_members_exchange_a_rumor_at_once() {
+fn two_members_exchange_a_rumor_in_the_first_flush() {
     let (_, f) = single(2, 0.0, 60, &Config::lan(), 3);
     assert_eq!((f.complete, f.copies <= 1.0), (1.0, true), "{f:?}");
     assert!(f.t100 <= 5.4, "{f:?}");
@@ -364,7 +364,7 @@ fn slow_sustained_load_stays_within_the_budget_and_arrives() {
 }
 
 #[test]
-fn slow_overload_delays_entries_but_never_members_news() {
+fn slow_overload_delays_entries_but_not_claims() {
     let config = Config { bytes_per_second_max: 100_000, ..Config::lan() };
     let mut cluster = load(100, 0.05, 1500, 1, &config, 4);
     for i in 0..30u64 {
@@ -380,7 +380,7 @@ fn slow_overload_delays_entries_but_never_members_news() {
 }
 
 #[test]
-fn five_percent_of_loss_costs_a_little() {
+fn rumor_reaches_100_members_with_5_percent_loss() {
     let (_, f) = single(100, 0.05, 60, &Config::lan(), 2);
     assert_eq!(f.complete, 1.0, "{f:?}");
     assert!(f.copies <= 1.3 && f.t100 <= 185.0, "{f:?}");

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_agrees_with_a_sorted_map_through_bursts_and_pauses() {
+    fn log_matches_a_sorted_map_through_bursts_and_pauses() {
         let mut rng = Rng::from_number(1);
         let (mut log, mut model, mut horizon) = (ChangeLog::default(), Model::new(), 0);
         let hashes: Vec<u64> = (0..60).map(|_| rng.u64() & 0xe001_8000_0000_000f).collect();

@@ -42,7 +42,7 @@ fn settle(store: &mut Store, now: Now) -> Vec<Arc<Entry>> {
 }
 
 #[test]
-fn a_value_that_came_while_the_clock_was_ahead_is_back_when_it_is_right() {
+fn value_received_under_a_fast_clock_is_revived_after_correction() {
     let mut s = store();
     let entry = value(b"k", HALF_HOUR_MS);
     assert!(matches!(s.merge(at(1_000, HOUR_MS), &entry), MergedEntry::Accepted { .. }));
@@ -66,7 +66,7 @@ fn a_value_that_came_while_the_clock_was_ahead_is_back_when_it_is_right() {
 }
 
 #[test]
-fn a_value_is_back_also_if_it_seemed_to_have_ended_only_a_moment_before_it_came() {
+fn value_is_revived_even_if_it_seemed_to_expire_just_before_arrival() {
     let mut s = store();
     s.handle_timeout(at(0, 0));
     let entry = value(b"k", HOUR_MS - 5_000);
@@ -77,7 +77,7 @@ fn a_value_is_back_also_if_it_seemed_to_have_ended_only_a_moment_before_it_came(
 }
 
 #[test]
-fn of_two_members_that_are_ahead_none_ends_a_value_for_the_other() {
+fn member_with_a_fast_clock_rejects_a_premature_tombstone() {
     let mut s = store();
     s.set_clock_off(HOUR_MS as i64);
     let entry = value(b"k", HALF_HOUR_MS);
@@ -98,7 +98,7 @@ fn of_two_members_that_are_ahead_none_ends_a_value_for_the_other() {
 }
 
 #[test]
-fn a_clock_that_jumps_ends_nothing_for_good() {
+fn values_expired_by_a_clock_jump_are_revived() {
     let mut s = store();
     for i in 0..3_000 {
         s.set(at(0, 0), format!("k{i}").as_bytes(), b"v"[..].into(), Some(HALF_HOUR_MS), ME).unwrap();
@@ -112,7 +112,7 @@ fn a_clock_that_jumps_ends_nothing_for_good() {
 }
 
 #[test]
-fn a_member_that_is_alone_notices_that_its_clock_is_right_again() {
+fn member_without_peers_notices_a_clock_correction() {
     let mut s = store();
     s.set(at(0, 0), b"k", b"v"[..].into(), Some(HALF_HOUR_MS), ME).unwrap();
     s.handle_timeout(at(60_000, 0));
@@ -124,7 +124,7 @@ fn a_member_that_is_alone_notices_that_its_clock_is_right_again() {
 }
 
 #[test]
-fn a_value_that_was_written_again_stays_as_it_is() {
+fn overwritten_value_is_not_revived() {
     let mut s = store();
     s.merge(at(1_000, HOUR_MS), &value(b"k", HALF_HOUR_MS));
     let newer = s.set(at(2_000, HOUR_MS), b"k", b"newer"[..].into(), None, ME).unwrap();
@@ -134,7 +134,7 @@ fn a_value_that_was_written_again_stays_as_it_is() {
 }
 
 #[test]
-fn a_member_that_is_ahead_ends_no_value_of_another_one() {
+fn peer_with_a_fast_clock_cannot_expire_a_local_value() {
     let (mut s, entry) = (store(), value(b"k", 5_000));
     let now = at(1_000, 0);
     s.merge(now, &entry);
@@ -151,7 +151,7 @@ fn a_member_that_is_ahead_ends_no_value_of_another_one() {
 }
 
 #[test]
-fn an_early_end_on_the_disk_is_not_restored() {
+fn restore_drops_a_premature_tombstone() {
     let (mut s, entry) = (store(), value(b"k", HALF_HOUR_MS));
     s.track_unsaved();
     let key_hash = s.hasher.key_hash(b"k");
@@ -164,7 +164,7 @@ fn an_early_end_on_the_disk_is_not_restored() {
 }
 
 #[test]
-fn values_kept_aside_are_forgotten_once_they_are_over_for_certain() {
+fn retained_values_are_discarded_once_certainly_expired() {
     let mut s = store();
     s.merge(at(1_000, HOUR_MS), &value(b"k", HALF_HOUR_MS));
     assert!(s.early.bytes > 0);
@@ -173,7 +173,7 @@ fn values_kept_aside_are_forgotten_once_they_are_over_for_certain() {
 }
 
 #[test]
-fn what_has_ended_early_can_be_deleted_and_no_default_takes_its_place() {
+fn prematurely_expired_value_can_be_deleted_and_blocks_a_default() {
     let (mut s, now) = (store(), at(1_000, HOUR_MS));
     s.merge(now, &value(b"k", HALF_HOUR_MS));
     s.set_clock_off(HOUR_MS as i64);
@@ -188,7 +188,7 @@ fn what_has_ended_early_can_be_deleted_and_no_default_takes_its_place() {
 }
 
 #[test]
-fn of_a_key_that_is_written_again_and_again_one_value_is_kept_aside() {
+fn only_the_latest_expired_value_of_a_key_is_retained() {
     let mut s = store();
     s.set_clock_off(HOUR_MS as i64);
     let mut write = |n: u64| {

@@ -52,7 +52,7 @@ fn the_warning_starts_at_four_fifths_of_a_limit_and_clears_below_three_quarters(
 }
 
 #[test]
-fn tombstones_that_will_reach_a_limit_are_reported_long_before() {
+fn tombstones_that_will_reach_a_limit_are_reported_early() {
     let by_bytes = (usize::MAX, 1_000 * key(0).len(), "limits.storeBytesMax");
     for (entries_max, bytes_max, limit) in [(1_000, usize::MAX, "limits.entriesMax"), by_bytes] {
         let mut s = store(entries_max, bytes_max);
@@ -126,7 +126,7 @@ fn defragmenting_moves_each_large_value_once_and_changes_nothing() {
 }
 
 #[test]
-fn past_seconds_can_be_compared_although_writes_leave_no_time_for_the_timer() {
+fn past_seconds_stay_comparable_when_writes_starve_the_timer() {
     let (mut writer, mut reader) = (store(usize::MAX, usize::MAX), store(usize::MAX, usize::MAX));
     for n in 0..8_000 {
         let entry = set(&mut writer, n, n, 1, Some(500));

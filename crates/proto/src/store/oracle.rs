@@ -190,7 +190,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn slow_settled_roots_are_those_of_the_whole_history(seed: u64) {
+    fn slow_settled_roots_match_a_rebuild_from_the_full_history(seed: u64) {
         run(seed, 60);
     }
 

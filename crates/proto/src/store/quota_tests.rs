@@ -54,7 +54,7 @@ fn a_quota_rejects_only_local_growth() {
 }
 
 #[test]
-fn deleted_keys_count_as_bytes_until_they_are_forgotten() {
+fn tombstones_count_toward_the_byte_quota_until_removed() {
     let max = 2 * key("a", "1").len() + 10;
     let mut s = store(usize::MAX, max);
     s.set(at(0), &key("a", "1"), bytes(5), Some(10), ME).unwrap();
@@ -73,7 +73,7 @@ fn deleted_keys_count_as_bytes_until_they_are_forgotten() {
 }
 
 #[test]
-fn a_quota_outlasts_the_dropping_of_stale_entries() {
+fn quota_survives_drop_until() {
     let mut s = store(1, usize::MAX);
     let stale = s.set(at(0), &key("a", "1"), bytes(1), None, ME).unwrap();
     s.drop_until(at(1), stale.version.stamp);
@@ -97,7 +97,7 @@ fn a_claim_counts_for_the_namespace_that_made_it() {
 }
 
 #[test]
-fn a_waiver_covers_one_key_until_the_last_overlapping_one_ends() {
+fn waiver_covers_one_key_until_all_overlapping_waivers_close() {
     let mut s = store(usize::MAX, 1);
     let accepted = [true, true, false, false].map(|is_waived| {
         s.waive_quota_of(&key("a", "1"), is_waived);

@@ -73,7 +73,7 @@ fn a_write_inherits_the_retention_of_the_value_that_it_replaces() {
 }
 
 #[test]
-fn members_that_see_a_concurrent_longer_value_extend_the_winner_alike() {
+fn members_extend_the_winners_retention_identically() {
     let (mut a, mut b) = (store(), store());
     let (long, short) = (set(&mut a, 0, None, A), set(&mut b, 1, TTL, B));
     assert!(matches!(a.merge(at(2), &short), MergedEntry::Accepted { .. }));
@@ -91,7 +91,7 @@ fn members_that_see_a_concurrent_longer_value_extend_the_winner_alike() {
 }
 
 #[test]
-fn beside_an_older_member_short_tombstones_stay_for_a_day_or_until_it_is_gone() {
+fn short_tombstones_stay_for_a_day_or_until_the_older_peer_is_gone() {
     let entry = set(&mut store(), 0, TTL, A);
     for is_gone in [false, true] {
         let mut s = store();
@@ -117,7 +117,7 @@ fn an_overdue_tombstone_can_be_overwritten() {
 }
 
 #[test]
-fn a_session_that_a_clock_far_ahead_has_forgotten_is_accepted_again() {
+fn session_removed_under_a_fast_clock_is_accepted_again() {
     let mut s = store();
     let entry = set(&mut s, 0, TTL, A);
     let ahead = Now { mono: at(1).mono, wall: at(Retention::of(entry.version).ms() + 1).wall };
@@ -143,7 +143,7 @@ fn a_write_in_the_same_millisecond_as_a_delete_wins_over_the_default_that_follow
 }
 
 #[test]
-fn a_value_survives_that_replaces_an_overdue_tombstone_just_after_the_older_member_has_gone() {
+fn value_replacing_an_overdue_tombstone_survives_the_older_peer_leaving() {
     let mut s = store();
     s.keep_all_tombstones(true);
     let ms = Retention::of(set(&mut s, 0, TTL, A).version).ms() + 1;
@@ -158,7 +158,7 @@ fn a_value_survives_that_replaces_an_overdue_tombstone_just_after_the_older_memb
 }
 
 #[test]
-fn the_id_of_an_older_member_states_no_retention_for_entries_that_cannot_be_short() {
+fn accidental_mark_is_ignored_on_entries_that_cannot_be_short() {
     // As a retention, its last byte would mean 1 s.
     let older = MemberId(0x1234_5678_b5e7_d300);
     let mut s = store();

@@ -165,7 +165,7 @@ fn busy(id: RumorId) -> Message {
 }
 
 #[test]
-fn a_large_record_is_asked_for_once_over_one_stream_and_arrives() {
+fn large_record_is_requested_once_and_arrives_in_parts() {
     let (mut a, mut b) = (TestMember::new(1, 3), TestMember::new(2, 3));
     let e = entry(1, 500_000);
     let id = b.put(&e);
@@ -201,7 +201,7 @@ fn a_large_record_is_asked_for_once_over_one_stream_and_arrives() {
 }
 
 #[test]
-fn a_newer_version_answers_the_request_for_the_one_that_it_replaced() {
+fn newer_version_completes_the_request_for_the_replaced_one() {
     let (mut a, mut b) = (TestMember::new(1, 3), TestMember::new(2, 3));
     let old = entry(1, 2_000);
     let id = b.put(&old);
@@ -224,7 +224,7 @@ fn a_newer_version_answers_the_request_for_the_one_that_it_replaced() {
 }
 
 #[test]
-fn at_most_four_records_come_at_once_and_streams_are_reused() {
+fn at_most_four_records_are_fetched_concurrently_over_a_reused_stream() {
     let mut a = TestMember::new(1, 3);
     let ids: Vec<RumorId> = (0..10).map(|n| RumorId { bucket: 1, tag: n }).collect();
     ids.iter().for_each(|&id| a.announced(0, 2, id));
@@ -244,7 +244,7 @@ fn at_most_four_records_come_at_once_and_streams_are_reused() {
 }
 
 #[test]
-fn beyond_four_records_the_server_is_busy_and_sends_one_frame_at_a_time() {
+fn server_rejects_a_fifth_record_with_busy_and_sends_one_frame_at_a_time() {
     let mut b = TestMember::new(2, 9);
     let ids: Vec<RumorId> = (0..6).map(|n| b.put(&entry(n, 5_000))).collect();
     for (n, &id) in ids.iter().enumerate() {
@@ -266,7 +266,7 @@ fn beyond_four_records_the_server_is_busy_and_sends_one_frame_at_a_time() {
 }
 
 #[test]
-fn after_busy_or_a_break_the_latest_other_announcer_is_asked_a_quarter_second_later() {
+fn failed_fetch_is_retried_with_another_announcer_after_250_ms() {
     let mut a = TestMember::new(1, 4);
     let id = RumorId { bucket: 1, tag: 1 };
     a.announced(0, 2, id);
@@ -322,7 +322,7 @@ fn partly_fetched(bytes: usize) -> (TestMember, RumorId, StreamId, Vec<Message>)
 }
 
 #[test]
-fn a_record_is_passed_on_while_it_comes() {
+fn record_is_forwarded_while_it_is_still_arriving() {
     let (mut a, id, up, rest) = partly_fetched(500_000);
     a.transfer.handle_accepted(at(4_000), StreamId(1), address(3));
     a.message(4_000, StreamId(1), 3, want(id));
@@ -360,7 +360,7 @@ fn a_record_is_passed_on_while_it_comes() {
 }
 
 #[test]
-fn a_record_that_ceases_to_come_or_proves_another_is_broken_off_and_busy_told() {
+fn forwarding_is_aborted_with_busy_if_the_upstream_breaks_or_is_invalid() {
     let end = Message::Part { last: true, bytes: Vec::new().into() };
     for closed in [true, false] {
         let (mut a, id, up, _) = partly_fetched(500_000);
@@ -398,7 +398,7 @@ fn a_record_that_ceases_to_come_or_proves_another_is_broken_off_and_busy_told() 
 }
 
 #[test]
-fn who_still_gets_much_of_a_record_serves_it_to_the_next() {
+fn second_requester_gets_busy_while_much_of_the_record_is_unsent() {
     for (bytes, refused) in [(200_000, true), (40_000, false)] {
         let mut b = TestMember::new(2, 9);
         let id = b.put(&entry(1, bytes));
@@ -411,7 +411,7 @@ fn who_still_gets_much_of_a_record_serves_it_to_the_next() {
 }
 
 #[test]
-fn neither_who_takes_nothing_nor_who_died_holds_others_up() {
+fn stalled_reader_or_dead_source_does_not_block_other_peers() {
     let mut b = TestMember::new(2, 9);
     let id = b.put(&entry(1, 200_000));
     for n in 0..2 {
@@ -439,7 +439,7 @@ fn neither_who_takes_nothing_nor_who_died_holds_others_up() {
 }
 
 #[test]
-fn a_member_that_sends_nothing_for_15_s_is_left_for_another() {
+fn source_that_is_silent_for_15_s_is_replaced() {
     let mut a = TestMember::new(1, 4);
     let id = RumorId { bucket: 1, tag: 1 };
     a.announced(0, 2, id);
@@ -457,7 +457,7 @@ fn a_member_that_sends_nothing_for_15_s_is_left_for_another() {
 }
 
 #[test]
-fn a_record_that_nobody_gives_is_given_up() {
+fn record_is_abandoned_after_six_broken_streams() {
     let mut a = TestMember::new(1, 2);
     let id = RumorId { bucket: 1, tag: 1 };
     a.announced(0, 2, id);
@@ -483,7 +483,7 @@ fn a_record_that_nobody_gives_is_given_up() {
 }
 
 #[test]
-fn a_record_that_has_probably_been_replaced_is_given_up_after_thirty_tries() {
+fn probably_replaced_record_is_abandoned_after_thirty_busy_responses() {
     let mut a = TestMember::new(1, 2);
     let id = RumorId { bucket: 1, tag: 1 };
     a.announced(0, 2, id);
@@ -504,7 +504,7 @@ fn a_record_that_has_probably_been_replaced_is_given_up_after_thirty_tries() {
 }
 
 #[test]
-fn a_record_no_longer_held_is_answered_by_busy() {
+fn request_for_an_unknown_record_gets_busy() {
     let mut b = TestMember::new(2, 3);
     let id = RumorId { bucket: 1, tag: 1 };
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
@@ -513,7 +513,7 @@ fn a_record_no_longer_held_is_answered_by_busy() {
 }
 
 #[test]
-fn requests_and_refusals_count_towards_the_budget() {
+fn busy_responses_are_charged_to_the_budget() {
     let mut b = TestMember::new(2, 3);
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
     let before = b.budget.available(at(0).mono, Class::Members);
@@ -525,7 +525,7 @@ fn requests_and_refusals_count_towards_the_budget() {
 }
 
 #[test]
-fn large_records_leave_piece_by_piece_one_after_the_other_and_within_the_budget() {
+fn large_records_are_sent_one_after_another_within_the_budget() {
     let mut b = TestMember::new(2, 9);
     let ids: Vec<RumorId> = (0..3).map(|n| b.put(&entry(n, 300_000))).collect();
     for (n, &id) in (0..).zip(&ids) {
@@ -540,7 +540,7 @@ fn large_records_leave_piece_by_piece_one_after_the_other_and_within_the_budget(
 }
 
 #[test]
-fn a_transfer_leaves_tokens_to_small_rumors_and_keeps_a_share_when_they_take_all() {
+fn transfer_leaves_budget_for_rumors_and_keeps_its_guaranteed_share() {
     let mut b = TestMember::new(2, 9);
     let id = b.put(&entry(1, 200_000));
     b.transfer.handle_accepted(at(0), StreamId(1), address(3));
@@ -576,7 +576,7 @@ fn a_transfer_leaves_tokens_to_small_rumors_and_keeps_a_share_when_they_take_all
 }
 
 #[test]
-fn pieces_that_are_too_long_or_make_nothing_cost_the_stream_or_themselves() {
+fn undecodable_parts_are_dropped_and_oversized_ones_close_the_stream() {
     let mut a = TestMember::new(1, 3);
     a.transfer.handle_accepted(at(0), StreamId(1), address(2));
     let part = |last, bytes: usize| Message::Part { last, bytes: vec![255; bytes].into() };
@@ -589,7 +589,7 @@ fn pieces_that_are_too_long_or_make_nothing_cost_the_stream_or_themselves() {
 }
 
 #[test]
-fn a_pull_runs_to_its_end_at_ten_megabytes_per_second() {
+fn pull_is_served_to_completion_at_ten_megabytes_per_second() {
     let mut b = TestMember::new(2, 3);
     (b.source.pages, b.source.page_bytes) = (400, 60_000);
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
@@ -613,7 +613,7 @@ fn a_pull_runs_to_its_end_at_ten_megabytes_per_second() {
 }
 
 #[test]
-fn back_pressure_holds_pages_and_a_dead_reader_is_let_go() {
+fn backpressure_pauses_pages_and_a_stalled_reader_is_disconnected() {
     let mut b = TestMember::new(2, 3);
     (b.source.pages, b.source.page_bytes) = (400, 60_000);
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
@@ -631,7 +631,7 @@ fn back_pressure_holds_pages_and_a_dead_reader_is_let_go() {
 }
 
 #[test]
-fn one_pull_too_many_is_refused_and_the_asker_told() {
+fn pull_over_the_limit_gets_busy_and_fails_on_the_requester() {
     const MAX: u64 = PULLS_SERVED_MAX as u64;
     let (mut a, mut b) = (TestMember::new(1, 9), TestMember::new(2, 9 + MAX));
     (b.source.pages, b.source.page_bytes) = (100, 1_000);
@@ -684,7 +684,7 @@ fn idle_streams_close_after_ten_seconds() {
 }
 
 #[test]
-fn messages_are_pushed_and_reported_if_they_could_not_be() {
+fn send_delivers_a_message_once_or_reports_the_failure() {
     let mut a = TestMember::new(1, 3);
     let mail =
         Message::DirectTo { to: MemberId(2), seq: 1, topic: "t".into(), payload: vec![0; 100_000].into() };
@@ -711,7 +711,7 @@ fn messages_are_pushed_and_reported_if_they_could_not_be() {
 }
 
 #[test]
-fn an_answer_goes_back_on_the_stream_by_which_it_was_asked_for() {
+fn answer_uses_the_requesters_stream_while_it_is_open() {
     let mut b = TestMember::new(2, 3);
     let history = |living| Message::History { living, table: Vec::new() };
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
@@ -726,7 +726,7 @@ fn an_answer_goes_back_on_the_stream_by_which_it_was_asked_for() {
 }
 
 #[test]
-fn every_table_has_its_limit() {
+fn streams_queues_and_wants_are_bounded() {
     let mut a = TestMember::new(1, 3);
     for n in 0..300u64 {
         a.transfer.handle_accepted(at(0), StreamId(1 + 2 * n), address(2));
@@ -760,7 +760,7 @@ fn every_table_has_its_limit() {
 }
 
 #[test]
-fn whoever_sends_again_and_again_finds_out_that_a_stream_is_broken() {
+fn repeated_sends_do_not_hide_a_broken_stream() {
     let mut a = TestMember::new(1, 2);
     let history = Message::History { living: 1, table: Vec::new() };
     a.transfer.send(at(0), MemberId(2), history.clone(), &a.roster);
@@ -780,7 +780,7 @@ fn whoever_sends_again_and_again_finds_out_that_a_stream_is_broken() {
 }
 
 #[test]
-fn what_a_session_finds_waits_for_its_turn_and_is_not_dropped() {
+fn records_found_by_anti_entropy_are_queued_instead_of_dropped() {
     let mut a = TestMember::new(1, 3);
     let max = Config::lan().limits.wants_max;
     let ids: Vec<RumorId> =
@@ -803,7 +803,7 @@ fn what_a_session_finds_waits_for_its_turn_and_is_not_dropped() {
 }
 
 #[test]
-fn a_record_is_outstanding_for_a_session_whoever_else_has_announced_it() {
+fn record_stays_outstanding_for_a_session_despite_other_announcers() {
     let mut a = TestMember::new(1, 3);
     let max = Config::lan().limits.wants_max;
     let ids: Vec<RumorId> =
@@ -820,7 +820,7 @@ fn a_record_is_outstanding_for_a_session_whoever_else_has_announced_it() {
 }
 
 #[test]
-fn records_whose_announcers_are_gone_are_given_up_at_once() {
+fn records_are_abandoned_when_all_their_announcers_are_gone() {
     let mut a = TestMember::new(1, 3);
     let max = Config::lan().limits.wants_max;
     for n in 0..2 * max as u64 {

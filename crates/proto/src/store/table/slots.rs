@@ -159,7 +159,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn slots_agree_with_a_sorted_map_also_when_places_crowd() {
+    fn slots_match_a_sorted_map_even_when_hashes_cluster() {
         for (seed, mask) in (0..).zip([u64::MAX, 0xff, 0xf000_0000_0000_00ff, 0x0fff << 52]) {
             let mut rng = Rng::from_number(seed);
             let (mut slots, mut model) = (Slots::of(0..=u64::MAX, 0, [].into_iter()), BTreeMap::new());

@@ -8,7 +8,7 @@ fn ids(count: u32) -> Vec<RumorId> {
 }
 
 #[test]
-fn few_records_are_asked_for_at_once_and_the_queue_has_an_end() {
+fn fetch_window_and_queue_are_bounded() {
     let (peer, wait) = (MemberId(5), Duration::from_millis(20));
     let now = Mono(1_000_000_000);
     let mut fetches = FetchQueue::new(512, 1_000);
@@ -31,7 +31,7 @@ fn few_records_are_asked_for_at_once_and_the_queue_has_an_end() {
 }
 
 #[test]
-fn an_answer_has_at_most_eight_datagrams_and_the_rest_is_asked_for_again() {
+fn response_is_capped_at_eight_datagrams_and_the_rest_is_requested_again() {
     let mut net = Net::new(2, 0.0, 21);
     for k in 0..6_000 {
         net.put(1, &entry(k, 0));
@@ -62,7 +62,7 @@ fn an_answer_has_at_most_eight_datagrams_and_the_rest_is_asked_for_again() {
 
 /// A fresh responder gives the same response to a WALK as one that has seen it before.
 #[test]
-fn a_walk_is_answered_from_the_view_alone() {
+fn walk_response_depends_only_on_the_view() {
     let mut net = Net::new(2, 0.0, 22);
     net.differ(5_000, 9);
     net.compare(0, 1, true);
@@ -92,7 +92,7 @@ fn a_walk_is_answered_from_the_view_alone() {
 }
 
 #[test]
-fn one_session_runs_at_a_time_quick_ones_at_once() {
+fn one_session_runs_at_a_time_and_quick_ones_start_immediately() {
     let mut net = Net::new(3, 0.0, 23);
     net.differ(500, 3);
     net.peers[2].store = Store::new(&net.config, net.hasher.clone());

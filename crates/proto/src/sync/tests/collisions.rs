@@ -23,7 +23,7 @@ fn repair(net: &mut Net, max: usize) -> usize {
 
 /// The two keys have the same bucket and LIST tag. Both sides have one of them, and one side lacks the other.
 #[test]
-fn a_key_is_found_although_another_one_shares_its_short_hash() {
+fn session_finds_a_key_whose_short_hash_collides() {
     let collisions = ["key/00013225", "key/00047962"];
     let hasher = RecordHasher::new("");
     let key_hashes = collisions.map(|key| hasher.key_hash(key.as_bytes()) >> 32);
@@ -42,7 +42,7 @@ fn a_key_is_found_although_another_one_shares_its_short_hash() {
 
 /// Each side has one of two colliding keys, and mistakes the other for a different version of its own.
 #[test]
-fn twins_of_which_each_side_has_one_cross_in_two_sessions() {
+fn colliding_keys_on_opposite_sides_converge_in_two_sessions() {
     let collisions = ["key/00013225", "key/00047962"];
     for synced in [None, Some(Wall(START_MS).second())] {
         let mut net = Net::hashed(Config::lan(), 2, 0.0, 2, RecordHasher::new(""));
@@ -57,7 +57,7 @@ fn twins_of_which_each_side_has_one_cross_in_two_sessions() {
 /// With very short hashes, many records look identical in messages. The roots differ but the lists are equal,
 /// so only a full session repairs them.
 #[test]
-fn records_with_equal_hashes_are_exchanged_whole() {
+fn full_sessions_repair_records_with_identical_hashes() {
     let mut config = Config::lan();
     config.limits.datagram_bytes_max = 1_232;
     let hasher = RecordHasher::new("short").with_hashes(Hashes::Short);
@@ -72,7 +72,7 @@ fn records_with_equal_hashes_are_exchanged_whole() {
 }
 
 #[test]
-fn a_member_is_found_although_another_one_shares_its_short_hashes() {
+fn sessions_find_a_member_whose_short_hashes_collide() {
     let hasher = RecordHasher::new("short").with_hashes(Hashes::Short);
     let mut net = Net::hashed(Config::lan(), 2, 0.0, 5, hasher.clone());
     let mut known = std::collections::BTreeSet::new();
@@ -96,7 +96,7 @@ fn a_member_is_found_although_another_one_shares_its_short_hashes() {
 }
 
 #[test]
-fn what_stays_unequal_is_told() {
+fn unrepairable_difference_is_reported_with_its_peer() {
     let mut net = Net::new(2, 0.0, 3);
     net.differ(300, 1);
     net.refuse = true;

@@ -33,7 +33,7 @@ fn slow_sessions_make_two_replicas_equal() {
 
 /// A session takes at most 1.5 times the bytes that are expected for this number of differences.
 #[test]
-fn slow_what_a_session_costs() {
+fn slow_session_bytes_stay_within_the_expected_cost() {
     println!("N = 10^5, d: datagrams, bytes");
     for (d, max) in [(10, 3_800), (100, 30_000), (1000, 250_000)] {
         let (rounds, datagrams, bytes, ms) = repair(100_000, d, 0.0, 1);
@@ -44,7 +44,7 @@ fn slow_what_a_session_costs() {
 }
 
 #[test]
-fn slow_a_long_walk_stays_below_what_a_peer_serves_in_a_second() {
+fn slow_long_walk_stays_within_the_peers_rate_limit() {
     let mut net = Net::new(2, 0.0, 1);
     net.differ(100_000, 3_000);
     net.compare(0, 1, true);
@@ -57,7 +57,7 @@ fn slow_a_long_walk_stays_below_what_a_peer_serves_in_a_second() {
 }
 
 #[test]
-fn three_members_become_equal_by_pairs() {
+fn three_members_converge_through_pairwise_sessions() {
     for (seed, loss) in [(1, 0.0), (2, 0.2)] {
         let mut net = Net::new(3, loss, seed);
         net.differ(2_000, 100);
@@ -95,7 +95,7 @@ fn an_empty_member_gets_everything() {
 }
 
 #[test]
-fn a_small_budget_only_slows_it_down() {
+fn replicas_converge_under_a_small_bandwidth_budget() {
     let mut config = Config::lan();
     config.bytes_per_second_max = 100_000;
     let mut net = Net::with(config, 2, 0.0, 5);
@@ -113,7 +113,7 @@ fn a_small_budget_only_slows_it_down() {
 }
 
 #[test]
-fn slow_loss_of_a_fifth_only_slows_it_down() {
+fn slow_replicas_converge_with_20_percent_loss() {
     println!("N, d: mean rounds, datagrams, bytes over 10 seeds at 20 %");
     for n in [100, 10_000] {
         for d in [1, 10, 100, 1000] {

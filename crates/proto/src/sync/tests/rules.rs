@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_is_not_settled_is_left_alone() {
+fn session_ignores_writes_after_the_settled_second() {
     let mut net = Net::new(2, 0.0, 6);
     net.differ(1_000, 0);
     let now = net.now();
@@ -80,7 +80,7 @@ fn a_full_store_is_not_compared() {
 }
 
 #[test]
-fn useless_sessions_are_held_off_longer_and_longer() {
+fn hold_off_doubles_after_each_session_without_a_transfer() {
     let mut holds = Schedule::new(Config::lan().anti_entropy);
     let mut rng = Rng::from_number(1);
     let mut at = Mono(1_000_000_000_000);
@@ -133,7 +133,7 @@ fn useless_sessions_are_held_off_longer_and_longer() {
 }
 
 #[test]
-fn members_cross_by_claim_and_record() {
+fn member_lists_converge_through_claims_and_records() {
     for loss in [0.0, 0.2] {
         let mut net = Net::new(2, loss, 10);
         let now = net.now();
@@ -183,7 +183,7 @@ fn members_cross_by_claim_and_record() {
 }
 
 #[test]
-fn far_apart_members_are_listed_at_once() {
+fn far_apart_member_lists_are_listed_without_a_walk() {
     let mut net = Net::new(2, 0.0, 11);
     let now = net.now();
     for i in 2..1_000 {
@@ -235,7 +235,7 @@ fn a_silent_peer_ends_the_session_and_a_flood_is_dropped() {
 }
 
 #[test]
-fn slow_any_answer_is_survived() {
+fn slow_sessions_converge_despite_random_diffs() {
     let mut rng = Rng::from_number(13);
     for seed in 0..30 {
         let mut net = Net::new(2, 0.1, seed);
@@ -270,7 +270,7 @@ fn slow_any_answer_is_survived() {
 }
 
 #[test]
-fn a_peer_that_goes_takes_its_session_along() {
+fn handle_gone_ends_the_session_with_that_peer() {
     let mut net = Net::new(2, 0.0, 14);
     net.differ(1_000, 100);
     net.compare(0, 1, true);
@@ -286,7 +286,7 @@ fn a_peer_that_goes_takes_its_session_along() {
 
 /// The peer announces an older version of an entry, so this member announces its own.
 #[test]
-fn that_mine_is_newer_is_said_again_if_nobody_asks_for_it() {
+fn lost_announcement_of_a_newer_version_is_retried() {
     let mut net = Net::new(2, 0.0, 31);
     net.differ(300, 0);
     net.put(0, &entry(7, 9));
@@ -306,7 +306,7 @@ fn that_mine_is_newer_is_said_again_if_nobody_asks_for_it() {
 /// Both sides of a partition wrote a key long ago. The announcer receives the newer version before the older
 /// one is requested, and its change log has forgotten the older one.
 #[test]
-fn a_version_that_is_gone_is_asked_for_once() {
+fn replaced_version_is_requested_only_once() {
     let mut net = Net::new(2, 0.0, 32);
     net.differ(300, 0);
     net.put(1, &entry(400, 2));
@@ -324,7 +324,7 @@ fn a_version_that_is_gone_is_asked_for_once() {
 
 /// A peer may get the records from another member, and then never send the WANTs that it promised.
 #[test]
-fn a_session_that_only_waits_to_be_asked_ends_after_eight_waits() {
+fn session_waiting_only_for_wants_ends_after_eight_timeouts() {
     let mut net = Net::new(2, 0.0, 33);
     net.differ(300, 10);
     net.compare(0, 1, true);
@@ -340,7 +340,7 @@ fn a_session_that_only_waits_to_be_asked_ends_after_eight_waits() {
 }
 
 #[test]
-fn a_session_is_no_match_if_a_large_record_found_no_room() {
+fn session_is_incomplete_if_a_large_record_does_not_fit() {
     for is_store_full in [false, true] {
         let mut net = Net::new(2, 0.0, 15);
         net.differ(1_000, 10);
@@ -369,7 +369,7 @@ fn await_records(net: &mut Net) -> Vec<RumorId> {
 }
 
 #[test]
-fn a_session_is_no_match_before_records_arrive_that_another_peer_announces_too() {
+fn session_waits_for_records_that_another_peer_also_announces() {
     let mut net = Net::new(3, 0.0, 34);
     let ids = await_records(&mut net);
     net.receive(2, 0, Message::IHave { repair: true, large: false, ids });
@@ -381,7 +381,7 @@ fn a_session_is_no_match_before_records_arrive_that_another_peer_announces_too()
 }
 
 #[test]
-fn a_session_is_no_match_if_a_record_was_given_up() {
+fn session_is_incomplete_if_a_record_was_abandoned() {
     let mut net = Net::new(2, 0.0, 35);
     await_records(&mut net);
     net.loss = 1.0;
