@@ -123,13 +123,13 @@ mod tests {
     #[test]
     fn timeout_noticed_late_is_extended_by_the_lateness() {
         let mut in_flight = sent_at_0(1);
-        assert!(in_flight.take_expired(ms(60)).is_none(), "50 ms late: its answer may lie in the own socket");
+        assert!(in_flight.take_expired(ms(60)).is_none(), "50 ms late: the acknowledgement may be unread");
         assert_eq!(in_flight.deadline(), ms(110));
         assert!(in_flight.take_acked(TO, 1).is_some());
-        assert!(sent_at_0(1).take_expired(ms(15)).is_some(), "in time: no answer has come");
+        assert!(sent_at_0(1).take_expired(ms(15)).is_some(), "a timeout noticed on time is not extended");
         let mut in_flight = sent_at_0(1);
         assert!(in_flight.take_expired(ms(100)).is_none() && in_flight.take_expired(ms(400)).is_none());
-        assert!(in_flight.take_expired(ms(1_200)).is_some(), "however late, it is given up after a second");
+        assert!(in_flight.take_expired(ms(1_200)).is_some(), "it always times out after a second");
     }
 
     #[test]

@@ -221,7 +221,7 @@ impl Cluster {
                 self.flying.insert((now.0 + 300_000, self.count), (site, datagram));
             }
         }
-        assert!(self.relays[site].deadline(Mono(0)) > now, "what is due has left");
+        assert!(self.relays[site].deadline(Mono(0)) > now, "everything due was sent");
         self.relays[site].audit().unwrap();
     }
 
@@ -288,7 +288,7 @@ fn write_reaches_100_members_with_one_copy_each() {
     cluster.run(20_000);
     assert!(
         cluster.announced_ids.iter().all(|ids| ids.contains(&id)),
-        "the safety net tells everybody its id"
+        "every member gets the ID on the ring"
     );
     assert!(
         cluster.relays.iter().all(|relay| relay.deadline(Mono(0)) == Mono::FAR),
@@ -312,7 +312,7 @@ fn writes_arrive_despite_loss_and_broken_links() {
     assert!(have >= 60 * 20 - 6, "{have} of 1,200 by the help of others");
     cluster.run(2_000);
     let known = |site: usize, id| cluster.got[site].contains(id) || cluster.announced_ids[site].contains(id);
-    assert!(broken.iter().all(|id| (0..60).all(|site| known(site, id))), "the others are told its id");
+    assert!(broken.iter().all(|id| (0..60).all(|site| known(site, id))), "the rest get the ID");
 }
 
 #[test]

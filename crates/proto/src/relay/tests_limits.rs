@@ -76,7 +76,7 @@ fn put_entry_rejects_new_keys_when_the_queue_is_full() {
     let mut relay = Relay::new(&config);
     let mut put = |key: u32| relay.put_entry(Mono(0), entry(&format!("{key}"), 1, WRITER), id(key));
     assert!((0..8).all(&mut put) && !put(8));
-    assert!(put(3), "a key that waits already takes no more room");
+    assert!(put(3), "a queued key can be overwritten");
     assert_eq!((relay.metrics.unflushed_dropped, relay.waiting()), (1, 8));
 }
 
@@ -126,7 +126,7 @@ fn records_wait_while_too_many_datagrams_are_in_flight() {
     let next = site.relay.deadline(Mono(0));
     assert_eq!(site.poll(next), None);
     let due = site.relay.deadline(Mono(0));
-    assert_eq!(due, Mono(0) + wait, "nothing is tried in vain before");
+    assert_eq!(due, Mono(0) + wait, "no earlier wake-up is scheduled");
     assert!(site.poll(due).is_some());
     site.relay.audit().unwrap();
 }
@@ -230,7 +230,7 @@ fn non_relaying_members_are_limited_to_members_max() {
     relay.handle_header(MemberId(2), HEADER_RELAYS);
     assert_eq!(relay.non_relaying_members.len(), 3, "one that was upgraded is no longer among them");
     relay.forget(MemberId(3));
-    assert_eq!(relay.non_relaying_members.len(), 2, "nor is one whose id is not used any more");
+    assert_eq!(relay.non_relaying_members.len(), 2, "a retired ID is removed");
 }
 
 #[test]

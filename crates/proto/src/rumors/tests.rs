@@ -51,7 +51,7 @@ impl Harness {
             assert_eq!(datagram.to.iter().collect::<BTreeSet<_>>().len(), datagram.to.len());
             sent_datagrams.push(datagram);
         }
-        assert!(self.rumors.deadline() > now.mono, "what is due has left");
+        assert!(self.rumors.deadline() > now.mono, "everything due was sent");
         sent_datagrams
     }
 
@@ -224,7 +224,7 @@ fn large_flush_is_striped_across_peers() {
     assert_eq!(sent_datagrams.iter().map(|(_, p)| records(p)).sum::<usize>(), 110);
     assert!(striped >= 9 && sent_datagrams.len() <= striped + 2, "{striped} of {}", sent_datagrams.len());
     assert!(sent_datagrams.iter().all(|(_, p)| p.to.len() == 4 || records(p) == 11));
-    assert_eq!(ids(&sent_datagrams), 4, "an id goes to four all the same");
+    assert_eq!(ids(&sent_datagrams), 4, "an ID still goes to four peers");
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn exhausted_budget_delays_entries_but_not_claims() {
     assert_eq!(claims.map(|(_, p)| p.to.len()), Some(4), "claims do not wait behind entries");
     assert!(b.rumors.backlogged(at(5_006_000)));
     b.run(at(60_000_000));
-    assert!(!b.rumors.backlogged(at(60_000_000)), "all left in the end");
+    assert!(!b.rumors.backlogged(at(60_000_000)), "the backlog has drained");
     assert!(b.rumors.hot() == 0);
 }
 
@@ -408,7 +408,7 @@ fn with_feedback_a_rumor_stays_hot_until_contacts_are_useless() {
         b.rumors.handle_seen(at(ms * 1000), &[id]);
         b.run(at((ms + 200) * 1000));
     }
-    assert!(!b.knows(id), "two useless cycles running end it");
+    assert!(!b.knows(id), "two consecutive useless rounds end it");
     // A sender that wants feedback gets a SEEN for the rumors that were already known.
     b.rumors.handle_known_ids(MemberId(5), &[id]);
     b.rumors.set_sender_feedback(true);

@@ -46,7 +46,7 @@ fn value_received_under_a_fast_clock_is_revived_after_correction() {
     let mut s = store();
     let entry = value(b"k", HALF_HOUR_MS);
     assert!(matches!(s.merge(at(1_000, HOUR_MS), &entry), MergedEntry::Accepted { .. }));
-    assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "its lifetime is over by this clock");
+    assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "it has expired by the local clock");
     s.set_clock_off(HOUR_MS as i64);
     // Much later, but still within the TTL.
     settle(&mut s, at(600_000, HOUR_MS));
@@ -62,7 +62,7 @@ fn value_received_under_a_fast_clock_is_revived_after_correction() {
     let settled = now.wall.second().minus(3);
     assert_eq!(s.settled_root(now, settled), other.settled_root(now, settled));
     let now = at(HALF_HOUR_MS, 0);
-    assert_eq!((settle(&mut s, now).len(), s.get(now, b"k")), (1, None), "and ends in time");
+    assert_eq!((settle(&mut s, now).len(), s.get(now, b"k")), (1, None), "it expires on time");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn value_is_revived_even_if_it_seemed_to_expire_just_before_arrival() {
     s.handle_timeout(at(0, 0));
     let entry = value(b"k", HOUR_MS - 5_000);
     s.merge(at(1_000, HOUR_MS), &entry);
-    assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "its lifetime is over by this clock");
+    assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "it has expired by the local clock");
     assert_eq!(settle(&mut s, at(2_000, 0)), std::slice::from_ref(&entry));
     assert_eq!(s.get(at(3_000, 0), b"k"), Some(entry));
 }
@@ -104,9 +104,9 @@ fn values_expired_by_a_clock_jump_are_revived() {
         s.set(at(0, 0), format!("k{i}").as_bytes(), b"v"[..].into(), Some(HALF_HOUR_MS), ME).unwrap();
     }
     s.handle_timeout(at(60_000, 0));
-    assert_eq!(settle(&mut s, at(61_000, HOUR_MS)).len(), 3_000, "watchers are told that they end");
+    assert_eq!(settle(&mut s, at(61_000, HOUR_MS)).len(), 3_000, "watchers see the expiries");
     assert_eq!(s.len(), 0);
-    assert_eq!(settle(&mut s, at(70_000, 0)).len(), 3_000, "and that they are back");
+    assert_eq!(settle(&mut s, at(70_000, 0)).len(), 3_000, "watchers see the revivals");
     assert_eq!((s.len(), s.tombstones()), (3_000, 0));
     s.audit().unwrap();
 }
@@ -159,7 +159,7 @@ fn restore_drops_a_premature_tombstone() {
     assert_eq!(s.rows(), 0);
     let mut writes = Vec::new();
     s.take_unsaved(&mut writes, 10, 1_000);
-    assert_eq!(writes.len(), 1, "and leaves the disk");
+    assert_eq!(writes.len(), 1, "it is removed from disk");
     assert!(matches!(s.merge(at(1_000, 0), &entry), MergedEntry::Accepted { .. }));
 }
 
@@ -169,7 +169,7 @@ fn retained_values_are_discarded_once_certainly_expired() {
     s.merge(at(1_000, HOUR_MS), &value(b"k", HALF_HOUR_MS));
     assert!(s.early.bytes > 0);
     s.handle_timeout(at(70_000, HOUR_MS));
-    assert_eq!(s.early.bytes, 0, "nobody says that the clock is wrong");
+    assert_eq!(s.early.bytes, 0, "no peer has reported a clock offset");
 }
 
 #[test]
@@ -181,10 +181,10 @@ fn prematurely_expired_value_can_be_deleted_and_blocks_a_default() {
     assert!(s.delete(now, b"k", ME).unwrap().is_some());
     assert_eq!(s.delete(now, b"k", ME), Ok(None), "only once");
     assert_eq!(settle(&mut s, at(2_000, 0)), []);
-    assert_eq!(s.get(at(2_000, 0), b"k"), None, "and does not come back");
+    assert_eq!(s.get(at(2_000, 0), b"k"), None, "it is not revived");
     let over = at(HALF_HOUR_MS, HOUR_MS);
     s.merge(over, &value(b"over", HALF_HOUR_MS));
-    assert_eq!(s.delete(over, b"over", ME), Ok(None), "it has ended everywhere");
+    assert_eq!(s.delete(over, b"over", ME), Ok(None), "it has expired on all members");
 }
 
 #[test]

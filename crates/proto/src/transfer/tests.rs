@@ -345,7 +345,7 @@ fn record_is_forwarded_while_it_is_still_arriving() {
         (pieces, got.last().cloned())
     };
     let (before, last) = run(&mut a, 4_000);
-    assert!(before >= 60 && last == Some(Delivered::Nothing), "what came so far: {before}");
+    assert!(before >= 60 && last == Some(Delivered::Nothing), "parts forwarded so far: {before}");
     let mut whole = Vec::new();
     for part in rest {
         whole.push(a.message(8_000, up, 2, part));
@@ -356,7 +356,7 @@ fn record_is_forwarded_while_it_is_still_arriving() {
     // Later requests are served from the store.
     assert_eq!(a.transfer.metrics.records_sent, 1);
     a.message(12_000, StreamId(1), 3, want(id));
-    assert_eq!(frames(a.polled(12_000)), [busy(id)], "the shelf of this test is empty");
+    assert_eq!(frames(a.polled(12_000)), [busy(id)], "the fake source is empty");
 }
 
 #[test]
@@ -551,7 +551,7 @@ fn transfer_leaves_budget_for_rumors_and_keeps_its_guaranteed_share() {
         }
         drop(frames(b.polled(ms)));
         b.transfer.handle_writable(at(ms), StreamId(1));
-        assert!(b.budget.available(at(ms).mono, Class::Entries) >= 16_000, "room for small ones at {ms}");
+        assert!(b.budget.available(at(ms).mono, Class::Entries) >= 16_000, "budget left for rumors at {ms}");
     }
     // Now small rumors consume all the available budget.
     let mut b = TestMember::new(2, 9);

@@ -21,7 +21,7 @@ fn fetch_window_and_queue_are_bounded() {
         assert_eq!(fetches.arrived(now, *id), Some(peer));
     }
     let more = fetches.pump(now + GROW_WITHIN, |_| wait).remove(&peer).unwrap();
-    assert_eq!(more, ids(768)[512..], "half of them came: as many more");
+    assert_eq!(more, ids(768)[512..], "the window is refilled once half has arrived");
     // A record that another peer announces later is reassigned to that peer, not requested twice.
     fetches.add(MemberId(6), &requested[256..]);
     assert_eq!((fetches.open(peer), fetches.open(MemberId(6))), (1_000 - 512, 256));

@@ -127,7 +127,7 @@ fn hold_off_doubles_after_each_session_without_a_transfer() {
     holds.ended(at, &session, 0, true, &Findings::default());
     assert!(holds.is_held(at, Tree::Entries));
     holds.release(Tree::Entries);
-    assert!(!holds.is_held(at, Tree::Entries), "what it had found came over a stream");
+    assert!(!holds.is_held(at, Tree::Entries), "a streamed record ends the hold-off");
     holds.ended(at, &session, 3, true, &Findings::default());
     assert_eq!(holds.due_beats(at + Duration::from_secs(1)), [MemberId(1)], "useful: a BEAT 1 s later");
 }
@@ -296,11 +296,11 @@ fn lost_announcement_of_a_newer_version_is_retried() {
     });
     net.compare(0, 1, true);
     net.run(Duration::from_secs(1));
-    assert!(net.lose_next.is_none(), "it was said");
+    assert!(net.lose_next.is_none(), "the announcement was sent");
     assert!(net.is_equal());
     let announced = net.by_kind["ihave"].0;
     net.run(Duration::from_secs(5));
-    assert_eq!(net.by_kind["ihave"].0, announced, "and not for ever");
+    assert_eq!(net.by_kind["ihave"].0, announced, "the retries stop");
 }
 
 /// Both sides of a partition wrote a key long ago. The announcer receives the newer version before the older
