@@ -1,28 +1,29 @@
-//! The records, ids and claims that one datagram is being filled with.
+//! Collects records, IDs and claims for one datagram.
 
 use crate::budget::Class;
 use crate::member::{Claim, MemberId};
 use crate::record::{Record, RumorId};
 use crate::wire::{self, CLAIMS_MAX, Message};
 
-/// Bytes before the items of a list message: kind, length, and the flags of IHAVE and WANT or the count of CLAIMS. SEEN has only 3.
+/// Header size of a list message: kind, length, and the flags of IHAVE and WANT or the count of CLAIMS.
+/// SEEN's header has only 3 bytes.
 const LIST_HEAD_BYTES: usize = 4;
 const ID_BYTES: usize = 6;
 
-/// Bytes of an IHAVE or WANT with `count` ids; a SEEN has one less.
+/// The size of an IHAVE or WANT with `count` IDs. A SEEN is one byte smaller.
 pub(super) fn ids_bytes(count: usize) -> usize {
     LIST_HEAD_BYTES + ID_BYTES * count
 }
 
-/// How many ids fit a message of at most `room` bytes.
-pub(super) fn ids_that_fit(room: usize) -> usize {
-    room.saturating_sub(LIST_HEAD_BYTES) / ID_BYTES
+/// The number of IDs that fit in a message of `max_bytes` bytes.
+pub(super) fn ids_that_fit(max_bytes: usize) -> usize {
+    max_bytes.saturating_sub(LIST_HEAD_BYTES) / ID_BYTES
 }
 
-/// Records, ids and claims of one datagram, never more than fit.
+/// A datagram under construction. It rejects items that do not fit.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Content {
-    room: usize,
+pub(super) struct PayloadBuilder {
+    max_payload: usize,
     pub bytes: usize,
     records: Vec<(u8, Record)>,
     ids: Vec<RumorId>,
@@ -30,9 +31,9 @@ pub(super) struct Content {
     claims: Vec<Claim>,
 }
 
-impl Content {
-    pub fn new(room: usize) -> Content {
-        Content { room, ..Content::default() }
+impl PayloadBuilder {
+    pub fn new(max_payload: usize) -> PayloadBuilder {
+        PayloadBuilder { max_payload, ..PayloadBuilder::default() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -52,10 +53,10 @@ impl Content {
     }
 
     pub fn fits_record(&self, bytes: usize) -> bool {
-        self.bytes + bytes <= self.room
+        self.bytes + bytes <= self.max_payload
     }
 
-    /// Adds a record whose RECORD message has `bytes` bytes; returns false if it does not fit.
+    /// Adds a record whose RECORD message takes `bytes`. Returns `false` if it does not fit.
     pub fn add_record(&mut self, hop: u8, record: Record, bytes: usize) -> bool {
         let fits = self.fits_record(bytes);
         if fits {
@@ -68,7 +69,7 @@ impl Content {
     pub fn add_id(&mut self, id: RumorId, large: bool) -> bool {
         let list = if large { &mut self.large_ids } else { &mut self.ids };
         let bytes = ID_BYTES + if list.is_empty() { LIST_HEAD_BYTES } else { 0 };
-        let fits = self.bytes + bytes <= self.room;
+        let fits = self.bytes + bytes <= self.max_payload;
         if fits {
             list.push(id);
             self.bytes += bytes;
@@ -79,7 +80,7 @@ impl Content {
     pub fn add_claim(&mut self, claim: &Claim) -> bool {
         let head = if self.claims.is_empty() { LIST_HEAD_BYTES } else { 0 };
         let bytes = head + wire::claim_bytes(claim);
-        let fits = self.bytes + bytes <= self.room && self.claims.len() < CLAIMS_MAX;
+        let fits = self.bytes + bytes <= self.max_payload && self.claims.len() < CLAIMS_MAX;
         if fits {
             self.claims.push(claim.clone());
             self.bytes += bytes;
@@ -103,9 +104,9 @@ impl Content {
     }
 }
 
-/// A parcel that waits until the budget has its bytes.
-pub struct WaitingParcel {
+/// A datagram that is waiting for bandwidth.
+pub struct PendingPayload {
     pub to: Vec<MemberId>,
-    pub content: Content,
+    pub content: PayloadBuilder,
     pub class: Class,
 }

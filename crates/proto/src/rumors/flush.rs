@@ -1,8 +1,10 @@
-//! The flush (`R2`): a rumor leaves shortly after its birth, to a few random members, which all get the same datagrams. When there are
-//! too many datagrams for that, each of them goes to only one of the members ("striped").
+//! The flush (`R2`), which sends new rumors to a few random peers shortly after they are added. All peers
+//! normally get the same datagrams. A large flush is *striped* instead: each datagram goes to only one peer.
+
+use std::time::Duration;
 
 use super::Rumors;
-use super::content::{Content, WaitingParcel};
+use super::content::{PayloadBuilder, PendingPayload};
 use super::hot::{CLAIMS, Item, QUEUES, Rumor};
 use crate::budget::{Budget, Class};
 use crate::config::Gossip;
@@ -11,34 +13,38 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// When more datagrams of payload than this wait, each goes to only one of the members.
+/// Minimum interval between two flushes of a queue.
+const FLUSH_GAP: Duration = Duration::from_millis(20);
+/// Maximum random delay before a flush.
+const FLUSH_JITTER: Duration = Duration::from_millis(5);
+/// A flush is striped if its full records need more than this many datagrams.
 const STRIPE_FROM_DATAGRAMS: usize = 4;
 
-/// The state of one of the two lanes: lane 0 is for claims and member records, lane 1 for entries.
-pub(super) struct Lane {
+/// The send state for one class of rumors. Queue 0 has claims and member records, and queue 1 has entries.
+pub(super) struct FlushQueue {
     pub class: Class,
     due: Mono,
     last_flush_at: Option<Mono>,
-    /// Whether a flush has begun and not ended.
+    /// Whether a flush is in progress.
     active: bool,
-    /// The members to which the current flush goes.
+    /// The targets of the current flush.
     peers: Vec<MemberId>,
     /// Whether each datagram of the current flush goes to only one of `peers`.
     striped: bool,
     /// Whether a datagram had to wait for bandwidth since `peers` were chosen.
     pub stalled: bool,
-    pub pending: Option<WaitingParcel>,
-    /// When the budget will have the bytes of `pending`.
+    pub pending: Option<PendingPayload>,
+    /// When the budget will allow `pending`.
     pub tokens_at: Mono,
-    /// Numbers of the rumors that the current tick has still to tell; the last one is told next.
+    /// The sequence numbers of the rumors that the current tick still has to send, in reverse order.
     pub tick: Vec<u64>,
-    /// Whether the datagram built last was one of a tick; then a flush goes next.
+    /// Whether the last datagram was built for a tick, in which case a flush goes next.
     pub built_tick_last: bool,
 }
 
-impl Lane {
-    pub fn new(class: Class) -> Lane {
-        Lane {
+impl FlushQueue {
+    pub fn new(class: Class) -> FlushQueue {
+        FlushQueue {
             class,
             due: Mono::FAR,
             last_flush_at: None,
@@ -53,11 +59,12 @@ impl Lane {
         }
     }
 
-    /// Schedules a flush unless one is due or has begun: after a random part of `flush_jitter`, but not within `flush_gap` of the last one.
-    pub fn schedule(&mut self, now: Mono, gossip: &Gossip, rng: &mut Rng) {
+    /// Schedules a flush, unless one is scheduled or in progress. It starts after a random delay of up to
+    /// [`FLUSH_JITTER`], and at least [`FLUSH_GAP`] after the last one.
+    pub fn schedule(&mut self, now: Mono, rng: &mut Rng) {
         if self.due == Mono::FAR && !self.active {
-            let after_gap = self.last_flush_at.map_or(Mono(0), |last| last + gossip.flush_gap);
-            self.due = after_gap.max(now + rng.up_to(gossip.flush_jitter));
+            let after_gap = self.last_flush_at.map_or(Mono(0), |last| last + FLUSH_GAP);
+            self.due = after_gap.max(now + rng.up_to(FLUSH_JITTER));
         }
     }
 
@@ -65,7 +72,7 @@ impl Lane {
         now >= self.due
     }
 
-    /// Brings a scheduled flush forward to `now`, so that it can share datagrams with that of the other lane.
+    /// Moves a scheduled flush forward to `now`, so that it can share datagrams with the other queue's flush.
     pub fn bring_forward(&mut self, now: Mono) {
         if self.due != Mono::FAR {
             self.due = now;
@@ -77,24 +84,26 @@ impl Lane {
     }
 }
 
-/// Adds a rumor to a datagram: a claim whole, a record whole or as its id. Returns false if it does not fit.
-pub(super) fn add_to_datagram(content: &mut Content, hot: &Rumor, whole: bool) -> bool {
-    match &hot.item {
+/// Adds a rumor to a datagram. A record is added in full if `in_full`, and otherwise by ID. Returns `false` if
+/// it does not fit.
+pub(super) fn add_to_datagram(content: &mut PayloadBuilder, rumor: &Rumor, in_full: bool) -> bool {
+    match &rumor.item {
         Item::Claim(claim) => content.add_claim(claim),
-        Item::Record(record, _) if whole && !hot.large => {
-            let bytes = hot.bytes as usize;
-            content.fits_record(bytes) && content.add_record(hot.hop, record.clone(), bytes)
+        Item::Record(record, _) if in_full && !rumor.large => {
+            let bytes = rumor.bytes as usize;
+            content.fits_record(bytes) && content.add_record(rumor.hop, record.clone(), bytes)
         }
-        Item::Record(_, id) => content.add_id(*id, hot.large),
+        Item::Record(_, id) => content.add_id(*id, rumor.large),
     }
 }
 
 impl Rumors {
-    /// Starts a lane's flush when it is due, and ends it when nothing is left. Returns whether there is a datagram to build.
-    pub(super) fn flush_is_ready(&mut self, lane: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
-        let waiting = self.hot.is_waiting(lane);
-        let payload = self.hot.payload_waiting(lane);
-        let state = &mut self.lanes[lane];
+    /// Starts a queue's flush when it is due, and ends it when the queue is empty. Returns whether there is a
+    /// datagram to build.
+    pub(super) fn flush_is_ready(&mut self, tree: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
+        let waiting = self.hot.is_waiting(tree);
+        let payload = self.hot.payload_waiting(tree);
+        let state = &mut self.flush_queues[tree];
         if !waiting {
             if state.active {
                 state.last_flush_at = Some(now);
@@ -106,66 +115,66 @@ impl Rumors {
         if !state.active && now < state.due {
             return false;
         }
-        // A flush that had to wait for bandwidth chooses members anew, as if it had just begun.
+        // A flush that had to wait for bandwidth picks new peers, as if it had just started.
         if !state.active || state.stalled {
             state.active = true;
             state.stalled = false;
             state.due = Mono::FAR;
-            state.striped = payload > STRIPE_FROM_DATAGRAMS * self.room;
+            state.striped = payload > STRIPE_FROM_DATAGRAMS * self.max_payload;
             state.peers = flush_peers(&self.gossip, roster, rng);
         }
         true
     }
 
-    /// The next datagram of the current flush.
+    /// Builds the next datagram of the current flush.
     pub(super) fn build_flush(
         &mut self,
-        lane: usize,
+        tree: usize,
         now: Mono,
         budget: &mut Budget,
         rng: &mut Rng,
-    ) -> WaitingParcel {
-        let mut content = Content::new(self.room);
-        let class = self.lanes[lane].class;
-        let peers = self.lanes[lane].peers.clone();
-        if lane == 0 {
+    ) -> PendingPayload {
+        let mut content = PayloadBuilder::new(self.max_payload);
+        let class = self.flush_queues[tree].class;
+        let peers = self.flush_queues[tree].peers.clone();
+        if tree == 0 {
             self.fill_queue(&mut content, CLAIMS);
         }
-        if self.lanes[lane].striped && !content.has_claims() {
-            let (whole, ids) = QUEUES[lane];
-            let older_ids = match (self.hot.first_waiting(whole), self.hot.first_waiting(ids)) {
+        if self.flush_queues[tree].striped && !content.has_claims() {
+            let (in_full, ids) = QUEUES[tree];
+            let older_ids = match (self.hot.first_waiting(in_full), self.hot.first_waiting(ids)) {
                 (Some(payload), Some(id)) => id < payload,
                 (None, _) => true,
                 (_, None) => false,
             };
             if older_ids {
                 self.fill_queue(&mut content, ids);
-                return WaitingParcel { to: peers, content, class };
+                return PendingPayload { to: peers, content, class };
             }
-            let full = !self.fill_queue(&mut content, whole);
+            let full = !self.fill_queue(&mut content, in_full);
             if full {
                 let one = rng.below(peers.len());
-                return WaitingParcel { to: peers.into_iter().skip(one).take(1).collect(), content, class };
+                return PendingPayload { to: peers.into_iter().skip(one).take(1).collect(), content, class };
             }
         }
-        self.fill_by_age(&mut content, lane);
-        let entries_may_ride = lane == 0
-            && self.lanes[1].pending.is_none()
-            && self.hot.payload_waiting(1) <= STRIPE_FROM_DATAGRAMS * self.room
-            && budget.available(now, Class::Entries) >= (self.room + self.overhead) * peers.len();
-        if entries_may_ride && self.hot.is_waiting(1) {
+        self.fill_by_age(&mut content, tree);
+        let may_piggyback_entries = tree == 0
+            && self.flush_queues[1].pending.is_none()
+            && self.hot.payload_waiting(1) <= STRIPE_FROM_DATAGRAMS * self.max_payload
+            && budget.available(now, Class::Entries) >= (self.max_payload + self.overhead) * peers.len();
+        if may_piggyback_entries && self.hot.is_waiting(1) {
             self.fill_by_age(&mut content, 1);
-            self.lanes[1].last_flush_at = Some(now);
+            self.flush_queues[1].last_flush_at = Some(now);
         }
-        WaitingParcel { to: peers, content, class }
+        PendingPayload { to: peers, content, class }
     }
 
-    /// Adds payloads and ids of a lane, oldest first, as long as they fit.
-    fn fill_by_age(&mut self, content: &mut Content, lane: usize) {
-        let (whole, ids) = QUEUES[lane];
+    /// Adds as many unflushed records and IDs as fit, oldest first.
+    fn fill_by_age(&mut self, content: &mut PayloadBuilder, tree: usize) {
+        let (in_full, ids) = QUEUES[tree];
         let (mut payloads_fit, mut ids_fit) = (true, true);
         loop {
-            let payload = self.hot.first_waiting(whole).filter(|_| payloads_fit);
+            let payload = self.hot.first_waiting(in_full).filter(|_| payloads_fit);
             let id = self.hot.first_waiting(ids).filter(|_| ids_fit);
             match (payload, id) {
                 (None, None) => return,
@@ -177,7 +186,7 @@ impl Rumors {
     }
 
     /// Adds rumors of a queue, oldest first. Returns false if one did not fit.
-    fn fill_queue(&mut self, content: &mut Content, queue: usize) -> bool {
+    fn fill_queue(&mut self, content: &mut PayloadBuilder, queue: usize) -> bool {
         while let Some(number) = self.hot.first_waiting(queue) {
             if !self.add_rumor(content, number) {
                 return false;
@@ -186,8 +195,8 @@ impl Rumors {
         true
     }
 
-    fn add_rumor(&mut self, content: &mut Content, number: u64) -> bool {
-        let fits = self.hot.get(number).is_none_or(|hot| add_to_datagram(content, hot, hot.whole));
+    fn add_rumor(&mut self, content: &mut PayloadBuilder, number: u64) -> bool {
+        let fits = self.hot.get(number).is_none_or(|rumor| add_to_datagram(content, rumor, rumor.in_full));
         if fits {
             self.metrics.hot_dropped += self.hot.mark_flushed(number);
         }
@@ -195,8 +204,8 @@ impl Rumors {
     }
 }
 
-/// Random members. With the relay tree one of them is the next member on the ring: where each member tells the next one, no member is
-/// missed by everybody and has to wait for a tick.
+/// Picks random peers for a flush. If the relay tree is enabled, one of them is the ring successor. Every
+/// member is some member's successor, so none is missed by all random picks and has to wait for a tick.
 fn flush_peers(gossip: &Gossip, roster: &Roster, rng: &mut Rng) -> Vec<MemberId> {
     let mut peers = roster.pick_hearers(rng, gossip.flush_peers);
     let next = roster.next_on_ring().filter(|next| gossip.has_tree() && !peers.contains(next));

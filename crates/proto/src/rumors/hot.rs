@@ -1,5 +1,5 @@
-//! The hot list (`R1`): at most one rumor per member that a claim is about, per member name and per key. It finds rumors by each of
-//! these, by id and by age.
+//! The hot list (`R1`): the rumors that are being gossiped, indexed by subject, ID and age. It holds at most
+//! one rumor for each liveness claim, member name and state key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -11,37 +11,39 @@ use crate::member::{Claim, MemberId};
 use crate::record::{Record, RumorId};
 use crate::time::{Mono, Stamp};
 
-/// What a rumor tells.
+/// The content of a rumor.
 #[derive(Clone, Debug)]
 pub(super) enum Item {
     Claim(Claim),
     Record(Record, RumorId),
 }
 
-/// A rumor: a claim or a record that is being told to others. After a cut has healed there is one for each member, so it is kept small.
+/// A claim or record that is being gossiped. The struct is kept small, because there is one for every member
+/// after a partition heals.
 #[derive(Clone, Debug)]
 pub(super) struct Rumor {
     pub item: Item,
     pub hop: u8,
     /// Size of its RECORD message; 0 for claims.
     pub bytes: u32,
-    /// Whether it does not fit a datagram (`R6`).
+    /// Whether it is too large for a datagram (`R6`).
     pub large: bool,
-    /// Whether its first flush carries the payload, not only the id.
-    pub whole: bool,
+    /// Whether its first flush carries the full record instead of only the ID.
+    pub in_full: bool,
     /// Whether this member wrote it.
     pub own: bool,
     pub flushed: bool,
-    /// In how many ticks it was told; each WANT takes one off.
+    /// The number of ticks that have sent it. A WANT subtracts one.
     pub rounds: u8,
     pub since: Mono,
-    /// The last tick in which a WANT gave this rumor one more round, which happens at most once per tick. 0: none yet.
+    /// The last tick in which a WANT extended this rumor, or 0 if none has. This limits extensions to one per
+    /// tick.
     pub extended_in_tick: u16,
-    /// How many members were told since the last tick.
+    /// The number of peers that it was sent to since the last tick.
     pub contacts: u8,
-    /// How many of them answered SEEN, because they knew it already.
+    /// How many of those peers responded with SEEN, because they knew it.
     pub seen: u8,
-    /// How many of them answered WANT, because they lacked it.
+    /// How many of those peers responded with WANT, because they lacked it.
     pub wants: u8,
     /// The counter of Demers' rules.
     pub demers_count: u8,
@@ -62,7 +64,7 @@ impl Rumor {
             hop: 0,
             bytes: 0,
             large: false,
-            whole: true,
+            in_full: true,
             own: false,
             flushed: false,
             rounds: 0,
@@ -75,7 +77,7 @@ impl Rumor {
         }
     }
 
-    /// Counts a WANT for this rumor, which gives it one more round, at most once per tick (`R3`).
+    /// Counts a WANT, which extends the rumor by one round, at most once per tick (`R3`).
     pub fn count_want(&mut self, tick: u16) {
         self.wants = self.wants.saturating_add(1);
         if self.extended_in_tick != tick {
@@ -108,11 +110,11 @@ impl Rumor {
     }
 
     fn queue_index(&self) -> usize {
-        match (self.kind(), self.whole) {
+        match (self.kind(), self.in_full) {
             (CLAIM, _) => CLAIMS,
-            (MEMBER, true) => MEMBERS_WHOLE,
+            (MEMBER, true) => MEMBERS_FULL,
             (MEMBER, false) => MEMBERS_IDS,
-            (_, true) => ENTRIES_WHOLE,
+            (_, true) => ENTRIES_FULL,
             (_, false) => ENTRIES_IDS,
         }
     }
@@ -124,33 +126,35 @@ const ENTRY: usize = 2;
 
 // Indexes of the queues of rumors that wait for their first flush.
 pub(super) const CLAIMS: usize = 0;
-pub(super) const MEMBERS_WHOLE: usize = 1;
+pub(super) const MEMBERS_FULL: usize = 1;
 pub(super) const MEMBERS_IDS: usize = 2;
-pub(super) const ENTRIES_WHOLE: usize = 3;
+pub(super) const ENTRIES_FULL: usize = 3;
 pub(super) const ENTRIES_IDS: usize = 4;
 
-/// For each lane the queue of records to be sent whole and the queue of records to be announced as ids.
-pub(super) const QUEUES: [(usize, usize); 2] = [(MEMBERS_WHOLE, MEMBERS_IDS), (ENTRIES_WHOLE, ENTRIES_IDS)];
+/// For members and for entries: the queue of records to send in full, and the queue of those to announce by
+/// ID.
+pub(super) const QUEUES: [(usize, usize); 2] = [(MEMBERS_FULL, MEMBERS_IDS), (ENTRIES_FULL, ENTRIES_IDS)];
 
-/// All rumors of one member. Each has a number, by which the indexes name it; older rumors have smaller numbers.
+/// All hot rumors. The indexes refer to a rumor by its sequence number, which increases with each new rumor.
 #[derive(Default)]
 pub(super) struct HotList {
-    /// In boxes: nodes of a map to which only larger keys are added are half empty.
+    /// Boxed, because a B-tree that only gets increasing keys leaves its nodes half empty.
     all: BTreeMap<u64, Box<Rumor>>,
-    /// Finds the numbers by [`Subject`].
+    /// Sequence numbers, by [`Subject`].
     by_subject: HashTable<u64>,
     subject_hasher: RandomState,
     by_id: BTreeMap<RumorId, u64>,
-    /// For each kind the rumors that count against its limit, oldest first. Entries written here are added after their first flush.
+    /// For each kind, the rumors that count toward its limit, oldest first. Local writes count only after
+    /// their first flush.
     by_age: [BTreeSet<u64>; 3],
     /// The queues of rumors that wait for their first flush.
     waiting: [BTreeSet<u64>; 5],
     /// Bytes of the RECORD messages in each queue of `waiting`.
     waiting_bytes: [usize; 5],
-    /// Entries written here that wait for their first flush.
+    /// Local writes that await their first flush.
     own_waiting: BTreeSet<u64>,
     last_number: u64,
-    /// The most rumors in each set of `by_age`.
+    /// The size limit of each set in `by_age`.
     max_by_kind: [usize; 3],
     own_waiting_max: usize,
 }
@@ -164,24 +168,26 @@ impl HotList {
         }
     }
 
-    /// Whether an entry written here may still join those that wait for their first flush.
-    pub fn has_room_for_own(&self, entry: Subject<'_>) -> bool {
+    /// Whether a local write to `entry` can be queued for its first flush.
+    pub fn has_capacity_for_own(&self, entry: Subject<'_>) -> bool {
         self.own_waiting.len() < self.own_waiting_max
-            || self.about(entry).is_some_and(|number| self.own_waiting.contains(&number))
+            || self.find_by_subject(entry).is_some_and(|number| self.own_waiting.contains(&number))
     }
 
-    /// Number of the rumor about this subject.
-    fn about(&self, subject: Subject<'_>) -> Option<u64> {
-        let is_it = |number: &u64| self.all.get(number).is_some_and(|hot| hot.subject() == subject);
+    /// The sequence number of the rumor about this subject.
+    fn find_by_subject(&self, subject: Subject<'_>) -> Option<u64> {
+        let is_it = |number: &u64| self.all.get(number).is_some_and(|rumor| rumor.subject() == subject);
         self.by_subject.find(self.subject_hasher.hash_one(subject), is_it).copied()
     }
 
-    /// Adds a rumor in place of an older one about the same member or key. If the older one still waits for its first flush, the new one
-    /// takes its turn; otherwise a key that is written all the time would never leave. Returns how many of the oldest rumors were dropped.
-    pub fn insert(&mut self, mut hot: Rumor) -> u64 {
-        let number = match self.remove_about(hot.subject()) {
+    /// Adds a rumor, replacing any older one about the same subject. Returns the number of rumors evicted.
+    ///
+    /// If the older rumor is still unflushed, the new one takes its place in the queue. Otherwise a key that
+    /// is written constantly would never be sent.
+    pub fn insert(&mut self, mut rumor: Rumor) -> u64 {
+        let number = match self.remove_by_subject(rumor.subject()) {
             Some((number, old)) if !old.flushed => {
-                hot.since = old.since;
+                rumor.since = old.since;
                 number
             }
             _ => {
@@ -189,21 +195,21 @@ impl HotList {
                 self.last_number
             }
         };
-        if let Item::Record(_, id) = &hot.item {
+        if let Item::Record(_, id) = &rumor.item {
             self.by_id.insert(*id, number);
         }
-        let (kind, queue) = (hot.kind(), hot.queue_index());
+        let (kind, queue) = (rumor.kind(), rumor.queue_index());
         self.waiting[queue].insert(number);
-        self.waiting_bytes[queue] += hot.bytes as usize;
-        if kind == ENTRY && hot.own {
+        self.waiting_bytes[queue] += rumor.bytes as usize;
+        if kind == ENTRY && rumor.own {
             self.own_waiting.insert(number);
         } else {
             self.by_age[kind].insert(number);
         }
-        let hash = self.subject_hasher.hash_one(hot.subject());
-        self.all.insert(number, Box::new(hot));
+        let hash = self.subject_hasher.hash_one(rumor.subject());
+        self.all.insert(number, Box::new(rumor));
         let (all, hasher) = (&self.all, &self.subject_hasher);
-        let hash_of = |number: &u64| all.get(number).map_or(0, |hot| hasher.hash_one(hot.subject()));
+        let hash_of = |number: &u64| all.get(number).map_or(0, |rumor| hasher.hash_one(rumor.subject()));
         self.by_subject.insert_unique(hash, number, hash_of);
         self.shrink(kind)
     }
@@ -218,12 +224,12 @@ impl HotList {
         dropped
     }
 
-    /// Takes a rumor out of the waiting queues after its first flush. An entry written here counts against the limit from now on; returns
-    /// how many of the oldest rumors were dropped for it.
+    /// Dequeues a rumor after its first flush. A local write now counts toward the size limit, so this
+    /// returns the number of rumors evicted.
     pub fn mark_flushed(&mut self, number: u64) -> u64 {
-        let Some(hot) = self.all.get_mut(&number) else { return 0 };
-        hot.flushed = true;
-        let (queue, kind, bytes) = (hot.queue_index(), hot.kind(), hot.bytes);
+        let Some(rumor) = self.all.get_mut(&number) else { return 0 };
+        rumor.flushed = true;
+        let (queue, kind, bytes) = (rumor.queue_index(), rumor.kind(), rumor.bytes);
         if self.take_waiting(number, queue, bytes) {
             self.by_age[kind].insert(number);
             return self.shrink(kind);
@@ -231,7 +237,7 @@ impl HotList {
         0
     }
 
-    /// Takes a rumor out of the queue in which it waits for its first flush. Returns whether it is an entry written here.
+    /// Removes a rumor from its flush queue. Returns whether it is a local write.
     fn take_waiting(&mut self, number: u64, queue: usize, bytes: u32) -> bool {
         self.waiting[queue].remove(&number);
         self.waiting_bytes[queue] -= bytes as usize;
@@ -239,43 +245,42 @@ impl HotList {
     }
 
     pub fn remove(&mut self, number: u64) -> Option<Rumor> {
-        let hot = *self.all.remove(&number)?;
-        let hash = self.subject_hasher.hash_one(hot.subject());
-        if let Ok(about) = self.by_subject.find_entry(hash, |other| *other == number) {
-            about.remove();
+        let rumor = *self.all.remove(&number)?;
+        let hash = self.subject_hasher.hash_one(rumor.subject());
+        if let Ok(find_by_subject) = self.by_subject.find_entry(hash, |other| *other == number) {
+            find_by_subject.remove();
         }
         if self.by_subject.is_empty() {
             self.by_subject = HashTable::new();
         }
-        // Two records may have the same id by chance; then `by_id` has the later one.
-        if let Item::Record(_, id) = &hot.item
+        // If two records share an ID by chance, `by_id` points to the later one.
+        if let Item::Record(_, id) = &rumor.item
             && self.by_id.get(id) == Some(&number)
         {
             self.by_id.remove(id);
         }
-        self.by_age[hot.kind()].remove(&number);
-        if !hot.flushed {
-            self.take_waiting(number, hot.queue_index(), hot.bytes);
+        self.by_age[rumor.kind()].remove(&number);
+        if !rumor.flushed {
+            self.take_waiting(number, rumor.queue_index(), rumor.bytes);
         }
-        Some(hot)
+        Some(rumor)
     }
 
     /// Removes the rumor about this subject, and returns it with its number.
-    pub fn remove_about(&mut self, subject: Subject<'_>) -> Option<(u64, Rumor)> {
-        let number = self.about(subject)?;
-        self.remove(number).map(|hot| (number, hot))
+    pub fn remove_by_subject(&mut self, subject: Subject<'_>) -> Option<(u64, Rumor)> {
+        let number = self.find_by_subject(subject)?;
+        self.remove(number).map(|rumor| (number, rumor))
     }
 
-    /// Numbers of the rumors about entries whose stamp is `stamp` or earlier.
+    /// The sequence numbers of the rumors about entries stamped at or before `stamp`.
     pub fn entries_until(&self, stamp: Stamp) -> Vec<u64> {
-        let old =
-            |hot: &Rumor| matches!(&hot.item, Item::Record(Record::Entry(e), _) if e.version.stamp <= stamp);
-        self.all.iter().filter(|(_, hot)| old(hot)).map(|(number, _)| *number).collect()
+        let old = |rumor: &Rumor| matches!(&rumor.item, Item::Record(Record::Entry(e), _) if e.version.stamp <= stamp);
+        self.all.iter().filter(|(_, rumor)| old(rumor)).map(|(number, _)| *number).collect()
     }
 
-    /// Whether the rumor about this subject tells the record with this id.
+    /// Whether the rumor about this subject is the record with this ID.
     pub fn carries(&self, subject: Subject<'_>, id: RumorId) -> bool {
-        self.about(subject).is_some_and(|number| self.by_id.get(&id) == Some(&number))
+        self.find_by_subject(subject).is_some_and(|number| self.by_id.get(&id) == Some(&number))
     }
 
     pub fn get(&self, number: u64) -> Option<&Rumor> {
@@ -291,33 +296,33 @@ impl HotList {
         self.get_mut(number)
     }
 
-    /// Number of the oldest rumor in a queue of those that wait for their first flush.
+    /// The sequence number of the oldest rumor that awaits its first flush in this queue.
     pub fn first_waiting(&self, queue: usize) -> Option<u64> {
         self.waiting[queue].first().copied()
     }
 
-    /// Bytes of the records that a lane has yet to send whole.
-    pub fn payload_waiting(&self, lane: usize) -> usize {
-        self.waiting_bytes[QUEUES[lane].0]
+    /// The size of the unflushed records that will be sent in full, for members (0) or entries (1).
+    pub fn payload_waiting(&self, tree: usize) -> usize {
+        self.waiting_bytes[QUEUES[tree].0]
     }
 
-    /// Whether a rumor of this lane waits for its first flush.
-    pub fn is_waiting(&self, lane: usize) -> bool {
-        let (whole, ids) = QUEUES[lane];
-        !self.waiting[whole].is_empty()
+    /// Whether any rumor awaits its first flush, for members (0) or entries (1).
+    pub fn is_waiting(&self, tree: usize) -> bool {
+        let (in_full, ids) = QUEUES[tree];
+        !self.waiting[in_full].is_empty()
             || !self.waiting[ids].is_empty()
-            || (lane == 0 && !self.waiting[CLAIMS].is_empty())
+            || (tree == 0 && !self.waiting[CLAIMS].is_empty())
     }
 
-    /// Numbers of the rumors of a lane that had their first flush and were born at `before` or earlier. Claims come first, then member
-    /// records, then entries; within each kind those with the fewest rounds, then the oldest.
-    pub fn for_tick(&self, lane: usize, before: Mono) -> Vec<u64> {
-        let kinds = if lane == 0 { CLAIM..=MEMBER } else { ENTRY..=ENTRY };
+    /// The sequence numbers of the flushed rumors added at or before `before`, for members (0) or entries
+    /// (1). They are ordered by kind (claims, member records, entries), then by fewest rounds, then by age.
+    pub fn for_tick(&self, tree: usize, before: Mono) -> Vec<u64> {
+        let kinds = if tree == 0 { CLAIM..=MEMBER } else { ENTRY..=ENTRY };
         let mut chosen: Vec<(usize, u8, u64)> = kinds
             .flat_map(|kind| self.by_age[kind].iter().map(move |&number| (kind, number)))
             .filter_map(|(kind, number)| {
-                let hot = self.all.get(&number).filter(|hot| hot.flushed && hot.since <= before)?;
-                Some((kind, hot.rounds, number))
+                let rumor = self.all.get(&number).filter(|rumor| rumor.flushed && rumor.since <= before)?;
+                Some((kind, rumor.rounds, number))
             })
             .collect();
         chosen.sort_unstable();
@@ -325,10 +330,10 @@ impl HotList {
     }
 
     pub fn oldest_own_waiting(&self) -> Option<Mono> {
-        self.own_waiting.first().and_then(|number| self.all.get(number)).map(|hot| hot.since)
+        self.own_waiting.first().and_then(|number| self.all.get(number)).map(|rumor| rumor.since)
     }
 
-    /// Whether entries are told by rumors.
+    /// Whether any entry is hot.
     pub fn has_entries(&self) -> bool {
         !self.by_age[ENTRY].is_empty() || !self.own_waiting.is_empty()
     }

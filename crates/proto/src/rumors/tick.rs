@@ -1,9 +1,9 @@
-//! The tick (`R3`): at each one this member tells a few random members its hot claims, and the ids of its hot records. Each is told for a
-//! number of ticks.
+//! The periodic tick (`R3`), which sends the hot claims and the IDs of the hot records to a few random peers.
+//! Each rumor is repeated for a limited number of ticks.
 
 use std::time::Duration;
 
-use super::content::{Content, WaitingParcel};
+use super::content::{PayloadBuilder, PendingPayload};
 use super::demers::{Outcome, Rule};
 use super::flush::add_to_datagram;
 use super::hot::Item;
@@ -14,13 +14,14 @@ use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
 
-/// Ticks leave out rumors that are younger than this, because their first flush is still under way.
+/// Ticks skip rumors younger than this, because their first flush is still in flight.
 const TICK_FROM_AGE: Duration = Duration::from_millis(50);
-/// Under Demers' rules a rumor goes cold after this many rounds at the latest, because the answers that would cool it may all be lost.
+/// Maximum rounds for a rumor under Demers' rules, because the feedback that would end it may be lost.
 const ROUNDS_MAX: u8 = 64;
 
 impl Rumors {
-    /// Chooses members and the rumors to tell them. Rumors that the last tick could not send for lack of bandwidth come first.
+    /// Picks the peers and the rumors for a new tick. Rumors that the last tick had no bandwidth for go
+    /// first.
     pub(super) fn start_tick(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         self.tick_number = self.tick_number.wrapping_add(1);
         if self.hot.len() == 0 {
@@ -30,72 +31,75 @@ impl Rumors {
         self.tick_due = next_tick(now, self.tick_phase.unwrap_or_default(), self.gossip.interval);
         self.tick_peers = roster.pick_hearers(rng, self.gossip.fanout);
         let before = Mono(now.0.saturating_sub(TICK_FROM_AGE.as_nanos() as u64));
-        for lane in 0..self.lanes.len() {
-            let mut numbers = self.hot.for_tick(lane, before);
+        for tree in 0..self.flush_queues.len() {
+            let mut numbers = self.hot.for_tick(tree, before);
             if let Interest::Demers { feedback, loss, k } = self.gossip.interest {
                 let rule = Rule { feedback, loss, k };
                 numbers.retain(|&number| !self.goes_cold(number, rule, rng));
             }
             numbers.reverse();
-            self.lanes[lane].tick = numbers;
+            self.flush_queues[tree].tick = numbers;
         }
     }
 
-    /// Applies Demers' rule to what the contacts since the last tick brought. Removes the rumor and returns true if it goes cold.
+    /// Applies Demers' rule to the feedback since the last tick. If the rumor goes cold, removes it and
+    /// returns `true`.
     fn goes_cold(&mut self, number: u64, rule: Rule, rng: &mut Rng) -> bool {
         let pushed = self.gossip.mode == Mode::Push;
-        let Some(hot) = self.hot.get_mut(number).filter(|hot| !matches!(hot.item, Item::Claim(_))) else {
+        let Some(rumor) = self.hot.get_mut(number).filter(|rumor| !matches!(rumor.item, Item::Claim(_)))
+        else {
             return false;
         };
         let outcome = if !rule.feedback {
-            if hot.contacts > 0 { Outcome::Useless } else { Outcome::Nothing }
-        } else if hot.wants > 0 || (pushed && hot.seen < hot.contacts) {
-            // A payload was new to every receiver that did not report it by SEEN.
+            if rumor.contacts > 0 { Outcome::Useless } else { Outcome::Nothing }
+        } else if rumor.wants > 0 || (pushed && rumor.seen < rumor.contacts) {
+            // A pushed record was new to every receiver that did not report it with SEEN.
             Outcome::Useful
-        } else if hot.seen > 0 {
+        } else if rumor.seen > 0 {
             Outcome::Useless
         } else {
             Outcome::Nothing
         };
-        (hot.contacts, hot.wants, hot.seen) = (0, 0, 0);
-        let cold = rule.goes_cold(&mut hot.demers_count, outcome, rng) || hot.rounds >= ROUNDS_MAX;
+        (rumor.contacts, rumor.wants, rumor.seen) = (0, 0, 0);
+        let cold = rule.goes_cold(&mut rumor.demers_count, outcome, rng) || rumor.rounds >= ROUNDS_MAX;
         if cold {
             self.hot.remove(number);
         }
         cold
     }
 
-    /// The next datagram of the current tick.
-    pub(super) fn build_tick(&mut self, lane: usize, now: Mono, budget: &mut Budget) -> WaitingParcel {
-        let mut content = Content::new(self.room);
-        self.fill_tick(&mut content, lane);
-        let entries_may_ride = lane == 0
-            && self.lanes[1].pending.is_none()
-            && budget.available(now, Class::Entries) >= (self.room + self.overhead) * self.tick_peers.len();
-        if entries_may_ride {
+    /// Builds the next datagram of the current tick.
+    pub(super) fn build_tick(&mut self, tree: usize, now: Mono, budget: &mut Budget) -> PendingPayload {
+        let mut content = PayloadBuilder::new(self.max_payload);
+        self.fill_tick(&mut content, tree);
+        let may_piggyback_entries = tree == 0
+            && self.flush_queues[1].pending.is_none()
+            && budget.available(now, Class::Entries)
+                >= (self.max_payload + self.overhead) * self.tick_peers.len();
+        if may_piggyback_entries {
             self.fill_tick(&mut content, 1);
         }
-        WaitingParcel { to: self.tick_peers.clone(), content, class: self.lanes[lane].class }
+        PendingPayload { to: self.tick_peers.clone(), content, class: self.flush_queues[tree].class }
     }
 
-    fn fill_tick(&mut self, content: &mut Content, lane: usize) {
-        let whole = self.gossip.mode == Mode::Push;
+    fn fill_tick(&mut self, content: &mut PayloadBuilder, tree: usize) {
+        let in_full = self.gossip.mode == Mode::Push;
         let demers = matches!(self.gossip.interest, Interest::Demers { .. });
-        while let Some(&number) = self.lanes[lane].tick.last() {
+        while let Some(&number) = self.flush_queues[tree].tick.last() {
             let contacts = self.tick_peers.len() as u8;
             let rounds = self.spread.rounds;
-            if let Some(hot) = self.hot.get_mut(number).filter(|hot| hot.flushed) {
-                if !add_to_datagram(content, hot, whole) {
+            if let Some(rumor) = self.hot.get_mut(number).filter(|rumor| rumor.flushed) {
+                if !add_to_datagram(content, rumor, in_full) {
                     return;
                 }
-                hot.rounds += 1;
-                hot.contacts = hot.contacts.saturating_add(contacts);
-                let adaptive = !demers || matches!(hot.item, Item::Claim(_));
-                if adaptive && hot.rounds >= rounds {
+                rumor.rounds += 1;
+                rumor.contacts = rumor.contacts.saturating_add(contacts);
+                let adaptive = !demers || matches!(rumor.item, Item::Claim(_));
+                if adaptive && rumor.rounds >= rounds {
                     self.hot.remove(number);
                 }
             }
-            self.lanes[lane].tick.pop();
+            self.flush_queues[tree].tick.pop();
         }
     }
 }

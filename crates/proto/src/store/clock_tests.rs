@@ -1,4 +1,4 @@
-//! Lifetimes on members whose clocks are wrong.
+//! Tests expiry on members whose wall clocks are wrong.
 
 use std::sync::Arc;
 
@@ -31,52 +31,53 @@ fn value(key: &[u8], ttl_ms: u64) -> Arc<Entry> {
     })
 }
 
-/// Lets the store do what is due until nothing is, and returns the entries that it reports.
+/// Runs the store's timer until it is idle, and returns the entries that it reports.
 fn settle(store: &mut Store, now: Now) -> Vec<Arc<Entry>> {
-    let mut told = Vec::new();
+    let mut announced = Vec::new();
     for later in 0..20 {
-        told.extend(store.handle_timeout(Now { mono: now.mono + Duration::from_millis(5 * later), ..now }));
+        announced
+            .extend(store.handle_timeout(Now { mono: now.mono + Duration::from_millis(5 * later), ..now }));
     }
-    told
+    announced
 }
 
 #[test]
-fn a_value_that_came_while_the_clock_was_ahead_is_back_when_it_is_right() {
+fn value_received_under_a_fast_clock_is_revived_after_correction() {
     let mut s = store();
     let entry = value(b"k", HALF_HOUR_MS);
     assert!(matches!(s.merge(at(1_000, HOUR_MS), &entry), MergedEntry::Accepted { .. }));
-    assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "its lifetime is over by this clock");
+    assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "it has expired by the local clock");
     s.set_clock_off(HOUR_MS as i64);
-    // Long after, but before the end of the lifetime.
+    // Much later, but still within the TTL.
     settle(&mut s, at(600_000, HOUR_MS));
     s.set_clock_off(0);
-    let told = settle(&mut s, at(601_000, 0));
-    assert_eq!(told, std::slice::from_ref(&entry), "watchers get it");
+    let announced = settle(&mut s, at(601_000, 0));
+    assert_eq!(announced, std::slice::from_ref(&entry), "watchers get it");
     assert_eq!(s.get(at(602_000, 0), b"k"), Some(entry.clone()));
     s.audit().unwrap();
-    // It counts as if its lifetime had never ended here.
+    // The root matches that of a member on which the value never expired.
     let mut other = store();
     other.merge(at(602_000, 0), &entry);
     let now = at(605_000, 0);
     let settled = now.wall.second().minus(3);
     assert_eq!(s.settled_root(now, settled), other.settled_root(now, settled));
     let now = at(HALF_HOUR_MS, 0);
-    assert_eq!((settle(&mut s, now).len(), s.get(now, b"k")), (1, None), "and ends in time");
+    assert_eq!((settle(&mut s, now).len(), s.get(now, b"k")), (1, None), "it expires on time");
 }
 
 #[test]
-fn a_value_is_back_also_if_it_seemed_to_have_ended_only_a_moment_before_it_came() {
+fn value_is_revived_even_if_it_seemed_to_expire_just_before_arrival() {
     let mut s = store();
     s.handle_timeout(at(0, 0));
     let entry = value(b"k", HOUR_MS - 5_000);
     s.merge(at(1_000, HOUR_MS), &entry);
-    assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "its lifetime is over by this clock");
+    assert_eq!(s.get(at(1_000, HOUR_MS), b"k"), None, "it has expired by the local clock");
     assert_eq!(settle(&mut s, at(2_000, 0)), std::slice::from_ref(&entry));
     assert_eq!(s.get(at(3_000, 0), b"k"), Some(entry));
 }
 
 #[test]
-fn of_two_members_that_are_ahead_none_ends_a_value_for_the_other() {
+fn member_with_a_fast_clock_rejects_a_premature_tombstone() {
     let mut s = store();
     s.set_clock_off(HOUR_MS as i64);
     let entry = value(b"k", HALF_HOUR_MS);
@@ -84,34 +85,34 @@ fn of_two_members_that_are_ahead_none_ends_a_value_for_the_other() {
     assert_eq!(s.merge(now, &tombstone_of(&entry)), MergedEntry::Refused(RefusedEntry::Ahead));
     s.set_clock_off(0);
     assert!(matches!(s.merge(at(2_000, 0), &entry), MergedEntry::Accepted { .. }), "as from any other");
-    // Where nobody has told the time yet, the tombstone comes first and the value after it.
+    // Before any peer has reported its time, the tombstone is accepted. The value that follows is retained.
     let mut early = store();
     early.merge(now, &tombstone_of(&entry));
     early.merge(now, &entry);
     settle(&mut early, at(2_000, 0));
     assert_eq!(early.get(at(2_000, 0), b"k"), Some(entry));
-    // What has ended by the clocks of all others has ended here too.
+    // A tombstone is accepted if its value has also expired by the peers' clocks.
     s.set_clock_off(HOUR_MS as i64);
     let over = tombstone_of(&value(b"over", 1_000));
     assert!(matches!(s.merge(at(2_000, HOUR_MS), &over), MergedEntry::Accepted { .. }));
 }
 
 #[test]
-fn a_clock_that_jumps_ends_nothing_for_good() {
+fn values_expired_by_a_clock_jump_are_revived() {
     let mut s = store();
     for i in 0..3_000 {
         s.set(at(0, 0), format!("k{i}").as_bytes(), b"v"[..].into(), Some(HALF_HOUR_MS), ME).unwrap();
     }
     s.handle_timeout(at(60_000, 0));
-    assert_eq!(settle(&mut s, at(61_000, HOUR_MS)).len(), 3_000, "watchers are told that they end");
+    assert_eq!(settle(&mut s, at(61_000, HOUR_MS)).len(), 3_000, "watchers see the expiries");
     assert_eq!(s.len(), 0);
-    assert_eq!(settle(&mut s, at(70_000, 0)).len(), 3_000, "and that they are back");
+    assert_eq!(settle(&mut s, at(70_000, 0)).len(), 3_000, "watchers see the revivals");
     assert_eq!((s.len(), s.tombstones()), (3_000, 0));
     s.audit().unwrap();
 }
 
 #[test]
-fn a_member_that_is_alone_notices_that_its_clock_is_right_again() {
+fn member_without_peers_notices_a_clock_correction() {
     let mut s = store();
     s.set(at(0, 0), b"k", b"v"[..].into(), Some(HALF_HOUR_MS), ME).unwrap();
     s.handle_timeout(at(60_000, 0));
@@ -123,7 +124,7 @@ fn a_member_that_is_alone_notices_that_its_clock_is_right_again() {
 }
 
 #[test]
-fn a_value_that_was_written_again_stays_as_it_is() {
+fn overwritten_value_is_not_revived() {
     let mut s = store();
     s.merge(at(1_000, HOUR_MS), &value(b"k", HALF_HOUR_MS));
     let newer = s.set(at(2_000, HOUR_MS), b"k", b"newer"[..].into(), None, ME).unwrap();
@@ -133,15 +134,15 @@ fn a_value_that_was_written_again_stays_as_it_is() {
 }
 
 #[test]
-fn a_member_that_is_ahead_ends_no_value_of_another_one() {
+fn peer_with_a_fast_clock_cannot_expire_a_local_value() {
     let (mut s, entry) = (store(), value(b"k", 5_000));
     let now = at(1_000, 0);
     s.merge(now, &entry);
-    // Within the 10 s by which clocks may differ.
+    // The tombstone is within the tolerated clock skew of 10 s.
     assert_eq!(s.merge(now, &tombstone_of(&entry)), MergedEntry::Known);
     assert_eq!(s.settled_root(now, now.wall.second().plus(8)), None);
     assert_eq!(s.get(at(4_999, 0), b"k"), Some(entry.clone()));
-    // Who has the tombstone from such a member takes the value from others.
+    // A member that received the premature tombstone first still accepts the value.
     let mut late = store();
     assert!(matches!(late.merge(now, &tombstone_of(&entry)), MergedEntry::Accepted { .. }));
     assert!(matches!(late.merge(now, &entry), MergedEntry::Accepted { .. }));
@@ -150,7 +151,7 @@ fn a_member_that_is_ahead_ends_no_value_of_another_one() {
 }
 
 #[test]
-fn an_early_end_on_the_disk_is_not_restored() {
+fn restore_drops_a_premature_tombstone() {
     let (mut s, entry) = (store(), value(b"k", HALF_HOUR_MS));
     s.track_unsaved();
     let key_hash = s.hasher.key_hash(b"k");
@@ -158,21 +159,21 @@ fn an_early_end_on_the_disk_is_not_restored() {
     assert_eq!(s.rows(), 0);
     let mut writes = Vec::new();
     s.take_unsaved(&mut writes, 10, 1_000);
-    assert_eq!(writes.len(), 1, "and leaves the disk");
+    assert_eq!(writes.len(), 1, "it is removed from disk");
     assert!(matches!(s.merge(at(1_000, 0), &entry), MergedEntry::Accepted { .. }));
 }
 
 #[test]
-fn values_kept_aside_are_forgotten_once_they_are_over_for_certain() {
+fn retained_values_are_discarded_once_certainly_expired() {
     let mut s = store();
     s.merge(at(1_000, HOUR_MS), &value(b"k", HALF_HOUR_MS));
     assert!(s.early.bytes > 0);
     s.handle_timeout(at(70_000, HOUR_MS));
-    assert_eq!(s.early.bytes, 0, "nobody says that the clock is wrong");
+    assert_eq!(s.early.bytes, 0, "no peer has reported a clock offset");
 }
 
 #[test]
-fn what_has_ended_early_can_be_deleted_and_no_default_takes_its_place() {
+fn prematurely_expired_value_can_be_deleted_and_blocks_a_default() {
     let (mut s, now) = (store(), at(1_000, HOUR_MS));
     s.merge(now, &value(b"k", HALF_HOUR_MS));
     s.set_clock_off(HOUR_MS as i64);
@@ -180,14 +181,14 @@ fn what_has_ended_early_can_be_deleted_and_no_default_takes_its_place() {
     assert!(s.delete(now, b"k", ME).unwrap().is_some());
     assert_eq!(s.delete(now, b"k", ME), Ok(None), "only once");
     assert_eq!(settle(&mut s, at(2_000, 0)), []);
-    assert_eq!(s.get(at(2_000, 0), b"k"), None, "and does not come back");
+    assert_eq!(s.get(at(2_000, 0), b"k"), None, "it is not revived");
     let over = at(HALF_HOUR_MS, HOUR_MS);
     s.merge(over, &value(b"over", HALF_HOUR_MS));
-    assert_eq!(s.delete(over, b"over", ME), Ok(None), "it has ended everywhere");
+    assert_eq!(s.delete(over, b"over", ME), Ok(None), "it has expired on all members");
 }
 
 #[test]
-fn of_a_key_that_is_written_again_and_again_one_value_is_kept_aside() {
+fn only_the_latest_expired_value_of_a_key_is_retained() {
     let mut s = store();
     s.set_clock_off(HOUR_MS as i64);
     let mut write = |n: u64| {

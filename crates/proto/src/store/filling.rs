@@ -1,18 +1,21 @@
-//! Warns before the store is full: when it is close to a limit, and when tombstones accumulate fast enough to reach one.
+//! Warns before the store is full: when it is close to a limit, and when tombstones accumulate fast enough to
+//! reach one.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::Store;
-use super::life::EntryMeta;
+use super::lifecycle::EntryMeta;
 use crate::time::{Mono, millis};
 
-/// The store is close to a limit from the first share of it, until it falls below the second. The gap keeps the warning from flapping.
-const CLOSE_PERCENT: u128 = 80;
-const RELIEVED_PERCENT: u128 = 75;
+/// The warning starts at this share of a limit, and clears below `CLEAR_PERCENT`. The gap prevents
+/// flapping.
+const WARN_PERCENT: u128 = 80;
+const CLEAR_PERCENT: u128 = 75;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(300);
-/// The slowest growth between this many samples decides whether to warn, so a burst or an initial state transfer does not count.
+/// Samples kept for the forecast. It uses the slowest growth between them, so that a burst or an initial
+/// state transfer causes no warning.
 const SAMPLES: usize = 4;
 
 /// A limit that the store is about to reach.
@@ -22,33 +25,34 @@ pub struct Filling {
     pub limit: &'static str,
     /// The limit, in entries or bytes.
     pub max: usize,
-    /// What the store holds, in the same unit.
+    /// The current usage, in the same unit.
     pub used: usize,
-    /// The part of `used` that is tombstones of the full grace period.
+    /// The part of `used` taken by tombstones that are kept for the full grace period.
     pub by_tombstones: usize,
-    /// When these tombstones will have filled the store, if they accumulate fast enough for that.
+    /// The time until these tombstones fill the store, if they accumulate fast enough to do so.
     pub full_in: Option<Duration>,
 }
 
-/// Entries or bytes.
+/// The store's usage in one unit: entries or bytes.
 #[derive(Clone, Copy)]
 struct Level {
     used: usize,
     by_tombstones: usize,
 }
 
-/// The recent levels of a store. Each array has entries first, then bytes.
+/// Tracks recent usage to forecast when the store fills up. Each array is `[entries, bytes]`.
 #[derive(Default)]
-pub(super) struct FillWatch {
-    /// Tombstones of the full grace period. Short ones level off by themselves.
-    lasting: [usize; 2],
+pub(super) struct FillForecast {
+    /// Usage by tombstones that are kept for the full grace period. Short tombstones level off by themselves.
+    long_tombstones: [usize; 2],
     samples: VecDeque<(Mono, [Level; 2])>,
     next_sample_at: Mono,
     is_close: [Cell<bool>; 2],
 }
 
-impl FillWatch {
-    /// The slowest and the latest growth that tombstones caused, per millisecond. Deletes of old keys add tombstones, but no growth.
+impl FillForecast {
+    /// The slowest and the latest growth per millisecond caused by tombstones. Deleting an existing key adds
+    /// a tombstone, but does not count as growth.
     fn growth(&self, now: Mono, unit: usize) -> (f64, f64) {
         if self.samples.len() < SAMPLES || now > self.next_sample_at + SAMPLE_INTERVAL {
             return (0.0, 0.0);
@@ -63,17 +67,17 @@ impl FillWatch {
 }
 
 impl Store {
-    /// Counts an entry that is added or removed, if it is a tombstone of the full grace period.
-    pub(super) fn count_lasting(&mut self, meta: EntryMeta, bytes: usize, added: bool) {
+    /// Updates the usage by full-grace-period tombstones when an entry is added or removed.
+    pub(super) fn count_long_tombstones(&mut self, meta: EntryMeta, bytes: usize, added: bool) {
         if meta.tombstone && self.retention_ms(meta) == self.tombstone_lifetime_ms {
-            for (total, amount) in self.fill.lasting.iter_mut().zip([1, bytes]) {
+            for (total, amount) in self.fill.long_tombstones.iter_mut().zip([1, bytes]) {
                 *total = if added { *total + amount } else { *total - amount };
             }
         }
     }
 
     fn levels(&self) -> [Level; 2] {
-        let [entries, bytes] = self.fill.lasting;
+        let [entries, bytes] = self.fill.long_tombstones;
         [
             Level { used: self.pages.rows, by_tombstones: entries },
             Level { used: self.bytes, by_tombstones: bytes },
@@ -92,7 +96,8 @@ impl Store {
         self.fill.next_sample_at = now + SAMPLE_INTERVAL;
     }
 
-    /// The limit that the store is close to, or that tombstones will reach before the first of them are removed.
+    /// The limit that the store is close to, or that tombstones will reach before the first of them are
+    /// removed.
     pub fn filling(&self, now: Mono) -> Option<Filling> {
         let limits = [
             ("limits.entriesMax", self.limits.entries_max),
@@ -101,7 +106,7 @@ impl Store {
         limits.into_iter().zip(self.levels()).enumerate().find_map(|(unit, ((limit, max), level))| {
             let Level { used, by_tombstones } = level;
             let is_close = &self.fill.is_close[unit];
-            let percent = if is_close.get() { RELIEVED_PERCENT } else { CLOSE_PERCENT };
+            let percent = if is_close.get() { CLEAR_PERCENT } else { WARN_PERCENT };
             is_close.set(used as u128 * 100 >= max as u128 * percent);
             let (slowest, latest) = self.fill.growth(now, unit);
             let plateau = (used - by_tombstones) as f64 + slowest * self.tombstone_lifetime_ms as f64;

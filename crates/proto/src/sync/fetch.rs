@@ -1,65 +1,71 @@
-//! The fetch queue of anti-entropy: records that other members announced and that are missing here (`S5`, `R4`). A few hundred are
-//! requested at a time, and more from members that answer quickly. A request without an answer is repeated, and later goes to the back of
-//! the queue.
+//! The fetch queue: records that peers announced during anti-entropy, and that this member lacks (`S5`,
+//! `R4`).
+//!
+//! A window of a few hundred records is requested at a time, and it grows if peers respond quickly. An
+//! unanswered request is retried, and then moved to the back of the queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
+
+use hearsay_base::Backoff;
 
 use crate::member::MemberId;
 use crate::record::RumorId;
 use crate::tables::{Timed, take_out};
 use crate::time::Mono;
 
-/// Repeats of a WANT before it goes to the back of the queue.
-const TRIES: u32 = 3;
-/// How often a record goes to the back of the queue before it is forgotten, if nothing at all arrives for [`IDLE_TIMEOUT`].
-const TRIPS: u8 = 2;
+/// Maximum retries of a WANT before its record moves to the back of the queue.
+const RETRIES_MAX: u32 = 3;
+/// A record is abandoned once it has been requeued this many times, and no record at all has arrived for
+/// [`IDLE_TIMEOUT`].
+const REQUEUES_MAX: u8 = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Half of the requests answered within this time: the next time, twice as many are made.
-pub(super) const QUICK: Duration = Duration::from_millis(50);
-/// The most requests at once, as a multiple of the least.
+/// The fetch window doubles if half of it is answered within this time.
+pub(super) const GROW_WITHIN: Duration = Duration::from_millis(50);
+/// The maximum window, as a multiple of the minimum.
 const WINDOW_GROWTH_MAX: usize = 8;
 
 struct Pending {
     peer: MemberId,
     requested_at: Mono,
-    tries: u32,
-    trips: u8,
+    retries: u32,
+    requeues: u8,
 }
 
-/// The records to ask for with WANT, by the member to ask.
+/// The IDs to request with WANT, grouped by peer.
 pub(super) type WantsByMember = BTreeMap<MemberId, Vec<RumorId>>;
 
-/// What a peer has sent of the records that it was asked for.
+/// A peer's progress in sending the requested records.
 #[derive(Clone, Copy)]
-struct Answers {
-    /// When the last one came.
+struct PeerProgress {
+    /// When the last record arrived.
     last: Mono,
-    /// When the latest record that has come was asked for. Records are sent in the order of the requests, so an earlier one that is
-    /// missing was lost.
+    /// The latest request time among the records that have arrived. Peers send in request order, so any
+    /// missing record that was requested earlier is lost.
     up_to: Mono,
 }
 
 #[derive(Default)]
 pub(super) struct FetchQueue {
     pending_min: usize,
-    /// How many records are asked for at once, now.
+    /// The current window: how many records may be requested concurrently.
     pending_max: usize,
     /// When records were last taken from the queue.
     pumped_at: Mono,
-    answers: BTreeMap<MemberId, Answers>,
+    progress: BTreeMap<MemberId, PeerProgress>,
     queue_max: usize,
     queue: VecDeque<(RumorId, u8)>,
     queued: BTreeMap<RumorId, MemberId>,
-    /// Records that were asked for, each due when its request is to be repeated.
+    /// The requested records, each with its retry deadline.
     pending: Timed<RumorId, Pending>,
     open: BTreeMap<MemberId, usize>,
     last_arrived_at: Mono,
     pub dropped: u64,
-    /// The peer of this member's session. No other peer takes over its records, because the session would end before they arrive.
+    /// The peer of the local session. Its records are never reassigned to another peer, or the session would
+    /// end before they arrive.
     pub session_peer: Option<MemberId>,
-    /// How many records of a session's peer were given up.
+    /// The number of records abandoned while their peer was the session's.
     pub abandoned: u64,
 }
 
@@ -83,16 +89,16 @@ impl FetchQueue {
         *open = if more { *open + 1 } else { open.saturating_sub(1) };
         if *open == 0 {
             take_out(&mut self.open, &peer);
-            take_out(&mut self.answers, &peer);
+            take_out(&mut self.progress, &peer);
         }
     }
 
-    /// Whether so many records wait that no more are to be looked for.
-    pub fn is_crowded(&self) -> bool {
+    /// Whether the queue is so long that sessions should stop looking for more records.
+    pub fn is_backlogged(&self) -> bool {
         self.queued.len() > self.queue_max / 2
     }
 
-    /// If this record is already asked for or queued, asks `peer` for it from now on. False if it is neither.
+    /// Reassigns an already requested or queued record to `peer`. Returns `false` if the record is neither.
     fn retarget(&mut self, peer: MemberId, id: RumorId) -> bool {
         let target = match (self.pending.get_mut(&id), self.queued.get_mut(&id)) {
             (Some(pending), _) => &mut pending.peer,
@@ -107,7 +113,7 @@ impl FetchQueue {
         true
     }
 
-    /// Queues the records that are not under way yet.
+    /// Queues the records that are not already queued or requested.
     pub fn add(&mut self, peer: MemberId, ids: &[RumorId]) {
         for &id in ids {
             if self.retarget(peer, id) {
@@ -123,13 +129,18 @@ impl FetchQueue {
         }
     }
 
-    /// Returns the records that may be asked of this peer in the message that is being written. The rest is queued.
+    /// Marks as many of `ids` as the window allows as requested, and returns them for the caller's WANT.
+    /// Queues the rest.
     pub fn admit(&mut self, now: Mono, wait: Duration, peer: MemberId, ids: &[RumorId]) -> Vec<RumorId> {
         let mut requested = Vec::new();
         for &id in ids {
             if self.queue.is_empty() && self.pending.len() < self.pending_max && !self.retarget(peer, id) {
                 self.count(peer, true);
-                self.pending.insert(id, now + wait, Pending { peer, requested_at: now, tries: 0, trips: 0 });
+                self.pending.insert(
+                    id,
+                    now + wait,
+                    Pending { peer, requested_at: now, retries: 0, requeues: 0 },
+                );
                 requested.push(id);
             } else {
                 self.add(peer, &[id]);
@@ -138,34 +149,39 @@ impl FetchQueue {
         requested
     }
 
-    /// Takes records from the queue, but only once half of the requests are answered, so that each WANT carries many ids.
+    /// Refills the window from the queue. Waits until half of the window is free, so that each WANT carries
+    /// many IDs.
     pub fn pump(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
-        let mut asks = WantsByMember::new();
+        let mut wants = WantsByMember::new();
         if self.pending.len() > self.pending_max / 2 {
-            return asks;
+            return wants;
         }
         if !self.queue.is_empty() {
-            if now.since(self.pumped_at) < QUICK {
+            if now.since(self.pumped_at) < GROW_WITHIN {
                 self.pending_max = (self.pending_max * 2).min(self.pending_min * WINDOW_GROWTH_MAX);
             }
             self.pumped_at = now;
         }
         while self.pending.len() < self.pending_max {
-            let Some((id, trips)) = self.queue.pop_front() else { break };
+            let Some((id, requeues)) = self.queue.pop_front() else { break };
             let Some(peer) = take_out(&mut self.queued, &id) else { continue };
-            self.pending.insert(id, now + wait(peer), Pending { peer, requested_at: now, tries: 0, trips });
-            asks.entry(peer).or_default().push(id);
+            self.pending.insert(
+                id,
+                now + wait(peer),
+                Pending { peer, requested_at: now, retries: 0, requeues },
+            );
+            wants.entry(peer).or_default().push(id);
         }
-        asks
+        wants
     }
 
-    /// A record arrived. Returns the member that was to send it, if it was asked for or waiting.
+    /// Marks a record as received. Returns the peer that it was expected from, if it was requested or queued.
     pub fn arrived(&mut self, now: Mono, id: RumorId) -> Option<MemberId> {
         let peer = match self.pending.remove(&id) {
             Some(pending) => {
-                let new = Answers { last: now, up_to: pending.requested_at };
-                let answers = self.answers.entry(pending.peer).or_insert(new);
-                (answers.last, answers.up_to) = (now, answers.up_to.max(pending.requested_at));
+                let new = PeerProgress { last: now, up_to: pending.requested_at };
+                let progress = self.progress.entry(pending.peer).or_insert(new);
+                (progress.last, progress.up_to) = (now, progress.up_to.max(pending.requested_at));
                 pending.peer
             }
             None => take_out(&mut self.queued, &id)?,
@@ -175,8 +191,9 @@ impl FetchQueue {
         Some(peer)
     }
 
-    /// This peer does not have the record. True if it was the one to ask, and no other peer has announced it since.
-    pub fn refused(&mut self, now: Mono, peer: MemberId, id: RumorId) -> bool {
+    /// Handles a peer's response that it lacks the record. Drops the record and returns `true` if it is still
+    /// assigned to that peer.
+    pub fn handle_missing(&mut self, now: Mono, peer: MemberId, id: RumorId) -> bool {
         let requested = self.pending.get(&id).map(|p| p.peer).or(self.queued.get(&id).copied());
         requested == Some(peer) && self.arrived(now, id).is_some()
     }
@@ -185,35 +202,37 @@ impl FetchQueue {
         self.pending.deadline()
     }
 
-    /// Returns the records to ask for again.
+    /// Returns the overdue records to request again.
     pub fn handle_timeout(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
-        let mut asks = WantsByMember::new();
+        let mut wants = WantsByMember::new();
         while let Some((id, _, mut pending)) = self.pending.take_due(now) {
-            let (answers, wait) = (self.answers.get(&pending.peer).copied(), wait(pending.peer));
-            if let Some(answers) = answers.filter(|a| a.up_to <= pending.requested_at && now < a.last + wait)
+            let (progress, wait) = (self.progress.get(&pending.peer).copied(), wait(pending.peer));
+            if let Some(progress) =
+                progress.filter(|a| a.up_to <= pending.requested_at && now < a.last + wait)
             {
-                // The peer is still sending what was asked for before.
-                self.pending.insert(id, answers.last + wait, pending);
+                // The peer is still sending records from earlier requests.
+                self.pending.insert(id, progress.last + wait, pending);
                 continue;
             }
             self.pending_max = self.pending_min;
-            if pending.tries < TRIES {
-                pending.tries += 1;
+            if pending.retries < RETRIES_MAX {
+                pending.retries += 1;
                 pending.requested_at = now;
-                asks.entry(pending.peer).or_default().push(id);
-                self.pending.insert(id, now + wait * (1 << pending.tries), pending);
-            } else if pending.trips < TRIPS || now.since(self.last_arrived_at) < IDLE_TIMEOUT {
-                self.queue.push_back((id, pending.trips.saturating_add(1)));
+                wants.entry(pending.peer).or_default().push(id);
+                let timeout = Backoff::with_doublings(wait, RETRIES_MAX).delay(pending.retries);
+                self.pending.insert(id, now + timeout, pending);
+            } else if pending.requeues < REQUEUES_MAX || now.since(self.last_arrived_at) < IDLE_TIMEOUT {
+                self.queue.push_back((id, pending.requeues.saturating_add(1)));
                 self.queued.insert(id, pending.peer);
             } else {
                 self.abandoned += u64::from(Some(pending.peer) == self.session_peer);
                 self.count(pending.peer, false);
             }
         }
-        asks
+        wants
     }
 
-    /// Forgets the records that this peer was to send.
+    /// Drops the records that are assigned to this peer.
     pub fn forget(&mut self, peer: MemberId) {
         let gone: Vec<RumorId> =
             self.pending.iter().filter(|(_, p)| p.peer == peer).map(|(id, _)| *id).collect();
@@ -224,6 +243,6 @@ impl FetchQueue {
         let queued = &self.queued;
         self.queue.retain(|(id, _)| queued.contains_key(id));
         take_out(&mut self.open, &peer);
-        take_out(&mut self.answers, &peer);
+        take_out(&mut self.progress, &peer);
     }
 }

@@ -1,4 +1,4 @@
-//! The [`Replica`] of the member tree: the living members, as the roster has them now.
+//! The [`Replica`] for the member tree: a view of the roster's current live members.
 
 use super::Found;
 use crate::member::{Claim, Liveness, MemberId};
@@ -9,15 +9,15 @@ use crate::roster::Roster;
 use crate::wire::ListTag;
 
 #[derive(Clone, Copy, Debug)]
-struct Living {
+struct LiveMember {
     element: u128,
     key_hash: u64,
-    /// Hash of the version, as a LIST has it.
+    /// The hash that represents this version in a LIST.
     version: u32,
     id: MemberId,
 }
 
-impl Living {
+impl LiveMember {
     fn tag(&self) -> ListTag {
         ListTag::new(self.key_hash, self.version)
     }
@@ -32,18 +32,20 @@ impl Living {
     }
 }
 
-/// The living members in the order of a LIST, built when a session asks and kept until the roster changes or nobody asks any more.
+/// The live members in LIST order. The index is built when a session needs it, rebuilt when the roster
+/// changes, and freed when unused.
 #[derive(Debug, Default)]
 pub struct MemberIndex {
     /// [`Roster::changes`] of the last build.
     built: Option<u64>,
-    living: Vec<Living>,
+    members: Vec<LiveMember>,
     /// Whether a session has used the index since the last comparison that found the members equal.
     pub is_used: bool,
 }
 
 impl MemberIndex {
-    /// A comparison found the members equal. If it is the second one since the index was last used, its memory is given back.
+    /// Records that a comparison found the member lists equal. The second such comparison since the index was
+    /// last used frees it.
     pub fn handle_equal(&mut self) {
         if !std::mem::take(&mut self.is_used) {
             *self = MemberIndex::default();
@@ -57,39 +59,40 @@ impl MemberIndex {
         }
         let hasher = roster.hasher();
         self.built = Some(roster.changes());
-        self.living.clear();
-        self.living.reserve_exact(roster.living());
-        self.living.extend(roster.living_ids().filter_map(|id| {
+        self.members.clear();
+        self.members.reserve_exact(roster.living());
+        self.members.extend(roster.living_ids().filter_map(|id| {
             let (profile, (incarnation, _)) = (roster.profile(id)?, roster.live(id)?);
             let element = hasher.member_element(id, hasher.profile_hash(profile), incarnation.0);
             let (key_hash, version) =
                 (hasher.key_hash(profile.name.as_bytes()), hasher.member_version(element));
-            Some(Living { element, key_hash, version, id })
+            Some(LiveMember { element, key_hash, version, id })
         }));
-        self.living.sort_unstable_by_key(Living::tag);
+        self.members.sort_unstable_by_key(LiveMember::tag);
     }
 
-    /// The living members in these buckets.
-    fn range(&self, first: u16, last: u16) -> &[Living] {
-        let from = self.living.partition_point(|living| RecordHasher::bucket(living.key_hash) < first);
-        let to = self.living.partition_point(|living| RecordHasher::bucket(living.key_hash) <= last);
-        self.living.get(from..to).unwrap_or_default()
+    /// The live members in the buckets `first..=last`.
+    fn range(&self, first: u16, last: u16) -> &[LiveMember] {
+        let from = self.members.partition_point(|live| RecordHasher::bucket(live.key_hash) < first);
+        let to = self.members.partition_point(|live| RecordHasher::bucket(live.key_hash) <= last);
+        self.members.get(from..to).unwrap_or_default()
     }
 
-    /// The living members as of now.
+    /// A view of the current live members.
     pub fn view<'a>(&'a mut self, roster: &'a Roster) -> MemberView<'a> {
         self.build(roster);
         MemberView { index: self, roster }
     }
 
-    /// Finds living members by rumor id, which gives their records, or by their version in a LIST, which gives offers (`S6`).
+    /// Looks up live members. A rumor ID returns the member's record, and a version hash from a LIST returns
+    /// an offer (`S6`).
     pub fn find(&mut self, roster: &Roster, id: RumorId) -> Vec<Found> {
         self.build(roster);
-        let members = self.range(id.bucket, id.bucket).iter().filter_map(|living| {
-            if living.rumor(roster) == Some(id) {
-                roster.get(living.id).map(|member| Found::Record(Record::Member(member)))
-            } else if living.tag().version == id.tag {
-                living.offer(roster).map(Found::Offer)
+        let members = self.range(id.bucket, id.bucket).iter().filter_map(|live| {
+            if live.rumor(roster) == Some(id) {
+                roster.get(live.id).map(|member| Found::Record(Record::Member(member)))
+            } else if live.tag().version == id.tag {
+                live.offer(roster).map(Found::Offer)
             } else {
                 None
             }
@@ -98,7 +101,7 @@ impl MemberIndex {
     }
 }
 
-/// The living members of one moment.
+/// The live members at one point in time.
 pub struct MemberView<'a> {
     index: &'a MemberIndex,
     roster: &'a Roster,
@@ -106,22 +109,22 @@ pub struct MemberView<'a> {
 
 impl Replica for MemberView<'_> {
     fn count(&self) -> usize {
-        self.index.living.len()
+        self.index.members.len()
     }
 
     fn digests(&self, salt: u32, level: u8, index: u16) -> Option<[u32; FANOUT]> {
         child_digests(self.roster.hasher().key(), salt, level, index, |level, index| {
             let (first, last) = bucket_range(level, index).into_inner();
-            self.index.range(first, last).iter().fold(0, |sum, living| sum.wrapping_add(living.element))
+            self.index.range(first, last).iter().fold(0, |sum, live| sum.wrapping_add(live.element))
         })
     }
 
     fn list(&self, first: u16, last: u16) -> Vec<ListTag> {
-        self.index.range(first, last).iter().map(Living::tag).collect()
+        self.index.range(first, last).iter().map(LiveMember::tag).collect()
     }
 
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer)) {
-        let same = self.index.range(tag.bucket, tag.bucket).iter().filter(|living| living.tag() == *tag);
-        same.filter_map(|living| living.offer(self.roster)).for_each(take);
+        let same = self.index.range(tag.bucket, tag.bucket).iter().filter(|live| live.tag() == *tag);
+        same.filter_map(|live| live.offer(self.roster)).for_each(take);
     }
 }

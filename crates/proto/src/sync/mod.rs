@@ -1,35 +1,36 @@
-//! Anti-entropy (`S1` to `S6`, `S9`): compares the Merkle roots of two members, finds the records that differ, and moves them.
+//! Anti-entropy (`S1` to `S6`, `S9`): compares the Merkle roots of two members, finds the records that
+//! differ, and transfers them.
 
+mod divergence;
 mod fetch;
 mod lag;
-mod lanes;
 mod outgoing;
 mod passes;
 mod reannounce;
 mod respond;
 mod schedule;
 mod session;
-mod unequal;
+mod streams;
 
 #[cfg(test)]
 mod tests;
 
 pub mod members;
 
+pub use divergence::Unequal;
 pub use lag::Lag;
-pub use unequal::Unequal;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use self::fetch::{FetchQueue, WantsByMember};
-use self::lanes::{Lane, record_wait};
 use self::outgoing::Outgoing;
 use self::passes::Scope;
 use self::reannounce::Reannouncements;
 pub use self::schedule::Comparison;
 use self::schedule::{Plan, Schedule};
 use self::session::{Findings, Session};
+use self::streams::{SyncStream, record_timeout};
 
 use crate::budget::Budget;
 use crate::config::Config;
@@ -42,160 +43,166 @@ use crate::tables::Recent;
 use crate::time::{Mono, Now, Second, answer_wait};
 use crate::wire::{Compared, DiffItem, Message, Roots};
 
-/// What the engine must do for anti-entropy.
+/// An action that anti-entropy needs the engine to execute.
 #[derive(Clone, PartialEq, Debug)]
 pub enum SyncAction {
-    /// Send these messages in one datagram, which they fit, in this order. The budget of [`Class::Repair`](crate::budget::Class) allows it.
+    /// Send these messages in order, in one datagram. They are known to fit, and to be within the budget of
+    /// [`Class::Repair`](crate::budget::Class).
     Send { to: MemberId, messages: Vec<Message> },
-    /// Send this peer a BEAT with `once`: to confirm a difference (`S2`), or a second after a useful session (`S3`).
+    /// Send this peer an extra BEAT (with `once`), to confirm a difference (`S2`) or to recheck after a
+    /// session that transferred records (`S3`).
     ConfirmBeat { to: MemberId },
-    /// A session that this member began has ended.
+    /// A session that this member started has ended.
     SessionEnded {
         tree: Tree,
         peer: MemberId,
-        /// Number of records and claims that were exchanged, in both directions. 0: the session was useless.
-        moved: u64,
-        /// False if the session was given up, because of BUSY or no answer.
-        whole: bool,
+        /// The number of records and claims exchanged, in both directions.
+        transferred: u64,
+        /// `false` if the session, or part of it, was abandoned after a BUSY or a timeout.
+        uninterrupted: bool,
         /// The second as of which entries were compared.
         settled: Second,
-        /// All differences found were exchanged, so the two members now count as synchronised (`S7`).
+        /// Every difference found was exchanged, so the two members count as synchronized (`S7`).
         complete: bool,
-        /// The session explains why the roots differed, and this member accepted everything that it requested (`S11`).
+        /// The session explains why the roots differed, and this member accepted everything that it requested
+        /// (`S11`).
         caught_up: bool,
     },
 }
 
-/// What this member compares with the roots of a BEAT (`S1`).
+/// The local values that are compared with the roots in a BEAT (`S1`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mine {
-    /// Root of the tree of living members.
+    /// Merkle root of the live members.
     pub members: u32,
-    /// Number of living members, this one included.
+    /// The number of live members, including this one.
     pub living: usize,
-    /// Root of the entry tree as of the second that the BEAT names. `None`: unknown.
+    /// Merkle root of the entries at the second that the BEAT names, if it can be computed.
     pub entries: Option<u32>,
 }
 
-/// Compares the roots of a BEAT with those of this member (`S1`), for members and for entries. A member that is still joining has no roots.
-pub fn compare(theirs: Option<&Roots>, mine: Option<&Mine>) -> (Compared, Compared) {
-    let (Some(theirs), Some(mine)) = (theirs, mine) else { return (Compared::Not, Compared::Not) };
-    let (a, b) = (usize::from(theirs.living), mine.living.min(usize::from(u16::MAX)));
+/// Compares a BEAT's roots with the local ones (`S1`), and returns the results for (members, entries). A
+/// member that is still joining has no roots.
+pub fn compare(remote: Option<&Roots>, local: Option<&Mine>) -> (Compared, Compared) {
+    let (Some(remote), Some(local)) = (remote, local) else { return (Compared::Not, Compared::Not) };
+    let (a, b) = (usize::from(remote.living), local.living.min(usize::from(u16::MAX)));
     let members = if a.abs_diff(b) > 8.max(a.max(b) / 20) {
         Compared::Far
-    } else if theirs.members == mine.members {
+    } else if remote.members == local.members {
         Compared::Equal
     } else {
         Compared::Differ
     };
-    let entries = match mine.entries {
+    let entries = match local.entries {
         None => Compared::Not,
-        Some(root) if root == theirs.entries => Compared::Equal,
+        Some(root) if root == remote.entries => Compared::Equal,
         Some(_) => Compared::Differ,
     };
     (members, entries)
 }
 
-/// What a WANT (repair) found.
+/// The result of looking up an ID that a peer requested with a repair WANT.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Found {
     /// The record, to be sent with hop 255.
     Record(Record),
-    /// The entry that has replaced the requested version, or probably has.
+    /// The entry that has replaced, or has probably replaced, the requested version.
     Successor(Record),
-    /// What to say of a member that was asked for by its version in a LIST: its id and a claim (`S6`).
+    /// The ID and liveness claim of a member that was requested by its version in a LIST (`S6`).
     Offer(Offer),
 }
 
-/// Gives anti-entropy the records that peers ask for.
+/// Callbacks through which anti-entropy reads the records that peers request.
 pub struct RepairSource<'a> {
-    /// Looks for records in store and roster ([`members::MemberIndex::find`]). Nearly always there is at most one with this id.
+    /// Looks up an ID in the store and the roster ([`members::MemberIndex::find`]). Multiple matches are
+    /// rare.
     pub find: &'a mut dyn FnMut(RumorId) -> Vec<Found>,
-    /// Most bytes of messages in a datagram to this member.
+    /// Returns the maximum payload of a datagram to this peer.
     pub room: &'a mut dyn FnMut(MemberId) -> usize,
 }
 
-/// What became of a record that arrived.
+/// The outcome of merging a received record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fate {
     /// It changed the member list or the store.
     Stored,
-    /// This member had it, or has no use for it.
+    /// This member already had it, or does not need it.
     Known,
-    /// This member lacks it and does not accept it.
+    /// This member lacks it, but rejected it.
     Rejected,
-    /// This member lacks it and has no room for it.
+    /// This member lacks it, but is too full to store it.
     NoRoom,
 }
 
 impl Fate {
-    /// The fate of a record that was not rejected.
+    /// The outcome for a record that was not rejected.
     pub fn of(is_new: bool) -> Fate {
         if is_new { Fate::Stored } else { Fate::Known }
     }
 }
 
-/// What anti-entropy says of a record that arrived.
+/// The result of [`Sync::handle_arrived`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Arrived {
-    /// Whether a session had asked for the record.
+    /// Whether a session had requested the record.
     pub wanted: bool,
-    /// The entry is new here: spread it to others with hop 255 (`S5`).
+    /// Whether the entry is new, and should be gossiped to other members with hop 255 (`S5`).
     pub hot: bool,
 }
 
-/// Most requests answered per peer and second.
+/// Maximum requests served per peer per second.
 const SERVED_MAX: u32 = 2_048;
-/// A peer that asked within this time has a session with this member.
+/// A peer is assumed to be running a session with this member for this long after its last request.
 const PEER_SESSION_TTL: Duration = Duration::from_millis(200);
-/// Most entries learnt in a session that are spread to others (`S5`).
-const LEARNT_MAX: usize = 4_096;
+/// Maximum entries received in one session that are gossiped to other members (`S5`).
+const GOSSIPED_MAX: usize = 4_096;
 
-/// One member's anti-entropy: confirmations, at most one session as requester, the stateless answering of requests, and the
-/// queue of records to ask for.
+/// The anti-entropy state machine. It confirms differences, runs at most one session as requester, and
+/// fetches the missing records. It serves peers' sessions without keeping state for them.
 pub struct Sync {
-    room: usize,
-    /// How long to wait for the answer to a datagram.
-    datagram_wait: Duration,
+    max_payload: usize,
+    /// The response timeout for requests sent by datagram.
+    datagram_timeout: Duration,
     schedule: Schedule,
-    /// For how long this member has been behind. The engine records comparisons and matches in it.
+    /// Tracks how long this member has been behind. The engine records comparisons and matches in it.
     pub lag: Lag,
     session: Option<Session>,
     fetches: FetchQueue,
-    /// What waits to be sent by datagram.
+    /// The send queue for peers without a stream.
     outgoing: Outgoing,
-    lanes: BTreeMap<MemberId, Lane>,
-    failed_lanes: Recent<MemberId>,
-    learnt: usize,
-    /// This member has no room for keys that it lacks.
+    sync_streams: BTreeMap<MemberId, SyncStream>,
+    failed_streams: Recent<MemberId>,
+    gossiped: usize,
+    /// Whether this member is too full to accept new keys.
     skips_missing: bool,
-    /// Versions of this member that were newer than the records it asked for, to be announced to the peer.
+    /// Local versions that turned out newer than the records fetched from a peer, to be announced to that
+    /// peer.
     reannounced: Reannouncements,
-    /// Number of the first request of the next session.
+    /// Sequence number for the first request of the next session.
     seq: u32,
-    /// Requests answered within `served_second`, per peer.
+    /// Requests served during `served_second`, by peer.
     served: BTreeMap<MemberId, u32>,
     served_second: u64,
-    /// Who asked last about each tree, and when.
+    /// For each tree, the peer that last queried it, and when.
     last_requester: [Option<(MemberId, Mono)>; 2],
     actions: VecDeque<SyncAction>,
     metrics: SyncMetrics,
 }
 
 impl Sync {
-    /// Starts with nothing under way. `rng` gives the first sequence number.
+    /// Creates an idle state machine. `rng` picks the first sequence number.
     pub fn new(config: &Config, rng: &mut Rng) -> Sync {
         Sync {
-            room: config.base_room(),
-            datagram_wait: answer_wait(config.rtt_initial),
+            max_payload: config.base_room(),
+            datagram_timeout: answer_wait(config.rtt_initial),
             schedule: Schedule::new(config.anti_entropy),
             lag: Lag::default(),
             session: None,
             fetches: FetchQueue::new(config.limits.wants_max, config.limits.needs_max),
             outgoing: Outgoing::new(config),
-            lanes: BTreeMap::new(),
-            failed_lanes: Recent::new(lanes::FAILED_MAX, lanes::FAILED_FOR),
-            learnt: 0,
+            sync_streams: BTreeMap::new(),
+            failed_streams: Recent::new(streams::FAILED_MAX, streams::FAILED_FOR),
+            gossiped: 0,
             skips_missing: false,
             reannounced: Reannouncements::default(),
             seq: rng.u32(),
@@ -207,23 +214,23 @@ impl Sync {
         }
     }
 
-    /// Sets the longest recent round trip, from which follows how long to wait for an answer ([`answer_wait`]).
+    /// Sets the longest recent round-trip time, which determines the response timeout ([`answer_wait`]).
     pub fn set_rtt(&mut self, rtt_max: Duration) {
-        self.datagram_wait = answer_wait(rtt_max);
+        self.datagram_timeout = answer_wait(rtt_max);
     }
 
-    /// Sets whether sessions leave out the keys that this member lacks, because it has no room for them (`S12`).
+    /// Sets whether sessions skip the keys that this member lacks, because it is full (`S12`).
     pub fn set_skips_missing(&mut self, skips_missing: bool) {
         self.skips_missing = skips_missing;
     }
 
-    /// An ACK brought the result of a comparison (`S2`).
+    /// Handles the comparison result in an ACK, and schedules a session if needed (`S2`).
     pub fn handle_comparison(&mut self, now: Now, comparison: &Comparison, rng: &mut Rng) {
         let running = self.session.as_ref().map(|s| s.plan.tree);
         self.schedule.handle_comparison(now.mono, comparison, running, rng);
     }
 
-    /// The roots in a BEAT of this peer were compared with those here.
+    /// Records the result of comparing a peer's BEAT with the local roots.
     pub fn handle_beat(&mut self, now: Now, from: MemberId, members: Compared, entries: Compared) {
         let of_members = self.schedule.handle_beat(now.mono, from, Tree::Members, members);
         if self.schedule.handle_beat(now.mono, from, Tree::Entries, entries) || of_members {
@@ -235,22 +242,22 @@ impl Sync {
         self.metrics.requests_dropped += u64::from(!self.outgoing_to(to).push(to, messages));
     }
 
-    fn request(&mut self, asks: WantsByMember) {
-        self.send_ids(asks, |ids| Message::Want { repair: true, large: false, ids });
+    fn request(&mut self, wants: WantsByMember) {
+        self.send_ids(wants, |ids| Message::Want { repair: true, large: false, ids });
     }
 
-    /// Sends each peer its ids, in as many messages as they need.
+    /// Sends each peer its list of IDs, split into as many messages as needed.
     fn send_ids(&mut self, lists: WantsByMember, message: fn(Vec<RumorId>) -> Message) {
         for (peer, ids) in lists {
-            let most = (self.room_to(peer).saturating_sub(4) / 6).max(1);
-            for ids in ids.chunks(most) {
+            let max = (self.max_payload_to(peer).saturating_sub(4) / 6).max(1);
+            for ids in ids.chunks(max) {
                 self.send(peer, vec![message(ids.to_vec())]);
             }
         }
     }
 
-    /// Whether one more request of this peer may be answered in this second.
-    fn admits(&mut self, now: Now, from: MemberId, tree: Tree) -> bool {
+    /// Counts a request against the peer's rate limit, and returns whether it may be served.
+    fn check_rate_limit(&mut self, now: Now, from: MemberId, tree: Tree) -> bool {
         self.last_requester[tree as usize] = Some((from, now.mono));
         let second = now.mono.0 / 1_000_000_000;
         if second != self.served_second {
@@ -264,8 +271,10 @@ impl Sync {
         ok
     }
 
-    /// Answers a WALK or LIST of a known member, and handles a DIFF, the answer to one of this member. Handle the other messages of the
-    /// datagram of a DIFF first, in their order. `synced`: the second up to which `from` probably knows all entries of this member.
+    /// Serves a known peer's WALK or LIST, or handles the DIFF that responds to a local request. The caller
+    /// must first handle the other messages in a DIFF's datagram, in order.
+    ///
+    /// `synced` is the second up to which `from` probably has all of this member's entries.
     pub fn handle_message(
         &mut self,
         now: Now,
@@ -288,35 +297,38 @@ impl Sync {
             _ => return,
         };
         scope.skips_wants |= tree == Tree::Entries && self.skips_missing;
-        if !self.admits(now, from, tree) {
+        if !self.check_rate_limit(now, from, tree) {
             return;
         }
-        if is_list && self.fetches.is_crowded() {
-            // What this list would add might find no room. The peer repeats it.
+        if is_list && self.fetches.is_backlogged() {
+            // The fetch queue might overflow with this list's records. Drop the request; the peer retries.
             self.metrics.requests_dropped += 1;
             return;
         }
-        let head = respond::Head { seq, tree, settled, synced, scope, options: self.schedule.options };
-        let (wait, room) = (record_wait(&self.lanes, self.datagram_wait)(from), self.room_to(from));
-        // On a lane the requester asks for the rest as soon as it has the answer.
-        let answers_max = if self.lanes.contains_key(&from) { 1 } else { respond::ANSWERS_MAX };
-        let needs = &mut self.fetches;
+        let context =
+            respond::RequestContext { seq, tree, settled, synced, scope, options: self.schedule.options };
+        let (wait, max_payload) =
+            (record_timeout(&self.sync_streams, self.datagram_timeout)(from), self.max_payload_to(from));
+        // One response is enough on a stream, because the requester immediately requests the rest.
+        let responses_max =
+            if self.sync_streams.contains_key(&from) { 1 } else { respond::RESPONSE_DATAGRAMS_MAX };
+        let fetches = &mut self.fetches;
         let mut admit = |ids: &[RumorId]| match tree {
-            Tree::Entries => needs.admit(now.mono, wait, from, ids),
+            Tree::Entries => fetches.admit(now.mono, wait, from, ids),
             Tree::Members => ids.to_vec(),
         };
-        let parcels = match (replicas.view(now, tree, settled), message) {
+        let payloads = match (replicas.view(now, tree, settled), message) {
             (Some(view), Message::Walk { salt, items, .. }) => {
-                respond::walk(&head, &*view, *salt, items, room)
+                respond::walk(&context, &*view, *salt, items, max_payload)
             }
             (Some(view), Message::List { ranges, .. } | Message::PartialList { ranges, .. }) => {
-                respond::list(&head, &*view, ranges, room, answers_max, &mut admit)
+                respond::list(&context, &*view, ranges, max_payload, responses_max, &mut admit)
             }
             _ => vec![vec![Message::Busy { tree: Some(tree), id: None }]],
         };
-        parcels.into_iter().for_each(|parcel| self.send(from, parcel));
+        payloads.into_iter().for_each(|payload| self.send(from, payload));
         if is_list {
-            self.pump_needs(now);
+            self.pump_fetches(now);
         }
     }
 
@@ -330,9 +342,10 @@ impl Sync {
         replicas: &mut dyn Replicas,
     ) {
         self.advance(now);
-        let (crowded, wait) = (self.is_crowded(), self.wait());
+        let (backlogged, wait) = (self.is_backlogged(), self.wait());
         let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) else { return };
-        // A late answer to an earlier session can name any second.
+        // Ignore late responses to an earlier session before building a view, because they can name any
+        // second.
         if !session.awaits(seq) {
             return;
         }
@@ -343,7 +356,7 @@ impl Sync {
         if handled.is_none() {
             return self.end(now, false);
         }
-        if !crowded && !session.is_found() {
+        if !backlogged && !session.is_search_done() {
             let Some(view) = replicas.view(now, tree, session.settled) else { return self.end(now, false) };
             let requests = session.pump(now.mono, wait, &*view);
             self.send_requests(requests);
@@ -351,26 +364,27 @@ impl Sync {
         self.check_finished(now);
     }
 
-    /// Queues requests of the session, and the records that a full one gives the peer although it has not asked for them.
+    /// Queues the session's requests, and the unsolicited records that a full session pushes to the peer.
     fn send_requests(&mut self, requests: Vec<Message>) {
         let Some(session) = &mut self.session else { return };
-        let (peer, unasked) = (session.plan.peer, std::mem::take(&mut session.unasked));
+        let (peer, unsolicited) = (session.plan.peer, std::mem::take(&mut session.unsolicited));
         requests.into_iter().for_each(|request| self.send(peer, vec![request]));
-        for id in unasked {
+        for id in unsolicited {
             self.metrics.requests_dropped += u64::from(!self.outgoing_to(peer).request(peer, id));
         }
     }
 
-    /// Members that have held something else than this one for so long that repairs do not seem to help, those first for which it lasts
-    /// longest.
+    /// The peers whose replicas have differed from the local one for so long that repair seems ineffective,
+    /// oldest first.
     pub fn unequal(&self, now: Now) -> Vec<Unequal> {
         self.schedule.differences.lasting(now.mono)
     }
 
-    /// Whether so much waits to be sent or fetched that a session looks for no more differences.
-    fn is_crowded(&self) -> bool {
-        let lane = self.session.as_ref().and_then(|session| self.lanes.get(&session.plan.peer));
-        lane.map_or(&self.outgoing, |lane| &lane.outgoing).is_crowded() || self.fetches.is_crowded()
+    /// Whether the send or fetch queue is so long that the session should pause.
+    fn is_backlogged(&self) -> bool {
+        let sync_stream = self.session.as_ref().and_then(|session| self.sync_streams.get(&session.plan.peer));
+        sync_stream.map_or(&self.outgoing, |sync_stream| &sync_stream.outgoing).is_backlogged()
+            || self.fetches.is_backlogged()
     }
 
     pub fn handle_busy(&mut self, now: Now, from: MemberId, tree: Tree) {
@@ -379,20 +393,21 @@ impl Sync {
         }
     }
 
-    /// Handles a BUSY that names a record: this peer does not hold it any more. The next comparison finds what has replaced it.
+    /// Handles a BUSY that names a record, which means that the peer has replaced it. The next comparison
+    /// finds the replacement.
     pub fn handle_missing(&mut self, now: Now, from: MemberId, id: RumorId) {
-        if !self.fetches.refused(now.mono, from, id) {
+        if !self.fetches.handle_missing(now.mono, from, id) {
             return;
         }
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
-            session.whole = false;
+            session.uninterrupted = false;
         }
-        self.pump_needs(now);
+        self.pump_fetches(now);
         self.check_finished(now);
     }
 
-    /// Handles an IHAVE (repair): asks for unknown records, and announces newer versions that this member has. Records
-    /// announced as `large` come over a stream, and are no longer asked for in datagrams.
+    /// Handles a repair IHAVE: requests the unknown records, and announces any newer local versions. Records
+    /// marked `large` are transferred over a stream, so they leave the fetch queue.
     pub fn handle_ihave(
         &mut self,
         now: Now,
@@ -409,7 +424,8 @@ impl Sync {
                 self.fetches.arrived(now.mono, id);
             }
             match known(id) {
-                // The record here may be another one with the same id.
+                // A full session does not trust IDs: the local record may be a different one with the same
+                // ID.
                 _ if full && !large => unknown.push(id),
                 Known::No if large => {}
                 Known::No => unknown.push(id),
@@ -420,16 +436,16 @@ impl Sync {
         let dropped = self.fetches.dropped;
         self.fetches.add(from, &unknown);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
-            session.whole &= self.fetches.dropped == dropped;
+            session.uninterrupted &= self.fetches.dropped == dropped;
             session.announced += unknown.len() as u64;
         }
-        self.pump_needs(now);
+        self.pump_fetches(now);
         if large {
             self.check_finished(now);
         }
     }
 
-    /// Whether a full session with this member is running (`S8`).
+    /// Whether a full session with this peer is running (`S8`).
     pub fn is_full_with(&self, peer: MemberId) -> bool {
         self.session.as_ref().is_some_and(|s| s.plan.full && s.plan.peer == peer)
     }
@@ -440,126 +456,132 @@ impl Sync {
         }
     }
 
-    fn pump_needs(&mut self, now: Now) {
-        let asks = self.fetches.pump(now.mono, record_wait(&self.lanes, self.datagram_wait));
-        self.request(asks);
+    fn pump_fetches(&mut self, now: Now) {
+        let wants = self.fetches.pump(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
+        self.request(wants);
     }
 
-    /// A RECORD with this id arrived, whoever asked for it.
+    /// Handles any received RECORD, whether or not anti-entropy requested it.
     pub fn handle_arrived(&mut self, now: Now, id: RumorId, fate: Fate) -> Arrived {
         let Some(peer) = self.fetches.arrived(now.mono, id) else { return Arrived::default() };
-        let news = fate == Fate::Stored;
+        let is_new = fate == Fate::Stored;
         self.metrics.records_received += 1;
         self.handle_reply(now, peer);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == peer) {
-            session.moved += u64::from(news);
+            session.transferred += u64::from(is_new);
             session.progressed_at = now.mono;
         }
         // The request may have gone to another peer that announced the record too.
         if let Some(session) = &mut self.session {
             session.findings.has_rejected |= matches!(fate, Fate::Rejected | Fate::NoRoom);
-            session.findings.lacks_room |= fate == Fate::NoRoom;
+            session.findings.is_store_full |= fate == Fate::NoRoom;
         }
-        self.pump_needs(now);
+        self.pump_fetches(now);
         self.check_finished(now);
         if self.session.is_none() && self.fetches.is_empty() {
-            self.learnt = 0;
+            self.gossiped = 0;
         }
-        self.learnt += usize::from(news);
-        Arrived { wanted: true, hot: news && self.learnt <= LEARNT_MAX }
+        self.gossiped += usize::from(is_new);
+        Arrived { wanted: true, hot: is_new && self.gossiped <= GOSSIPED_MAX }
     }
 
-    /// A requested record was older than this member's version, `newer`, which is now announced to `from`.
+    /// Announces the local version `newer` to `from`, which has sent or offered an older one.
     pub fn handle_stale(&mut self, now: Now, from: MemberId, newer: RumorId) {
         self.handle_reply(now, from);
         self.reannounced.add(now.mono, self.wait(), from, newer);
     }
 
-    /// A claim from the peer of a session changed something or was answered (`S6`): the session was useful.
+    /// Counts a claim from the session's peer as progress, because it changed the roster or needed a response
+    /// (`S6`).
     pub fn handle_claim(&mut self, now: Now, from: MemberId) {
         self.handle_reply(now, from);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
-            session.moved += 1;
+            session.transferred += 1;
         }
     }
 
-    /// A large record that a session had announced came over a stream and is news: the session was useful, also if it has ended.
+    /// Counts a new large record that a session found and a stream delivered as progress, even if that
+    /// session has ended.
     pub fn handle_streamed(&mut self, from: MemberId, tree: Tree) {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from && s.plan.tree == tree) {
-            session.moved += 1;
+            session.transferred += 1;
         }
         self.schedule.release(tree);
         self.schedule.differences.record_progress(tree);
     }
 
-    /// This member had no room for an entry that a session found. That explains why its entries differ, so no full session follows, and
-    /// no hold-off delays the repair when room returns.
+    /// Records that an entry found by a session was rejected because this member is full. That explains the
+    /// difference, so no full session follows, and no hold-off delays the repair once space is freed.
     pub fn handle_no_room(&mut self) {
-        // Large records come by stream, so `handle_arrived` does not see them.
+        // Large records arrive by stream, so `handle_arrived` does not see them.
         if let Some(session) = &mut self.session {
-            (session.findings.has_rejected, session.findings.lacks_room) = (true, true);
+            (session.findings.has_rejected, session.findings.is_store_full) = (true, true);
         }
         self.schedule.release(Tree::Entries);
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
-    /// A member fetches a large record that a session has found, so its repair goes on.
+    /// Records that a large record found by a session is still being fetched, which counts as progress.
     pub fn handle_fetched(&mut self) {
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
-    /// Large records that a session had found do not come, because the members that had them are gone. So others are compared with at once.
+    /// Cancels the hold-offs, because all peers that offered a session's large records are gone. Other peers
+    /// can then be compared immediately.
     pub fn handle_sources_gone(&mut self) {
         self.schedule.release(Tree::Members);
         self.schedule.release(Tree::Entries);
     }
 
-    /// A member died, left or was retired: ends the session with it, and forgets what it was to send.
+    /// Handles a peer that died, left or was retired: ends any session with it, and drops its queued
+    /// requests.
     pub fn handle_gone(&mut self, now: Now, id: MemberId) {
         self.schedule.forget(id);
         self.lag.forget(id);
         self.fetches.forget(id);
         self.reannounced.forget(id);
         self.outgoing.forget(id);
-        self.lanes.remove(&id);
+        self.sync_streams.remove(&id);
         if self.session.as_ref().is_some_and(|s| s.plan.peer == id) {
             self.end(now, false);
         }
     }
 
-    /// Counts the bytes of a message received for anti-entropy, records included.
+    /// Counts the bytes of a received anti-entropy message, including records.
     pub fn count_received(&mut self, bytes: usize) {
         self.metrics.bytes_received += bytes as u64;
     }
 
     /// When [`Sync::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
-        let crowded = self.is_crowded();
-        let session = self.session.as_ref().map_or(Mono::FAR, |s| s.deadline(crowded).min(self.ends(s)));
+        let backlogged = self.is_backlogged();
+        let session = self.session.as_ref().map_or(Mono::FAR, |s| s.deadline(backlogged).min(self.ends(s)));
         let sessions = session.min(self.schedule.deadline(self.session.is_some()));
         sessions.min(self.fetches.deadline()).min(self.reannounced.deadline()).min(self.outgoing.deadline())
     }
 
-    /// Does what is due: confirms differences, repeats requests, ends a session or gives it up, and starts the next one.
+    /// Runs the due timers: confirms differences, retries requests, finishes or abandons the session, and
+    /// starts the next one.
     pub fn handle_timeout(&mut self, now: Now, replicas: &mut dyn Replicas, rng: &mut Rng) {
         for to in self.schedule.due_beats(now.mono) {
             self.actions.push_back(SyncAction::ConfirmBeat { to });
         }
         self.reannounced.handle_timeout(now.mono, self.wait());
         let abandoned = self.fetches.abandoned;
-        let asks = self.fetches.handle_timeout(now.mono, record_wait(&self.lanes, self.datagram_wait));
+        let wants =
+            self.fetches.handle_timeout(now.mono, record_timeout(&self.sync_streams, self.datagram_timeout));
         if let Some(session) = &mut self.session {
-            session.whole &= self.fetches.abandoned == abandoned;
+            session.uninterrupted &= self.fetches.abandoned == abandoned;
         }
-        self.request(asks);
-        self.pump_needs(now);
-        self.repeat(now, replicas);
+        self.request(wants);
+        self.pump_fetches(now);
+        self.retry_requests(now, replicas);
         self.check_finished(now);
         self.start(now, replicas, rng);
     }
 
-    /// Updates the scope of the session, and lets it compare a later second. If the member lists wait for a session, it keeps its second,
-    /// and so ends within seconds.
+    /// Updates the session's scope, and advances the second that it compares. If a session for the member
+    /// list is waiting, the second is not advanced, so the running session ends within seconds.
     fn advance(&mut self, now: Now) {
         let Some(session) = &mut self.session else { return };
         session.update_scope(now.mono, self.skips_missing);
@@ -568,11 +590,11 @@ impl Sync {
         }
     }
 
-    fn repeat(&mut self, now: Now, replicas: &mut dyn Replicas) {
+    fn retry_requests(&mut self, now: Now, replicas: &mut dyn Replicas) {
         self.advance(now);
-        let (crowded, wait) = (self.is_crowded(), self.wait());
+        let (backlogged, wait) = (self.is_backlogged(), self.wait());
         let Some(session) = self.session.as_mut() else { return };
-        if session.deadline(crowded) > now.mono || session.is_found() {
+        if session.deadline(backlogged) > now.mono || session.is_search_done() {
             return;
         }
         let Some(view) = replicas.view(now, session.plan.tree, session.settled) else {
@@ -580,7 +602,7 @@ impl Sync {
         };
         let repeated = session.handle_timeout(now.mono, wait, &*view);
         let Some(mut requests) = repeated else { return self.end(now, false) };
-        if !crowded {
+        if !backlogged {
             requests.extend(session.pump(now.mono, wait, &*view));
         }
         self.send_requests(requests);
@@ -593,11 +615,12 @@ impl Sync {
             if let Some((_, at)) =
                 requested.filter(|(by, at)| *by == plan.peer && now.mono < *at + PEER_SESSION_TTL)
             {
-                // A session of the peer moves records in both directions.
+                // Wait for the peer's own session, which repairs both directions.
                 self.schedule.postpone(plan, at + PEER_SESSION_TTL);
                 continue;
             }
-            // Defaults and renewals have old stamps, so a steady stream of them changes every root, and must not put off repair for ever.
+            // Defaults and renewals have old stamps, so a steady stream of them changes every root. That must
+            // not postpone repair forever.
             let has_changed = replicas.root(now, plan.tree, plan.settled) != Some(plan.root);
             let is_overdue = plan.tree == Tree::Entries
                 && self.fetches.is_empty()
@@ -606,13 +629,16 @@ impl Sync {
                 continue;
             }
             let Some(view) = replicas.view(now, plan.tree, plan.settled) else { continue };
-            let mut session = Session::new(now.mono, plan, rng.u32(), self.seq, self.room, &*view);
-            session.findings =
-                Findings { is_busy: has_changed, is_unsettled: has_changed, ..Findings::default() };
+            let mut session = Session::new(now.mono, plan, rng.u32(), self.seq, self.max_payload, &*view);
+            session.findings = Findings {
+                has_concurrent_writes: has_changed,
+                is_unsettled: has_changed,
+                ..Findings::default()
+            };
             let requests = session.pump(now.mono, self.wait(), &*view);
             self.schedule.last_start_at = Some(now.mono);
             self.metrics.sessions += 1;
-            self.learnt = 0;
+            self.gossiped = 0;
             self.fetches.session_peer = Some(plan.peer);
             self.session = Some(session);
             self.send_requests(requests);
@@ -625,39 +651,39 @@ impl Sync {
 
     fn check_finished(&mut self, now: Now) {
         if let Some(session) = self.session.as_ref().filter(|s| self.ends(s) <= now.mono) {
-            self.end(now, session.whole);
+            self.end(now, session.uninterrupted);
         }
     }
 
-    fn end(&mut self, now: Now, whole: bool) {
+    fn end(&mut self, now: Now, uninterrupted: bool) {
         let Some(session) = self.session.take() else { return };
         self.fetches.session_peer = None;
-        let Findings { is_busy, has_rejected, lacks_room, .. } = session.findings;
-        let complete = whole
-            && !lacks_room
-            && session.is_found()
-            && session.served >= session.promised
+        let Findings { has_concurrent_writes, has_rejected, is_store_full, .. } = session.findings;
+        let complete = uninterrupted
+            && !is_store_full
+            && session.is_search_done()
+            && session.served >= session.wants_expected
             && self.fetches.open(session.plan.peer) == 0;
-        let Session { plan, moved, seq, findings, .. } = session;
+        let Session { plan, transferred, seq, findings, .. } = session;
         self.seq = seq;
-        self.metrics.sessions_failed += u64::from(!whole);
-        self.metrics.sessions_useless += u64::from(whole && moved == 0);
-        self.schedule.ended(now.mono, &plan, moved, whole, &findings);
-        let caught_up = complete && !plan.full && !has_rejected && (moved > 0 || is_busy);
+        self.metrics.sessions_failed += u64::from(!uninterrupted);
+        self.metrics.sessions_useless += u64::from(uninterrupted && transferred == 0);
+        self.schedule.ended(now.mono, &plan, transferred, uninterrupted, &findings);
+        let caught_up = complete && !plan.full && !has_rejected && (transferred > 0 || has_concurrent_writes);
         let Plan { tree, peer, settled, .. } = plan;
         self.actions.push_back(SyncAction::SessionEnded {
             tree,
             peer,
-            moved,
-            whole,
+            transferred,
+            uninterrupted,
             settled,
             complete,
             caught_up,
         });
     }
 
-    /// The next action for the engine. Call this after each datagram received, not after each of its messages: then the answers
-    /// share datagrams too. The engine charges `budget` when it sends them.
+    /// Returns the next action for the engine, which charges `budget` for each datagram that it sends. Call
+    /// this once per received datagram instead of once per message, so that responses can share datagrams.
     pub fn poll_action(
         &mut self,
         now: Now,

@@ -1,21 +1,24 @@
-//! Versions of this member that a peer lacks (`S5`). They are announced until the peer asks for them, because messages can be lost.
+//! Announces local versions that a peer lacks (`S5`). Announcements can be lost, so they are retried until
+//! the peer requests the version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use hearsay_base::Backoff;
 
 use crate::member::MemberId;
 use crate::record::RumorId;
 use crate::time::Mono;
 
-/// Repeats of an announcement.
-const TRIES: u32 = 3;
-/// Most announced ids remembered, of all peers together. Further ones are announced only once.
+/// Maximum retries of an announcement.
+const RETRIES_MAX: u32 = 3;
+/// Maximum IDs tracked for retries, across all peers. Further IDs are announced only once.
 const IDS_MAX: usize = 4_096;
 
 struct Announced {
     ids: BTreeSet<RumorId>,
     deadline: Mono,
-    tries: u32,
+    retries: u32,
 }
 
 #[derive(Default)]
@@ -26,15 +29,15 @@ pub(super) struct Reannouncements {
 }
 
 impl Reannouncements {
-    /// Begins to announce a version that the peer lacks.
+    /// Queues the announcement of a version that the peer lacks.
     pub fn add(&mut self, now: Mono, wait: Duration, peer: MemberId, id: RumorId) {
         self.fresh.entry(peer).or_default().push(id);
         let known: usize = self.announced.values().map(|a| a.ids.len()).sum();
         if known < IDS_MAX {
-            let new = Announced { ids: BTreeSet::new(), deadline: Mono::FAR, tries: 0 };
+            let new = Announced { ids: BTreeSet::new(), deadline: Mono::FAR, retries: 0 };
             let announced = self.announced.entry(peer).or_insert_with(|| new);
             announced.ids.insert(id);
-            (announced.deadline, announced.tries) = (now + wait, 0);
+            (announced.deadline, announced.retries) = (now + wait, 0);
         }
     }
 
@@ -43,7 +46,7 @@ impl Reannouncements {
         std::mem::take(&mut self.fresh)
     }
 
-    /// The peer has asked for these versions, so they are no longer announced.
+    /// Stops announcing the versions that the peer has requested.
     pub fn record_requested(&mut self, peer: MemberId, ids: &[RumorId]) {
         let Some(announced) = self.announced.get_mut(&peer) else { return };
         for id in ids {
@@ -58,19 +61,20 @@ impl Reannouncements {
         self.announced.values().map(|a| a.deadline).min().unwrap_or(Mono::FAR)
     }
 
-    /// Announces versions again for which a peer has not asked. It may have got them another way, so this ends after [`TRIES`].
+    /// Retries the announcements that are overdue. Stops after [`RETRIES_MAX`], because the peer may have received
+    /// the versions another way.
     pub fn handle_timeout(&mut self, now: Mono, wait: Duration) {
         let fresh = &mut self.fresh;
         self.announced.retain(|peer, announced| {
             if announced.deadline > now {
                 return true;
             }
-            announced.tries += 1;
-            announced.deadline = now + wait * (1 << announced.tries);
-            if announced.tries <= TRIES {
+            announced.retries += 1;
+            announced.deadline = now + Backoff::with_doublings(wait, RETRIES_MAX).delay(announced.retries);
+            if announced.retries <= RETRIES_MAX {
                 fresh.entry(*peer).or_default().extend(&announced.ids);
             }
-            announced.tries <= TRIES
+            announced.retries <= RETRIES_MAX
         });
     }
 

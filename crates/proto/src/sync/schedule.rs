@@ -1,11 +1,14 @@
-//! When a session starts (`S2`, `S3`). A difference must be confirmed, and a random time passes. Only one session runs at a time, with a
-//! gap between two, and a useless session holds off the next one.
+//! Decides when a session starts (`S2`, `S3`). A session follows a confirmed difference after a random delay.
+//! Sessions run one at a time with a gap between them, and one that transfers nothing causes a *hold-off*,
+//! which delays the next.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
+
+use super::divergence::Differences;
 use super::session::Findings;
-use super::unequal::Differences;
 use crate::config::{AntiEntropy, RepairRule};
 use crate::member::MemberId;
 use crate::record::Tree;
@@ -15,17 +18,22 @@ use crate::time::{Mono, Second};
 use crate::wire::{Compared, Roots};
 
 const CONFIRMS_MAX: usize = 64;
-/// A first difference older than this counts as none.
+/// An unconfirmed difference is discarded after this time.
 const CONFIRM_AGE_MAX: Duration = Duration::from_secs(60);
-const HOLD_MIN: Duration = Duration::from_secs(10);
-const HOLD_MAX: Duration = Duration::from_secs(60);
+/// The hold-off after consecutive sessions that transfer nothing.
+const HOLD_OFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(60));
+/// Minimum interval between the starts of two sessions.
+const SESSION_GAP: Duration = Duration::from_secs(1);
+/// Maximum random delay before a session.
+const SESSION_JITTER: Duration = Duration::from_millis(400);
+/// The gap and the jitter for a difference that needs no confirmation.
 const QUICK_INTERVAL: Duration = Duration::from_millis(50);
 const QUICK_JITTER: Duration = Duration::from_millis(20);
-/// Time after a useful session until that peer gets another BEAT.
-const ECHO_DELAY: Duration = Duration::from_secs(1);
-const ECHOES_MAX: usize = 64;
+/// Delay between a session that transferred records and the extra BEAT that rechecks its peer.
+const RECHECK_DELAY: Duration = Duration::from_secs(1);
+const RECHECKS_MAX: usize = 64;
 
-/// The outcome of a comparison, at the sender of the BEAT.
+/// The result of a root comparison, as seen by the sender of the BEAT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Comparison {
     pub peer: MemberId,
@@ -33,32 +41,33 @@ pub struct Comparison {
     pub sent_at: Mono,
     /// The roots that the BEAT carried.
     pub roots: Roots,
-    /// The second as of which the entry root in the BEAT holds.
+    /// The second for which the BEAT's entry root was computed.
     pub settled: Second,
     /// Result for the member tree, from the ACK.
     pub members: Compared,
     /// Result for the entry tree, from the ACK.
     pub entries: Compared,
-    /// The difference needs no second comparison (`S2`).
+    /// Whether a difference can skip confirmation (`S2`).
     pub quick: bool,
-    /// The peer answers PARTIAL_LIST (`S13`).
+    /// Whether the peer supports PARTIAL_LIST (`S13`).
     pub reads_partial_lists: bool,
 }
 
-/// A session that is to begin.
+/// A scheduled session.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub tree: Tree,
     pub peer: MemberId,
     pub settled: Second,
-    /// This member's root when it was compared. If it has changed since, records were in flight, and a young plan is void.
+    /// The local root at the time of the comparison. If it has changed since, records were in flight, and the
+    /// session is cancelled unless the difference is old.
     pub root: u32,
     pub quick: bool,
-    /// The numbers of living members lie far apart, so the session lists all members at once.
+    /// The live member counts are far apart, so the session lists all members without descending the tree.
     pub far: bool,
-    /// Sessions have not removed this difference, so the buckets that differ are exchanged whole (`S8`).
+    /// Normal sessions have failed, so this one exchanges every record in the differing buckets (`S8`).
     pub full: bool,
-    /// The peer answers PARTIAL_LIST.
+    /// Whether the peer supports PARTIAL_LIST.
     pub reads_partial_lists: bool,
     pub at: Mono,
 }
@@ -70,10 +79,10 @@ struct Confirm {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Hold {
+struct HoldOff {
     until: Mono,
     length: Duration,
-    /// The peer of the session that caused it.
+    /// The peer of the session that caused the hold-off.
     peer: Option<MemberId>,
 }
 
@@ -81,10 +90,10 @@ pub(super) struct Schedule {
     pub options: AntiEntropy,
     confirms: BTreeMap<(MemberId, Tree), Confirm>,
     plans: [Option<Plan>; 2],
-    holds: [Hold; 2],
-    echoes: Vec<(Mono, MemberId)>,
+    holds: [HoldOff; 2],
+    rechecks: Vec<(Mono, MemberId)>,
     pub last_start_at: Option<Mono>,
-    /// Members that were unequal when they were last compared.
+    /// The peers that differed at their last comparison.
     pub differences: Differences,
 }
 
@@ -94,8 +103,8 @@ impl Schedule {
             options,
             confirms: BTreeMap::new(),
             plans: [None; 2],
-            holds: [Hold::default(); 2],
-            echoes: Vec::new(),
+            holds: [HoldOff::default(); 2],
+            rechecks: Vec::new(),
             last_start_at: None,
             differences: Differences::default(),
         }
@@ -110,7 +119,7 @@ impl Schedule {
                 Compared::Not => {
                     if tree == Tree::Entries {
                         self.differences.record_uncompared(c.peer);
-                        // A full peer wants no records, which must not delay the sessions with other peers.
+                        // A full peer accepts no records. That must not delay sessions with other peers.
                         if self.holds[tree as usize].peer == Some(c.peer) {
                             self.release(tree);
                         }
@@ -125,7 +134,7 @@ impl Schedule {
                     self.plans[tree as usize].take_if(|plan| plan.peer == c.peer);
                     continue;
                 }
-                Compared::Differ | Compared::Far => self.differences.record_unequal(now, c.peer, tree),
+                Compared::Differ | Compared::Far => self.differences.record_difference(now, c.peer, tree),
             }
             let far = result == Compared::Far;
             let quick = far || c.quick;
@@ -133,7 +142,7 @@ impl Schedule {
                 continue;
             }
             self.confirms.remove(&key);
-            let jitter = if quick { QUICK_JITTER } else { self.options.session_jitter };
+            let jitter = if quick { QUICK_JITTER } else { SESSION_JITTER };
             let at = now + rng.up_to(jitter);
             let Comparison { peer, reads_partial_lists, .. } = *c;
             let plan = Plan { tree, peer, settled, root, quick, far, full: false, reads_partial_lists, at };
@@ -144,7 +153,7 @@ impl Schedule {
         }
     }
 
-    /// The roots in a BEAT of this peer were compared. Returns whether this member is to send it a BEAT as well (`S8`).
+    /// Records the result of comparing a peer's BEAT. Returns whether to send that peer a BEAT too (`S8`).
     pub fn handle_beat(&mut self, now: Mono, peer: MemberId, tree: Tree, result: Compared) -> bool {
         match result {
             Compared::Differ | Compared::Far => return self.differences.record_heartbeat(now, peer, tree),
@@ -154,7 +163,8 @@ impl Schedule {
         false
     }
 
-    /// Whether a BEAT of this time has confirmed a difference that an earlier one had found. If there was none, another BEAT will follow.
+    /// Whether a BEAT sent at `sent_at` confirms an earlier difference. If there was none, schedules the
+    /// confirming BEAT.
     fn is_confirmed(&mut self, now: Mono, key: (MemberId, Tree), sent_at: Mono) -> bool {
         if self.is_held(now, key.1) {
             return false;
@@ -170,7 +180,7 @@ impl Schedule {
 
     /// Ends the hold-off of this tree.
     pub fn release(&mut self, tree: Tree) {
-        self.holds[tree as usize] = Hold::default();
+        self.holds[tree as usize] = HoldOff::default();
     }
 
     pub fn is_held(&self, now: Mono, tree: Tree) -> bool {
@@ -178,11 +188,11 @@ impl Schedule {
     }
 
     fn gap_over(&self, quick: bool) -> Mono {
-        let gap = if quick { QUICK_INTERVAL } else { self.options.session_gap };
+        let gap = if quick { QUICK_INTERVAL } else { SESSION_GAP };
         self.last_start_at.map_or(Mono(0), |at| at + gap)
     }
 
-    /// The plan whose time has come, members first; only while no session runs.
+    /// Takes the next session that is due, preferring the member tree. Call only while no session is running.
     pub fn take_due(&mut self, now: Mono) -> Option<Plan> {
         for tree in [Tree::Members, Tree::Entries] {
             let Some(plan) = self.plans[tree as usize] else { continue };
@@ -203,40 +213,48 @@ impl Schedule {
         self.plans[tree as usize].is_some()
     }
 
-    /// Puts a plan back, to be taken at `at`.
+    /// Reschedules a session for `at`.
     pub fn postpone(&mut self, plan: Plan, at: Mono) {
         self.plans[plan.tree as usize] = Some(Plan { at, ..plan });
     }
 
-    /// A session has ended.
-    pub fn ended(&mut self, now: Mono, plan: &Plan, moved: u64, whole: bool, findings: &Findings) {
+    /// Updates the hold-off after a session, and schedules the recheck of its peer.
+    pub fn ended(
+        &mut self,
+        now: Mono,
+        plan: &Plan,
+        transferred: u64,
+        uninterrupted: bool,
+        findings: &Findings,
+    ) {
         let Plan { tree, peer, quick, full, .. } = *plan;
-        // The engine paces the sessions of a member without room, and reports its difference.
-        if findings.lacks_room {
+        // If this member is full, the engine paces its sessions and reports the difference.
+        if findings.is_store_full {
             return;
         }
-        let is_transient = (whole || full) && self.differences.record_session(now, plan, moved, findings);
+        let is_transient =
+            (uninterrupted || full) && self.differences.record_session(now, plan, transferred, findings);
         let hold = &mut self.holds[tree as usize];
-        // A full session always moves something. Whether that was of use, the next comparison tells.
-        if !is_transient && (full || moved == 0 && whole && !quick) {
-            hold.length = (hold.length * 2).clamp(HOLD_MIN, HOLD_MAX);
+        // A full session always transfers records, so hold off until a comparison shows that it helped.
+        if !is_transient && (full || transferred == 0 && uninterrupted && !quick) {
+            hold.length = HOLD_OFF.next(hold.length);
             hold.until = now + hold.length;
             hold.peer = Some(peer);
-        } else if moved > 0 {
-            *hold = Hold::default();
-        } else if !whole {
+        } else if transferred > 0 {
+            *hold = HoldOff::default();
+        } else if !uninterrupted {
             self.last_start_at = Some(now);
         }
-        if (full || moved > 0) && self.echoes.len() < ECHOES_MAX {
-            self.echoes.push((now + ECHO_DELAY, peer));
+        if (full || transferred > 0) && self.rechecks.len() < RECHECKS_MAX {
+            self.rechecks.push((now + RECHECK_DELAY, peer));
         }
     }
 
-    /// Peers to which a BEAT is due.
+    /// Takes the peers that are due an extra BEAT.
     pub fn due_beats(&mut self, now: Mono) -> Vec<MemberId> {
         let mut peers: Vec<MemberId> =
             self.confirms.iter().filter(|(_, c)| c.due <= now).map(|((peer, _), _)| *peer).collect();
-        peers.extend(self.echoes.extract_if(.., |(at, _)| *at <= now).map(|(_, peer)| peer));
+        peers.extend(self.rechecks.extract_if(.., |(at, _)| *at <= now).map(|(_, peer)| peer));
         peers.sort_unstable();
         peers.dedup();
         for ((peer, _), confirm) in &mut self.confirms {
@@ -250,7 +268,7 @@ impl Schedule {
     pub fn forget(&mut self, peer: MemberId) {
         self.differences.forget(peer);
         self.confirms.retain(|(p, _), _| *p != peer);
-        self.echoes.retain(|(_, p)| *p != peer);
+        self.rechecks.retain(|(_, p)| *p != peer);
         self.plans.iter_mut().for_each(|plan| {
             plan.take_if(|p| p.peer == peer);
         });
@@ -258,9 +276,9 @@ impl Schedule {
 
     pub fn deadline(&self, running: bool) -> Mono {
         let confirms = self.confirms.values().map(|c| c.due);
-        let echoes = self.echoes.iter().map(|(at, _)| *at);
+        let rechecks = self.rechecks.iter().map(|(at, _)| *at);
         let starts = self.plans.iter().flatten().filter(|_| !running);
         let starts = starts.map(|plan| plan.at.max(self.gap_over(plan.quick)));
-        confirms.chain(echoes).chain(starts).min().unwrap_or(Mono::FAR)
+        confirms.chain(rechecks).chain(starts).min().unwrap_or(Mono::FAR)
     }
 }

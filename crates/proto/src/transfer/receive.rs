@@ -1,4 +1,4 @@
-//! Handles messages that arrive on streams, whole or in pieces.
+//! Handles the messages that arrive on streams, and reassembles those that arrive in parts.
 
 use super::stream::{Forwarding, QueuedItem};
 use super::{PULLS_SERVED_MAX, QUEUE_MAX, RECORDS_MAX, Transfer, TransferAction};
@@ -9,32 +9,33 @@ use crate::roster::Roster;
 use crate::time::Now;
 use crate::wire::{self, Framing, Message, Page};
 
-/// Most bytes of incomplete messages on all streams together, in multiples of the greatest length of a message.
+/// Maximum bytes of incomplete messages across all streams, as a multiple of the maximum message size.
 const INCOMPLETE_MAX: usize = 64;
 
-/// What the engine has to do with a message that came on a stream.
+/// What the engine must do with a message that arrived on a stream.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Delivered {
-    /// Nothing: it was handled by [`Transfer`].
+    /// Nothing: [`Transfer`] has handled it.
     Nothing,
-    /// Treat this record, which was asked for, as a RECORD in a datagram: merge it and pass it on with hop + 1.
+    /// Treat this requested record like a RECORD in a datagram: merge it, and gossip it with hop + 1.
     Record {
         hop: u8,
         record: Record,
-        /// Whether an anti-entropy session announced it (`S5`) and not a rumor.
+        /// Whether it was announced by anti-entropy (`S5`) rather than only by a rumor.
         repair: bool,
     },
-    /// Give this page, which was asked for, to `join` and merge its records.
+    /// Pass this requested page to `join`, and merge its records.
     Page(Page),
-    /// Handle this message as if it came in a datagram (DIRECT, ANSWER, DONE, HISTORY, LOCKS, CLAIMS), or as part of a bulk transfer.
+    /// Handle this message as if it had arrived in a datagram (DIRECT, ANSWER, DONE, HISTORY, LOCKS, CLAIMS),
+    /// or as part of a bulk transfer.
     Message(Message),
 }
 
-/// Error: the pieces of a message are longer than any message may be, or too many messages are incomplete.
+/// Error: the parts exceed the maximum message size, or too many messages are incomplete.
 struct TooLong;
 
 impl Transfer {
-    /// Handles a message that `from`, a known member, sent on a stream.
+    /// Handles a message that the known peer `from` sent on a stream.
     pub fn handle_message(
         &mut self,
         now: Now,
@@ -58,12 +59,12 @@ impl Transfer {
         s.active_at = now.mono;
         match message {
             Message::Want { repair, ids, .. } => {
-                let mut room = RECORDS_MAX.saturating_sub(records_served);
+                let mut free_slots = RECORDS_MAX.saturating_sub(records_served);
                 for id in ids {
                     if s.queue.len() >= QUEUE_MAX {
                         self.metrics.dropped += 1;
-                    } else if room > 0 {
-                        room -= 1;
+                    } else if free_slots > 0 {
+                        free_slots -= 1;
                         s.queue.push_back(QueuedItem::Record { id, repair });
                     } else {
                         s.queue.push_back(QueuedItem::Control(Message::Busy { tree: None, id: Some(id) }));
@@ -109,7 +110,7 @@ impl Transfer {
                 self.strike(now.mono, id, 1);
                 self.start_wants(now.mono, roster);
             }
-            Message::Part { last, bytes } => match self.put_together(stream, last, &bytes, roster) {
+            Message::Part { last, bytes } => match self.reassemble(stream, last, &bytes, roster) {
                 Ok(Some(message)) => return self.handle_message(now, stream, from, message, roster),
                 Ok(None) => {}
                 Err(TooLong) => self.refuse(now, stream, roster),
@@ -128,9 +129,9 @@ impl Transfer {
         Delivered::Nothing
     }
 
-    /// Keeps a piece of a message, and passes it on to members that asked for the same record. Returns the message once it is complete. One
-    /// that cannot be decoded is dropped.
-    fn put_together(
+    /// Buffers a part of a message, and forwards it to the peers that requested the same record. Returns the
+    /// message once it is complete, unless it cannot be decoded.
+    fn reassemble(
         &mut self,
         stream: StreamId,
         last: bool,
@@ -149,7 +150,7 @@ impl Transfer {
         }
         s.parts.extend_from_slice(bytes);
         if !last {
-            self.pass_on(stream, bytes, Some(Forwarding::From(stream)));
+            self.forward(stream, bytes, Some(Forwarding::From(stream)));
             return Ok(None);
         }
         let (whole, coming) = (std::mem::take(&mut s.parts), s.arriving_record.take());
@@ -158,9 +159,9 @@ impl Transfer {
         let message = message.filter(|m| !matches!(m, Message::Part { .. }));
         match &message {
             Some(Message::Record { record, .. }) if coming == Some(roster.hasher().rumor(record)) => {
-                self.pass_on(stream, bytes, None);
+                self.forward(stream, bytes, None);
             }
-            _ => self.pass_on(stream, &[], Some(Forwarding::Broken)),
+            _ => self.forward(stream, &[], Some(Forwarding::Broken)),
         }
         self.metrics.dropped += u64::from(message.is_none());
         Ok(message)

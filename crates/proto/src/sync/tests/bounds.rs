@@ -1,37 +1,37 @@
-//! Limits of anti-entropy, and that a responder keeps no state.
+//! Tests the limits of anti-entropy, and that a responder keeps no state.
 
 use super::*;
-use crate::sync::fetch::{FetchQueue, QUICK};
+use crate::sync::fetch::{FetchQueue, GROW_WITHIN};
 
 fn ids(count: u32) -> Vec<RumorId> {
     (0..count).map(|tag| RumorId { bucket: (tag % 7) as u16, tag }).collect()
 }
 
 #[test]
-fn few_records_are_asked_for_at_once_and_the_queue_has_an_end() {
+fn fetch_window_and_queue_are_bounded() {
     let (peer, wait) = (MemberId(5), Duration::from_millis(20));
     let now = Mono(1_000_000_000);
-    let mut needs = FetchQueue::new(512, 1_000);
-    needs.add(peer, &ids(2_000));
-    assert_eq!((needs.open(peer), needs.dropped), (1_000, 1_000), "the newest are dropped");
-    let requested = needs.pump(now, |_| wait).remove(&peer).unwrap();
+    let mut fetches = FetchQueue::new(512, 1_000);
+    fetches.add(peer, &ids(2_000));
+    assert_eq!((fetches.open(peer), fetches.dropped), (1_000, 1_000), "the newest are dropped");
+    let requested = fetches.pump(now, |_| wait).remove(&peer).unwrap();
     assert_eq!(requested, ids(512));
-    assert!(needs.pump(now, |_| wait).is_empty());
+    assert!(fetches.pump(now, |_| wait).is_empty());
     for id in &requested[..256] {
-        assert_eq!(needs.arrived(now, *id), Some(peer));
+        assert_eq!(fetches.arrived(now, *id), Some(peer));
     }
-    let more = needs.pump(now + QUICK, |_| wait).remove(&peer).unwrap();
-    assert_eq!(more, ids(768)[512..], "half of them came: as many more");
-    // If another peer announces a record later, that peer is asked instead. So each record is asked for once.
-    needs.add(MemberId(6), &requested[256..]);
-    assert_eq!((needs.open(peer), needs.open(MemberId(6))), (1_000 - 512, 256));
-    let late = now + QUICK + wait;
-    let again = needs.handle_timeout(late, |_| wait);
+    let more = fetches.pump(now + GROW_WITHIN, |_| wait).remove(&peer).unwrap();
+    assert_eq!(more, ids(768)[512..], "the window is refilled once half has arrived");
+    // A record that another peer announces later is reassigned to that peer, not requested twice.
+    fetches.add(MemberId(6), &requested[256..]);
+    assert_eq!((fetches.open(peer), fetches.open(MemberId(6))), (1_000 - 512, 256));
+    let late = now + GROW_WITHIN + wait;
+    let again = fetches.handle_timeout(late, |_| wait);
     assert_eq!((again.get(&peer).unwrap().len(), again.get(&MemberId(6)).unwrap().len()), (256, 256));
 }
 
 #[test]
-fn an_answer_has_at_most_eight_datagrams_and_the_rest_is_asked_for_again() {
+fn response_is_capped_at_eight_datagrams_and_the_rest_is_requested_again() {
     let mut net = Net::new(2, 0.0, 21);
     for k in 0..6_000 {
         net.put(1, &entry(k, 0));
@@ -39,7 +39,7 @@ fn an_answer_has_at_most_eight_datagrams_and_the_rest_is_asked_for_again() {
     let (now, settled, from) = (net.now(), net.settled(), net.peers[0].id);
     let everything = vec![ListRange { first: 0, last: u16::MAX, tags: Vec::new() }];
     let p = &mut net.peers[1];
-    let mut both = Both(&mut p.store, &p.roster, &mut p.index);
+    let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
     let list = Message::List { seq: 1, tree: Tree::Entries, settled, ranges: everything };
     p.sync.handle_message(now, from, &list, None, &mut both);
     let mut offered = 0;
@@ -60,9 +60,9 @@ fn an_answer_has_at_most_eight_datagrams_and_the_rest_is_asked_for_again() {
     assert!(net.is_equal());
 }
 
-/// If the answer to a WALK is lost, a member that never got the request before gives the same answer.
+/// A fresh responder gives the same response to a WALK as one that has seen it before.
 #[test]
-fn a_walk_is_answered_from_the_view_alone() {
+fn walk_response_depends_only_on_the_view() {
     let mut net = Net::new(2, 0.0, 22);
     net.differ(5_000, 9);
     net.compare(0, 1, true);
@@ -79,7 +79,7 @@ fn a_walk_is_answered_from_the_view_alone() {
     let mut answers = Vec::new();
     for _ in 0..2 {
         for _ in 0..2 {
-            let mut both = Both(&mut p.store, &p.roster, &mut p.index);
+            let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
             p.sync.handle_message(now, from, &walk, None, &mut both);
             answers.push(p.poll_action(now, net.config.room()).unwrap());
         }
@@ -92,7 +92,7 @@ fn a_walk_is_answered_from_the_view_alone() {
 }
 
 #[test]
-fn one_session_runs_at_a_time_quick_ones_at_once() {
+fn one_session_runs_at_a_time_and_quick_ones_start_immediately() {
     let mut net = Net::new(3, 0.0, 23);
     net.differ(500, 3);
     net.peers[2].store = Store::new(&net.config, net.hasher.clone());
@@ -108,5 +108,8 @@ fn one_session_runs_at_a_time_quick_ones_at_once() {
     assert!(net.datagrams > 0, "a quick session starts within 20 ms");
     net.run(Duration::from_secs(30));
     let metrics = net.peers[0].sync.metrics();
-    assert!(metrics.sessions >= 1 && net.peers[0].ended.iter().all(|(_, _, whole)| *whole), "{metrics:?}");
+    assert!(
+        metrics.sessions >= 1 && net.peers[0].ended.iter().all(|(_, _, uninterrupted)| *uninterrupted),
+        "{metrics:?}"
+    );
 }

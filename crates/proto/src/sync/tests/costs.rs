@@ -1,8 +1,9 @@
-//! What sessions cost and that they end equal, with and without loss.
+//! Tests that sessions converge and what they cost, with and without packet loss.
 
 use super::*;
 
-/// Compares and repairs until both replicas are equal. Returns the number of rounds, datagrams, bytes and milliseconds.
+/// Compares and repairs until both replicas are equal. Returns the number of rounds, datagrams, bytes and
+/// milliseconds.
 fn repair(n: usize, d: usize, loss: f64, seed: u64) -> (usize, u64, u64, u64) {
     let mut net = Net::new(2, loss, seed);
     net.differ(n, d);
@@ -32,18 +33,18 @@ fn slow_sessions_make_two_replicas_equal() {
 
 /// A session takes at most 1.5 times the bytes that are expected for this number of differences.
 #[test]
-fn slow_what_a_session_costs() {
+fn slow_session_bytes_stay_within_the_expected_cost() {
     println!("N = 10^5, d: datagrams, bytes");
-    for (d, most) in [(10, 3_800), (100, 30_000), (1000, 250_000)] {
+    for (d, max) in [(10, 3_800), (100, 30_000), (1000, 250_000)] {
         let (rounds, datagrams, bytes, ms) = repair(100_000, d, 0.0, 1);
         println!("{d}: {datagrams}, {bytes}, {ms} ms");
         assert_eq!(rounds, 1);
-        assert!(bytes < most * 3 / 2, "{d}: {bytes}");
+        assert!(bytes < max * 3 / 2, "{d}: {bytes}");
     }
 }
 
 #[test]
-fn slow_a_long_walk_stays_below_what_a_peer_serves_in_a_second() {
+fn slow_long_walk_stays_within_the_peers_rate_limit() {
     let mut net = Net::new(2, 0.0, 1);
     net.differ(100_000, 3_000);
     net.compare(0, 1, true);
@@ -56,7 +57,7 @@ fn slow_a_long_walk_stays_below_what_a_peer_serves_in_a_second() {
 }
 
 #[test]
-fn three_members_become_equal_by_pairs() {
+fn three_members_converge_through_pairwise_sessions() {
     for (seed, loss) in [(1, 0.0), (2, 0.2)] {
         let mut net = Net::new(3, loss, seed);
         net.differ(2_000, 100);
@@ -94,7 +95,7 @@ fn an_empty_member_gets_everything() {
 }
 
 #[test]
-fn a_small_budget_only_slows_it_down() {
+fn replicas_converge_under_a_small_bandwidth_budget() {
     let mut config = Config::lan();
     config.bytes_per_second_max = 100_000;
     let mut net = Net::with(config, 2, 0.0, 5);
@@ -105,14 +106,14 @@ fn a_small_budget_only_slows_it_down() {
         net.run(Duration::from_secs(1));
         let seconds = (net.now_us - began) / 1_000_000;
         assert!(seconds < 60, "not equal after {seconds} s");
-        // Each side may use a quarter of its budget for repair, beside what other traffic leaves unused and what it saved before.
+        // Repair gets a quarter of each side's budget, plus unused bandwidth and the initial burst.
         assert!(net.bytes < (seconds + 1) * 250_000, "{} B in {seconds} s", net.bytes);
     }
     println!("2,000 differences at 100 kB/s: {} s, {} B", (net.now_us - began) / 1_000_000, net.bytes);
 }
 
 #[test]
-fn slow_loss_of_a_fifth_only_slows_it_down() {
+fn slow_replicas_converge_with_20_percent_loss() {
     println!("N, d: mean rounds, datagrams, bytes over 10 seeds at 20 %");
     for n in [100, 10_000] {
         for d in [1, 10, 100, 1000] {
@@ -163,7 +164,7 @@ fn records_that_wait_for_bandwidth_are_sent_once() {
     assert!((5_000..5_050).contains(&sent), "{sent} records");
 }
 
-/// One member has written again what both had before they were apart.
+/// During a partition, one member overwrites keys that both had before.
 #[test]
 fn only_the_newer_version_is_sent() {
     for writer in [0, 1] {

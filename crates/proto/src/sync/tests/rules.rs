@@ -1,14 +1,14 @@
-//! The rules one by one: settled, confirmed, held off, members, silence, faults.
+//! Tests the individual rules: settling, confirmation, hold-offs, member repair and faults.
 
 use super::*;
 
 #[test]
-fn what_is_not_settled_is_left_alone() {
+fn session_ignores_writes_after_the_settled_second() {
     let mut net = Net::new(2, 0.0, 6);
     net.differ(1_000, 0);
     let now = net.now();
     for k in 0..50u8 {
-        // New keys, and new versions of old ones, that only one peer has: rumors still carry them to the other.
+        // Only one peer has these new keys and new versions, as if gossip were still delivering them.
         let key = if k < 25 { vec![b'x', k] } else { entry(usize::from(k), 0).key.to_vec() };
         net.peers[0].store.set(now, &key, Arc::from(&b"young"[..]), None, MemberId(1000)).unwrap();
     }
@@ -46,7 +46,7 @@ fn a_difference_is_confirmed_before_a_session() {
     net.run(Duration::from_millis(500));
     assert!(net.is_equal());
     assert_eq!(net.peers[0].ended, [(Tree::Entries, 1, true)]);
-    // One second after a useful session the peer gets a BEAT.
+    // The peer gets an extra BEAT one second after a session that transferred records.
     net.run(Duration::from_secs(1));
     assert_eq!(net.peers[0].beats, [MemberId(1001)]);
     assert!(net.now_us - began < 3_000_000);
@@ -64,7 +64,7 @@ fn a_difference_is_confirmed_before_a_session() {
     assert_eq!((net.datagrams, net.peers[0].beats.len()), (0, 1));
 }
 
-/// A full store takes no part in comparisons: its sessions could not end.
+/// A member that reports no entry root, as the harness does for a full store, starts no session.
 #[test]
 fn a_full_store_is_not_compared() {
     let mut config = Config::lan();
@@ -80,7 +80,7 @@ fn a_full_store_is_not_compared() {
 }
 
 #[test]
-fn useless_sessions_are_held_off_longer_and_longer() {
+fn hold_off_doubles_after_each_session_without_a_transfer() {
     let mut holds = Schedule::new(Config::lan().anti_entropy);
     let mut rng = Rng::from_number(1);
     let mut at = Mono(1_000_000_000_000);
@@ -127,13 +127,13 @@ fn useless_sessions_are_held_off_longer_and_longer() {
     holds.ended(at, &session, 0, true, &Findings::default());
     assert!(holds.is_held(at, Tree::Entries));
     holds.release(Tree::Entries);
-    assert!(!holds.is_held(at, Tree::Entries), "what it had found came over a stream");
+    assert!(!holds.is_held(at, Tree::Entries), "a streamed record ends the hold-off");
     holds.ended(at, &session, 3, true, &Findings::default());
     assert_eq!(holds.due_beats(at + Duration::from_secs(1)), [MemberId(1)], "useful: a BEAT 1 s later");
 }
 
 #[test]
-fn members_cross_by_claim_and_record() {
+fn member_lists_converge_through_claims_and_records() {
     for loss in [0.0, 0.2] {
         let mut net = Net::new(2, loss, 10);
         let now = net.now();
@@ -172,13 +172,18 @@ fn members_cross_by_claim_and_record() {
         assert_eq!(net.peers[0].roster.living(), 322);
         if loss == 0.0 {
             assert_eq!(rounds, 1);
-            assert!(net.peers[0].ended.iter().any(|(tree, moved, _)| *tree == Tree::Members && *moved > 20));
+            assert!(
+                net.peers[0]
+                    .ended
+                    .iter()
+                    .any(|(tree, transferred, _)| *tree == Tree::Members && *transferred > 20)
+            );
         }
     }
 }
 
 #[test]
-fn far_apart_members_are_listed_at_once() {
+fn far_apart_member_lists_are_listed_without_a_walk() {
     let mut net = Net::new(2, 0.0, 11);
     let now = net.now();
     for i in 2..1_000 {
@@ -214,14 +219,14 @@ fn a_silent_peer_ends_the_session_and_a_flood_is_dropped() {
     }
     assert_eq!(net.peers[1].sync.metrics().requests_dropped, 36);
 
-    // A request for a view that the log no longer reaches.
+    // A request for a second that the change log has forgotten gets BUSY.
     net.run(Duration::from_secs(2));
     net.loss = 0.0;
     let old = net.settled().minus(30);
     net.receive(0, 1, Message::List { seq: 1, tree: Tree::Entries, settled: old, ranges: Vec::new() });
-    let (now, room) = (net.now(), net.config.room());
+    let (now, max_payload) = (net.now(), net.config.room());
     assert_eq!(
-        net.peers[1].poll_action(now, room),
+        net.peers[1].poll_action(now, max_payload),
         Some(SyncAction::Send {
             to: MemberId(1000),
             messages: vec![Message::Busy { tree: Some(Tree::Entries), id: None }],
@@ -230,7 +235,7 @@ fn a_silent_peer_ends_the_session_and_a_flood_is_dropped() {
 }
 
 #[test]
-fn slow_any_answer_is_survived() {
+fn slow_sessions_converge_despite_random_diffs() {
     let mut rng = Rng::from_number(13);
     for seed in 0..30 {
         let mut net = Net::new(2, 0.1, seed);
@@ -265,7 +270,7 @@ fn slow_any_answer_is_survived() {
 }
 
 #[test]
-fn a_peer_that_goes_takes_its_session_along() {
+fn handle_gone_ends_the_session_with_that_peer() {
     let mut net = Net::new(2, 0.0, 14);
     net.differ(1_000, 100);
     net.compare(0, 1, true);
@@ -279,9 +284,9 @@ fn a_peer_that_goes_takes_its_session_along() {
     assert_eq!(net.peers[0].sync.deadline(), Mono::FAR);
 }
 
-/// The peer announces its version of an entry that both have. It is the older one, so this member announces its own.
+/// The peer announces an older version of an entry, so this member announces its own.
 #[test]
-fn that_mine_is_newer_is_said_again_if_nobody_asks_for_it() {
+fn lost_announcement_of_a_newer_version_is_retried() {
     let mut net = Net::new(2, 0.0, 31);
     net.differ(300, 0);
     net.put(0, &entry(7, 9));
@@ -291,17 +296,17 @@ fn that_mine_is_newer_is_said_again_if_nobody_asks_for_it() {
     });
     net.compare(0, 1, true);
     net.run(Duration::from_secs(1));
-    assert!(net.lose_next.is_none(), "it was said");
+    assert!(net.lose_next.is_none(), "the announcement was sent");
     assert!(net.is_equal());
-    let said = net.by_kind["ihave"].0;
+    let announced = net.by_kind["ihave"].0;
     net.run(Duration::from_secs(5));
-    assert_eq!(net.by_kind["ihave"].0, said, "and not for ever");
+    assert_eq!(net.by_kind["ihave"].0, announced, "the retries stop");
 }
 
-/// Both sides of a split wrote a key long ago; the newer version comes to the announcer before the older one is asked for, and
-/// the change log does not reach back that far.
+/// Both sides of a partition wrote a key long ago. The announcer receives the newer version before the older
+/// one is requested, and its change log has forgotten the older one.
 #[test]
-fn a_version_that_is_gone_is_asked_for_once() {
+fn replaced_version_is_requested_only_once() {
     let mut net = Net::new(2, 0.0, 32);
     net.differ(300, 0);
     net.put(1, &entry(400, 2));
@@ -317,16 +322,16 @@ fn a_version_that_is_gone_is_asked_for_once() {
     assert!(net.is_equal());
 }
 
-/// A peer may get records that it wanted to ask for from another member, and then never asks.
+/// A peer may get the records from another member, and then never send the WANTs that it promised.
 #[test]
-fn a_session_that_only_waits_to_be_asked_ends_after_eight_waits() {
+fn session_waiting_only_for_wants_ends_after_eight_timeouts() {
     let mut net = Net::new(2, 0.0, 33);
     net.differ(300, 10);
     net.compare(0, 1, true);
     while net.peers[0].sync.session.is_none() {
         net.run(Duration::from_millis(1));
     }
-    net.peers[0].sync.session.as_mut().unwrap().promised += 10;
+    net.peers[0].sync.session.as_mut().unwrap().wants_expected += 10;
     let last = 8 * net.peers[0].sync.wait();
     net.run(last - Duration::from_millis(10));
     assert!(net.is_equal() && net.peers[0].sync.session.is_some());
@@ -335,23 +340,23 @@ fn a_session_that_only_waits_to_be_asked_ends_after_eight_waits() {
 }
 
 #[test]
-fn a_session_is_no_match_if_a_large_record_found_no_room() {
-    for lacks_room in [false, true] {
+fn session_is_incomplete_if_a_large_record_does_not_fit() {
+    for is_store_full in [false, true] {
         let mut net = Net::new(2, 0.0, 15);
         net.differ(1_000, 10);
         net.compare(0, 1, true);
         while net.peers[0].sync.session.is_none() {
             net.run(Duration::from_micros(100));
         }
-        if lacks_room {
+        if is_store_full {
             net.peers[0].sync.handle_no_room();
         }
         net.run(Duration::from_secs(1));
-        assert_eq!((net.peers[0].ended.len(), net.peers[0].completed), (1, usize::from(!lacks_room)));
+        assert_eq!((net.peers[0].ended.len(), net.peers[0].completed), (1, usize::from(!is_store_full)));
     }
 }
 
-/// Runs a session of member 0 with member 1 until it waits for records, and returns the IDs of those.
+/// Runs a session from member 0 to member 1 until it is waiting for records, and returns their IDs.
 fn await_records(net: &mut Net) -> Vec<RumorId> {
     net.differ(300, 0);
     let missing: Vec<_> = (400..410).map(|key| entry(key, 0)).collect();
@@ -364,7 +369,7 @@ fn await_records(net: &mut Net) -> Vec<RumorId> {
 }
 
 #[test]
-fn a_session_is_no_match_before_records_arrive_that_another_peer_announces_too() {
+fn session_waits_for_records_that_another_peer_also_announces() {
     let mut net = Net::new(3, 0.0, 34);
     let ids = await_records(&mut net);
     net.receive(2, 0, Message::IHave { repair: true, large: false, ids });
@@ -376,7 +381,7 @@ fn a_session_is_no_match_before_records_arrive_that_another_peer_announces_too()
 }
 
 #[test]
-fn a_session_is_no_match_if_a_record_was_given_up() {
+fn session_is_incomplete_if_a_record_was_abandoned() {
     let mut net = Net::new(2, 0.0, 35);
     await_records(&mut net);
     net.loss = 1.0;

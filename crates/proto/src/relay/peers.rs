@@ -1,0 +1,282 @@
+//! The state for each peer that this member exchanges records with: its send queues, its round-trip time, and
+//! whether it is responsive.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::records::RecordCopy;
+use crate::member::MemberId;
+use crate::record::{RumorId, Tree};
+use crate::tables::Timed;
+use crate::time::Mono;
+
+/// Maximum peers tracked. A member sends to about 2 log3 N peers, plus one spreader if it writes a lot. When
+/// full, the longest-idle peer is evicted. If none is idle, copies for new peers are dropped.
+pub(super) const PEERS_MAX: usize = 1_024;
+/// Maximum record copies queued, across all peers. Further copies are dropped, and left to the ring's IDs and
+/// anti-entropy.
+pub(super) const COPIES_MAX: usize = 16_384;
+/// Maximum acknowledgements queued for one peer. Further ones are dropped, and the peer retransmits.
+const ACKS_MAX: usize = 1_024;
+/// Maximum IDs queued for one peer. Further ones are left to anti-entropy.
+pub(super) const IDS_MAX: usize = 4_096;
+/// A peer is considered silent after this many consecutive timeouts (`T10`).
+pub(super) const SILENT_AFTER: u8 = 4;
+/// How long a peer is considered silent.
+const SILENT_TTL: Duration = Duration::from_secs(2);
+/// Maximum retransmission timeout, even for an overloaded peer. Two of these fit in the time for which a
+/// record is retransmitted.
+const TIMEOUT_MAX: Duration = Duration::from_millis(900);
+/// An overload has ended if the smoothed RTT exceeds four times the sum of the latest sample and this margin,
+/// in microseconds.
+const RECOVERY_MARGIN: u32 = 10_000;
+/// Minimum interval between datagrams to a silent peer.
+const SILENT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The ID of a new record to announce, with its tree and the time when it arrived or was written.
+pub(super) type PendingId = (Mono, Tree, RumorId);
+
+/// The send queues for one peer.
+#[derive(Debug, Default)]
+pub(super) struct Queues {
+    /// Member records, then entries.
+    pub copies: [VecDeque<RecordCopy>; 2],
+    /// Datagram numbers to acknowledge: first those whose spans this member accepted, then those that it
+    /// declined.
+    pub acks: [Vec<u16>; 2],
+    pub ids: VecDeque<PendingId>,
+}
+
+/// The state for one peer. Its queues are allocated on demand, because a member of a large cluster tracks
+/// many peers.
+#[derive(Debug, Default)]
+pub(super) struct RelayPeer {
+    /// `None` while nothing is queued.
+    queues: Option<Box<Queues>>,
+    /// When the last datagram with records or IDs was sent.
+    pub last_sent_at: Option<Mono>,
+    last_used_at: Mono,
+    /// The smoothed round-trip time and its mean deviation, in microseconds.
+    round_trip: Option<(u32, u32)>,
+    /// The number of consecutive timeouts.
+    timeouts: u8,
+    silent_until: Mono,
+}
+
+impl RelayPeer {
+    /// Returns the send queues, allocating them if necessary.
+    pub fn queues(&mut self) -> &mut Queues {
+        self.queues.get_or_insert_default()
+    }
+
+    /// Marks the peer as responsive, after a RELAY or RELAYED from it.
+    pub fn record_received(&mut self) {
+        self.timeouts = 0;
+        self.silent_until = Mono(0);
+    }
+
+    /// Updates the smoothed round-trip time with a new sample.
+    pub fn record_round_trip(&mut self, sample: Duration) {
+        self.record_received();
+        let sample = u32::try_from(sample.as_micros()).unwrap_or(u32::MAX / 8);
+        self.round_trip = Some(match self.round_trip {
+            None => (sample, sample / 2),
+            Some((mean, variation)) if mean / 4 > sample.saturating_add(RECOVERY_MARGIN) => {
+                (mean / 2, variation / 2)
+            }
+            Some((mean, variation)) => {
+                (mean - mean / 8 + sample / 8, variation - variation / 4 + mean.abs_diff(sample) / 4)
+            }
+        });
+    }
+
+    /// Records the RTT of a datagram that had already timed out. A sample above the smoothed RTT replaces it,
+    /// so that the next timeout is long enough.
+    pub fn record_late_round_trip(&mut self, sample: Duration) {
+        if self.round_trip.is_some_and(|(mean, _)| u128::from(mean) < sample.as_micros()) {
+            self.round_trip = None;
+        }
+        self.record_round_trip(sample);
+    }
+
+    /// Records a timeout. Returns whether the peer is now considered silent.
+    pub fn record_timeout(&mut self, now: Mono) -> bool {
+        self.timeouts = self.timeouts.saturating_add(1);
+        let silent = self.timeouts >= SILENT_AFTER;
+        if silent {
+            self.silent_until = now + SILENT_TTL;
+        }
+        silent
+    }
+
+    pub fn is_silent(&self, now: Mono) -> bool {
+        now < self.silent_until
+    }
+
+    /// The retransmission timeout (`T7`), excluding the peer's acknowledgement delay. `longest`, the longest
+    /// recent RTT to any member, is used until this peer has responded.
+    pub fn ack_timeout(&self, longest: Duration) -> Duration {
+        let micros = |(mean, variation)| Duration::from_micros(u64::from(mean) + u64::from(variation) * 4);
+        let wait = self.round_trip.map_or(longest.mul_f64(1.5), micros);
+        wait.min(TIMEOUT_MAX) + Duration::from_millis(3)
+    }
+
+    /// Queues the acknowledgement of a datagram. `refused` means that this member will not forward its
+    /// records.
+    pub fn acknowledge(&mut self, number: u16, refused: bool) {
+        let [taken, not] = &mut self.queues().acks;
+        let list = if refused { not } else { taken };
+        if list.len() < ACKS_MAX {
+            list.push(number);
+        }
+    }
+
+    pub fn has_copies(&self) -> bool {
+        self.copies() > 0
+    }
+
+    pub fn has_acks(&self) -> bool {
+        self.queues.as_ref().is_some_and(|queues| queues.acks.iter().any(|list| !list.is_empty()))
+    }
+
+    pub fn has_ids(&self) -> bool {
+        self.queues.as_ref().is_some_and(|queues| !queues.ids.is_empty())
+    }
+
+    /// Whether nothing is queued for this peer.
+    pub fn is_idle(&self) -> bool {
+        !self.has_copies() && !self.has_acks() && !self.has_ids()
+    }
+
+    /// The number of record copies queued for this peer.
+    fn copies(&self) -> usize {
+        self.queues.as_ref().map_or(0, |queues| queues.copies.iter().map(VecDeque::len).sum())
+    }
+}
+
+/// All tracked peers.
+#[derive(Debug, Default)]
+pub(super) struct RelayPeers {
+    /// Each peer's deadline is the send time of its next datagram.
+    all: Timed<MemberId, RelayPeer>,
+    /// The number of record copies queued, across all peers.
+    pub copies: usize,
+}
+
+impl RelayPeers {
+    pub fn get(&self, id: MemberId) -> Option<&RelayPeer> {
+        self.all.get(&id)
+    }
+
+    pub fn get_mut(&mut self, id: MemberId) -> Option<&mut RelayPeer> {
+        self.all.get_mut(&id)
+    }
+
+    /// Returns a peer's state, creating it if necessary. Returns `None` if the table is full and no peer is
+    /// idle.
+    pub fn get_or_add(&mut self, now: Mono, id: MemberId) -> Option<&mut RelayPeer> {
+        if !self.all.contains(&id) {
+            if self.all.len() >= PEERS_MAX {
+                let idle = self.all.iter().filter(|(_, peer)| peer.is_idle());
+                let oldest = idle.min_by_key(|(_, peer)| peer.last_used_at).map(|(id, _)| *id)?;
+                self.all.remove(&oldest);
+            }
+            self.all.insert(id, Mono::FAR, RelayPeer::default());
+        }
+        let peer = self.all.get_mut(&id)?;
+        peer.last_used_at = now;
+        Some(peer)
+    }
+
+    pub fn is_silent(&self, now: Mono, id: MemberId) -> bool {
+        self.all.get(&id).is_some_and(|peer| peer.is_silent(now))
+    }
+
+    /// Whether no peer has reached the timeout count that makes it silent.
+    pub fn all_responsive(&self) -> bool {
+        self.all.iter().all(|(_, peer)| peer.timeouts < SILENT_AFTER)
+    }
+
+    /// Queues a copy, at the front if it is a retransmission. Returns `false` if a limit is reached.
+    pub fn push(&mut self, now: Mono, id: MemberId, copy: RecordCopy, interval: Duration) -> bool {
+        if self.copies >= COPIES_MAX {
+            return false;
+        }
+        let Some(peer) = self.get_or_add(now, id) else { return false };
+        let silent = peer.is_silent(now);
+        let queue = &mut peer.queues().copies[copy.relayed.record.tree() as usize];
+        if copy.attempts > 0 {
+            queue.push_front(copy);
+        } else {
+            // A silent peer gets only one attempt before helpers are used.
+            queue.push_back(RecordCopy { attempts: u8::from(silent), ..copy });
+        }
+        let interval = if silent { SILENT_INTERVAL } else { interval };
+        let at = peer.last_sent_at.map_or(now, |last| now.max(last + interval));
+        self.copies += 1;
+        self.schedule(id, at);
+        true
+    }
+
+    /// Returns copies that could not be sent to the front of their queue.
+    pub fn put_back(&mut self, id: MemberId, tree: Tree, copies: Vec<RecordCopy>) {
+        if let Some(peer) = self.all.get_mut(&id) {
+            self.copies += copies.len();
+            let queue = &mut peer.queues().copies[tree as usize];
+            copies.into_iter().rev().for_each(|copy| queue.push_front(copy));
+        }
+    }
+
+    /// Clears the records and IDs that are queued for a peer, and returns the records.
+    pub fn forget_records(&mut self, id: MemberId) -> Vec<RecordCopy> {
+        let Some(peer) = self.all.get_mut(&id) else { return Vec::new() };
+        let queues = peer.queues();
+        queues.ids.clear();
+        let copies: Vec<RecordCopy> = queues.copies.iter_mut().flat_map(|queue| queue.drain(..)).collect();
+        self.copies -= copies.len();
+        copies
+    }
+
+    /// Updates the total after copies were dequeued from a peer.
+    pub fn record_taken(&mut self, copies: usize) {
+        self.copies -= copies;
+    }
+
+    /// Frees a peer's queues if they are empty.
+    pub fn free_queues(&mut self, id: MemberId) {
+        if let Some(peer) = self.all.get_mut(&id).filter(|peer| peer.is_idle()) {
+            peer.queues = None;
+        }
+    }
+
+    /// Schedules a datagram to this peer for `at`, unless one is due earlier.
+    pub fn schedule(&mut self, id: MemberId, at: Mono) {
+        self.all.hasten(id, at);
+    }
+
+    /// Returns a peer whose next datagram is due, and clears its deadline.
+    pub fn next_due(&mut self, now: Mono) -> Option<MemberId> {
+        let id = self.all.next_due(now)?;
+        self.all.set_due(id, Mono::FAR);
+        Some(id)
+    }
+
+    pub fn deadline(&self) -> Mono {
+        self.all.deadline()
+    }
+
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Checks that the total is correct, and that every non-empty queue has a deadline. Used by tests.
+    pub fn audit(&self) -> Result<(), String> {
+        let copies: usize = self.all.iter().map(|(_, peer)| peer.copies()).sum();
+        let forgotten = self.all.iter().find(|(id, n)| !n.is_idle() && self.all.due(id) == Mono::FAR);
+        match forgotten {
+            Some((id, _)) => Err(format!("something waits for {id:?} and is never due")),
+            None if copies != self.copies => Err("relay: counts differ from a rebuild".into()),
+            None => Ok(()),
+        }
+    }
+}
